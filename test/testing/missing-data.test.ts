@@ -95,6 +95,20 @@ test.each([3, 5])('the minority of %i nodes never denies a task of the majority'
   expect(await outcomesOf(mesh, whileHealing)).toEqual(['found'])
 })
 
+test('the node without the vote in a split pair never denies a strict task of the other node', async () => {
+  const mesh = await meshOf({ nodes: 2, handlers })
+  const order = { name: 'renew', after: '30d', guarantee: 'exactly-once' } as const
+  await mesh.node.schedule(IDS.map(id => ({ ...order, id: `old-${id}` })))
+  mesh.partition([0])
+  await mesh.advance('20s')
+  const hasVote = (await mesh.node.status()).mesh?.strict?.missed.length === 0
+  const [voter, other] = (hasVote ? mesh.nodes : mesh.nodes.toReversed()) as [Node, Node]
+  await voter.schedule({ ...order, id: 'new' })
+  const calls = [other.task('new'), other.result('new'), other.cancel('new')]
+  expect(await outcomesOf(mesh, calls)).toEqual(['NOT_OWNER'])
+  await expectPromptAbsence(mesh, voter)
+})
+
 test('a majority without any replica of some tasks rejects reads until the lost nodes are forgotten', async () => {
   const mesh = await meshOf({ nodes: 7, handlers })
   await mesh.node.schedule(

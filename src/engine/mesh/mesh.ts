@@ -245,6 +245,7 @@ export class Mesh implements MeshCalls {
     const { requests } = options
     const { owners } = this.ranges
     this.missingData = new MissingData({
+      wasRefused: address => this.#readiness.wasRefused(address),
       self: network.self,
       store,
       ranges: this.ranges,

@@ -4,10 +4,11 @@
  *
  * - The node is cut off from the majority, which may have created the task or reused its ID.
  * - The node took the range over while the replicas were unreachable.
- * - An earlier owner committed strict changes that this node has not applied yet.
+ * - Another owner has committed strict changes that this node has not applied yet.
  */
 
 import { CarillonError } from '../../errors.ts'
+import { generatedAt } from '../../lib/id-generator.ts'
 import { type CallRequest, decodeRangeSet, type MissingDataChecks } from '../../model/wire/calls.ts'
 import type { MemberView } from '../../protocols/membership/view.ts'
 import { responsesNeeded } from '../../protocols/replication/range/quorum-round.ts'
@@ -23,6 +24,7 @@ interface MissingDataParts {
   readonly store: TaskStore<LiveRun>
   readonly ranges: Pick<Ranges, 'owners' | 'contact' | 'voters' | 'strict' | 'replica'>
   readonly view: () => MemberView
+  readonly wasRefused: (address: string) => boolean
 }
 
 /** How many members of each replica set must have passed their data to this node. */
@@ -51,10 +53,12 @@ export class MissingData implements MissingDataChecks {
     const { store, self } = this.#parts
     const range = store.rangeOf(id)
     // A majority node that has seen the task finish needs no other replica to confirm the end.
+    const isKnown = store.lastGenerationOf(id) !== undefined
     const reason =
       this.#minorityReason(range) ??
-      (store.lastGenerationOf(id) === undefined ? this.#replicaReason(range, 'quorum') : undefined) ??
-      this.#strictReason(range)
+      (isKnown ? undefined : this.#replicaReason(range, 'quorum')) ??
+      this.#strictReason(range) ??
+      (isKnown && generatedAt(id) !== undefined ? undefined : this.#votersReason())
     return reason === undefined ? undefined : missingDataError(id, reason, self)
   }
 
@@ -98,6 +102,22 @@ export class MissingData implements MissingDataChecks {
     const nodes = stores.filter(({ store, state }) => state !== 'live' && missing.includes(store))
     if (nodes.length === 0) return CATCHING_UP
     return `The data is stored on unreachable nodes (${nodes.map(({ node }) => node).join(', ')}). Retry when they are back, or remove lost nodes with \`carillon forget\`.`
+  }
+
+  /** If both sides of a partition decide, as in a pair, the side with the voters can still create strict tasks. */
+  #votersReason(): string | undefined {
+    const { ranges, view, wasRefused } = this.#parts
+    if (view().stores.every(({ state }) => state === 'live') || !ranges.contact.canDiverge) return undefined
+    const missed = ranges.strict?.waitsForVoters ? ranges.voters.missing() : ranges.voters.status()?.missed
+    const isLive = (node: string): boolean =>
+      view().stores.some(each => each.node === node && each.state === 'live')
+    const voter = view().stores.find(
+      ({ node, addresses }) => missed?.includes(node) && !isLive(node) && !addresses.some(wasRefused),
+    )
+    return (
+      voter &&
+      `Node ${voter.node}, which coordinates at-most-once and exactly-once tasks, is unreachable. Retry later, or run \`carillon recover\` if that node is lost.`
+    )
   }
 
   #strictReason(range: number): string | undefined {

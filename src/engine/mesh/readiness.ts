@@ -108,6 +108,11 @@ export class Readiness {
     else this.#rejectedSince ??= this.#parts.clock.monotonic()
   }
 
+  /** Whether the address's host refused the latest connection, which shows that no node is running there. */
+  wasRefused(address: string): boolean {
+    return this.#failures.get(address) === 'refused'
+  }
+
   /** Records that a peer rejected this node (`byThem`), or that this node rejected a peer. */
   recordRejection(code: string, line: string, byThem: boolean): void {
     this.#rejections.set(`${byThem} ${code}`, { code, line, byThem, at: this.#parts.clock.monotonic() })
