@@ -95,3 +95,58 @@ test.each([1, 3])('a repeated schedule request returns its original status (%i n
       told.push((await node.schedule({ id: 'often', name: 'job', every }, { requestId })).status)
   expect(told).toEqual(['created', 'created', 'exists', 'exists', 'replaced', 'replaced'])
 })
+
+test.each([
+  ['exactly-once', 3, 'before', 1],
+  ['at-least-once', 3, 'before', 1],
+  ['exactly-once', 1, 'after', 1],
+  ['at-least-once', 1, 'before', undefined],
+] as const)(
+  'an interrupted %s run on %i nodes keeps its payload if a call arrives %s the crash',
+  async (guarantee, nodes, when, first) => {
+    const mesh: TestMesh = await meshOf({ nodes, handlers: { index: () => mesh.sleep('10s') } })
+    const call = (payload: number | undefined) =>
+      mesh.node.schedule({ name: 'index', id: 'doc', payload, guarantee, throttle: '1s' })
+    await call(first)
+    await mesh.advance('2s')
+    if (when === 'before') await call(2)
+    else await mesh.node.pauseQueue('index')
+    const node = mesh.runs[0]?.node as number
+    mesh.crash(node)
+    await mesh.restart(node)
+    await mesh.advance('3s')
+    await call(3)
+    await mesh.node.resumeQueue('index')
+    await mesh.advance('40s')
+    expect(mesh.runs.map(({ attempt, payload }) => [attempt, payload])).toEqual([
+      [1, first],
+      [2, first],
+      [1, 3],
+    ])
+    for (const run of await mesh.node.runs('doc')) expect(run.steps).toBeUndefined()
+  },
+)
+
+test.each(['before', 'after'])(
+  'a retried workflow keeps its payload if a call arrives %s its first step',
+  async when => {
+    const mesh: TestMesh = await meshOf({
+      handlers: {
+        async index(run) {
+          if (when === 'before') await mesh.sleep('3s')
+          await run.step('read', () => undefined)
+          await mesh.sleep('10s')
+          if (run.payload === 1 && run.attempt < 3) throw new Error('down')
+        },
+      },
+    })
+    for (const payload of [1, 2, 3]) {
+      await mesh.node.schedule({ name: 'index', id: 'doc', payload, debounce: '1s' })
+      await mesh.advance('3s')
+    }
+    mesh.crash(0)
+    await mesh.restart(0)
+    await mesh.advance('1m')
+    expect(mesh.runs.map(({ payload }) => payload)).toEqual([1, 1, 1, 3])
+  },
+)

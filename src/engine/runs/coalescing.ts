@@ -4,7 +4,8 @@
  *
  * - A queued run takes the new payload but is not postponed. Otherwise, a steady stream of calls could starve it while
  *   workers are busy.
- * - A run that is in progress continues, and the next run waits for its end.
+ * - A run that is in progress continues with its own payload, even after a crash.
+ *   The next run waits for its end.
  */
 
 import { type Definition, withTimes } from '../../model/task/definition.ts'
@@ -15,9 +16,15 @@ export function isCoalesced({ policy }: Definition): boolean {
   return policy.debounce !== undefined || policy.throttleMs !== undefined
 }
 
-/** Returns true for a queued workflow that has begun. It keeps its payload and its step results, so it cannot serve a new call. */
-export function isResuming({ state, steps }: LiveRun): boolean {
-  return state === 'queued' && (steps?.version ?? 0) > 0
+/** Returns true if a handler may have received the run. Such a run keeps its payload, so it cannot serve a new call. */
+function hasBegun({ state, place, startCount, startedAt, steps }: LiveRun): boolean {
+  const isFirstClaim = state === 'running' && place === 'claiming' && startCount === 1
+  return (startedAt > 0 && !isFirstClaim) || (steps?.version ?? 0) > 0
+}
+
+/** Returns true if a new call lets the run continue. A run that waits for its retry delay is cancelled instead. */
+export function outlivesNewCall(run: LiveRun): boolean {
+  return !run.manual && run.state !== 'retrying' && run.record.isOpen(run) && hasBegun(run)
 }
 
 /** Returns true if another run of a debounced or throttled task must end first. Triggered runs neither wait nor block. */
@@ -42,8 +49,7 @@ export function withDebounce(record: LiveRecord | undefined, definition: Definit
   if (before.recurring) return definition
   const isAhead = record.nextAt !== NEVER
   const last = isAhead ? undefined : record.runs.findLast(run => !run.manual && record.isOpen(run))
-  const isDue =
-    last !== undefined && (last.state === 'queued' || isPostponed(last)) && (last.steps?.version ?? 0) === 0
+  const isDue = last !== undefined && (last.state === 'queued' || isPostponed(last)) && !hasBegun(last)
   if (isDue) return withTimes(definition, before.at, definition.madeAt)
   if (throttleMs !== undefined) {
     const at = isAhead ? before.at : Math.max(definition.at, record.lastAt + throttleMs)

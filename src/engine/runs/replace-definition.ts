@@ -22,7 +22,7 @@ import { carriedOccurrenceCount, maxOccurrencesOf, replaceDefinition } from '../
 import { dependencyIdsOf } from '../../model/task/when.ts'
 import { outcomeWithoutResult } from '../../model/wire/worker-protocol.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { isCoalesced, isResuming } from './coalescing.ts'
+import { isCoalesced, outlivesNewCall } from './coalescing.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import { isCreatedEarly, type LiveRecord, LiveRun } from './live-run.ts'
 import { isFromCompletion, lastProcessedAt } from './schedule-exceptions.ts'
@@ -66,7 +66,8 @@ export function replaceTask(
     store.updated(record, { times: true })
   const fired = continues && !definition.recurring ? record.fired : carriedOccurrenceCount(record, definition)
   const messages = lifecycle.steps.earlyMessages(record)
-  lifecycle.steps.keepPayloads(record)
+  const isNextCall = isMoved && isCoalesced(definition) && before.name === definition.name
+  lifecycle.steps.keepPayloads(record, isNextCall ? record.runs.filter(outlivesNewCall) : [])
   const due = Number.isFinite(record.next) ? record.next : Math.floor(now())
   const changedAt = Math.min(
     continues ? lastProcessedAt(record) : Math.floor(definition.madeAt),
@@ -195,7 +196,7 @@ function keepsOccurrences(record: LiveRecord, definition: Definition): boolean {
   if (run === undefined) return false
   // If the handler has already started, a different handler or payload needs its own run.
   const isInHandler = run.state === 'running' || (run.state === 'waiting' && !isCreatedEarly(run))
-  return !isInHandler || isSameWork(before, definition)
+  return !(isInHandler || (isCoalesced(definition) && outlivesNewCall(run))) || isSameWork(before, definition)
 }
 
 /** Returns a comparison key for a schedule, ignoring its immediate first run, its skips and its end. */
@@ -210,8 +211,7 @@ function isSameWork(a: Definition, b: Definition): boolean {
 /** Returns true if moving a one-off task cancels this run, which belongs to the old time. */
 function isCancelledByReschedule(run: LiveRun, definition: Definition): boolean {
   // Debounce and throttle interrupt nothing, not even an attempt that a former owner is executing.
-  if (isCoalesced(definition) && (isResuming(run) || (run.state === 'running' && run.place === 'idle')))
-    return false
+  if (isCoalesced(definition) && outlivesNewCall(run)) return false
   // An at-most-once or exactly-once run may be executing even if this node did not dispatch it, because it was started
   // under an earlier ownership term.
   const isWithWorker = run.place === 'sent' || (run.isFenced && run.place === 'idle')

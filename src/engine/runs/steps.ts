@@ -443,13 +443,13 @@ export class StepRecorder {
       .flatMap(({ steps }) => [...(steps?.values() ?? [])].filter(({ kind }) => kind === 'message'))
   }
 
-  /** Saves the current payload in each open run with steps, so that those runs keep it when the task is replaced. */
-  keepPayloads(record: LiveRecord): void {
-    for (const { steps, state } of record.runs) {
-      const begin = steps?.get('begin', '')
-      if (steps === undefined || isRunEnd(state) || begin === undefined || begin.body.length > 0) continue
-      // Add the `begin` entry again with the payload as its body. It replaces the empty entry on every replica.
-      steps.add({ ...begin, body: record.definition.payload.slice() })
+  /** Saves the current payload in each open workflow and in `otherRuns`, which then keep it when the task is replaced. */
+  keepPayloads(record: LiveRecord, otherRuns: readonly LiveRun[]): void {
+    for (const run of record.runs) {
+      const isWorkflow = (run.steps?.version ?? 0) > 0 && !isRunEnd(run.state)
+      if (!isWorkflow && !otherRuns.includes(run)) continue
+      run.steps ??= new Steps()
+      if (run.steps.keepPayload(record.definition.payload)) this.#lifecycle.writer.writeIncomingEntries(run)
     }
   }
 

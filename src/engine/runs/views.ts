@@ -204,7 +204,7 @@ function viewOf(task: string, name: string, id: string, run: Run, meta: string |
     endedAt: ended ? run.endedAt : null,
     retryAt: state === 'retrying' ? run.retryAt : null,
     ...(run.state === 'waiting' ? { wakeAt: finiteOrNull(run.retryAt) } : {}),
-    ...(run.steps === undefined || run.steps.isOnlyRetryNote
+    ...(run.steps === undefined || run.steps.isOnlyRetryNote || run.steps.isOnlyPayload
       ? {}
       : { steps: stepViews(run.steps, ended, hold), ...childrenField(id, run.steps) }),
     ...(hold === undefined ? {} : { held: holdView(hold) }),

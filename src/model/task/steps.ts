@@ -441,8 +441,27 @@ export class Steps {
 
   /** The payload that overrides the task's payload for this run, if any. */
   get payload(): Uint8Array | undefined {
-    const body = this.get('begin', '')?.body
+    const own = this.get('begin', '')?.body
+    const body = own === undefined || own.length === 0 ? this.keptPayload : own
     return body === undefined || body.length === 0 ? undefined : body
+  }
+
+  /** The payload in `NOTE.payload`. It is empty if the task had no payload. */
+  get keptPayload(): Uint8Array | undefined {
+    return this.get('begin', NOTE.payload)?.body
+  }
+
+  /** Stores a copy of the task's payload. Returns false if the run already has its own payload. */
+  keepPayload(payload: Uint8Array): boolean {
+    if ((this.payload ?? this.keptPayload) !== undefined) return false
+    // Older releases read only the `begin` entry, which cannot express a missing payload.
+    const begin = payload.length > 0 ? this.get('begin', '') : undefined
+    return this.add({ ...(begin ?? noteEntry(this, NOTE.payload, undefined)), body: payload.slice() })
+  }
+
+  /** True for a run without real steps, whose only entry is its payload. */
+  get isOnlyPayload(): boolean {
+    return this.size === 1 && this.keptPayload !== undefined
   }
 
   /** Replaces the run's payload and keeps its finished steps. Returns false if no handler has started the run. */

@@ -77,6 +77,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     if (isTimed) this.#lifecycle.events.markRateLimited(run)
     const policy = this.#context.host.dispatcher.defaults.policyOf(definition)
     const isLast = !mayRetry(run.roundAttempts, policy)
+    const steps = stored.steps?.isOnlyPayload === true ? undefined : stored.steps
     const message = {
       handle,
       handler,
@@ -94,13 +95,14 @@ export class Attempts implements OwnRunsHost<LiveRun> {
         ? fenceText(run.dispatchedFence, this.#context.store.identity.meta.boot)
         : undefined,
       priority: run.priority,
-      steps:
-        stored.steps && encodeRecordedSteps(stored.steps, this.#context.now(), isLast && mayRetry(1, policy)),
+      steps: steps && encodeRecordedSteps(steps, this.#context.now(), isLast && mayRetry(1, policy)),
       isLast,
       wantsCarrier: run.by !== undefined && run.by.node !== '',
       isOnce: definition.policy.guarantee === 'at-most-once',
     }
-    writeRun(out, message, definition.source, definition.payloadStart, definition.end)
+    const kept = stored.steps?.keptPayload
+    if (kept !== undefined) writeRun(out, message, kept, 0, kept.length)
+    else writeRun(out, message, definition.source, definition.payloadStart, definition.end)
   }
 
   defaultTimeoutOf({ record }: LiveRun): number {

@@ -56,6 +56,8 @@ export const NOTE = {
   waited: '/waited',
   /** Entries from this `order` on may not be in the order of the handler's code (api/steps/wait-identity.ts). */
   reordered: '/reordered',
+  /** The payload that the task had before it was replaced, unless the `begin` entry stores that payload. */
+  payload: '/payload',
   /** The start time and the progress of an attempt that continues elsewhere (continuation.ts). */
   started: '/started',
   progress: '/progress',

@@ -50,7 +50,7 @@ export function planStepRetry(
   if (
     payload === undefined &&
     from === undefined &&
-    (asItIs !== true || steps === undefined || steps.isOnlyRetryNote)
+    (asItIs !== true || steps === undefined || steps.isOnlyRetryNote || steps.isOnlyPayload)
   )
     return () => undefined
   if (steps === undefined || steps.version === 0)
@@ -82,7 +82,9 @@ export function prepareStepsForRetry(steps: Steps): void {
   if (isCleanUp(steps)) return restartWith(({ kind, state }) => kind !== 'undo' || state === 'done')
   // Start over, but keep the run's payload, which a user may have corrected.
   if (wasCompensated(steps))
-    return restartWith(({ kind, key, body }) => kind === 'begin' && key === '' && body.length > 0)
+    return restartWith(
+      ({ kind, key, body }) => kind === 'begin' && (key === NOTE.payload || (key === '' && body.length > 0)),
+    )
   // The awaited child tasks were cancelled when the run ended, so they must be started again.
   for (const entry of steps.open())
     if (entry.kind === 'all' && awaitedChildrenOf(entry).detached !== true)
@@ -154,7 +156,13 @@ function rewindTo(steps: Steps, first: StepEntry): void {
     }
     if (kind === 'begin' && (key.startsWith(CALL_NOTE_PREFIX) || key === NOTE.reordered)) return true
     if (kind === 'begin')
-      return key === '' || key === NOTE.slow || key.startsWith(DROPPED_NOTE_PREFIX) || isGroupRetained(key)
+      return (
+        key === '' ||
+        key === NOTE.slow ||
+        key === NOTE.payload ||
+        key.startsWith(DROPPED_NOTE_PREFIX) ||
+        isGroupRetained(key)
+      )
     // An abandoned entry is retained, because replay follows it to the key of the call's next start.
     return isAbandonedEntry(entry) ? retainedCalls.has(`${kind} ${originalKeyOf(key)}`) : isBefore(entry)
   })
