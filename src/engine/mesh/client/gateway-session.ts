@@ -54,6 +54,8 @@ export class GatewaySession {
     { readonly at: number | undefined; readonly then: (answer: unknown) => void }
   >()
   #nextInternalCallId = FIRST_INTERNAL_CALL_ID
+  /** The gateway sent all unread frames after this time, in monotonic ms. */
+  #readUpTo: number
 
   constructor(node: string, channel: WorkerChannel, host: GatewaySessionHost, now: number) {
     this.node = node
@@ -61,6 +63,7 @@ export class GatewaySession {
     this.#host = host
     this.lastReceivedAt = now
     this.openedAt = now
+    this.#readUpTo = now
     channel.start({ frame: bytes => this.#onFrame(bytes), closed: () => host.ended(this, false) })
   }
 
@@ -94,6 +97,11 @@ export class GatewaySession {
     for (const { at } of this.#pendingCalls.values())
       if (at !== undefined) return Math.max(at, this.lastReceivedAt)
     return undefined
+  }
+
+  /** Returns the longest time for which an unread frame can have been in transit. */
+  staleMs(now: number): number {
+    return now - this.#readUpTo
   }
 
   flush(): void {
@@ -145,6 +153,7 @@ export class GatewaySession {
     const answer: unknown = JSON.parse(reader.utf8(JSON_BYTES_MAX))
     const pending = this.#pendingCalls.get(call)
     this.#pendingCalls.delete(call)
+    if (pending?.at !== undefined) this.#readUpTo = Math.max(this.#readUpTo, pending.at)
     pending?.then(isOk ? answer : undefined)
   }
 }

@@ -45,6 +45,7 @@ import {
 import type { Clock } from '../../../ports/clock.ts'
 import { AttemptReports, cloneOutcome } from '../../dispatch/attempt-reports.ts'
 import { DETACHED_RETENTION_MS } from '../../dispatch/detached-runs.ts'
+import type { GatewayCheck } from './gateway-check.ts'
 
 /**
  * Limits on the retained outcomes. Higher limits use more memory, but fewer runs of a busy client repeat when a node
@@ -74,6 +75,8 @@ export class ClientAttempt implements AttemptFields {
    * attempt on the second such reply.
    */
   wasDenied = false
+  /** The messages for the worker, while the attempt waits for the gateway check. */
+  withheld: ByteWriter | undefined = undefined
   reports: AttemptReports | undefined = undefined
   outcome: OutcomeMessage | undefined = undefined
   /** The size of the retained outcome and reports. */
@@ -137,6 +140,8 @@ export class ProxiedRuns {
   isHelloDue = false
   /** This relay's fraction of the process's bytes for retained outcomes. */
   retentionShare = 1
+  /** Undefined unless the session crosses a network. */
+  gatewayCheck: GatewayCheck | undefined
 
   constructor(
     clock: Pick<Clock, 'monotonic'>,
@@ -192,9 +197,15 @@ export class ProxiedRuns {
   }
 
   /** Aborts an attempt at the gateway's request, unless it has already ended. */
-  aborted(remoteHandle: number, reason: AbortReason): void {
+  aborted(remoteHandle: number, reason: AbortReason, toGateway: ByteWriter): void {
     const attempt = this.#attemptsByRemoteHandle.get(remoteHandle)
-    if (attempt !== undefined) this.#abort(attempt, reason)
+    if (attempt === undefined) return
+    const outcome = this.#endIfWithheld(attempt)
+    this.#abort(attempt, reason)
+    if (outcome === undefined) return
+    writeSingleOutcome(toGateway, remoteHandle, outcome)
+    this.#attemptsByRemoteHandle.delete(remoteHandle)
+    this.#onOutcomeSent(attempt, this.#clock.monotonic())
   }
 
   #relayRuns(reader: ByteReader, toGateway: ByteWriter): void {
@@ -202,9 +213,12 @@ export class ProxiedRuns {
     if (count > ITEMS_PER_MESSAGE_MAX)
       throw new CorruptBytes(`a message has ${count} runs (the limit is ${ITEMS_PER_MESSAGE_MAX})`)
     const toWorker = this.#toWorker
-    // Use a temporary buffer only if other messages must precede the runs.
+    const mustWait = this.gatewayCheck?.mustWait() === true
+    // Use a temporary buffer only if other messages must precede the runs, or if some runs may be withheld.
     const runs =
-      this.#traces.size + this.#annotations.size + this.#resumes.size === 0 ? toWorker : new ByteWriter(4096)
+      !mustWait && this.#traces.size + this.#annotations.size + this.#resumes.size === 0
+        ? toWorker
+        : new ByteWriter(4096)
     if (runs === toWorker) writeHead(toWorker, MESSAGE.runs, count)
     let begun = 0
     for (let i = 0; i < count; i++) {
@@ -228,16 +242,37 @@ export class ProxiedRuns {
         writeSingleOutcome(toGateway, handle, outcomeWithoutResult(0, 'unstarted'))
         continue
       }
-      const { number } = this.#trackNewAttempt(message)
-      begun++
-      runs.varuint(number)
-      runs.slice(reader.source, from, reader.position)
-      if (trace !== undefined) writeHead(toWorker, MESSAGE.trace, number).ascii(trace)
-      writeAnnotation(toWorker, MESSAGE.tenant, number, message.tenant)
-      writeAnnotation(toWorker, MESSAGE.meta, number, message.meta)
-      writeAnnotation(toWorker, MESSAGE.paidCosts, number, message.paidCosts)
+      const attempt = this.#trackNewAttempt(message)
+      if (attempt.fence !== undefined) this.#checkGateway(attempt, mustWait)
+      const { number, withheld } = attempt
+      const out = withheld ?? toWorker
+      if (trace !== undefined) writeHead(out, MESSAGE.trace, number).ascii(trace)
+      writeAnnotation(out, MESSAGE.tenant, number, message.tenant)
+      writeAnnotation(out, MESSAGE.meta, number, message.meta)
+      writeAnnotation(out, MESSAGE.paidCosts, number, message.paidCosts)
+      if (withheld === undefined) begun++
+      const list = withheld === undefined ? runs : writeHead(withheld, MESSAGE.runs, 1)
+      list.varuint(number)
+      list.slice(reader.source, from, reader.position)
     }
     if (runs !== toWorker && begun > 0) writeHead(toWorker, MESSAGE.runs, begun).bytes(runs.view())
+  }
+
+  #checkGateway(attempt: ClientAttempt, mustWait: boolean): void {
+    if (!mustWait) return this.gatewayCheck?.arrived()
+    attempt.withheld = new ByteWriter(256)
+    this.gatewayCheck?.arrived(() => {
+      if (attempt.withheld !== undefined) this.#toWorker.bytes(attempt.withheld.view())
+      attempt.withheld = undefined
+    })
+  }
+
+  /** If the worker has not received the attempt, ends the attempt as unstarted and returns that outcome. */
+  #endIfWithheld(attempt: ClientAttempt): OutcomeMessage | undefined {
+    if (attempt.withheld === undefined) return undefined
+    attempt.withheld = undefined
+    attempt.outcome = outcomeWithoutResult(0, 'unstarted')
+    return attempt.outcome
   }
 
   #trackNewAttempt(message: RunMessage): ClientAttempt {
@@ -292,8 +327,8 @@ export class ProxiedRuns {
     return [...byName.values()]
   }
 
-  #relayWorkflowUpdate({ number }: ClientAttempt, bytes: Uint8Array): void {
-    writeHead(this.#toWorker, MESSAGE.news, number).lenBytes(bytes)
+  #relayWorkflowUpdate({ number, withheld }: ClientAttempt, bytes: Uint8Array): void {
+    writeHead(withheld ?? this.#toWorker, MESSAGE.news, number).lenBytes(bytes)
   }
 
   // --- from the worker
@@ -359,8 +394,10 @@ export class ProxiedRuns {
     const running = [...this.#openAttempts.values()].filter(({ outcome }) => outcome === undefined)
     const outcomes = new ByteWriter()
     outcomes.varuint(running.length)
-    for (const { number, reports } of running) {
-      const mayHaveBegun = !reportsStarts || (reports?.startedAt ?? 0) > 0
+    for (const attempt of running) {
+      const { number, reports } = attempt
+      const wasWithheld = this.#endIfWithheld(attempt) !== undefined
+      const mayHaveBegun = !wasWithheld && (!reportsStarts || (reports?.startedAt ?? 0) > 0)
       copyOutcome(
         outcomes,
         number,
@@ -410,6 +447,7 @@ export class ProxiedRuns {
       if (!this.#gatewayReconciles) this.abandon(attempt, 'elsewhere')
     }
     this.#gatewayReconciles = false
+    this.gatewayCheck = undefined
     this.#traces.clear()
     this.#resumes.clear()
     this.#costQueries.clear()
@@ -417,6 +455,7 @@ export class ProxiedRuns {
   }
 
   #detach(attempt: ClientAttempt): void {
+    this.#endIfWithheld(attempt)
     this.#attemptsByRemoteHandle.delete(attempt.remoteHandle)
     attempt.remoteHandle = NO_REMOTE_HANDLE
     attempt.since = this.#clock.monotonic()
@@ -456,7 +495,8 @@ export class ProxiedRuns {
    */
   close(toGateway: ByteWriter): void {
     for (const attempt of this.#openAttempts.values()) {
-      if (attempt.remoteHandle !== NO_REMOTE_HANDLE && attempt.fence === undefined)
+      const wasWithheld = this.#endIfWithheld(attempt) !== undefined
+      if (attempt.remoteHandle !== NO_REMOTE_HANDLE && (attempt.fence === undefined || wasWithheld))
         writeSingleOutcome(toGateway, attempt.remoteHandle, outcomeWithoutResult(0, 'unstarted'))
       this.#abort(attempt, 'closing')
     }

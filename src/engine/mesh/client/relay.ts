@@ -23,6 +23,7 @@ import {
 import { ABORT_REASONS, type Hello, SHUTDOWN_HANDLE } from '../../../model/wire/worker-protocol.ts'
 import type { Clock, Timer } from '../../../ports/clock.ts'
 import type { WorkerChannel } from '../../../ports/worker-channel.ts'
+import { GatewayCheck } from './gateway-check.ts'
 import { type GatewayResponse, GatewaySession } from './gateway-session.ts'
 import { HeldPermits } from './held-permits.ts'
 import { type PendingRequest, PendingRequests } from './pending-requests.ts'
@@ -230,7 +231,7 @@ export class Relay {
     if (session === undefined || this.#isSwitching || this.#state !== 'open') return
     this.#isSwitching = true
     this.#sendHello()
-    session.ping(undefined, () => {
+    session.ping(this.#clock.monotonic(), () => {
       // The other gateway may have begun to close in the meantime.
       this.#isSwitching = this.#host.hasOther(session.node)
       if (this.#isSwitching) this.#isGatewayClosing = true
@@ -251,6 +252,7 @@ export class Relay {
     this.#isGatewayClosing = false
     this.#isSwitching = false
     this.#isHosted = isHosted === true
+    this.#runs.gatewayCheck = this.#isHosted ? undefined : new GatewayCheck(this.#clock, session)
     this.#host.greet(session)
     this.#sendHello()
     this.#permits.claimIn(session)
@@ -281,6 +283,7 @@ export class Relay {
       }
     },
     frameReceived: (session: GatewaySession): void => {
+      this.#runs.gatewayCheck?.frameReceived()
       if (this.#isGatewayClosing && this.#session === session) this.failOver(session, 'the node is closing')
       this.flush()
     },
@@ -383,7 +386,7 @@ export class Relay {
     const reason = ABORT_REASONS[reader.u8()]
     if (reason === undefined)
       throw new CorruptBytes(`unknown abort reason for the attempt with handle ${handle}`)
-    if (handle !== SHUTDOWN_HANDLE) this.#runs.aborted(handle, reason)
+    if (handle !== SHUTDOWN_HANDLE) this.#runs.aborted(handle, reason, session.out)
     // If there is no other gateway, stay with the closing one, which still accepts outcomes.
     else if (this.#host.hasOther(session.node)) this.#isGatewayClosing = true
   }

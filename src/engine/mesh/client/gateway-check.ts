@@ -1,0 +1,58 @@
+/**
+ * The client's counterpart of dispatch/owner-check.ts. A stalled connection can deliver an at-most-once or exactly-once
+ * run after its cancellation was acknowledged, so such a run waits until the connection is known to be current.
+ *
+ * A session delivers messages in order. The response to a recent call therefore proves that every older abort has
+ * arrived. While strict runs keep arriving, pings renew that proof in advance, and no run waits.
+ * Tested by test/engine/mesh/client/delayed-runs.test.ts.
+ */
+
+import type { Clock } from '../../../ports/clock.ts'
+import type { GatewaySession } from './gateway-session.ts'
+
+/** A run starts immediately if it cannot have been in transit for longer. A lower value needs more pings. */
+const STALE_MS_MAX = 500
+/** Runs must still start over a link that is always slow, so a run waits for at most this many new pings. */
+const PINGS_MAX = 2
+
+export class GatewayCheck {
+  readonly #clock: Pick<Clock, 'monotonic'>
+  readonly #session: GatewaySession
+  /** In order of arrival. */
+  #waiting: Array<{ readonly lastPing: number; readonly start: () => void }> = []
+  #sentPings = 0
+  #answeredPings = 0
+  #hasNewRuns = false
+
+  constructor(clock: Pick<Clock, 'monotonic'>, session: GatewaySession) {
+    this.#clock = clock
+    this.#session = session
+  }
+
+  /** Whether a strict run that arrives now must wait. */
+  mustWait(): boolean {
+    return this.#waiting.length > 0 || this.#session.staleMs(this.#clock.monotonic()) > STALE_MS_MAX
+  }
+
+  /** Reports the arrival of a strict run. Pass `start` if the run waits. */
+  arrived(start?: () => void): void {
+    this.#hasNewRuns = true
+    if (start !== undefined) this.#waiting.push({ lastPing: this.#sentPings + PINGS_MAX, start })
+  }
+
+  /** Starts the runs whose wait is over. Call it after a whole frame, in which aborts follow the responses. */
+  frameReceived(): void {
+    if (!this.#hasNewRuns && this.#waiting.length === 0) return
+    this.#hasNewRuns = false
+    const now = this.#clock.monotonic()
+    const staleMs = this.#session.staleMs(now)
+    const ready = this.#waiting.filter(
+      ({ lastPing }) => staleMs <= STALE_MS_MAX || lastPing <= this.#answeredPings,
+    )
+    this.#waiting = this.#waiting.slice(ready.length)
+    for (const { start } of ready) start()
+    if (staleMs <= STALE_MS_MAX / 2 || this.#sentPings > this.#answeredPings) return
+    this.#sentPings++
+    this.#session.ping(now, () => this.#answeredPings++)
+  }
+}

@@ -1,0 +1,68 @@
+/** A client does not start a strict run that a stalled connection delivers after its cancellation. */
+
+import { expect, test, vi } from 'vitest'
+import { GatewaySession } from '../../../../src/engine/mesh/client/gateway-session.ts'
+import type { Guarantee } from '../../../../src/model/task/policy.ts'
+import type { FixtureNode } from '../fixture.ts'
+import { ClientWorld, type WorldClient } from './world.ts'
+
+async function stallRun(guarantee: Guarantee) {
+  const world = new ClientWorld(1, 'lone')
+  const { bed } = world
+  await world.start(1)
+  await bed.advance(1000)
+  const node = bed.nodes[0] as FixtureNode
+  const heal = bed.switch.partition([(world.clients[0] as WorldClient).host], [node.host])
+  const { id } = world.schedule({ name: 'work', guarantee, ms: 100 })
+  await bed.advance(600)
+  const runs = () => bed.done(node.api.runs(id))
+  expect(await runs()).toMatchObject([{ state: 'running' }])
+  return { bed, entries: world.entries, node, id, heal, runs }
+}
+
+test.each(['at-most-once', 'exactly-once'] as const)('a cancelled %s run does not start', async guarantee => {
+  const { bed, entries, node, id, heal } = await stallRun(guarantee)
+  expect(await bed.done(node.api.cancel(id))).toBe(true)
+  heal()
+  await bed.advance(5000)
+  expect(entries.length).toBe(0)
+  expect(node.engine.status.runs.running).toBe(0)
+})
+
+test.each(['responds', 'crashes', 'stops'])(
+  'a delayed at-most-once run starts once if its node %s',
+  async next => {
+    const { bed, entries, node, heal, runs } = await stallRun('at-most-once')
+    using staleMs = vi.spyOn(GatewaySession.prototype, 'staleMs')
+    heal()
+    await bed.clock.runUntil(() => staleMs.mock.calls.length > 0, 5000)
+    expect(entries.length).toBe(0)
+    if (next === 'crashes') node.crash()
+    if (next === 'stops') await node.stop()
+    if (next !== 'responds') await bed.restart(node)
+    await bed.advance(20_000)
+    expect(entries.length).toBe(1)
+    expect(await runs()).toMatchObject([{ state: 'completed', attempt: 1 }])
+  },
+)
+
+test('a stream of strict runs does not need a round trip for each run', async () => {
+  const world = new ClientWorld(1, 'lone')
+  await world.start(1)
+  using ping = vi.spyOn(GatewaySession.prototype, 'ping')
+  for (let i = 0; i < 50; i++) {
+    world.schedule({ name: 'work', guarantee: 'exactly-once', ms: 0 })
+    await world.bed.advance(20)
+  }
+  await world.bed.advance(100)
+  expect(world.entries.length).toBe(50)
+  expect(ping.mock.calls.length).toBeLessThan(10)
+})
+
+test('strict runs start although every round trip is slow', async () => {
+  using _ = vi.spyOn(GatewaySession.prototype, 'staleMs').mockReturnValue(1000)
+  const { bed, entries, heal } = await stallRun('exactly-once')
+  heal()
+  await bed.advance(3000)
+  expect(entries.length).toBe(1)
+})
