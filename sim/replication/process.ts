@@ -148,6 +148,10 @@ export class Process implements ReplicaRecords, FollowUpHost {
     return this.world.agenda.now
   }
 
+  learnActor(startId: Uint8Array): number {
+    return this.world.actors.learn(startId)
+  }
+
   nameOf(actor: number): string {
     return this.world.actors.nameOf(actor)
   }

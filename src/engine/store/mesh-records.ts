@@ -209,6 +209,10 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     })
   }
 
+  learnActor(startId: Uint8Array): number {
+    return this.#actors.learn(startId)
+  }
+
   nameOf(actor: number): string {
     return this.#actors.nameOf(actor)
   }

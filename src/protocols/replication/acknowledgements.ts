@@ -63,20 +63,36 @@ export class Acknowledgements {
 
   /** Calls `done` once enough replicas have the change. Returns a function that cancels the wait. */
   wait(dot: Dot, copies: AckLevel, done: AckCallback): () => void {
-    const { actor, n } = dot
+    const waiting = { actor: dot.actor, n: dot.n, copies, done }
+    this.#addWait(waiting)
+    return () => this.#cancelWait(waiting)
+  }
+
+  /** Makes the callers that wait for one change wait for another change instead. */
+  redirect(from: Dot, to: Dot): void {
+    const all = [...this.#queues.values()].flatMap(({ actor, waiting }) =>
+      actor === from.actor ? waiting : [],
+    )
+    for (const waiting of all.filter(({ n }) => n === from.n)) {
+      this.#cancelWait(waiting)
+      this.#addWait(Object.assign(waiting, to))
+    }
+  }
+
+  #addWait(waiting: WaitingChange): void {
+    const { actor, n, copies } = waiting
     const key = `${copies} ${actor}`
     let queue = this.#queues.get(key)
     if (queue === undefined) {
       queue = { actor, copies, waiting: [] }
       this.#queues.set(key, queue)
     }
-    const waiting = { actor, n, copies, done }
     queue.waiting.splice(upperBound(queue.waiting, n), 0, waiting)
     this.#length++
-    return () => this.#cancelWait(key, waiting)
   }
 
-  #cancelWait(key: string, waiting: WaitingChange): void {
+  #cancelWait(waiting: WaitingChange): void {
+    const key = `${waiting.copies} ${waiting.actor}`
     const queue = this.#queues.get(key)
     if (queue === undefined) return
     let i = upperBound(queue.waiting, waiting.n) - 1

@@ -56,6 +56,8 @@ export interface RecordHead {
 /** Access to the task records (engine/store/mesh-records.ts). */
 export interface ReplicaRecords {
   nameOf(actor: number): string
+  /** Returns the actor number of a start ID, and assigns a number to an unknown one. */
+  learnActor(startId: Uint8Array): number
   /** True if no caller awaits the pending writes, so they are delayed to be batched with later ones. */
   readonly isLazy: boolean
   /** Calls back once everything journaled so far is synced. */

@@ -308,9 +308,13 @@ test('trace 63: a copy contains only changes that its source has synced', () => 
 
 // Trace 64 (rule 8). Like trace 63, but the source's disk is destroyed during the copy. The receiver has the record,
 // but never gets a version vector that covers it.
-test.each([false, true])(
-  'trace 64: a change known only from a copied record is replicated (replaced: %s)',
-  isReplaced => {
+test.each([
+  [false, 0],
+  [true, 0],
+  [false, 300],
+])(
+  'trace 64: a change known only from a copied record is replicated (replaced: %s, earlier missing changes: %i)',
+  (isReplaced, missingCount) => {
     const bed = new ReplicationFixture({ seed: 3, stores: 4 }, { treeMs: 2000 })
     const [a, , c] = [...bed.list()] as [string, string, string]
     const spare = spareOf(bed)
@@ -325,6 +329,11 @@ test.each([false, true])(
     }
     bed.crash(c)
     for (let i = 0; i < 300 && !bed.list().includes(spare); i++) bed.pass(20)
+    // The callers of the missing changes do not retry.
+    bed.world.clients.retryMs = 600_000
+    for (let i = 0; i < missingCount; i++)
+      bed.world.clients.call('create', `u${i}`, a, { at: bed.inMs(60_000) })
+    if (missingCount > 0) bed.pass(30)
     bed.world.clients.retryMs = 9000
     const op = bed.world.clients.call('create', 'a0', a, { at: bed.inMs(600) })
     bed.pass(30)
@@ -347,7 +356,9 @@ test.each([false, true])(
     expect(op.answeredAt).toBeNaN()
     expect(bed.answered(op, 12_000).outcome).toBe('done')
     expect(bed.starts('a0')).toEqual([owner])
-    expect(replicaOf(bed, owner).applied.coversAll(dots)).toBe(true)
+    expect(replicaOf(bed, owner).applied.coversAll(dots)).toBe(missingCount === 0)
+    const holders = bed.list().filter(store => bed.site(store).process?.records.get(0, 'a0') !== undefined)
+    if (missingCount > 0) expect(holders.length).toBeGreaterThanOrEqual(2)
   },
 )
 

@@ -7,6 +7,10 @@
  * change as applied, and its missing predecessors as holes. The change is in no send log, so the other replicas copy
  * the range. If the sender returns, its copy fills the holes.
  *
+ * A vector lists each hole, so it cannot express a long gap. The owner then applies a marker instead: the only change of
+ * an actor that is derived from the orphan's dot. A marker spreads only with a copy of the range, so a replica that
+ * confirms the marker has also received the record. Callers wait for the marker, and the orphan stays uncovered.
+ *
  * A later generation of the task can replace the record before the search, so the dots of copied records are also
  * remembered in memory.
  *
@@ -15,13 +19,14 @@
  * are never repeated, because the holder of an epoch has every committed change.
  */
 
-import type { Dot } from '../../../model/task/versions.ts'
+import { hash32 } from '../../../lib/hash.ts'
+import { type Dot, START_ID_BYTES } from '../../../model/task/versions.ts'
 import { walkPages } from './range-copy.ts'
 import type { Replica } from './replica.ts'
 
 /**
  * A change that arrived only inside a copied record is marked as applied only if at most this many earlier changes of
- * its writer are missing.
+ * its writer are missing. Otherwise, it gets a marker.
  */
 const MISSING_PREDECESSORS_MAX = 256
 /** Maximum changes searched for concurrently. Others are searched for when their callers retry. */
@@ -30,6 +35,8 @@ const AWAITED_CHANGES_MAX = 64
 const COPIED_CHANGES_MAX = 1024
 /** Maximum lost changes that are remembered. Older ones are searched for again. */
 const LOST_CHANGES_MAX = 1024
+/** Maximum markers that are remembered. Older ones are derived again after a delay. */
+const MARKERS_MAX = 1024
 const PAGE_SIZE = 256
 
 export class OrphanedChanges {
@@ -38,6 +45,8 @@ export class OrphanedChanges {
   readonly #awaitedChanges = new Map<string, Dot & { readonly since: number }>()
   #copiedChanges: Dot[] = []
   #lostChanges: Dot[] = []
+  /** The applied markers, by orphan. */
+  readonly #markers = new Map<string, Dot>()
   #isSearching = false
 
   constructor(replica: Replica) {
@@ -49,7 +58,16 @@ export class OrphanedChanges {
   }
 
   isLost(dot: Dot): boolean {
-    return has(this.#lostChanges, dot) && !this.#replica.applied.covers(dot.actor, dot.n)
+    return (
+      has(this.#lostChanges, dot) &&
+      !this.#replica.applied.covers(dot.actor, dot.n) &&
+      this.markerOf(dot) === undefined
+    )
+  }
+
+  /** Returns the marker whose replication proves the replication of this change, if there is one. */
+  markerOf({ actor, n }: Dot): Dot | undefined {
+    return this.#markers.size === 0 ? undefined : this.#markers.get(`${actor} ${n}`)
   }
 
   /** Records that a caller awaits the replication of this change. */
@@ -90,7 +108,7 @@ export class OrphanedChanges {
       ({ since }) => now - since >= parts.options.resendMs * 2,
     )
     for (const dot of late.toSorted((a, b) => a.n - b.n))
-      if (has(this.#copiedChanges, dot)) this.#markApplied(dot)
+      if (has(this.#copiedChanges, dot) || this.#hasAppliedMarker(dot)) this.#markApplied(dot)
     if (late.length > 0) this.#search(late)
   }
 
@@ -123,14 +141,40 @@ export class OrphanedChanges {
     this.#lostChanges = [...this.#lostChanges, ...lost].slice(-LOST_CHANGES_MAX)
   }
 
-  #markApplied({ actor, n }: Dot): void {
+  #markApplied(dot: Dot): void {
     const { applied, parts } = this.#replica
-    if (applied.covers(actor, n) || n - applied.of(actor) > MISSING_PREDECESSORS_MAX) return
+    if (applied.covers(dot.actor, dot.n)) return
+    const { actor, n } = this.#needsMarker(dot) ? this.#redirectToMarker(dot) : dot
     this.#replica.mergeCopiedVector(applied.withSingleChange(actor, n), parts.host.clock.monotonic())
     parts.touch(this.#replica)
   }
 
+  #needsMarker({ actor, n }: Dot): boolean {
+    return n - this.#replica.applied.of(actor) > MISSING_PREDECESSORS_MAX
+  }
+
+  /** An earlier owner or process may have applied the marker. */
+  #hasAppliedMarker(dot: Dot): boolean {
+    return this.#needsMarker(dot) && this.#replica.applied.coversAll([this.#deriveMarker(dot)])
+  }
+
+  #redirectToMarker(dot: Dot): Dot {
+    const marker = this.#deriveMarker(dot)
+    if (this.#markers.size >= MARKERS_MAX) this.#markers.clear()
+    this.#markers.set(`${dot.actor} ${dot.n}`, marker)
+    this.#replica.acks.redirect(dot, marker)
+    return marker
+  }
+
+  #deriveMarker({ actor, n }: Dot): Dot {
+    const { records } = this.#replica.parts.host
+    const name = `${records.nameOf(actor)} ${n}`
+    const startId = Uint8Array.from({ length: START_ID_BYTES }, (_, i) => hash32(`${i} ${name}`, i))
+    return { actor: records.learnActor(startId), n: 1 }
+  }
+
   clear(): void {
+    this.#markers.clear()
     this.#lostChanges = []
     this.#copiedChanges = []
     this.#awaitedChanges.clear()

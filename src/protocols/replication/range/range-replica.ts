@@ -353,8 +353,9 @@ export class RangeReplica implements Replica {
 
   /** Calls `done` when the change reaches the given acknowledgement level. Returns a function that cancels the wait. */
   acknowledge(dot: Dot, copies: AckLevel, done: AckCallback): () => void {
-    const cancel = this.acks.wait(dot, copies, done)
-    this.orphans.noteAwaited(dot)
+    const awaited = this.orphans.markerOf(dot) ?? dot
+    const cancel = this.acks.wait(awaited, copies, done)
+    this.orphans.noteAwaited(awaited)
     this.parts.touch(this)
     return cancel
   }

@@ -97,6 +97,7 @@ export interface Replica {
     apply(batch: ChangeBatch, defers: boolean): void
   }
   readonly contentCheck: { archiveIfRetained(head: RecordHead): void }
+  readonly acks: { redirect(from: Dot, to: Dot): void }
   readonly orphans: { adopted(dots: readonly Dot[]): void }
   readonly rejoin: { onResponse(from: string, response: ReplicaStateMessage): void }
   readonly handover: {
