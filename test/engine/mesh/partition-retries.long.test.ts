@@ -16,7 +16,7 @@ const on = <T>({ api }: FixtureNode, call: (node: Node) => Promise<T>) => bed.do
 let received: unknown[] | undefined
 
 async function start(size: number, replicas = 3, options: MeshFixtureOptions = {}): Promise<void> {
-  bed = new MeshFixture(size, { routed: true, replicas, ...options })
+  bed = new MeshFixture(size, { routed: true, replicas, partitions: 'available', ...options })
   received = undefined
   bed.handle('work')
   bed.handle('child', (_, node) => node.sleep(40_000))
@@ -338,7 +338,7 @@ test.each([
   ['completes', 'changes'],
   ['completes', 'records'],
 ])('children are cancelled if the other side %s their parent, in a merge of %s', async (end, exchanged) => {
-  bed = new MeshFixture(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true, partitions: 'available' })
   bed.handle('endless', run => run.waitFor('never'))
   bed.handle('parent', async (run, node) => {
     await run.sleep('12s')
