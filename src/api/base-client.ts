@@ -8,7 +8,7 @@ import { memoryBudget } from '../adapters/system/memory-budget.ts'
 import { startProbe, type WatchdogSettings } from '../adapters/watchdog/probe.ts'
 import { handlerNameOf } from '../engine/events/event-types.ts'
 import { TaskCallSequencer } from '../engine/requests/call-order.ts'
-import { CarillonError, isCarillonError } from '../errors.ts'
+import { CarillonError } from '../errors.ts'
 import { printable } from '../lib/text.ts'
 import type { DefinitionInput } from '../model/task/definition.ts'
 import { idOfKey } from '../model/task/derived-ids.ts'
@@ -256,12 +256,9 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       { worker: this.#worker, handlerWorkers: parts.handlerWorkers, permits, engineCalls, clock },
       { ...options, ...kind },
     )
-    const task = (id: string, signal: AbortSignal | undefined): Promise<TaskView | null> =>
-      this.task(id, { signal }).catch((error: unknown) => {
-        // An owner that may lack the task names itself. It can still accept the new definition.
-        if (isCarillonError(error, 'NOT_OWNER') && error.owner !== undefined) return null
-        throw error
-      })
+    // An owner that may lack a task still accepts its definition, so the lookups for schedule() must not fail there.
+    const task = async (id: string, signal: AbortSignal | undefined): Promise<TaskView | null> =>
+      (await sender.query('task', { id, isBestEffort: true }, { signal })).task
     const when = new DependencyScheduler({ clock, task, order })
     this.#scheduling = new Scheduling({
       ...{ engineCalls, readinessGate: readyWait, clock },
@@ -272,7 +269,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
         tasks: () => this.tasks(),
         calendars: () => this.calendars.list(),
       }),
-      task: (id, call) => this.task(id, call),
+      task: (id, call) => task(id, call?.signal),
       status: call => this.status(call),
     })
     this.bulk = new BulkCalls({

@@ -35,12 +35,12 @@ export type CallHandlers = {
 export function callHandlers(parts: CallsParts, services: CallServices): CallHandlers {
   return {
     // Tasks
-    task: ({ id }) =>
+    task: ({ id, isBestEffort }) =>
       readTask(
         parts,
         id,
         () => services.details.task(id),
-        ({ task }) => task === null,
+        ({ task }) => task === null && isBestEffort !== true,
       ),
     runs: ({ id, limit }) => readTask(parts, id, () => services.details.runs(id, limit)),
     logs: async ({ id }) => ({

@@ -184,7 +184,13 @@ export const CALLS = {
   ),
 
   // --- Queries about one task.
-  task: defineTaskQuery({}, answer<{ task: TaskView | null }>()),
+  task: defineTaskQuery(
+    {
+      /** If true, an owner that may lack the task responds with null instead of an error. */
+      isBestEffort: optional(isBoolean),
+    },
+    answer<{ task: TaskView | null }>(),
+  ),
   /** Returns a task's unfinished and retained runs, newest first. */
   runs: defineTaskQuery({ limit: isNumber }, answer<{ runs: readonly RunView[] }>()),
   /** Waits until the task or run has finished, and returns the run. */
