@@ -147,6 +147,12 @@ describe.each([
       node.schedule(ids('load').map(id => ({ id: `report-${id}`, name: 'work', when: { all: [id] } }))),
     )
     await on(other, node => node.schedule(ids('load').map(id => ({ id, name: 'work' }))))
+    await bed.advance(1000)
+    // A replacement renews the subscription after the completion.
+    for (const id of ids('load').slice(6))
+      await on(one, node =>
+        node.schedule({ id: `report-${id}`, name: 'work', when: { all: [id] }, payload: 2 }),
+      )
     await heal()
     const reports = bed.entered.filter(({ task }) => task.startsWith('report'))
     expect(new Set(reports.map(({ task }) => task)).size).toBe(12)

@@ -60,6 +60,8 @@ import {
 const UNMATCHED_RETENTION_MS = 86_400_000
 /** The delay before rechecking a task that failed to load, or a strict task that this node does not own yet. */
 const RECHECK_DELAY_MS = 1000
+/** The delay before rechecking a renewed subscription that is retained for unreachable nodes. */
+const RENEWED_RECHECK_MS = 10_000
 const ERROR_LENGTH_MAX = 500
 const NO_MARKERS: readonly Uint8Array[] = Object.freeze([])
 
@@ -247,9 +249,10 @@ export class TaskDependencies {
     const { record, state, endedAt, actor, n, body } = run
     if (state !== 'completed' || isStrict(record.definition.policy)) return NO_MARKERS
     if (copy?.receiver.covers(actor, n) === true) return NO_MARKERS
-    const subscriptions = latestSubscriptions(this.#markers.of(awaitedIdOf(record))).filter(
-      subscription => subscription.at < endedAt && copy?.sender.coversAll(subscription.record.dots) !== true,
-    )
+    const marks = this.#markers.of(awaitedIdOf(record))
+    const subscriptions = latestSubscriptions(
+      marks.filter(({ kind, at }) => kind === 'leaves' || at < endedAt),
+    ).filter(subscription => copy?.sender.coversAll(subscription.record.dots) !== true)
     // Omit the completion markers that the other node did write. They replicate before the completion itself, so the
     // request log already has them.
     return this.markersForEnd(run, state, endedAt, body, subscriptions).filter(bytes => {
@@ -316,7 +319,12 @@ export class TaskDependencies {
   #dropStaleSubscriptions(subscriptions: readonly StoredMarker[]): void {
     const latest = new Set(latestSubscriptions(subscriptions))
     const former = subscriptions.filter(mark => !latest.has(mark))
-    for (const { record } of former) this.#lifecycle.expiry.drop(record)
+    for (const mark of former) {
+      // The other side of a partition reports its completions only back to the subscriptions that it receives.
+      if (this.#parts.ownership().mayLackChanges(mark.record.range) && isFirstOfRenewals(mark, subscriptions))
+        this.#checkLater(mark.to, RENEWED_RECHECK_MS)
+      else this.#lifecycle.expiry.drop(mark.record)
+    }
     for (const mark of latest) {
       if (mark.kind === 'waits') continue
       if (former.some(({ from }) => from === mark.from)) this.#lifecycle.expiry.drop(mark.record)
@@ -491,4 +499,13 @@ function latestSubscriptions(marks: readonly StoredMarker[]): StoredMarker[] {
     if (order > 0 || (order === 0 && mark.kind === 'leaves')) latest.set(mark.from, mark)
   }
   return [...latest.values()]
+}
+
+/** Returns true if all other subscriptions of the marker's task only renew this one. */
+function isFirstOfRenewals({ from, stamp }: Marker, subscriptions: readonly Marker[]): boolean {
+  return subscriptions
+    .filter(each => each.from === from)
+    .every(
+      each => each.kind === 'waits' && each.stamp[0] === stamp[0] && compareStamps(each.stamp, stamp) >= 0,
+    )
 }
