@@ -13,6 +13,7 @@
 
 import type { ByteReader, ByteWriter } from '../../lib/bytes.ts'
 import { bytesOfBody, isChunked } from './steps/chunks.ts'
+import { Divergence, haveDifferentResults } from './steps/divergence.ts'
 import {
   awaitedChildrenOf,
   compareEntries,
@@ -97,6 +98,12 @@ export class Steps {
   #consumedBeforeRestart: ReadonlySet<number> | undefined
   /** Caches `readyAt`. Undefined means that it must be recomputed. */
   #readyAt: number | undefined
+  #divergence: Divergence | undefined
+
+  /** Set if a merge has met different results of one call. Not persisted. */
+  get divergence(): Divergence | undefined {
+    return this.#divergence
+  }
 
   get size(): number {
     return this.#entries.size
@@ -395,6 +402,7 @@ export class Steps {
   merge(other: Steps, laterIncludesEarlier = false): void {
     const { generation } = this
     if (other.generation === generation) {
+      this.#trackDivergence(other)
       for (const entry of other.values()) this.take(entry)
       if (generation > 0 && other.get('begin', NOTE.received) !== undefined) this.#pruneRetiredMessages()
       return
@@ -416,6 +424,15 @@ export class Steps {
     this.#pruneRetiredMessages()
   }
 
+  #trackDivergence(other: Steps): void {
+    for (const [id, remote] of other.#entries) {
+      const local = this.#entries.get(id)
+      if (!haveDifferentResults(remote, local)) continue
+      this.#divergence ??= new Divergence(this.values())
+      this.#divergence.add(local, remote)
+    }
+  }
+
   #pruneRetiredMessages(): void {
     if (this.incomingCount <= RETIRED_MESSAGES_MAX) return
     const earlier = [...this.values()].filter(
@@ -435,6 +452,7 @@ export class Steps {
     this.#entries.clear()
     this.#unjournaled = []
     this.#highestOrder = 0
+    this.#divergence = undefined
     this.#consumedBeforeRestart = undefined
     this.#openEntries = this.#inboxes = this.#childCounts = this.#receipts = this.#readyAt = undefined
   }

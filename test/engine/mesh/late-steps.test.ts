@@ -120,6 +120,26 @@ test('a step is undone although the cleanup that knew it loses the merge', async
   expect(undone).toEqual(['charge', 'pack'])
 })
 
+test.each([0, 1])(
+  'a step is undone although it followed a result that loses the merge (node %i)',
+  async number => {
+    const { undone, book } = ledger()
+    const { bed } = await cutOff(2, async (run, node) => {
+      await run.sleep('60s')
+      const isInStock = await run.step(
+        'check',
+        () => node.number === number && node.sleep(1000).then(() => true),
+      )
+      if (!isInStock) outOfStock()
+      await book(run, 'ship')
+      await run.waitFor('never')
+    })
+    await bed.advance(70_000)
+    await bed.heal()
+    expect(undone).toEqual(['ship'])
+  },
+)
+
 function outOfStock(): never {
   throw new NonRetryableError('out of stock')
 }

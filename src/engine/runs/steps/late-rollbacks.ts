@@ -13,6 +13,7 @@ import { cleanUpIdOf, lateCleanUpIdOf } from '../../../model/task/derived-ids.ts
 import { runIdOf } from '../../../model/task/ids.ts'
 import type { Run } from '../../../model/task/record.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
+import { haveDifferentResults } from '../../../model/task/steps/divergence.ts'
 import { STEP_ENTRY_DEFAULTS, type StepEntry } from '../../../model/task/steps/entries.ts'
 import { isCleanUp, isCoverageNote, NOTE, noteEntry, noteOf } from '../../../model/task/steps/notes.ts'
 import {
@@ -72,7 +73,9 @@ export class LateRollbacks {
     const { of, steps } = report
     const { runs } = await readStoredRuns(store, of.task)
     const own = runs.find(({ life, run }) => life === of.life && run.instant === of.instant)
-    if (own?.run.steps?.generation === steps.generation) steps.merge(own.run.steps)
+    // The replay reaches the late steps only with the sender's results.
+    for (const entry of own?.run.steps?.generation === steps.generation ? own.run.steps.values() : [])
+      if (!haveDifferentResults(entry, steps.get(entry.kind, entry.key))) steps.take(entry)
     const earlier = await this.#readCleanUps(report)
     await store.loadForEngine([of.task, ...earlier.runs.map(({ id }) => id)])
     const range = store.rangeOf(of.task)
@@ -123,12 +126,14 @@ export class LateRollbacks {
     }
   }
 
-  /** A running attempt would not see the steps, so the report waits for its end. */
+  /** The report waits for the end of a cleanup that is running or has other results, because it would miss the steps. */
   #join(id: string, steps: Steps, late: readonly StepEntry[]): LiveRecord | undefined {
     const [cleanUp] = this.#parts.store.inMemory(id)?.runs ?? []
     const own = cleanUp?.steps
     if (cleanUp === undefined || own === undefined) return undefined
     if (cleanUp.state === 'running' || !cleanUp.record.isOpen(cleanUp)) return undefined
+    if ([...steps.values()].some(entry => haveDifferentResults(entry, own.get(entry.kind, entry.key))))
+      return undefined
     const added = entriesToUndo(steps, late).filter(
       ({ kind, key }) => own.get(kind === 'undo' ? 'step' : kind, key)?.state !== 'done',
     )

@@ -112,8 +112,12 @@ export class LateSteps {
   async #report(run: LiveRun): Promise<boolean> {
     const { host, now } = this.#parts
     const steps = this.#stepsOf(run)
-    if (run.state === 'completed' || uncoveredSteps(steps).length === 0) return true
-    const entries = [...steps.values()].filter(({ kind }) => kind !== 'message')
+    const [late] = uncoveredSteps(steps)
+    if (run.state === 'completed' || late === undefined) return true
+    const isLocal = this.#afterAbort.get(run)?.get('step', late.key) !== undefined
+    const entries = [...steps.values()]
+      .filter(({ kind }) => kind !== 'message')
+      .map(entry => run.steps?.divergence?.seenBy(late, entry, isLocal) ?? entry)
     const message = { now: now(), number: 0, generation: steps.generation, entries, children: [], tried: [] }
     const request: CallRequest<'late-steps'> = {
       method: 'late-steps',
