@@ -56,6 +56,7 @@ export interface Ownership {
   catchUpWithReplicas(range: number): () => CatchUpState
   /** True if a member is unreachable, or if both sides of an undetected partition would decide. */
   readonly mayHaveRivalOwner: boolean
+  readonly hasUnreachableMember: boolean
   /** Returns the error for a change to a named task, which needs both `mayDecide` and a write quorum. */
   decisionRejection(range: number): CarillonError | undefined
   /** Returns the error for a user's change while this node cannot reach a write quorum. */
@@ -92,6 +93,7 @@ export const STANDALONE_OWNERSHIP: Ownership = {
   mayDecide: () => true,
   catchUpWithReplicas: () => () => 'done',
   mayHaveRivalOwner: false,
+  hasUnreachableMember: false,
   decisionRejection: () => undefined,
   quorumRejection: () => undefined,
   mayLackChanges: () => false,

@@ -235,6 +235,10 @@ export class Owners implements Ownership {
     return this.isPrimary && this.#parts.replication()?.replica(range)?.rejoin.isPending !== true
   }
 
+  get hasUnreachableMember(): boolean {
+    return this.#parts.contact.hasUnreachableMember
+  }
+
   get mayHaveRivalOwner(): boolean {
     const { contact, primacy } = this.#parts
     return contact.canDiverge && (primacy.isUnconditional || contact.hasUnreachableMember)
