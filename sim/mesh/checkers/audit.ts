@@ -9,6 +9,8 @@ import type { FailureKind } from '../../failures.ts'
 import { newTaskLog } from '../../history.ts'
 import { type AuditedTask, acksOf, type Invocation, type ReportedEnd } from '../audit/audit-history.ts'
 import type { MeshHistory } from '../history.ts'
+import type { MeshPlan } from '../planner.ts'
+import { decidesOnBothSides } from './fault-queries.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
 import {
   describeEnd,
@@ -21,6 +23,7 @@ import { formatTimeline, mayBeDelayedByClockReset, replyLines } from './task-log
 
 interface TaskObservations {
   readonly history: MeshHistory
+  readonly plan: MeshPlan
   readonly task: AuditedTask
   /** The invocations of the task itself, without its children and follow-ups. */
   readonly own: readonly Invocation[]
@@ -185,9 +188,9 @@ function* triggerViolations({ history, task, own, endsOf }: TaskObservations): I
 
 /**
  * An acknowledged creation, pause, cancellation or skip of a recurring task stays in effect when the creation is
- * retried. `cancel()` never returns false for a strict task that stays scheduled.
+ * retried. `cancel()` never returns false for a task that stays scheduled, unless both sides of a partition decide.
  */
-function* undoneCallViolations({ history, task, own }: TaskObservations): Iterable<string> {
+function* undoneCallViolations({ history, plan, task, own }: TaskObservations): Iterable<string> {
   const { kind } = task.job
   if (kind === 'lottery' || acksOf(task, 'schedule').length === 0) return
   const ack = acksOf(task, kind).find(({ value }) => value !== false)
@@ -196,7 +199,8 @@ function* undoneCallViolations({ history, task, own }: TaskObservations): Iterab
     if (view === null && kind !== 'cancel') yield `n${node} does not know the acknowledged task`
     if (view === null) continue
     if (ack === undefined) {
-      if (isStrict(task.job) && acksOf(task, 'cancel').length > 0 && view.state !== 'cancelled')
+      const mustKnowTask = isStrict(task.job) || !decidesOnBothSides(plan)
+      if (mustKnowTask && acksOf(task, 'cancel').length > 0 && view.state !== 'cancelled')
         yield `cancel() returned false, but n${node} reports the task as ${view.state}`
       continue
     }
@@ -238,7 +242,7 @@ function isCancelled(task: AuditedTask): boolean {
 function checkerOf(name: string, rule: AuditRule, kind?: FailureKind): MeshChecker {
   return {
     name,
-    check(history, _plan, fail) {
+    check(history, plan, fail) {
       const published = reportedOutcomesByTask(history)
       for (const task of history.tasks?.audit?.tasks.values() ?? []) {
         const own = task.invocations.filter(({ origin }) => origin === undefined)
@@ -246,7 +250,7 @@ function checkerOf(name: string, rule: AuditRule, kind?: FailureKind): MeshCheck
           ...(id === task.id ? task.ends : []),
           ...(published.get(id) ?? []),
         ]
-        const evidence = { history, task, own, endsOf }
+        const evidence = { history, plan, task, own, endsOf }
         const [violation] = rule(evidence)
         if (violation !== undefined)
           fail(`${task.id} (${task.job.guarantee}): ${violation}\n${timelineOf(evidence)}`, kind)

@@ -33,13 +33,15 @@ export function finalStateOf(
   taskLog: MeshTaskLog,
 ): FinalTaskState | 'nothing' | 'unknown' {
   const changes = taskLog.ops.filter(({ method }) => method !== 'trigger' && method !== 'retry')
-  // The changes of a strict task form one linear history, whatever faults occur.
-  const mayConflict = (op: MeshOp, at: number): boolean =>
-    mayBeConcurrent(history, op, changes[at - 1]) || mayLoseToEarlierChange(history, op, changes[at - 1])
-  if (guaranteeOf(taskLog) === 'at-least-once' && changes.some(mayConflict)) return 'unknown'
   let finalState: FinalTaskState | undefined
-  for (const op of changes) {
+  for (const [at, op] of changes.entries()) {
     if (op.ackAt === undefined || op.unknown) return 'unknown'
+    const before = changes[at - 1]
+    // The changes of a strict task form one linear history, whatever faults occur.
+    if (before !== undefined && guaranteeOf(taskLog) === 'at-least-once') {
+      if (mayLoseToEarlierChange(history, op, before)) return 'unknown'
+      if (mayBeConcurrent(history, op, before) && isAmbiguous(op, finalState)) return 'unknown'
+    }
     const isRepeated = op.sendCount - op.answers.filter(({ code }) => code === 'NOT_OWNER').length > 1
     const { ackAt } = op
     if (op.method === 'schedule') {
@@ -64,13 +66,19 @@ export function finalStateOf(
 }
 
 /**
- * Whether two different owners may have executed the two calls independently. One change then wins the merge, and the
- * responses do not show which.
+ * Whether the call's effect depends on why its owner found no open task. The task may have finished, or the owner may
+ * have lacked it.
  */
-function mayBeConcurrent(history: MeshHistory, op: MeshOp, before: MeshOp | undefined): boolean {
+function isAmbiguous({ method, outcome, answer }: MeshOp, state: FinalTaskState | undefined): boolean {
+  if (method === 'cancel') return answer?.cancelled !== true
+  return outcome === 'created' && state?.isPaused === true
+}
+
+/** Whether two different owners may have executed the two calls independently. The later call then wins the merge. */
+function mayBeConcurrent(history: MeshHistory, op: MeshOp, before: MeshOp): boolean {
   const mayBeSplit = ({ sentAt, ackAt = history.endedAt }: MeshOp): boolean =>
     mayHaveSplitBrain(history, sentAt, ackAt + SLOW_RESPONSE_MS)
-  if (before === undefined || !mayBeSplit(op)) return false
+  if (!mayBeSplit(op)) return false
   // If no fault affected the earlier call, it reached every replica. Only a temporary owner without the record can then
   // have missed it, and that owner responds with `created`.
   return mayBeSplit(before) || op.outcome === 'created'
@@ -78,16 +86,17 @@ function mayBeConcurrent(history: MeshHistory, op: MeshOp, before: MeshOp | unde
 
 /**
  * Whether the earlier change may win the merge because a fast clock timestamped it. That requires that an isolated node
- * executed `op`, which shows as a slow or indeterminate response.
+ * executed `op`, which shows as a fault, or as a slow or indeterminate response.
  */
-function mayLoseToEarlierChange({ tasks }: MeshHistory, op: MeshOp, before: MeshOp | undefined): boolean {
+function mayLoseToEarlierChange(history: MeshHistory, op: MeshOp, before: MeshOp): boolean {
+  const { tasks } = history
   const { sends, answers, ackAt: until = Number.POSITIVE_INFINITY } = op
-  if (tasks === undefined || before?.ackAt === undefined) return false
+  if (tasks === undefined || before.ackAt === undefined) return false
   const sentAt = sends.findLast(({ at }) => at <= until)?.at ?? until
   const wasOpen = answers.some(({ at, code }) => at < until && INDETERMINATE_CODES.has(code))
-  if (!wasOpen && until - sentAt < SLOW_RESPONSE_MS) return false
+  if (!wasOpen && until - sentAt < SLOW_RESPONSE_MS && !mayBeConcurrent(history, op, before)) return false
   const shown = tasks.highestWall(before.ackAt)
-  return sends.some(({ at, node }) => tasks.wallClockOf(node, at) <= shown)
+  return sends.some(({ at, node }) => (op.isRouted ? tasks.lowestWall(at, at) : tasks.wallClockOf(node, at)) <= shown)
 }
 
 export function hasCompleted(attempt: Attempt): boolean {

@@ -169,8 +169,8 @@ test.each([
   expect(failing()).toEqual(['acknowledged'])
 })
 
-test('cancel() must not return false for a strict task that stays scheduled', () => {
-  create({ kind: 'cancel', guarantee: 'exactly-once', afterMs: 0 })
+test.each(['exactly-once', 'at-least-once'] as const)('cancel() must not return false for an %s task that stays scheduled', guarantee => {
+  create({ kind: 'cancel', guarantee, afterMs: 0 })
   acknowledge('cancel', false)
   read(null)
   expect(failing()).toEqual([])

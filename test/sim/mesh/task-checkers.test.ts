@@ -281,13 +281,15 @@ describe('durability', () => {
     expect(judged(durabilityChecker)).toHaveLength(1)
   })
 
-  test('does not decide between changes that two different owners may have accepted', () => {
+  test('the later change of two separated owners holds, unless a clock was wrong', () => {
     const op = oneShot('a', 1000, 20_000)
     call(op.story as MeshTaskLog, 'schedule', 8000, { spec: op.spec, outcome: 'replaced' })
     expect(judged(durabilityChecker)).toHaveLength(1)
     strike('halves', 7000, 9000, [0], [1, 2])
     expect(judged(durabilityChecker)).toHaveLength(1)
     strike('halves', 500, 7000, [0], [1, 2])
+    expect(judged(durabilityChecker)).toHaveLength(1)
+    tasks.skews.push({ at: 0, node: 1, ms: 8000 })
     expect(judged(durabilityChecker)).toEqual([])
   })
 
