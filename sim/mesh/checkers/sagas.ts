@@ -87,9 +87,6 @@ class SagaLog {
   }
 }
 
-/** Maximum time for a step result to reach the task's owner. */
-const STEP_REPORT_MS_MAX = 10_000
-
 function checkTripSaga(log: SagaLog, { story }: SagaTask, { bookings }: TripSaga): string | undefined {
   const { history } = log
   if (log.notes('begins', 'ship').length > 0) return 'has shipped'
@@ -117,8 +114,7 @@ function checkTripSaga(log: SagaLog, { story }: SagaTask, { bookings }: TripSaga
       log.hadCrashOrFailover(since, replicationDeadline(history, done.at))
     )
       continue
-    if (undone === undefined)
-      return log.unlessExplainedBySplitBrain(`has not compensated ${key}`, cancelledAt + STEP_REPORT_MS_MAX)
+    if (undone === undefined) return `has not compensated ${key}`
     if (before === undefined && at === bookings.length - 1)
       return log.unlessExplainedBySplitBrain('has not unlocked', undone.at)
     if (before !== undefined && undone.at < before.at)

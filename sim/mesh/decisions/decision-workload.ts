@@ -3,6 +3,8 @@
  * debounce keys through the shipped client. Probes measure which nodes accept calls during a fault.
  */
 
+import { FINAL_TASK_STATES } from '../../../src/model/task/states.ts'
+import type { TaskView } from '../../../src/model/task/views.ts'
 import { Arrivals } from '../../arrivals.ts'
 import { below, pickOf, type SeededRandom } from '../../seeded-random.ts'
 import { RETRY_POLICY } from '../audit/audit-handlers.ts'
@@ -30,6 +32,8 @@ interface DecisionPorts extends BalancerPorts {
 
 /** A node must respond to every call within this time. Its longest wait is 30 s, after a start in isolation. */
 const CALL_DEADLINE_MS = 40_000
+/** A child can take 75 s to notice that its parent has failed. The final reads begin at least 37 s after the faults. */
+const ORPHAN_WAIT_MS = 50_000
 const USER_GAP_MS = 600
 const STRICT_SHARE = 0.25
 const EDITS: readonly Edit[] = ['schedule', 'pause', 'resume', 'cancel', 'skip', 'unskip']
@@ -86,12 +90,23 @@ export class DecisionWorkload {
         client.end(checkout.id, { wait: false, signal }),
       )
       checkout.end = end.value ?? undefined
-      for (const id of new Set(steps.invocationsWithChildren(checkout.id).map(({ taskId }) => taskId))) {
-        const { value } = await balancer.send(random, (client, signal) => client.task(id, { signal }))
-        if (value?.name === 'courier') checkout.children.push(value)
+      const ids = new Set(steps.invocationsWithChildren(checkout.id).map(({ taskId }) => taskId))
+      for (const id of ids) {
+        const child = await this.#waitForChild(id, random)
+        if (child !== undefined) checkout.children.push(child)
       }
     }
     await Promise.all([...history.edited.map(readEdited), ...history.checkouts.map(readCheckout)])
+  }
+
+  /** Returns the child task once it has ended, or when the wait is over. */
+  async #waitForChild(id: string, random: SeededRandom): Promise<TaskView | undefined> {
+    const { clock } = this.#ports
+    for (const until = clock.monotonic() + ORPHAN_WAIT_MS; ; await this.#callers.sleep(5000)) {
+      const { value } = await this.#callers.balancer.send(random, (client, signal) => client.task(id, { signal }))
+      if (value?.name !== 'courier') return undefined
+      if (FINAL_TASK_STATES.includes(value.state) || clock.monotonic() >= until) return value
+    }
   }
 
   #runUser(): Promise<void> {

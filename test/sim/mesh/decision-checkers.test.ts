@@ -81,6 +81,7 @@ beforeEach(() => {
   step(MINORITY_NODE, 2000, 'book 0', true)
   step(MAJORITY_NODE, 20_000, 'undo book 0')
   step(MINORITY_NODE, 21_000, 'book 1')
+  for (const key of ['book 1', 'ship']) step(MAJORITY_NODE, 65_000, `undo ${key}`)
   probe(40_000, { node: MINORITY_NODE, error: 'NOT_OWNER' })
 })
 
@@ -99,11 +100,6 @@ test.each<Violation>([
     () => edited.finalReads.push(reply(190_000, { ...VIEW, payload: 1 })),
   ],
   ['a denied task long after the partition', ['existence'], () => edited.reads.push(reply(100_000, null))],
-  [
-    'a completion after a rollback',
-    ['rollbacks'],
-    () => Object.assign(checkout, { end: { state: 'completed' } }),
-  ],
   ['an uncompensated step', ['rollbacks'], () => step(MAJORITY_NODE, 3000, 'charge', true)],
   ['an orphaned child', ['rollbacks'], () => checkout.children.push({ ...VIEW, state: 'waiting' })],
   [
@@ -129,6 +125,11 @@ test.each<Violation>([
     'null for an open task',
     ['existence'],
     () => edited.reads.push(reply(30_000, null, { node: MINORITY_NODE })),
+  ],
+  [
+    'a completion after a rollback',
+    ['rollbacks'],
+    () => Object.assign(checkout, { end: { state: 'completed' } }),
   ],
   ['false from cancel()', ['existence'], () => edited.calls.push(call('cancel', 30_000, false))],
   [
