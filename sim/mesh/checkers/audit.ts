@@ -10,8 +10,8 @@ import { newTaskLog } from '../../history.ts'
 import { type AuditedTask, acksOf, type Invocation, type ReportedEnd } from '../audit/audit-history.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshPlan } from '../planner.ts'
-import { decidesOnBothSides } from './fault-queries.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
+import { decidesOnBothSides } from './fault-queries.ts'
 import {
   describeEnd,
   fenceViolation,

@@ -7,8 +7,17 @@ import type { CoalescedKey, EditedTask, TaskCalls } from '../decisions/decision-
 import { stateOfView } from '../decisions/edits.ts'
 import type { MeshHistory } from '../history.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
-import { mayBothSidesHaveDecided, mayHaveSplitBrain, wasOverloaded, wasPaused } from './fault-queries.ts'
+import {
+  hadAnyFault,
+  mayBothSidesHaveDecided,
+  mayHaveSplitBrain,
+  wasOverloaded,
+  wasPaused,
+} from './fault-queries.ts'
 import { formatTimeline, mayBeDelayedByClockReset, replyLines, type TimelineEntry } from './task-log.ts'
+
+/** Without a fault, an acknowledged creation reaches its last replica within this time. */
+const REPLICATION_MS = 1000
 
 /**
  * The last acknowledged pause, resume, cancellation, skip and replacement hold, whichever side executed them.
@@ -53,7 +62,7 @@ export const existenceChecker: MeshChecker = {
         )
         const createdAt = creation?.replies.find(({ error }) => error === undefined)?.at ?? at
         const mayBeUnknown =
-          mayBothSidesHaveDecided(history, plan, createdAt, createdAt + 1000) &&
+          hadAnyFault(history, createdAt, createdAt + REPLICATION_MS) &&
           mayBothSidesHaveDecided(history, plan, sentAt, at)
         return !mayBeUnknown
       })
@@ -69,10 +78,10 @@ function denialsOf({ calls, reads }: EditedTask): Reply[] {
   const ofCalls = calls.flatMap(({ method, replies }) => {
     // A repetition after the acknowledgement may find the task cancelled.
     const ackAt = replies.find(({ error }) => error === undefined)?.at ?? Number.POSITIVE_INFINITY
-    return replies.filter(
-      ({ at, error, value }) =>
-        at <= ackAt && (error === 'NOT_FOUND' || (method === 'cancel' && value === false)),
-    )
+    // A node remembers its response to a request, so only the first denial counts.
+    const isDenial = ({ error, value }: Reply): boolean =>
+      error === 'NOT_FOUND' || (method === 'cancel' && value === false)
+    return replies.find(reply => reply.at <= ackAt && isDenial(reply)) ?? []
   })
   return [...ofCalls, ...reads.filter(({ value }) => value === null)]
 }

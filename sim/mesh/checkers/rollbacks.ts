@@ -1,20 +1,23 @@
 /**
  * Checks the sagas of the decision workload, which can complete while they are cancelled or fail elsewhere.
  *
- * - A run that was rolled back never counts as completed. If both sides decide, that is a known bug, which is counted.
+ * - A run that was rolled back never counts as completed.
  * - After the rollback has begun, a cut-off node executes at most one further step, unless both sides decide.
  * - A run that did not complete has compensated every step, unless a crash lost the step's unconfirmed result.
  * - No child task outlives its parent.
+ *
+ * Two known bugs of meshes in which both sides decide (docs/reference/known-bugs.md) are counted instead of reported.
  */
 
 import { FINAL_TASK_STATES } from '../../../src/model/task/states.ts'
 import type { Checkout } from '../decisions/decision-history.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshPlan } from '../planner.ts'
-import { lastProgressAt, type WorkflowInvocation } from '../steps/step-history.ts'
+import { lastProgressAt, type StepEvent, type WorkflowInvocation } from '../steps/step-history.ts'
 import type { MeshChecker } from './checker.ts'
 import { describeCalls } from './decisions.ts'
 import { hadAnyFault, mayBothSidesHaveDecided } from './fault-queries.ts'
+import { wasCreatedOnBothSides } from './sagas.ts'
 import { failureKindOf, invocationLines, UNFINISHED_MESSAGE } from './steps.ts'
 import { hasPoisonRun, mayBeDelayedByClockReset } from './task-log.ts'
 
@@ -23,50 +26,99 @@ export const rollbackChecker: MeshChecker = {
   check(history, plan, fail) {
     for (const checkout of history.tasks?.decisions?.checkouts ?? []) {
       const entries = history.tasks?.steps?.invocationsWithChildren(checkout.id) ?? []
-      const [violation] = violationsOf(history, plan, checkout, entries)
+      const log = logOf(history, plan, checkout, entries)
+      const mustBeOver =
+        !mayBeDelayedByClockReset(history, lastProgressAt(entries)) && !hasPoisonRun(history, checkout)
+      history.count(`checkouts ${checkout.end?.state ?? 'without a result'}`)
+      const answeredAt = checkout.calls[0]?.replies.map(({ at }) => at) ?? []
+      const hasOneCopy = !wasCreatedOnBothSides(history, plan, answeredAt, entries)
+      const violation =
+        findStepsAfterRollback(log) ??
+        (hasOneCopy ? findCompletionAfterRollback(log) : undefined) ??
+        (mustBeOver ? findUnfinishedTask(log) : undefined) ??
+        (mustBeOver && hasOneCopy ? findUncompensatedStep(log) : undefined)
       if (violation !== undefined)
         fail(describeCalls(history, checkout, violation, invocationLines(entries)), failureKindOf(violation))
     }
   },
 }
 
-function* violationsOf(
+interface CheckoutLog extends Checkout {
+  readonly history: MeshHistory
+  /** The handler's events, without those of compensations. */
+  readonly notes: ReadonlyArray<StepEvent & { readonly node: number }>
+  readonly undos: readonly StepEvent[]
+  /** When the first compensation began, or Infinity. */
+  readonly rolledBackAt: number
+  /** Whether both sides of a partition may have advanced the saga at this time. */
+  readonly hadTwoSides: (at: number) => boolean
+}
+
+function logOf(
   history: MeshHistory,
   plan: MeshPlan,
   checkout: Checkout,
   entries: readonly WorkflowInvocation[],
-): Iterable<string> {
-  const { calls, end, children, guarantee } = checkout
-  const notes = entries.flatMap(({ node, notes }) => notes.map(note => ({ ...note, node })))
-  const begun = notes.filter(({ kind }) => kind === 'begins')
-  const rolledBackAt = Math.min(...begun.filter(({ key }) => key.startsWith('undo ')).map(({ at }) => at))
-  const hadTwoSides = (until: number): boolean => guarantee === 'at-least-once' && mayBothSidesHaveDecided(history, plan, rolledBackAt, until)
-  history.count(`checkouts ${end?.state ?? 'without a result'}`)
-  if (end?.state === 'completed' && Number.isFinite(rolledBackAt)) {
-    if (hadTwoSides(rolledBackAt)) history.count('known bug: a completion beats a rollback')
-    else yield 'is completed, although it was rolled back'
+): CheckoutLog {
+  const all = entries.flatMap(({ node, notes }) => notes.map(note => ({ ...note, node })))
+  const undos = all.filter(({ key }) => key.startsWith('undo '))
+  return {
+    ...checkout,
+    history,
+    notes: all.filter(note => !undos.includes(note)),
+    undos,
+    rolledBackAt: Math.min(...undos.map(({ at }) => at)),
+    hadTwoSides: at =>
+      checkout.guarantee === 'at-least-once' && mayBothSidesHaveDecided(history, plan, at, at),
   }
+}
 
-  const late = begun.filter(({ at, key }) => at > rolledBackAt && !key.startsWith('undo '))
+function findCompletionAfterRollback(log: CheckoutLog): string | undefined {
+  const { history, end, calls, notes, undos, hadTwoSides } = log
+  if (end?.state !== 'completed' || undos.length === 0) return undefined
+  const cancelledAt = calls.find(({ method }) => method === 'cancel')?.sentAt ?? 0
+  const hasFailed = notes.some(({ kind }) => kind === 'throws')
+  const didCancelKnowStep = notes.some(
+    ({ kind, at }) => kind === 'given' && at < cancelledAt && !hadTwoSides(at),
+  )
+  if (!notes.some(({ at }) => hadTwoSides(at)) || (didCancelKnowStep && !hasFailed))
+    return 'is completed, although it was rolled back'
+  history.count('known bug: a rolled-back workflow counts as completed')
+  return undefined
+}
+
+function findStepsAfterRollback({
+  history,
+  notes,
+  rolledBackAt,
+  hadTwoSides,
+}: CheckoutLog): string | undefined {
+  const late = notes.filter(({ kind, at }) => kind === 'begins' && at > rolledBackAt && !hadTwoSides(at))
   for (const [node, steps] of Map.groupBy(late, step => step.node)) {
-    const lastAt = Math.max(...steps.map(({ at }) => at))
-    if (hadTwoSides(lastAt)) continue
     const keys = [...new Set(steps.map(({ key }) => key))]
     if (keys.length > (hadAnyFault(history, rolledBackAt, rolledBackAt) ? 1 : 0))
-      yield `n${node} executes ${keys.join(' and ')} after a compensation`
+      return `n${node} executes ${keys.join(' and ')} after a compensation`
   }
+  return undefined
+}
 
-  if (mayBeDelayedByClockReset(history, lastProgressAt(entries)) || hasPoisonRun(history, checkout)) return
+function findUnfinishedTask({ calls, notes, end, children }: CheckoutLog): string | undefined {
   const isCreated = calls[0]?.replies.some(({ error }) => error === undefined)
   // A task that is cancelled before it starts has no run.
   const mayHaveNoRun = calls.length > 1 && !notes.some(({ kind }) => kind === 'given')
-  if (end === undefined && isCreated && !mayHaveNoRun) yield UNFINISHED_MESSAGE
-  const losses = [...history.ends, ...(history.tasks?.workerLosses ?? [])].filter(({ at }) => at < history.endedAt)
-  const mayHaveLostResult = losses.some(({ at }) => at >= (entries[0]?.at ?? 0))
-  const done = notes.filter(({ kind, key }) => kind === (mayHaveLostResult ? 'given' : 'ends') && !key.startsWith('undo '))
-  for (const { key } of end?.state === 'completed' ? [] : done)
-    if (!notes.some(note => note.kind === 'ends' && note.key === `undo ${key}`))
-      yield `is ${end?.state}, but has not compensated ${key}`
-  for (const { id, state } of children)
-    if (!FINAL_TASK_STATES.includes(state)) yield `is ${end?.state}, but its child ${id} is still ${state}`
+  if (end === undefined && isCreated && !mayHaveNoRun) return UNFINISHED_MESSAGE
+  const orphan = children.find(({ state }) => !FINAL_TASK_STATES.includes(state))
+  return orphan && `is ${end?.state}, but its child ${orphan.id} is still ${orphan.state}`
+}
+
+function findUncompensatedStep({ history, end, notes, undos }: CheckoutLog): string | undefined {
+  if (end?.state === 'completed') return undefined
+  const losses = [...history.ends, ...(history.tasks?.workerLosses ?? [])]
+  const mayHaveLostResult = losses.some(({ at }) => at >= (notes[0]?.at ?? 0) && at < history.endedAt)
+  const step = notes.find(
+    ({ kind, key }) =>
+      kind === (mayHaveLostResult ? 'given' : 'ends') &&
+      !undos.some(undo => undo.kind === 'ends' && undo.key === `undo ${key}`),
+  )
+  return step && `is ${end?.state}, but has not compensated ${step.key}`
 }

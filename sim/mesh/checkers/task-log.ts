@@ -96,7 +96,9 @@ function mayLoseToEarlierChange(history: MeshHistory, op: MeshOp, before: MeshOp
   const wasOpen = answers.some(({ at, code }) => at < until && INDETERMINATE_CODES.has(code))
   if (!wasOpen && until - sentAt < SLOW_RESPONSE_MS && !mayBeConcurrent(history, op, before)) return false
   const shown = tasks.highestWall(before.ackAt)
-  return sends.some(({ at, node }) => (op.isRouted ? tasks.lowestWall(at, at) : tasks.wallClockOf(node, at)) <= shown)
+  return sends.some(
+    ({ at, node }) => (op.isRouted ? tasks.lowestWall(at, at) : tasks.wallClockOf(node, at)) <= shown,
+  )
 }
 
 export function hasCompleted(attempt: Attempt): boolean {

@@ -103,7 +103,9 @@ export class DecisionWorkload {
   async #waitForChild(id: string, random: SeededRandom): Promise<TaskView | undefined> {
     const { clock } = this.#ports
     for (const until = clock.monotonic() + ORPHAN_WAIT_MS; ; await this.#callers.sleep(5000)) {
-      const { value } = await this.#callers.balancer.send(random, (client, signal) => client.task(id, { signal }))
+      const { value } = await this.#callers.balancer.send(random, (client, signal) =>
+        client.task(id, { signal }),
+      )
       if (value?.name !== 'courier') return undefined
       if (FINAL_TASK_STATES.includes(value.state) || clock.monotonic() >= until) return value
     }

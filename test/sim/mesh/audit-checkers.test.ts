@@ -169,14 +169,17 @@ test.each([
   expect(failing()).toEqual(['acknowledged'])
 })
 
-test.each(['exactly-once', 'at-least-once'] as const)('cancel() must not return false for an %s task that stays scheduled', guarantee => {
-  create({ kind: 'cancel', guarantee, afterMs: 0 })
-  acknowledge('cancel', false)
-  read(null)
-  expect(failing()).toEqual([])
-  read({ state: 'scheduled', nextAt: 5000 })
-  expect(failing()).toEqual(['acknowledged'])
-})
+test.each(['exactly-once', 'at-least-once'] as const)(
+  'cancel() must not return false for an %s task that stays scheduled',
+  guarantee => {
+    create({ kind: 'cancel', guarantee, afterMs: 0 })
+    acknowledge('cancel', false)
+    read(null)
+    expect(failing()).toEqual([])
+    read({ state: 'scheduled', nextAt: 5000 })
+    expect(failing()).toEqual(['acknowledged'])
+  },
+)
 
 function opAt(sentAt: number, code: string): MeshOp {
   const op: Partial<MeshOp> = { caller: 'c', sentAt, sends: [], answers: [{ at: sentAt + 5, node: 0, code }] }
