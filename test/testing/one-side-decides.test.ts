@@ -33,7 +33,7 @@ describe('changes', () => {
     return mesh
   }
 
-  test.each(['3s', '45s'])('two of five nodes change no named task after %s', async after => {
+  test.each(['0s', '3s', '45s'])('two of five nodes change no named task after %s', async after => {
     const mesh = await splitMesh({}, [3, 4], after)
     expect(await outcomes(mesh, id => mesh.nodes[4].pause(id).then(() => 'paused'))).not.toContain('paused')
     expect(
@@ -107,7 +107,7 @@ describe('workflows', () => {
   const ENDINGS = {
     'a step': (run, did) => run.step('ship', () => void did.push('ship')),
     'a follow-up': run => run.schedule({ name: 'mail' }),
-    'a child': run => run.all('mails', [{ name: 'mail' }]),
+    'a child': run => run.all([{ name: 'mail' }]),
   }
 
   describe.each(SPLITS)('with $nodes nodes', ({ nodes, minority }) => {
@@ -165,16 +165,96 @@ describe('workflows', () => {
     })
   })
 
-  test('an unconfirmed cancellation refunds no order that the majority has shipped', async () => {
-    const { mesh, did } = await orders({ nodes: 3 }, ENDINGS['a step'])
-    await mesh.advance('2s')
+  test('two of five nodes confirm no step in the first seconds of a partition', async () => {
+    const { mesh, did } = await orders({ nodes: 5 }, (run, did, _, node) =>
+      run.step('ship', () => void did.push(node)),
+    )
+    await mesh.advance('9s')
+    mesh.partition([3, 4])
+    await mesh.advance('20s')
+    expect(did.map(node => node < 3)).toEqual(IDS.map(() => true))
+  })
+
+  test('a failure in the first seconds of a partition begins no rollback on the minority side', async () => {
+    const rest = async (run, did, mesh, node) => {
+      await run.step('pack', async () => {
+        await mesh.sleep('2s')
+        if (node === 2) throw new Error('the warehouse is unreachable')
+      })
+      await run.sleep('30s')
+      await ENDINGS['a step'](run, did)
+    }
+    const { mesh, did } = await orders({ nodes: 3 }, rest, { retry: { max: 1 } })
+    await mesh.advance('11s')
     mesh.partition([2])
-    expect(await outcomes(mesh, id => mesh.nodes[2].cancel(id))).toContain('NOT_DURABLE')
     await mesh.advance('20s')
     mesh.heal()
-    await mesh.advance('20s')
+    await mesh.advance('30s')
     expect(did).toEqual(IDS.map(() => 'ship'))
   })
+
+  test.each(['first step', 'child'])('a %s that fails on the minority side fails no workflow', async kind => {
+    const mesh = await meshOf({ nodes: 3 })
+    let isSplit = true
+    const once = { retry: { max: 1 } }
+    for (const [i, node] of mesh.nodes.entries()) {
+      const load = () => (i === 2 && isSplit ? Promise.reject(new Error('unreachable')) : mesh.sleep('30s'))
+      node.handle('load', load)
+      node.handle('order', run =>
+        kind === 'child' ? run.all([{ name: 'load', after: '15s', ...once }]) : run.step('load', load),
+      )
+    }
+    await mesh.node.schedule(
+      IDS.map(id => ({ id, name: 'order', after: kind === 'child' ? 0 : '15s', ...once })),
+    )
+    await mesh.advance('2s')
+    mesh.partition([2])
+    await mesh.advance('20s')
+    mesh.heal()
+    isSplit = false
+    expect(await finalStates(mesh)).toEqual(['completed'])
+  })
+
+  test('a child that times out while no side has a majority fails its parent after the partition', async () => {
+    const rest = run => run.all([{ name: 'slow', timeout: '8s', retry: { max: 1 } }])
+    const { mesh, did } = await orders({ nodes: 3 }, rest, { retry: { max: 1 } })
+    for (const node of mesh.nodes) node.handle('slow', () => mesh.sleep('9s'))
+    await mesh.advance('11s')
+    mesh.partition([0], [1])
+    await mesh.advance('25s')
+    mesh.heal()
+    await mesh.advance('30s')
+    expect(did).toEqual(IDS.map(() => 'refund'))
+  })
+
+  test.each(['skip', 'cancel-old'])(
+    'the minority does not apply overlap: %s to a stalled workflow',
+    async overlap => {
+      const { mesh, did } = await orders({ nodes: 3 }, ENDINGS['a step'], { every: '20s', overlap })
+      await mesh.advance('2s')
+      mesh.partition([2])
+      await mesh.advance('40s')
+      mesh.heal()
+      await mesh.advance('16s')
+      expect(did).toEqual([...IDS, ...IDS].map(() => 'ship'))
+    },
+  )
+
+  test.each(SPLITS)(
+    'an unconfirmed cancellation refunds no order that the majority of $nodes has shipped',
+    async ({ nodes, minority }) => {
+      const { mesh, did } = await orders({ nodes }, ENDINGS['a step'])
+      await mesh.advance('2s')
+      mesh.partition(minority)
+      const answers = await outcomes(mesh, id => mesh.nodes.at(-1).cancel(id))
+      expect(answers).toContain('NOT_DURABLE')
+      expect(answers).not.toContain(true)
+      await mesh.advance('20s')
+      mesh.heal()
+      await mesh.advance('20s')
+      expect(did).toEqual(IDS.map(() => 'ship'))
+    },
+  )
 
   test('a step that fails while no side has a majority takes effect after the partition', async () => {
     const rest = (run, _, mesh) =>

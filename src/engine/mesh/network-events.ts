@@ -50,7 +50,7 @@ export function routeNetworkEvents(
     },
     frame: (node, channel, frame) => {
       ranges.contact.received(node)
-      ranges.primacy.received(node)
+      guard(() => ranges.primacy.received(node))
       if (channel === 'calls') guard(() => channels.frame(node, frame))
       else if (channel !== 'liveness') guard(() => ranges.frame(node, channel, frame))
       else membership.events.frame(node, channel, frame)

@@ -162,6 +162,7 @@ export class Commands {
     const known = requests.find(caller, n, request.madeAt, this.#parts.now())
     const position = this.#parts.commitLog().position()
     position.addStrict(task)
+    position.needsMajority = true
     if (known?.answer !== undefined) {
       if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
       return this.#respondAfterCommit(responder, call, JSON.parse(known.answer) as object, position, method)

@@ -250,6 +250,7 @@ export class ScheduleCalls {
       }
       if (known === undefined && noQuorum !== undefined)
         return round.checkChange(store.rangeOf(definition.id), noQuorum)
+      if (!definition.isGenerated) position.needsMajority = true
       if (known === undefined && task !== undefined && task.definition !== definition)
         return store.mesh.drafts.together(task, () => this.#define(definition, position))
       if (known === undefined) return this.#define(definition, position)

@@ -23,6 +23,8 @@ interface Tenures {
 
 /** The changes that a call wrote or depends on. The call's response waits until all of them are committed. */
 export class LogPosition {
+  /** True for a decision, which a write quorum on the minority side of a new partition must not confirm. */
+  needsMajority = false
   /** The latest change of each writer (actor), by range. */
   readonly dots = new LastLookupCachingMap<number, Dot[]>()
   /**

@@ -52,6 +52,8 @@ export interface Ownership {
   readonly isInMinority: boolean
   /** Returns true if this node is primary, and has caught up with the range since it was last cut off. */
   mayDecide(range: number): boolean
+  /** Calls `done` once new frames have arrived from a majority, or synchronously if this node needs no majority. */
+  confirmMajority(done: () => void): void
   /** Requests the changes that the range's replicas have reported so far. The returned function tells the progress. */
   catchUpWithReplicas(range: number): () => CatchUpState
   /** True if a member is unreachable, or if both sides of an undetected partition would decide. */
@@ -91,6 +93,7 @@ export const STANDALONE_OWNERSHIP: Ownership = {
   isPrimary: true,
   isInMinority: false,
   mayDecide: () => true,
+  confirmMajority: done => done(),
   catchUpWithReplicas: () => () => 'done',
   mayHaveRivalOwner: false,
   hasUnreachableMember: false,

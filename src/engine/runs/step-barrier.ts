@@ -23,6 +23,8 @@ interface HeldMessages {
   /** Identifies the attempt that sent the messages. */
   readonly startCount: number
   readonly messages: Uint8Array[]
+  /** True while a rollback waits for proof that no partition has just begun. */
+  awaitsMajority: boolean
 }
 
 export class StepBarrier {
@@ -32,6 +34,12 @@ export class StepBarrier {
   /** Each function returns true when its wait has ended. */
   readonly #waits = new Set<() => boolean>()
   readonly #held = new Map<LiveRun, HeldMessages>()
+  /** The run whose held messages are being recorded. */
+  #releasing: LiveRun | undefined
+  /** The handlers that have used steps since this engine started. */
+  readonly #workflowHandlers = new Set<string>()
+  /** Runs that failed here without steps, although they may be part of a workflow on the majority side. */
+  readonly #presumedWorkflows = new WeakSet<LiveRun>()
 
   /** `record` receives the step messages that were held. */
   constructor(
@@ -45,15 +53,31 @@ export class StepBarrier {
 
   /** Returns true if the run is a workflow that this node must not advance now. */
   blocks(run: LiveRun): boolean {
-    const isWorkflow = isAtLeastOnceWorkflow(run) || (this.#held.size > 0 && this.#held.has(run))
+    const isWorkflow =
+      isAtLeastOnceWorkflow(run) ||
+      (this.#held.size > 0 && this.#held.has(run)) ||
+      this.#presumedWorkflows.has(run)
     return isWorkflow && !this.#lifecycle.context.ownership().mayDecide(run.record.range)
   }
 
-  /** Returns true if a blocked run is due to resume. The task is then checked again later. */
+  /** Blocks a failed run without steps, if its failure could roll back its own workflow or its parent after the merge. */
+  attemptFailed(run: LiveRun): void {
+    const { range, definition } = run.record
+    if (run.isFenced || this.#lifecycle.context.ownership().mayDecide(range)) return
+    if (definition.extras?.parent !== undefined || this.#workflowHandlers.has(definition.name))
+      this.#presumedWorkflows.add(run)
+  }
+
+  /**
+   * Returns true if a blocked run is due to resume, or if the task's next occurrence is due. The overlap policy would
+   * otherwise skip or cancel runs that the majority executes. The task is checked again later.
+   */
   tryPostpone(record: LiveRecord, now: number): boolean {
     for (const run of record.runs) {
-      if (run.state !== 'waiting' && run.state !== 'retrying') continue
-      if (record.resumeTimeOf(run) > now || !record.isOpen(run) || !this.blocks(run)) continue
+      const isSuspended = run.state === 'waiting' || run.state === 'retrying'
+      const isDue =
+        (isSuspended && record.resumeTimeOf(run) <= now) || (!record.paused && record.nextAt <= now)
+      if (!isDue || !record.isOpen(run) || !this.blocks(run)) continue
       this.#lifecycle.context.host.recordCache.scheduleOverdueCheck(record)
       return true
     }
@@ -62,17 +86,38 @@ export class StepBarrier {
 
   /** Returns true if the handler's step message must wait until this node may decide. */
   tryHold(run: LiveRun, bytes: Uint8Array, entries: readonly StepEntry[]): boolean {
-    if (run.isFenced) return false
-    if (this.#lifecycle.context.ownership().mayDecide(run.record.range)) {
-      this.release(run)
-      return false
+    const { ownership, requestTurnEnd } = this.#lifecycle.context
+    if (run.isFenced || run === this.#releasing || !ownership().isShared) return false
+    this.#workflowHandlers.add(run.record.definition.name)
+    this.#releaseIfDecidable(run)
+    const earlier = this.#held.get(run)
+    if (earlier?.startCount === run.dispatchedStartCount) {
+      earlier.messages.push(bytes.slice())
+      return true
     }
-    const held = this.#held.get(run)
-    if (held?.startCount === run.dispatchedStartCount) held.messages.push(bytes.slice())
-    else if (!entries.some(isDecision)) return false
-    else this.#held.set(run, { startCount: run.dispatchedStartCount, messages: [bytes.slice()] })
+    const mayDecide = ownership().mayDecide(run.record.range)
+    if (!entries.some(mayDecide ? beginsRollback : isDecision)) return false
+    const held = {
+      startCount: run.dispatchedStartCount,
+      messages: [bytes.slice()],
+      awaitsMajority: mayDecide,
+    }
+    // A partition often causes the failure, and this node stays primary for the first seconds of a partition.
+    if (mayDecide)
+      ownership().confirmMajority(() => {
+        held.awaitsMajority = false
+        this.#releaseIfDecidable(run)
+        requestTurnEnd()
+      })
+    if (mayDecide && !held.awaitsMajority) return false
+    this.#held.set(run, held)
     this.#schedulePoll()
     return true
+  }
+
+  #releaseIfDecidable(run: LiveRun): void {
+    if (this.#held.get(run)?.awaitsMajority !== false) return
+    if (this.#lifecycle.context.ownership().mayDecide(run.record.range)) this.release(run)
   }
 
   /** Records the held messages if their attempt is still the run's current one. A cancelled run's cleanup receives them too. */
@@ -81,8 +126,10 @@ export class StepBarrier {
     if (held === undefined) return
     this.#held.delete(run)
     const isCurrent = run.state === 'running' && run.startCount === held.startCount && !run.record.gone
-    if (isCurrent || run.state === 'cancelled')
-      for (const bytes of held.messages) this.#record(run, bytes, !isCurrent)
+    if (!isCurrent && run.state !== 'cancelled') return
+    this.#releasing = run
+    for (const bytes of held.messages) this.#record(run, bytes, !isCurrent)
+    this.#releasing = undefined
   }
 
   /** Drops the held messages of an attempt that another node's changes have outdated. */
@@ -131,8 +178,8 @@ export class StepBarrier {
   }
 
   #poll(): void {
-    const { ownership, requestTurnEnd } = this.#lifecycle.context
-    for (const run of [...this.#held.keys()]) if (ownership().mayDecide(run.record.range)) this.release(run)
+    const { requestTurnEnd } = this.#lifecycle.context
+    for (const run of [...this.#held.keys()]) this.#releaseIfDecidable(run)
     for (const tryPass of [...this.#waits]) if (tryPass()) this.#waits.delete(tryPass)
     if (this.#waits.size + this.#held.size > 0) this.#schedulePoll()
     requestTurnEnd()
@@ -151,4 +198,8 @@ export class StepBarrier {
 /** Returns true for an entry that fails a call, begins a rollback or starts child tasks. */
 function isDecision({ kind, state }: StepEntry): boolean {
   return state === 'failed' || kind === 'failure' || kind === 'all'
+}
+
+function beginsRollback({ kind }: StepEntry): boolean {
+  return kind === 'failure'
 }

@@ -255,7 +255,9 @@ export class StepRecorder {
         if (run.handle === handle) this.acknowledge(run, number)
       })
     const log = this.#parts.commitLog()
-    log.committed(log.position(run.record), error => {
+    const position = log.position(run.record)
+    position.needsMajority = true
+    log.committed(position, error => {
       if (run.handle !== handle || run.record.gone) return
       if (error === undefined) this.barrier.pass(run, () => this.acknowledge(run, number))
       else if (error.code !== 'STORE_FAILED')

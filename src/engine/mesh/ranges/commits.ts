@@ -18,6 +18,7 @@ import type { OwnedTask } from '../../runs/ownership.ts'
 import { notYetWrittenError } from '../../store/journal.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import { followUpsOf } from './follow-ups.ts'
+import type { Primacy } from './primacy.ts'
 
 export interface CommitOptions {
   /**
@@ -36,6 +37,7 @@ export interface CommitParts {
   readonly clock: Pick<Clock, 'monotonic'>
   readonly store: TaskStore<LiveRun>
   readonly replication: Pick<Replication, 'acknowledge' | 'together' | 'deliverFollowUps' | 'pausedMs'>
+  readonly primacy: Pick<Primacy, 'isProvenByWrites' | 'confirm'>
   readonly ownsTask: (task: OwnedTask) => boolean
   /** Returns the default acknowledgement level for the current mesh size. */
   readonly copies: () => AckLevel
@@ -120,6 +122,7 @@ export class Commits implements CommitLog {
     // Only the replica confirmations remain to wait for. The Raft commits that these changes needed have already
     // completed.
     position.strict.clear()
+    position.needsMajority = false
     this.#wait(this.#allReplicaWaits, position, 'all', this.#options.firmMs, done)
     deadlineChanged()
   }
@@ -149,7 +152,7 @@ export class Commits implements CommitLog {
     patienceMs: number,
     done: PendingCommit['done'],
   ): void {
-    const { replication, clock } = this.#parts
+    const { replication, clock, primacy, requestTurnEnd } = this.#parts
     const until = clock.monotonic() + patienceMs - replication.pausedMs
     const waiting: PendingCommit = {
       until,
@@ -172,6 +175,15 @@ export class Commits implements CommitLog {
         }
       }
       confirmed(Number.POSITIVE_INFINITY)
+    }
+    // A Raft commit proves contact with a majority too.
+    if (position.needsMajority && position.strict.size === 0 && !primacy.isProvenByWrites) {
+      waiting.unconfirmed++
+      const cancel = primacy.confirm(() => {
+        confirmed(Number.POSITIVE_INFINITY)
+        requestTurnEnd()
+      })
+      waiting.cancelWaits.push(cancel)
     }
     let unpublished = position.strict.size
     if (unpublished === 0) return awaitCopies()

@@ -25,7 +25,7 @@ export interface OwnersParts {
     QuorumContact,
     'hasWriteQuorum' | 'hasUnreachableMember' | 'mayBePartitioned' | 'hasSpares' | 'canDiverge'
   >
-  readonly primacy: Pick<Primacy, 'isPrimary' | 'minorityReason' | 'isUnconditional'>
+  readonly primacy: Pick<Primacy, 'isPrimary' | 'minorityReason' | 'isUnconditional' | 'confirm'>
   readonly incarnations: Pick<IncarnationTracker, 'isLive'>
   /** Returns undefined until this node has joined a mesh. */
   readonly replication: () => Replication | undefined
@@ -237,6 +237,10 @@ export class Owners implements Ownership {
 
   get hasUnreachableMember(): boolean {
     return this.#parts.contact.hasUnreachableMember
+  }
+
+  confirmMajority(done: () => void): void {
+    this.#parts.primacy.confirm(done)
   }
 
   get mayHaveRivalOwner(): boolean {

@@ -4,6 +4,8 @@
  *
  * Invariant: the minority side of a partition stops being primary before the majority side takes over its ranges.
  * Frames from nodes without a vote do not count, because two minority nodes would otherwise keep each other primary.
+ *
+ * The lease outlasts the start of a partition. `confirm` closes that gap for decisions that can wait for a round trip.
  */
 
 import type { Clock } from '../../../ports/clock.ts'
@@ -25,6 +27,12 @@ interface PrimacyParts {
   readonly gained: () => void
 }
 
+/** Callers that wait for frames from a majority. Only frames that arrive after the round has begun count. */
+interface ContactRound {
+  readonly heard: Set<string>
+  readonly waiters: Set<() => void>
+}
+
 export class Primacy {
   readonly #parts: PrimacyParts
   #members: MemberView['stores'] = []
@@ -34,6 +42,9 @@ export class Primacy {
   #isPrimary = false
   /** `#isPrimary` needs no recomputation before this monotonic time. */
   #validUntil = Number.POSITIVE_INFINITY
+  #round: ContactRound | undefined
+  /** The callers that arrived during the current round. They share the next one. */
+  #nextWaiters = new Set<() => void>()
 
   constructor(parts: PrimacyParts) {
     this.#parts = parts
@@ -54,6 +65,32 @@ export class Primacy {
     return this.#missingSince(Number.POSITIVE_INFINITY) === undefined
   }
 
+  /** True if the confirmations of a write already prove contact with a majority. */
+  get isProvenByWrites(): boolean {
+    return this.#areWriteQuorumsExclusive || this.isUnconditional
+  }
+
+  /** Calls `done` once new frames have arrived from a majority. Returns a function that cancels the wait. */
+  confirm(done: () => void): () => void {
+    const waiters = this.#nextWaiters.add(done)
+    this.#advanceRound()
+    return () => void waiters.delete(done)
+  }
+
+  #advanceRound(): void {
+    const round = this.#round
+    if (round !== undefined) {
+      if (this.#missing(node => round.heard.has(node)) !== undefined) return
+      this.#round = undefined
+      for (const done of round.waiters) done()
+    }
+    if (this.#round !== undefined || this.#nextWaiters.size === 0) return
+    this.#round = { heard: new Set(), waiters: this.#nextWaiters }
+    this.#nextWaiters = new Set()
+    if (this.isUnconditional) this.#advanceRound()
+    else this.#pingVotersSilentSince(Number.POSITIVE_INFINITY)
+  }
+
   viewChanged({ stores }: MemberView, quorum: number): void {
     this.#members = stores
     this.#heardAt = new Map(
@@ -69,14 +106,22 @@ export class Primacy {
     const wasPrimary = this.isPrimary
     this.#heardAt.set(node, this.#parts.clock.monotonic())
     if (!wasPrimary) this.#update()
+    if (this.#round?.heard.has(node) !== false) return
+    this.#round.heard.add(node)
+    this.#advanceRound()
   }
 
   /** Pings the silent voters, because the failure detector probes each member of a large mesh too rarely. Call it every second. */
   tick(): void {
-    const { clock, probeMs, self, ping } = this.#parts
+    const { clock, probeMs } = this.#parts
     this.#update()
+    this.#advanceRound()
     const since = clock.monotonic() - probeMs
-    if (this.#missingSince(since) === undefined) return
+    if (this.#missingSince(since) !== undefined) this.#pingVotersSilentSince(since)
+  }
+
+  #pingVotersSilentSince(since: number): void {
+    const { self, ping } = this.#parts
     const voters = this.#voterSets.flat()
     for (const { store, node, state } of this.#members) {
       const hasVote = voters.length === 0 || voters.includes(node)
@@ -96,10 +141,14 @@ export class Primacy {
   }
 
   #missingSince(since: number): string | undefined {
+    return this.#missing(node => this.#wasHeardSince(node, since))
+  }
+
+  #missing(wasHeard: (node: string) => boolean): string | undefined {
     const { self, isExempt } = this.#parts
     if (isExempt()) return undefined
     const heard = this.#members.filter(
-      ({ node, state }) => node === self || (state === 'live' && this.#wasHeardSince(node, since)),
+      ({ node, state }) => node === self || (state === 'live' && wasHeard(node)),
     )
     const basis = { nodes: [...this.#heardAt.keys()], voterSets: this.#voterSets, hasOlderMember: false }
     return missingMajority(basis, [...new Set(heard.map(({ node }) => node))])

@@ -271,6 +271,7 @@ export class Ranges {
       this.#options.epochs,
     )
     const commits = new Commits(this.#options, {
+      primacy: this.primacy,
       clock,
       store,
       replication,

@@ -128,6 +128,8 @@ export class Attempts implements OwnRunsHost<LiveRun> {
       if (this.#uncalled.has(run)) run.startedAt = 0
       return requeueUnstarted(this.#lifecycle, run)
     }
+    if (outcome.kind === 'failed' || outcome.kind === 'fatal')
+      this.#lifecycle.steps.barrier.attemptFailed(run)
     if (!this.heldOutcomes.hold(run, outcome)) this.#lifecycle.applyOutcome(run, outcome)
   }
 
@@ -151,6 +153,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
 
   timedOut(run: LiveRun): void {
     if (run.record.tenure !== undefined && this.#context.host.diverts(run, { kind: 'timeout' })) return
+    this.#lifecycle.steps.barrier.attemptFailed(run)
     if (!this.#lifecycle.steps.barrier.blocks(run)) return retryAfterTimeout(this.#lifecycle, run)
     // The majority may be continuing the workflow. If it is not, the suspended run times out when it resumes.
     const times = { startedAt: run.startedAt, endedAt: this.#context.now() }

@@ -40,7 +40,7 @@ interface WorkflowSteps {
     attemptEnded(run: LiveRun): void
     withRollbackRevoked(run: LiveRun, retry: () => void): void
   }
-  readonly barrier: { blocks(run: LiveRun): boolean }
+  readonly barrier: { blocks(run: LiveRun): boolean; attemptFailed(run: LiveRun): void }
   onStepMessage(run: LiveRun, bytes: Uint8Array, isLate: boolean): void
   saveProgress(run: LiveRun): void
   startCompensation(run: LiveRun, error: Uint8Array): boolean
