@@ -124,8 +124,9 @@ test('tasks that end on the new owner are no mismatch, and do not return', async
 test('neither later changes nor a restart hide a loss that was found', async () => {
   const { sender, receiver } = await pair(3)
   const { records } = receiver.engine.mesh.ranges.replica(0).parts.host
-  records.load(0, IDS.slice(-2), () => {
-    for (const id of IDS.slice(-2)) records.drop(0, id)
+  // The cancellation writes two changes, which could explain two missing tasks.
+  records.load(0, IDS.slice(-3), () => {
+    for (const id of IDS.slice(-3)) records.drop(0, id)
   })
   await drainAndCancel(sender, receiver, IDS.slice(0, 1))
   await mesh.advance(5000)
@@ -138,7 +139,7 @@ test('neither later changes nor a restart hide a loss that was found', async () 
   await mesh.advance(10_000)
   expect(mismatched(sender)).toBe(1)
   // The node is a replica again, and has copied the range from the node that lost the tasks.
-  expect(await archivedIds(sender)).toEqual(IDS.slice(-2))
+  expect(await archivedIds(sender)).toEqual(IDS.slice(-3))
   expect(await taskCount(sender)).toBe(await taskCount(receiver))
   await mesh.done(sender.api.drain())
   await mesh.advance(70_000)
