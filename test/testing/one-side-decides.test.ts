@@ -240,11 +240,13 @@ describe('workflows', () => {
     },
   )
 
-  test.each(SPLITS)(
-    'an unconfirmed cancellation refunds no order that the majority of $nodes has shipped',
-    async ({ nodes, minority }) => {
+  test.each([...SPLITS, { nodes: 5, minority: [4], crashed: 1 }])(
+    'an unconfirmed cancellation on nodes $minority of $nodes refunds no order that the majority has shipped',
+    async ({ nodes, minority, crashed }) => {
       const { mesh, did } = await orders({ nodes }, ENDINGS['a step'])
       await mesh.advance('2s')
+      if (crashed !== undefined) mesh.crash(crashed)
+      await mesh.advance('3s')
       mesh.partition(minority)
       const answers = await outcomes(mesh, id => mesh.nodes.at(-1).cancel(id))
       expect(answers).toContain('NOT_DURABLE')

@@ -56,8 +56,8 @@ export interface Ownership {
   confirmMajority(done: () => void): void
   /** Requests the changes that the range's replicas have reported so far. The returned function tells the progress. */
   catchUpWithReplicas(range: number): () => CatchUpState
-  /** True if a member is unreachable, or if both sides of an undetected partition would decide. */
-  readonly mayHaveRivalOwner: boolean
+  /** True if both sides of a partition would decide, as in a pair. */
+  readonly mayBothSidesDecide: boolean
   readonly hasUnreachableMember: boolean
   /** Returns the error for a change to a named task, which needs both `mayDecide` and a write quorum. */
   decisionRejection(range: number): CarillonError | undefined
@@ -95,7 +95,7 @@ export const STANDALONE_OWNERSHIP: Ownership = {
   mayDecide: () => true,
   confirmMajority: done => done(),
   catchUpWithReplicas: () => () => 'done',
-  mayHaveRivalOwner: false,
+  mayBothSidesDecide: false,
   hasUnreachableMember: false,
   decisionRejection: () => undefined,
   quorumRejection: () => undefined,

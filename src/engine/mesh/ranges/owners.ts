@@ -243,9 +243,9 @@ export class Owners implements Ownership {
     this.#parts.primacy.confirm(done)
   }
 
-  get mayHaveRivalOwner(): boolean {
+  get mayBothSidesDecide(): boolean {
     const { contact, primacy } = this.#parts
-    return contact.canDiverge && (primacy.isUnconditional || contact.hasUnreachableMember)
+    return contact.canDiverge && primacy.isUnconditional
   }
 
   catchUpWithReplicas(range: number): () => CatchUpState {

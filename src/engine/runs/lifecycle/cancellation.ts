@@ -52,11 +52,8 @@ export class Cancellation {
    */
   #withdraw(run: LiveRun, reason: AbortReason): void {
     const isElsewhere = run.state === 'running' && run.place === 'idle'
-    // An owner that knows of no competing node may itself have just been cut off. Its cancellation is then never
-    // confirmed, and must not override the majority's completion.
     const isRolledBack = run.steps !== undefined && !run.isFenced && hasUndoableStep(run.steps)
-    if (isRolledBack && (isElsewhere || this.#lifecycle.context.ownership().mayHaveRivalOwner))
-      run.fence = ROLLED_BACK_FENCE
+    if (isRolledBack && (isElsewhere || this.#mayCompleteUnnoticed(run))) run.fence = ROLLED_BACK_FENCE
     const isHere = run.place === 'sent' && this.#abort(run, reason)
     if (run.place !== 'sent') this.#lifecycle.withdrawRun(run, reason)
     this.#lifecycle.steps.cleanUps.beforeCancel(
@@ -64,6 +61,16 @@ export class Cancellation {
       reason,
       isHere ? 'here' : isElsewhere ? 'elsewhere' : undefined,
     )
+  }
+
+  /**
+   * Whether an unreachable node may complete the run. Otherwise, a concurrent completion shows that this node has itself
+   * been cut off. Its cancellation is then never confirmed, and must not override the completion.
+   */
+  #mayCompleteUnnoticed({ state }: LiveRun): boolean {
+    const ownership = this.#lifecycle.context.ownership()
+    // A minority cannot complete a suspended run, because the replay must pass the step barrier first.
+    return ownership.mayBothSidesDecide || (state !== 'waiting' && ownership.hasUnreachableMember)
   }
 
   /**
