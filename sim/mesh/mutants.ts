@@ -327,7 +327,7 @@ export const MESH_MUTANTS: readonly MeshMutant[] = [
   ...PERIOD_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
   { ...UNCOMMITTED_COMPLETION_MUTANT, isLocal: false },
   { ...UNCONFIRMED_FREEZE_MUTANT, isLocal: false },
-  ...AUDIT_MUTANTS.map(mutant => ({ ...mutant, isLocal: false })),
+  ...AUDIT_MUTANTS.map(mutant => ({ ...mutant, partitions: 'available' as const, isLocal: false })),
   ...DECISION_MUTANTS.map(mutant => ({ ...mutant, isLocal: false })),
   ...MULTI_NODE_MUTANTS.map(mutant => ({ ...mutant, isLocal: false })),
 ]

@@ -1,5 +1,6 @@
 /**
- * Mutants that break a guarantee during a network partition. The audit workload's checkers must detect each of them.
+ * Mutants that break a guarantee during a network partition. They run with `partitions: 'available'`, because a minority
+ * would otherwise reject most calls before they reach the injected bug.
  */
 
 import { IntentStore } from '../../../src/engine/mesh/ranges/intents.ts'
@@ -15,6 +16,7 @@ import { EpochHolder } from '../../../src/protocols/consensus/epoch-holder.ts'
 import type { RangeReplica } from '../../../src/protocols/replication/range/range-replica.ts'
 import type { Mutant } from '../../mutants/mutant.ts'
 import { combineMutants, patchMutant } from '../../mutants/patched.ts'
+import { DECISIONS_MIX } from '../mixes.ts'
 
 const AUDIT_FAULT_MIX = 'strict-audit'
 
@@ -81,19 +83,19 @@ export const AUDIT_MUTANTS: readonly Mutant[] = [
   ),
   patchMutant(
     'pause-not-inherited',
-    'a creation that is retried on the other side of a partition undoes a pause, cancel or skip',
+    'a merge after a partition loses the latest pause, cancel, skip or replacement',
     ActionCorrector.prototype,
     'check',
     () => () => undefined,
-    'task-audit',
+    DECISIONS_MIX,
   ),
   patchMutant(
     'notice-dropped',
-    "a temporary owner without the parent's record drops the completion of a child",
+    'an owner assumes that it has all changes, so it drops early notices and logs no requests',
     Owners.prototype,
     'mayLackChanges',
     () => () => false,
-    'task-audit',
+    DECISIONS_MIX,
   ),
 ]
 

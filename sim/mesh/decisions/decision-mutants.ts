@@ -3,17 +3,18 @@
 import { Owners } from '../../../src/engine/mesh/ranges/owners.ts'
 import { Primacy } from '../../../src/engine/mesh/ranges/primacy.ts'
 import type { Mutant } from '../../mutants/mutant.ts'
-import { patchMutant } from '../../mutants/patched.ts'
+import { combineMutants, patchMutant } from '../../mutants/patched.ts'
 import { DECISIONS_MIX } from '../mixes.ts'
 
 export const DECISION_MUTANTS: readonly Mutant[] = [
-  patchMutant(
+  combineMutants(
     'minority-decides',
     'a node without a majority changes named tasks and advances workflows',
-    Primacy.prototype,
-    'isPrimary',
-    () => () => true,
     DECISIONS_MIX,
+    [
+      patchMutant('isPrimary', '', Primacy.prototype, 'isPrimary', () => () => true),
+      patchMutant('isUnconditional', '', Primacy.prototype, 'isUnconditional', () => () => true),
+    ],
   ),
   patchMutant(
     'majority-waits',
