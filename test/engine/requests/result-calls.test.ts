@@ -27,6 +27,7 @@ function slowCalls(): { calls: Calls; services: CallServices; read: () => Promis
     order,
     lifecycle: {},
     queues: { limits: {} },
+    mesh: () => undefined,
     events: new Events(),
     ownership: () => ownership,
     commitLog: () => ({ position: () => new LogPosition() }),
