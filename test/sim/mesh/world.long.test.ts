@@ -45,7 +45,7 @@ describe('a seed', () => {
   })
 
   test.each([
-    ['--nodes', '2'],
+    ['--nodes', '0'],
     ['--mesh', '--mix', 'disk'],
     ['--mix', 'loss'],
   ])('is rejected with %s %s', async (...args) => {
