@@ -81,6 +81,17 @@ describe('changes', () => {
     ])
   })
 
+  test('two survivors of five accept changes again after a recovery', async () => {
+    const mesh = await meshOf({ nodes: 5, handlers: { report: () => 'done' } })
+    await mesh.advance('5s')
+    for (const node of [2, 3, 4]) mesh.crash(node)
+    await mesh.advance('20s')
+    const schedule = id => mesh.nodes[1].schedule(report(id)).then(({ status }) => status)
+    expect(await outcomes(mesh, schedule)).toEqual(['NOT_OWNER'])
+    await mesh.until(mesh.node.recover({ acceptDuplicates: true }))
+    expect(await outcomes(mesh, schedule)).toEqual(['created'])
+  })
+
   test('an idle mesh of seven accepts changes without delay', async () => {
     const mesh = await meshOf({ nodes: 7, handlers: { report: () => 'done' } })
     await mesh.advance('15s')
