@@ -250,7 +250,9 @@ export class ScheduleCalls {
       }
       if (known === undefined && noQuorum !== undefined)
         return round.checkChange(store.rangeOf(definition.id), noQuorum)
-      if (!definition.isGenerated) position.needsMajority = true
+      // A creation overrides no task, so the lease is enough and the voters need no ping.
+      if (!definition.isGenerated && store.inMemory(definition.id) !== undefined)
+        position.needsMajority = true
       if (known === undefined && task !== undefined && task.definition !== definition)
         return store.mesh.drafts.together(task, () => this.#define(definition, position))
       if (known === undefined) return this.#define(definition, position)
