@@ -31,7 +31,8 @@ stops the node.
 
 Mesh: With --listen or --join, the node is part of a mesh (cluster). All nodes
 share a secret, read from CARILLON_SECRET or else from the file MESH_SECRET in
-the data directory. The first node creates that file.
+the data directory. The first node creates that file. While you rotate the
+secret, set CARILLON_PREVIOUS_SECRET to the old one.
 
 Discovery: With --join local, nodes on this host find each other through
 loopback port 7400 (local:PORT selects another). The node that holds this port
@@ -142,6 +143,20 @@ code 130 or 143. A handler that blocks the event loop delays the shutdown.`,
         '--zone <zone>',
         'availability zone of this node (replicas are spread across zones)',
         'mesh.zone',
+      ),
+      nodeFlag(
+        '--weight <n>',
+        "this node's share of the tasks, relative to other nodes (default: 1)",
+        'mesh.weight',
+      ),
+      nodeFlag(
+        '--replicas <n>',
+        'number of nodes that store each task, fixed when the mesh is created (default: 3, or 1 on a shared database)',
+        'mesh.replicas',
+      ),
+      nodeFlag(
+        '--network <kind>',
+        'network between the nodes, which sets the failure detection timeouts (default: lan)',
       ),
       nodeFlag(
         '--ownership <mode>',

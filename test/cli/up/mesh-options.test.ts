@@ -44,9 +44,21 @@ test('each mesh flag sets its option', () => {
   })
 })
 
-test.each(['advertise', 'mesh', 'expect', 'zone'] as const)('--%s without a mesh is a usage error', flag => {
-  expect(() => meshOptions({ [flag]: '3' }, {})).toThrow(`--${flag} requires --listen or --join`)
+test('--network, --replicas and --weight set their options', () => {
+  expect(meshOptions({ listen: ':7400', network: 'wan', replicas: '2', weight: '5' }, {})).toEqual({
+    listen: ':7400',
+    network: 'wan',
+    mesh: { replicas: 2, weight: 5 },
+  })
+  expect(() => meshOptions({ listen: ':7400', replicas: '17' }, {})).toThrow('--replicas')
 })
+
+test.each(['advertise', 'mesh', 'expect', 'zone', 'replicas', 'weight', 'network'] as const)(
+  '--%s without a mesh is a usage error',
+  flag => {
+    expect(() => meshOptions({ [flag]: '3' }, {})).toThrow(`--${flag} requires --listen or --join`)
+  },
+)
 
 test('a non-numeric --expect is rejected', () => {
   expect(() => meshOptions({ listen: ':7400', expect: 'three' }, {})).toThrow('--expect')
