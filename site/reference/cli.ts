@@ -50,6 +50,7 @@ Errors go to stderr as one line that starts with \`carillon:\`. With \`--json\`,
 | \`CARILLON_STORE\` | Database URL for \`carillon up\`, used when \`--data\` is not set. |
 | \`CARILLON_ENCRYPTION_KEYS\` | Comma-separated encryption keys for \`carillon up\`, newest first. |
 | \`CARILLON_SECRET\` | Mesh secret for \`--join\` and \`carillon up --listen\`. |
+| \`CARILLON_PREVIOUS_SECRET\` | Old mesh secret, which is also accepted during a rotation. |
 | \`CARILLON_METRICS_TOKEN\` | Token for the \`/metrics\` endpoint. |
 | \`CARILLON_DEBUG\` | Set to \`1\` to print a stack trace after an error. |
 | \`NO_COLOR\` | Disables coloured output. |

@@ -6,7 +6,7 @@
 import { CarillonError } from '../errors.ts'
 import { createValidator } from '../model/task/options/schema.ts'
 import { ACCESS_KEY_PREFIX } from './contracts/access.ts'
-import { TOKEN_PREFIX } from './mesh-options.ts'
+import { meshSecretIn, TOKEN_PREFIX } from './mesh-options.ts'
 import { encryptionKeys } from './node-options.ts'
 import { type CreateNodeOptions, type MeshOptions, TOKEN } from './options.ts'
 import type { Handlers } from './types.ts'
@@ -34,13 +34,17 @@ export function withEnvironment(options: Options, env: Environment): Options {
   }
 }
 
-/** Applies CARILLON_SECRET, unless the options contain a secret or a join token, which provides the secret. */
+/**
+ * Applies the mesh secrets of the environment, unless the options contain a secret or a join token. With a token, the
+ * choice depends on the stored secret (see adapters/network/mesh-access.ts).
+ */
 export function withMeshSecret(
   { mesh = {}, join = [] }: Pick<Options, 'mesh' | 'join'>,
   env: Environment,
 ): MeshOptions {
   const isGiven = 'secret' in mesh || join.some(each => each.trim().startsWith(TOKEN_PREFIX))
-  return isGiven || !env.CARILLON_SECRET ? mesh : { ...mesh, secret: env.CARILLON_SECRET }
+  const secret = isGiven ? undefined : meshSecretIn(env)
+  return secret === undefined ? mesh : { ...mesh, secret }
 }
 
 /**

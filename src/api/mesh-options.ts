@@ -7,8 +7,8 @@ import {
   isLocal,
   LOOPBACK,
 } from '../adapters/network/addresses.ts'
-import { parseMeshAccess, SECRET_LENGTH_MIN } from '../adapters/network/mesh-secret.ts'
-import type { JoinSettings } from '../adapters/network/open-network.ts'
+import type { JoinSettings } from '../adapters/network/mesh-access.ts'
+import { checkSecret, parseMeshAccess, SECRET_LENGTH_MIN } from '../adapters/network/mesh-secret.ts'
 import type { MeshSettings } from '../adapters/threads/thread-data.ts'
 import { CarillonError } from '../errors.ts'
 import { invalid } from '../model/task/options/schema.ts'
@@ -132,12 +132,41 @@ export function parseJoinSettings(
   // An address or token from a file or a variable may end with a line break.
   const join = written.map(each => each.trim())
   const secrets = secretsOf(mesh)
-  const token = findJoinToken(join, secrets)
-  if (token !== undefined) return { join: [], token, name: mesh.name, secrets }
+  const token = findJoinToken(join)
+  if (token !== undefined) {
+    const secret = secrets === undefined ? meshSecretIn(process.env) : undefined
+    return {
+      join: [],
+      token,
+      name: mesh.name,
+      secrets,
+      environmentSecrets: secret ? secretsOf({ secret }) : undefined,
+    }
+  }
   for (const [i, address] of join.entries()) checkJoinAddress(address, `join[${i}]`)
   if (new Set(join.filter(isLocal)).size > 1)
     throw invalid('join', join, 'local or local:PORT to appear only once in the list')
   return { join: [...new Set(join)], token, name: mesh.name, secrets }
+}
+
+/** Returns the `mesh.secret` option that CARILLON_SECRET and CARILLON_PREVIOUS_SECRET stand for. Throws INVALID. */
+export function meshSecretIn(env: Readonly<Record<string, string | undefined>>): MeshOptions['secret'] {
+  const { CARILLON_SECRET: current, CARILLON_PREVIOUS_SECRET: previous } = env
+  if (!previous) return current || undefined
+  if (current)
+    return [singleSecret(current, 'CARILLON_SECRET'), singleSecret(previous, 'CARILLON_PREVIOUS_SECRET')]
+  throw new CarillonError(
+    'INVALID',
+    'CARILLON_PREVIOUS_SECRET is set without CARILLON_SECRET. Set CARILLON_SECRET to the new mesh secret.',
+    { field: 'mesh.secret' },
+  )
+}
+
+/** Returns the secret in a variable without its line break, or the newest secret of a MESH_SECRET file. */
+function singleSecret(text: string, variable: string): string {
+  const secret = parseSecretFile(text)?.[0] ?? text
+  checkSecret(secret, variable)
+  return withAndWithoutLineEnd(secret).at(-1) ?? secret
 }
 
 /**
@@ -176,7 +205,7 @@ function parseSecretFile(text: string): readonly string[] | undefined {
   }
 }
 
-function findJoinToken(join: readonly string[], secrets: readonly string[] | undefined): string | undefined {
+function findJoinToken(join: readonly string[]): string | undefined {
   const token = join.find(each => each.startsWith(TOKEN_PREFIX))
   if (token === undefined) return undefined
   if (join.length > 1)
@@ -184,12 +213,6 @@ function findJoinToken(join: readonly string[], secrets: readonly string[] | und
       'join',
       'a join token and other entries',
       'only the join token, which already contains the address of a node',
-    )
-  if (secrets !== undefined)
-    throw invalid(
-      'mesh.secret',
-      'a secret',
-      'this option to be omitted when joining with a token, because the token provides the secret',
     )
   return token
 }

@@ -16,7 +16,7 @@ import { redactUrl } from '../lib/redact.ts'
 import { textOfFile } from '../lib/text.ts'
 import { CliError, EXIT, usageError } from './arguments.ts'
 import { type CommandContext, unreadableFileError } from './context.ts'
-import type { RemoteNode } from './remote.ts'
+import type { MeshJoinOptions, RemoteNode } from './remote.ts'
 
 /** The default HTTP address of `carillon up`. */
 export const DEFAULT_HTTP_ADDRESS = '127.0.0.1:7410'
@@ -95,7 +95,7 @@ async function connectViaMesh(context: CommandContext, join: readonly string[]):
   const { flags } = context
   const isNodeNamed = flags.has('--url') || flags.has('--token-file') || flags.has('--data')
   if (isNodeNamed) throw usageError('--join cannot be combined with --url, --token-file or --data.')
-  const node = await nodes.join({ join, mesh: meshCredentials(flags.text('--mesh'), env) })
+  const node = await nodes.join({ join, mesh: await meshCredentials(flags.text('--mesh'), env) })
   context.addCleanup(async () => node.close?.())
   return node
 }
@@ -103,11 +103,12 @@ async function connectViaMesh(context: CommandContext, join: readonly string[]):
 /**
  * Returns the mesh name and secret. The secret comes from the environment, because other users can see command lines.
  */
-function meshCredentials(
+async function meshCredentials(
   name: string | undefined,
   env: Readonly<Record<string, string | undefined>>,
-): { readonly name?: string; readonly secret?: string } {
-  const secret = env.CARILLON_SECRET || undefined
+): Promise<MeshJoinOptions['mesh']> {
+  const { meshSecretIn } = await import('../api/mesh-options.ts')
+  const secret = meshSecretIn(env)
   return { ...(name === undefined ? {} : { name }), ...(secret === undefined ? {} : { secret }) }
 }
 

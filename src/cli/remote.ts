@@ -95,7 +95,7 @@ export interface Address {
 export interface MeshJoinOptions {
   readonly join?: readonly string[]
   readonly store?: string
-  readonly mesh: { readonly name?: string | undefined; readonly secret?: string }
+  readonly mesh: { readonly name?: string | undefined; readonly secret?: string | readonly string[] }
 }
 
 /** Locates and connects to nodes. Tests substitute their own implementation. */

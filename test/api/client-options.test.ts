@@ -30,10 +30,10 @@ describe('an invalid client option', () => {
     ],
     ['a token and an address', { join: ['crl1.what', ...join] }, 'join', 'only the join token'],
     [
-      'a token and a secret',
+      'a malformed token and a secret',
       { join: ['crl1.what'], mesh: { secret: SECRET } },
-      'mesh.secret',
-      'omitted when joining',
+      'token',
+      'malformed',
     ],
     ['no secret', { join }, 'mesh.secret', 'join with a token'],
     [

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { meshSettings, parseJoinSettings } from '../../src/api/mesh-options.ts'
+import { meshSecretIn, meshSettings, parseJoinSettings } from '../../src/api/mesh-options.ts'
 
 const SECRET = 'a secret of many letters'
 
@@ -35,4 +35,22 @@ test('a database URL in join is rejected without being echoed', () => {
   const refused = () => parseJoinSettings([url], { secret: SECRET })
   expect(refused).toThrow(/^join\[0\] is a database URL\. .* HTTP API .* start a node with this URL/)
   expect(refused).not.toThrow(/hidden/)
+})
+
+test('CARILLON_PREVIOUS_SECRET adds the old secret, as text or as the contents of a MESH_SECRET file', () => {
+  const next = 'a new secret, with a comma'
+  for (const previous of [
+    SECRET,
+    `${SECRET}\n`,
+    `${JSON.stringify({ mesh: 'carillon', secrets: [SECRET] })}\n`,
+  ])
+    expect(meshSecretIn({ CARILLON_SECRET: next, CARILLON_PREVIOUS_SECRET: previous })).toEqual([
+      next,
+      SECRET,
+    ])
+  expect(meshSecretIn({ CARILLON_SECRET: next, CARILLON_PREVIOUS_SECRET: '' })).toBe(next)
+  expect(() => meshSecretIn({ CARILLON_PREVIOUS_SECRET: SECRET })).toThrow('is set without CARILLON_SECRET')
+  expect(() => meshSecretIn({ CARILLON_SECRET: next, CARILLON_PREVIOUS_SECRET: 'short' })).toThrow(
+    'CARILLON_PREVIOUS_SECRET is a string of 5 characters',
+  )
 })

@@ -190,7 +190,9 @@ async function admitToken(
   // If the redemption cannot be stored, for example on a full disk, the peer tries again later.
   const reason = await context.useToken(claim).catch((): RejectionReason => 'not ready')
   if (reason !== undefined) throw new AdmissionRejected(reason, false)
-  messages.write({ type: 'secrets', proof: proofOf(key, 'issuer', transcript), secrets: keys.secrets })
+  // Whoever knows the old secret can compute a token from it, and must not learn the new secret that way.
+  const secrets = keys.secrets.slice(tokenKeys.indexOf(key))
+  messages.write({ type: 'secrets', proof: proofOf(key, 'issuer', transcript), secrets })
   return { kind: 'token taken' }
 }
 

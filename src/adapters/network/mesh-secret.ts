@@ -67,12 +67,12 @@ function checkName(name: unknown): void {
 }
 
 /** Throws INVALID if the secret is too short or too long. The message never includes the secret. */
-function checkSecret(secret: unknown): void {
+export function checkSecret(secret: unknown, field = 'mesh.secret'): void {
   const length = typeof secret === 'string' ? secret.length : 0
   const isShort = length < SECRET_LENGTH_MIN
   if (!isShort && Buffer.byteLength(secret as string) <= SECRET_BYTES_MAX) return
   throw invalid(
-    'mesh.secret',
+    field,
     `${typeof secret === 'string' ? `a string of ${length} characters` : typeof secret}. Expected at least ${SECRET_LENGTH_MIN} characters and at most ${SECRET_BYTES_MAX} bytes. Generate a secret with \`openssl rand -base64 32\` and use it on all nodes`,
   )
 }

@@ -22,18 +22,7 @@ import {
 } from './addresses.ts'
 import { type Credentials, generateNodeKey } from './credentials.ts'
 import { readToken } from './join-token.ts'
-import { DEFAULT_MESH_NAME, generateSecret, type MeshAccess } from './mesh-secret.ts'
-
-/** How a node or a client joins the mesh. */
-export interface JoinSettings {
-  readonly join: readonly string[]
-  /** A join token, instead of a secret and addresses. */
-  readonly token: string | undefined
-  /** The mesh name. Defaults to the name in the token or in storage, or else `carillon`. */
-  readonly name: string | undefined
-  /** The mesh secrets, newest first. Defaults to the stored secrets, or else a generated secret. */
-  readonly secrets: readonly string[] | undefined
-}
+import { chooseMeshAccess, type JoinSettings } from './mesh-access.ts'
 
 export interface NetworkSettings extends JoinSettings {
   /** The address to listen on. If undefined, the network makes only outbound connections. */
@@ -93,9 +82,8 @@ export async function openNetwork(
       { field: 'listen' },
     )
   const isFounded = (await database?.isBootstrapped()) === true
-  const known = settings.secrets === undefined ? await credentials?.access() : undefined
-  const token = known === undefined ? settings.token : undefined
-  const mesh = known ?? (token === undefined ? await resolveMeshAccess(settings, credentials) : undefined)
+  const { access: mesh, remedy } = await chooseMeshAccess(settings, credentials, database !== undefined)
+  const token = mesh === undefined ? settings.token : undefined
   const key = (await credentials?.nodeKey()) ?? generateNodeKey()
   const isOnlyWay = settings.join.length === 0 && (await database?.isCopy()) === true
   const { Libp2pNetwork } = await import('./libp2p-network.ts')
@@ -115,7 +103,13 @@ export async function openNetwork(
           : undefined,
       database: database && { ...createDatabaseFinder(database), isOnlyWay },
       usedTokens: credentials?.usedTokens,
-      refused: ({ code, line, byThem, peer }) => refused(code, line, byThem, peer),
+      refused: ({ code, line, byThem, peer }) =>
+        refused(
+          code,
+          code === 'SECRET_DIFFERS' && byThem && remedy ? `${line}. ${remedy}` : line,
+          byThem,
+          peer,
+        ),
       gotSecret: access =>
         void credentials?.keep(access).catch(error => refused('STORE_FAILED', String(error))),
     },
@@ -168,25 +162,4 @@ async function createLanDiscovery(name: string, warn: (line: string) => void): P
   const [{ MdnsLan }, { Multicast }] = await Promise.all([import('./lan.ts'), import('./multicast.ts')])
   const ports = { clock: new SystemClock(), random: new SystemRandom() }
   return new MdnsLan({ ...ports, multicast: events => new Multicast(events) }, { name, warn })
-}
-
-/** Returns the configured secrets. Generates a secret if there is none and this node bootstraps the mesh. */
-async function resolveMeshAccess(
-  settings: NetworkSettings,
-  credentials: Credentials | undefined,
-): Promise<MeshAccess> {
-  const { name = DEFAULT_MESH_NAME, secrets, join } = settings
-  if (secrets !== undefined) return { name, secrets }
-  if (join.length > 0) {
-    const what = join.some(each => isLocal(each) || isMdns(each))
-      ? 'Set the same mesh.secret on all nodes (generate it with `openssl rand -base64 32`)'
-      : 'Set mesh.secret (see the file MESH_SECRET on a member)'
-    throw new CarillonError(
-      'INVALID',
-      `join is set without a secret. ${what}, or join with a token (run \`carillon token\` on a member).`,
-      { field: 'mesh.secret' },
-    )
-  }
-  const access = { name, secrets: [generateSecret()] }
-  return (await credentials?.keep(access)) ?? access
 }

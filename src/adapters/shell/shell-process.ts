@@ -118,6 +118,7 @@ type Variables = Readonly<Record<string, string>>
 
 const SECRET_ENV_NAMES = [
   'CARILLON_SECRET',
+  'CARILLON_PREVIOUS_SECRET',
   'CARILLON_TOKEN',
   'CARILLON_METRICS_TOKEN',
   'CARILLON_ENCRYPTION_KEYS',

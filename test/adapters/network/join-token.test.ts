@@ -42,7 +42,12 @@ function streams(breaksAt: number): [ByteStream, ByteStream] {
   return ends as [End, End]
 }
 
-async function join(used: UsedTokens, joiner: string, breaksAt = 99): Promise<AdmissionOutcome> {
+async function join(
+  used: UsedTokens,
+  joiner: string,
+  breaksAt = 99,
+  issuerKeys = keys,
+): Promise<AdmissionOutcome> {
   const [dialled, accepted] = streams(breaksAt)
   const context = (self: string, peer: string, more: Partial<AdmissionContext>): AdmissionContext => ({
     ...{ random, self, peer, keys: undefined, token: undefined, proven: () => {} },
@@ -53,7 +58,7 @@ async function join(used: UsedTokens, joiner: string, breaksAt = 99): Promise<Ad
   })
   const [outcome] = await Promise.all([
     admitAsDialler(context(joiner, 'issuer', { token }), dialled),
-    admitAsListener(context('issuer', joiner, { keys }), accepted),
+    admitAsListener(context('issuer', joiner, { keys: issuerKeys }), accepted),
   ])
   return outcome
 }
@@ -93,4 +98,15 @@ test('a join is rejected as temporary while the issuer cannot store the used tok
   expect(await join(used, 'joiner')).toMatchObject({ kind: 'refused', reason: 'not ready' })
   isFull = false
   expect(await join(used, 'joiner')).toEqual({ kind: 'secrets', secrets: keys.secrets })
+})
+
+test('a token of the old secret does not reveal the new secret during a rotation', async () => {
+  const rotating = await deriveMeshKeys({
+    name: 'mail',
+    secrets: ['the next secret of the mesh', ...keys.secrets],
+  })
+  expect(await join(new UsedTokens(undefined), 'joiner', 99, rotating)).toEqual({
+    kind: 'secrets',
+    secrets: keys.secrets,
+  })
 })

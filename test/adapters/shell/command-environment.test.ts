@@ -9,6 +9,7 @@ const folder = realpathSync(mkdtempSync(join(tmpdir(), 'carillon-home-')))
 
 beforeAll(() => {
   vi.stubEnv('CARILLON_SECRET', 'a secret of many characters')
+  vi.stubEnv('CARILLON_PREVIOUS_SECRET', 'an old secret of many characters')
   vi.stubEnv('CARILLON_TOKEN', 'a token of many characters')
   vi.stubEnv('OF_THE_NODE', 'yes')
   vi.stubEnv('LOGNAME', undefined)

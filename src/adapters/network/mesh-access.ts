@@ -1,0 +1,84 @@
+/**
+ * Chooses the mesh secrets of a node or a client at startup. The secrets come from the options, from storage or from a
+ * join token, in that order.
+ */
+
+import { CarillonError } from '../../errors.ts'
+import { isLocal, isMdns } from './addresses.ts'
+import type { Credentials } from './credentials.ts'
+import { readToken } from './join-token.ts'
+import { DEFAULT_MESH_NAME, generateSecret, type MeshAccess } from './mesh-secret.ts'
+
+/** How a node or a client joins the mesh. */
+export interface JoinSettings {
+  readonly join: readonly string[]
+  /** A join token, instead of addresses. The token is redeemed only if no secret is configured or stored. */
+  readonly token: string | undefined
+  /** The mesh name. Defaults to the name in the token or in storage, or else `carillon`. */
+  readonly name: string | undefined
+  /** The mesh secrets, newest first. Defaults to the stored secrets, or else a generated secret. */
+  readonly secrets: readonly string[] | undefined
+  /** The secrets in the environment of a process that joins with a token. They may belong to another mesh. */
+  readonly environmentSecrets?: readonly string[] | undefined
+}
+
+export interface ChosenAccess {
+  /** Undefined if the join token must be redeemed. */
+  readonly access: MeshAccess | undefined
+  /** The remedy in case the mesh rejects the secrets, if the usual remedies would have no effect. */
+  readonly remedy?: string | undefined
+}
+
+/**
+ * Generates a secret if there is none and this node bootstraps the mesh. A database never replaces its stored secret,
+ * so there the environment always wins over a redeemed token. Rejects with INVALID or a store error.
+ */
+export async function chooseMeshAccess(
+  settings: JoinSettings,
+  credentials: Pick<Credentials, 'access' | 'keep'> | undefined,
+  isInDatabase: boolean,
+): Promise<ChosenAccess> {
+  const { token, secrets, join, environmentSecrets } = settings
+  const name = token === undefined ? (settings.name ?? DEFAULT_MESH_NAME) : readToken(token).mesh
+  if (secrets !== undefined) return { access: { name, secrets } }
+  const stored = await credentials?.access()
+  if (stored === undefined) {
+    if (token !== undefined) return { access: undefined }
+    if (join.length > 0) throw missingSecretError(join)
+    const access = { name, secrets: [generateSecret()] }
+    return { access: (await credentials?.keep(access)) ?? access }
+  }
+  if (
+    environmentSecrets === undefined ||
+    !(isInDatabase || continuesRotation(stored.secrets, environmentSecrets))
+  )
+    return {
+      access: stored,
+      remedy: token === undefined ? undefined : storedSecretRemedy(environmentSecrets),
+    }
+  const access = { name: stored.name, secrets: environmentSecrets }
+  // The next step of the rotation shares a secret only with this step.
+  if (JSON.stringify(access.secrets) !== JSON.stringify(stored.secrets)) await credentials?.keep(access)
+  return { access }
+}
+
+/** Each step of a rotation shares a secret with the step before it: [old], [new, old], [new]. */
+function continuesRotation(stored: readonly string[], next: readonly string[]): boolean {
+  return next.some(secret => stored.includes(secret))
+}
+
+function storedSecretRemedy(environmentSecrets: readonly string[] | undefined): string {
+  const ignored = environmentSecrets === undefined ? 'the token' : 'the token and CARILLON_SECRET'
+  return `This process uses the secret that it saved after an earlier join, and ignores ${ignored}. To join with a new token, delete the file MESH_SECRET in the data directory. To use CARILLON_SECRET, join through an address`
+}
+
+function missingSecretError(join: readonly string[]): CarillonError {
+  const what = join.some(each => isLocal(each) || isMdns(each))
+    ? 'Set the same mesh.secret on all nodes (generate it with `openssl rand -base64 32`)'
+    : 'Set mesh.secret (see the file MESH_SECRET on a member)'
+  return new CarillonError(
+    'INVALID',
+    `join is set without a secret. ${what}, or join with a token (run \`carillon token\` on a member).`,
+    { field: 'mesh.secret' },
+  )
+}
