@@ -107,6 +107,25 @@ export class FileCredentials implements Credentials {
   }
 }
 
+/**
+ * Stores only the mesh secret of a client, so that the client can restart after its join token is spent. The key is
+ * never stored, because other clients or a node may use the same directory.
+ */
+export class ClientCredentials extends FileCredentials {
+  /** Resolves when the latest write has ended, even if it failed. */
+  saved: Promise<unknown> = Promise.resolve()
+
+  override async nodeKey(): Promise<Uint8Array> {
+    return generateNodeKey()
+  }
+
+  override keep(access: MeshAccess): Promise<MeshAccess> {
+    const kept = super.keep(access)
+    this.saved = kept.catch(() => undefined)
+    return kept
+  }
+}
+
 export const SEED_BYTES = 32
 const KEY_FILE_PATTERN = /^ed25519:([A-Za-z0-9_-]{43})$/
 

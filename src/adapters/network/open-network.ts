@@ -55,7 +55,7 @@ export interface OpenedNetwork {
   readonly makeToken: (ttlMs: number | undefined, standbyAddresses?: readonly string[]) => string
 }
 
-/** The persistent storage available to the network. Clients and in-memory nodes have none. */
+/** The persistent storage available to the network. In-memory nodes and most clients have none. */
 export interface NetworkStorage {
   readonly credentials?: Credentials | undefined
   /** Set if the node's store is in a database. */

@@ -8,6 +8,7 @@ import { DEFAULT_CLIENT_OPTIONS } from '../../engine/config.ts'
 import { ClientProxy } from '../../engine/mesh/client/proxy.ts'
 import { CarillonError } from '../../errors.ts'
 import { wireError } from '../../model/wire/frame.ts'
+import { ClientCredentials } from '../network/credentials.ts'
 import type { JoinSettings } from '../network/mesh-access.ts'
 import { type OpenedNetwork, openNetwork } from '../network/open-network.ts'
 import { isClockShifted } from '../system/native-time.ts'
@@ -17,6 +18,7 @@ import type { WatchdogRequest } from '../watchdog/messages.ts'
 import { Watchdog } from '../watchdog/watchdog.ts'
 import { BatchingPortChannel } from './batching-channel.ts'
 import type { EngineThreadReady } from './parent-thread.ts'
+import type { LogLine } from './thread-data.ts'
 
 /** The `workerData` of a client thread. */
 export interface ClientThreadData {
@@ -25,21 +27,26 @@ export interface ClientThreadData {
   readonly mesh: JoinSettings
   /** How long to wait for the first node to respond. */
   readonly waitMs: number
+  /** The directory of the MESH_SECRET file. Without it, the secret from a join token is not saved. */
+  readonly secretDir?: string | undefined
 }
 
-async function run({ port, mesh, waitMs }: ClientThreadData): Promise<void> {
+async function run({ port, mesh, waitMs, secretDir }: ClientThreadData): Promise<void> {
+  const credentials = secretDir === undefined ? undefined : new ClientCredentials(secretDir)
+  const log = (line: string): void => parentPort?.postMessage({ line } satisfies LogLine)
   let relay: ClientProxy | undefined
   let network: OpenedNetwork | undefined
   try {
     const onRejected = (code: string, line: string): void => relay?.refused(code, line)
     network = await openNetwork(
       { listen: undefined, advertise: undefined, movesPort: false, expect: undefined, ...mesh },
-      {},
+      { credentials },
       onRejected,
     )
-    const ports = { clock: new SystemClock(), random: new SystemRandom(), network: network.network }
+    const ports = { clock: new SystemClock(), random: new SystemRandom(), network: network.network, log }
     relay = new ClientProxy(ports, DEFAULT_CLIENT_OPTIONS, network.join)
     await relay.start(waitMs)
+    await credentials?.saved
   } catch (error) {
     await network?.network.stop().catch(() => undefined)
     port.postMessage({ ready: false, error: wireError(error) } satisfies EngineThreadReady)

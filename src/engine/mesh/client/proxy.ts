@@ -29,6 +29,8 @@ export interface ClientPorts {
   readonly clock: Clock
   readonly random: Random
   readonly network: Network
+  /** Receives a line when the client has no gateway, and when it has one again. */
+  readonly log?: ((line: string) => void) | undefined
 }
 
 export class ClientProxy {
@@ -41,6 +43,8 @@ export class ClientProxy {
   #peersRefreshedAt = Number.NEGATIVE_INFINITY
   #checkedAt = 0
   #isStopped = false
+  readonly #log: ClientPorts['log']
+  #hasReportedOutage = false
   #probeTimer: Timer | undefined
   #firstConnection:
     | { readonly resolve: () => void; readonly reject: (error: CarillonError) => void }
@@ -54,6 +58,7 @@ export class ClientProxy {
   constructor(ports: ClientPorts, options: ClientOptions, join: readonly string[]) {
     this.#clock = ports.clock
     this.#network = ports.network
+    this.#log = ports.log
     this.#options = options
     this.#gateways = new Gateways(ports, options, join)
     this.#relay = new Relay(ports.clock, options, {
@@ -63,7 +68,7 @@ export class ClientProxy {
         isBroken ? this.#gateways.drop(node, why) : this.#gateways.failed(node, why),
       hasOther: node => this.#gateways.hasOther(node),
       unavailableError: waitedMs => this.#notConnectedError(waitedMs),
-      connected: () => this.#firstConnection?.resolve(),
+      connected: () => this.#onConnected(),
       stopped: () => this.#onStopped(),
     })
     // A client does not accept incoming sessions.
@@ -119,6 +124,19 @@ export class ClientProxy {
   stop(): Promise<void> {
     this.#relay.stop()
     return this.stopped
+  }
+
+  #onConnected(): void {
+    if (this.#hasReportedOutage && this.#firstConnection === undefined)
+      this.#log?.('Reconnected to the mesh.')
+    this.#hasReportedOutage = false
+    this.#firstConnection?.resolve()
+  }
+
+  #reportOutage(): void {
+    if (this.#hasReportedOutage || this.#relay.session !== undefined) return
+    this.#hasReportedOutage = true
+    this.#log?.(`Cannot reach the mesh, and will keep trying. Tried ${this.#gateways.text}.`)
   }
 
   #onStopped(): void {
@@ -195,6 +213,7 @@ export class ClientProxy {
       else session.ping(now)
     } else if (now - session.silentSince >= silenceMs)
       this.#relay.failOver(session, 'the node stopped responding', true)
+    this.#reportOutage()
     this.#relay.checkDetachedAttempts(now)
     this.#relay.flush()
     this.#scheduleCheck()
