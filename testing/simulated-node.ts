@@ -18,6 +18,7 @@ import { DEFAULT_OPTIONS, type EngineOptions } from '../src/engine/config.ts'
 import { Engine } from '../src/engine/engine.ts'
 import { Mesh } from '../src/engine/mesh/mesh.ts'
 import { CarillonError } from '../src/errors.ts'
+import { labelsOfNamedProcess } from '../src/model/task/hosts.ts'
 import type { Profile } from '../src/model/task/policy.ts'
 import type { Clock } from '../src/ports/clock.ts'
 import type { Store } from '../src/ports/store.ts'
@@ -218,9 +219,10 @@ export class SimulatedNode {
     died.catch(() => undefined)
     const { concurrency, profile, handlers, middleware, meta } = this.#settings
     const worker = `node-${this.number}-${this.#incarnationCount}`
+    const labels = labelsOfNamedProcess(`node-${this.number}`)
     return createApiNode(
       { engine, process, random, virtualClock: this.#ports.clock, clock, died },
-      { worker, profile, concurrency, handlers, middleware, meta },
+      { worker, labels, profile, concurrency, handlers, middleware, meta },
     ) as unknown as Node
   }
 

@@ -17,6 +17,7 @@ import { SystemClock } from '../adapters/system/system-clock.ts'
 import { SystemRandom } from '../adapters/system/system-random.ts'
 import { startThreadPool, widenThreadPool } from '../adapters/threads/thread-pool.ts'
 import type { FreezeView } from '../model/task/freeze.ts'
+import { hostLabels, labelsOfNamedProcess } from '../model/task/hosts.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { auditOwnCalls } from './audit-own-calls.ts'
 import type { TlsFiles } from './contracts/server.ts'
@@ -137,7 +138,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
       worker: workerName(nodeName),
       profile,
       concurrency: options.concurrency ?? 100,
-      labels: options.labels,
+      labels: labelsOf(options, nodeName, mesh === undefined),
       limits: checkedLimits(options.limits),
       watchdog,
       maxMemory,
@@ -176,6 +177,16 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
   setExitCodeOnFailure(node, store ?? options.dataDir)
   if (options.signals === true) closeOnSignals(node)
   return node
+}
+
+/** Every label adds queues to the flow control between nodes, so a mesh node with a default name declares no host labels. */
+function labelsOf(
+  { nodeName, labels = [] }: CreateNodeOptions<Handlers>,
+  name: string,
+  isStandalone: boolean,
+): readonly string[] {
+  if (nodeName !== undefined) return labelsOfNamedProcess(nodeName, labels)
+  return isStandalone ? [...labels, ...hostLabels(name, labels)] : labels
 }
 
 function checkOptions(options: CreateNodeOptions<Handlers>): void {

@@ -4,6 +4,7 @@ import { workerName } from '../adapters/system/process-identity.ts'
 import { SystemClock } from '../adapters/system/system-clock.ts'
 import { SystemRandom } from '../adapters/system/system-random.ts'
 import { CarillonError } from '../errors.ts'
+import { labelsOfNamedProcess } from '../model/task/hosts.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { AlertCalls } from './alerts.ts'
 import { BaseClient, type BaseClientOptions, type BaseClientParts } from './base-client.ts'
@@ -35,7 +36,7 @@ export async function openClient<C extends LocalClient>(
   Class: new (parts: BaseClientParts, options: BaseClientOptions) => C,
 ): Promise<C> {
   checkOptions(options)
-  const { join, store, waitMs = CONNECT_TIMEOUT_MS } = options
+  const { join, store, nodeName, labels, waitMs = CONNECT_TIMEOUT_MS } = options
   // An explicit undefined is probably an unset variable, which the error for `store` explains.
   const usesDatabase = store !== undefined || (join === undefined && Object.hasOwn(options, 'store'))
   const log = createLogger(options)
@@ -46,10 +47,10 @@ export async function openClient<C extends LocalClient>(
   const client = new Class(
     { ...started, random: new SystemRandom(), clock: new SystemClock() },
     {
-      worker: workerName(),
+      worker: workerName(nodeName),
       profile: options.profile ?? 'balanced',
       concurrency: options.concurrency ?? 100,
-      labels: options.labels,
+      labels: nodeName === undefined ? labels : labelsOfNamedProcess(nodeName, labels),
       limits: checkedLimits(options.limits),
       watchdog,
       capture: options.capture,

@@ -65,6 +65,8 @@ export interface CreateNodeOptions<H> {
   readonly slots?: number | undefined
   /**
    * The node's display name in the status, the dashboard, alerts and logs, such as `'web.1'`.
+   *
+   * If you set a name, a task can target this node by using the name as its `label`, and tasks with `on: 'all'` run here.
    * @default The environment variable `DYNO`, `FLY_MACHINE_ID`, `RENDER_INSTANCE_ID`, `RAILWAY_REPLICA_ID` or
    * `HOSTNAME`, or else the host name.
    */
@@ -462,6 +464,12 @@ export interface CreateClientOptions<H> {
    */
   readonly labels?: readonly string[] | undefined
   /**
+   * The name of this client's host in the run history, such as `'laptop'`. If you set a name, a task can target this
+   * client by using the name as its `label`, and tasks with `on: 'all'` run here.
+   * @default The same as for a node.
+   */
+  readonly nodeName?: string | undefined
+  /**
    * Mesh-wide rate and concurrency limits, keyed by handler name, such as `{ email: { rate: '100/m' } }`.
    * Equivalent to the `limit` option of `handle()`.
    */
@@ -562,6 +570,10 @@ const WORKER_OPTIONS = {
     maxItems: LABELS_MAX,
     description: `at most ${LABELS_MAX} labels, like ['gpu']`,
   }),
+  nodeName: Type.String({
+    pattern: NODE_NAME.source,
+    description: "1 to 64 letters, digits and _.:-, like 'web.1'",
+  }),
   profile: oneOf(['performance', 'balanced', 'economy']),
 }
 
@@ -574,10 +586,6 @@ export const NODE_SCHEMA = object(
     sql: FLAG,
     startFrozen: DURATION,
     slots: integer(1, 64),
-    nodeName: Type.String({
-      pattern: NODE_NAME.source,
-      description: "1 to 64 letters, digits and _.:-, like 'web.1'",
-    }),
     keep: Type.Union(
       [DURATION, object(RETENTION_FIELD_SCHEMAS, 'an object')],
       "a duration like '14d', or { age, failures, runs, bytes, payloadBytes, deadLetters }",

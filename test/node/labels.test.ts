@@ -47,3 +47,12 @@ test('an invalid label is rejected', async () => {
   expect(await (await twice.schedule({ name: 'one', label: 'a' })).result()).toBe(1)
   await expect(createNode({ labels: ['a@b'] })).rejects.toMatchObject({ code: 'INVALID' })
 })
+
+test('the name of a node is a label that the status does not list', async () => {
+  const node = await createNode({ log: false, nodeName: 'web-1', labels: ['eu'], handlers: { one: () => 1 } })
+  onTestFinished(() => node.close({ graceMs: 0 }))
+  for (const label of ['web-1', 'node:web-1', 'node:web-1/eu'])
+    expect(await (await node.schedule({ name: 'one', label })).result()).toBe(1)
+  expect((await node.status()).handlers).toEqual(['one', 'one@eu'])
+  await expect(createNode({ labels: ['node:web-2'] })).rejects.toMatchObject({ code: 'INVALID' })
+})

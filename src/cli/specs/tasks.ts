@@ -139,7 +139,7 @@ preserved. Check the result with \`carillon preview\`.`,
       taskFlag('--priority <n>', 'priority from -100 to 100, where higher runs first'),
       taskFlag('--tenant <name>', 'tenant that the task belongs to (tenants are served round-robin)'),
       taskFlag('--in-order', "run this tenant's tasks for the handler one at a time, in order (FIFO)"),
-      taskFlag('--label <label>', 'run only on nodes with this label'),
+      taskFlag('--label <label>', 'run only on nodes with this label or name'),
       taskFlag(
         '--start-within <duration>',
         'mark a run as missed if it has not started this long after it was due',

@@ -2,7 +2,9 @@
 
 import type { Definition } from '../../model/task/definition.ts'
 import { applicableDefaults, type HandlerDefaults } from '../../model/task/handler-defaults.ts'
+import { isHostQueue } from '../../model/task/hosts.ts'
 import type { Policy } from '../../model/task/policy.ts'
+import { handlerOf } from '../../model/task/policy-text.ts'
 
 interface QueueDefaults {
   readonly defaults: HandlerDefaults
@@ -14,7 +16,7 @@ export class DefaultPolicies {
   readonly #byQueue = new Map<string, QueueDefaults>()
 
   of(queue: string): HandlerDefaults | undefined {
-    return this.#byQueue.get(queue)?.defaults
+    return this.#declaredFor(queue)?.defaults
   }
 
   /** Returns true if the queue's defaults have changed. */
@@ -27,7 +29,7 @@ export class DefaultPolicies {
 
   policyOf(definition: Definition): Policy {
     const { policy } = definition
-    const declared = this.#byQueue.size === 0 ? undefined : this.#byQueue.get(definition.queue)
+    const declared = this.#byQueue.size === 0 ? undefined : this.#declaredFor(definition.queue)
     // The clean-up of a cancelled workflow has fixed options.
     if (declared === undefined || definition.extras?.cleansUp !== undefined) return policy
     let effective = declared.policies.get(policy)
@@ -36,5 +38,9 @@ export class DefaultPolicies {
       declared.policies.set(policy, effective)
     }
     return effective
+  }
+
+  #declaredFor(queue: string): QueueDefaults | undefined {
+    return this.#byQueue.get(queue) ?? (isHostQueue(queue) ? this.#byQueue.get(handlerOf(queue)) : undefined)
   }
 }

@@ -8,6 +8,7 @@
 
 import { InvariantError } from '../../errors.ts'
 import type { ByteWriter } from '../../lib/bytes.ts'
+import { isHostQueue } from '../../model/task/hosts.ts'
 import { EQUAL_WEIGHTS, type PayloadWeigher } from '../../model/task/payload-weight.ts'
 import { handlerOf, processLabelIn } from '../../model/task/policy-text.ts'
 import { isBulkHandler, RESERVED_HANDLERS } from '../../model/task/record-kind.ts'
@@ -566,6 +567,8 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   /** The defaults outlast a handler's last worker, because they also decide about that worker's lost attempts. */
   #declareDefaults(name: string): void {
+    // Hosts come and go, so their queues use the defaults of the plain handler.
+    if (isHostQueue(name)) return
     const hasWorker = this.workers.hasHandler(name)
     // The queue of one process never gets another worker, so its defaults are removed.
     if (!hasWorker && processLabelIn(name) === undefined) return

@@ -4,8 +4,9 @@
  */
 
 import { type HandlerDefaults, mergeDefaults } from '../../model/task/handler-defaults.ts'
+import { hostLabel, isHostQueue } from '../../model/task/hosts.ts'
 import { type HandlerLimit, strictestLimit } from '../../model/task/limits.ts'
-import { handlerOf, processLabelIn } from '../../model/task/policy-text.ts'
+import { handlerOf, labelIn, processLabelIn, queueNameOf } from '../../model/task/policy-text.ts'
 import { isBulkHandler } from '../../model/task/record-kind.ts'
 import type { ProcessView } from '../../model/task/views.ts'
 import type { ClientRegistration } from '../../model/wire/attempt-reconciliation.ts'
@@ -142,8 +143,7 @@ export class Workers<R extends DueRun> {
     const names = new Set<string>()
     for (const worker of this)
       for (const name of worker.credits.keys())
-        if (processLabelIn(name) === undefined && worker.hasHandler(name) && !isBulkHandler(handlerOf(name)))
-          names.add(name)
+        if (worker.hasHandler(name) && !isAutomaticQueue(worker, name)) names.add(name)
     return [...names].sort()
   }
 
@@ -157,7 +157,8 @@ export class Workers<R extends DueRun> {
       if (label === undefined) continue
       const handlers = processes.get(label) ?? new Set()
       for (const name of names)
-        if (processLabelIn(name) === undefined && reached.has(handlerOf(name))) handlers.add(name)
+        if (processLabelIn(name) === undefined && !isHostQueue(name) && reached.has(handlerOf(name)))
+          handlers.add(name)
       processes.set(label, handlers)
     }
     return [...processes].map(([label, handlers]) => ({ label, handlers: [...handlers].sort() }))
@@ -241,6 +242,14 @@ export class Workers<R extends DueRun> {
     }
     return undefined
   }
+}
+
+/** True for a queue that the worker serves without the user having declared it. */
+function isAutomaticQueue({ credits }: WorkerConnection<DueRun>, queue: string): boolean {
+  const handler = handlerOf(queue)
+  const label = labelIn(queue)
+  if (isBulkHandler(handler) || isHostQueue(queue) || processLabelIn(queue) !== undefined) return true
+  return label !== undefined && credits.has(queueNameOf(handler, hostLabel(label)))
 }
 
 function freeCapacityOf(workers: ReadonlyArray<WorkerConnection<DueRun>>): number {

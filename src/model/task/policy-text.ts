@@ -242,9 +242,14 @@ export function handlerOf(queue: string): string {
   return at < 0 ? queue : queue.slice(0, at)
 }
 
+/** Returns the label in a queue name, if there is one. */
+export function labelIn(queue: string): string | undefined {
+  return queue.split('@')[1]
+}
+
 /** Returns the process label in a queue name, or undefined if the queue does not target a single process. */
 export function processLabelIn(queue: string): string | undefined {
-  const [, label] = queue.split('@')
+  const label = labelIn(queue)
   return label?.startsWith(PROCESS_LABEL_PREFIX) === true ? label : undefined
 }
 

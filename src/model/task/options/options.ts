@@ -34,11 +34,11 @@ import {
   integer,
   invalid,
   KEY,
-  LABEL,
   NAME,
   object,
   oneOf,
   TAG,
+  TASK_LABEL,
   TENANT,
   text,
 } from './schema.ts'
@@ -290,7 +290,8 @@ export interface TaskOptions<
   readonly doneBy?: string | undefined
   /**
    * Restricts the task to workers that have this label in their `labels` option, such as `'gpu'`. By default, any
-   * worker with the handler can run the task.
+   * worker with the handler can run the task. A worker's `nodeName` also counts as a label. `'node:web-1'` matches
+   * only the name `web-1`, even if other workers have that label.
    */
   readonly label?: string | undefined
   /**
@@ -462,7 +463,7 @@ export const TASK_SCHEMA = object(
     guarantee: oneOf(['at-least-once', 'at-most-once', 'exactly-once']),
     precision: oneOf(['high', 'normal', 'low']),
     priority: integer(-100, 100),
-    label: LABEL,
+    label: TASK_LABEL,
     startWithin: DURATION,
     doneBy: Type.String({ maxLength: 100, description: DONE_BY_HINT }),
     tenant: TENANT,

@@ -13,6 +13,7 @@ import {
   type Schema,
   Type,
 } from '../../../lib/json-schema.ts'
+import { TASK_LABEL_PATTERN } from '../hosts.ts'
 import { NAME_PATTERN } from '../ids.ts'
 import type { Meta } from '../meta.ts'
 import {
@@ -57,6 +58,10 @@ export const INSTANT = Type.Union(
 )
 export const NAME = Type.String({ pattern: NAME_PATTERN.source, description: NAME_TEXT })
 export const LABEL = Type.String({ pattern: LABEL_PATTERN.source, description: LABEL_FORMAT_HINT })
+export const TASK_LABEL = Type.String({
+  pattern: TASK_LABEL_PATTERN.source,
+  description: `${LABEL_FORMAT_HINT}, or node: followed by a node name`,
+})
 export const TENANT = Type.String({
   minLength: 1,
   maxLength: TENANT_LENGTH_MAX,
