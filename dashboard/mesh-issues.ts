@@ -4,6 +4,7 @@
  */
 
 import { FREEZE_UNKNOWN_CODE } from '../src/model/task/freeze.ts'
+import { linkProblems } from '../src/model/task/indirect-links.ts'
 import { UNREACHABLE_SCHEDULER_ADVICE } from '../src/model/task/instance-texts.ts'
 import type { MeshView, RingView, StatusView } from '../src/model/task/views.ts'
 import { formatDuration, MEMBER_STATE_LABELS, nodeText, numberText, pluralize, toSentence } from './format.ts'
@@ -24,6 +25,7 @@ export function meshIssues({ mesh, now: nodeNow }: StatusView, ring: RingView | 
       : [
           ...availabilityIssues(mesh),
           ...(mesh.isKeptOnce === true ? schedulerIssues(mesh) : replicaIssues(mesh, ring)),
+          ...linkIssues(mesh),
           ...clockIssues(mesh),
         ]
   const offMs = nodeNow - now
@@ -107,6 +109,16 @@ function replicaIssues({ stores, ranges }: MeshView, ring: RingView | null): Iss
       forget: store,
     }
   })
+}
+
+function linkIssues(mesh: MeshView): Issue[] {
+  return linkProblems(mesh).map(({ isMissing, summary, dialErrors, advice }) => ({
+    key: `link ${summary}`,
+    isBad: isMissing,
+    title: toSentence(summary).slice(0, -1),
+    reason: [...dialErrors.map(each => `Node ${each}.`), advice].join(' '),
+    see: { view: 'mesh' },
+  }))
 }
 
 function clockIssues({ stores }: MeshView): Issue[] {

@@ -1,6 +1,7 @@
 /** The Mesh view: nodes, range ownership, replica transfers, clocks, versions and current issues. */
 
 import type { JSX } from 'preact'
+import { indirectLinkText } from '../src/model/task/indirect-links.ts'
 import { instancesOf } from '../src/model/task/instance-texts.ts'
 import type { MeshView, RingView, StatusView } from '../src/model/task/views.ts'
 import {
@@ -93,6 +94,7 @@ function NodesTable({
   self: string
   now: number
 }): JSX.Element {
+  const ownNode = mesh.stores.find(({ store }) => store === self)?.node
   return (
     <table class="members">
       <thead>
@@ -128,7 +130,11 @@ function NodesTable({
                 <i style={{ background: nodeColour(place, ring.nodes.length) }} />
                 <b title={node}>{nodeText(node)}</b>
                 <span>
-                  {[addresses[0], zone, store?.store === self ? 'connected node' : '']
+                  {[
+                    addresses[0],
+                    zone,
+                    store?.store === self ? 'connected node' : indirectLinkText(mesh, ownNode, node),
+                  ]
                     .filter(Boolean)
                     .join(', ')}
                 </span>

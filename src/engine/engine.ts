@@ -12,6 +12,7 @@ import type { NodeQueues } from '../model/task/queues.ts'
 import type { StatusView } from '../model/task/views.ts'
 import { VERSION } from '../package-version.ts'
 import type { WorkerChannel } from '../ports/worker-channel.ts'
+import type { RelayNetwork } from '../protocols/relay/relay-network.ts'
 import { Execution } from './assembly/execution.ts'
 import { Requests } from './assembly/requests.ts'
 import { Storage } from './assembly/storage.ts'
@@ -48,6 +49,8 @@ export class Engine {
   readonly events = new Events()
   readonly standIns = new StandIns()
   readonly clock: GuardedClock
+  /** The network port with relays. Undefined on a standalone node. */
+  readonly network: RelayNetwork | undefined
   readonly turns: Turns
   readonly storage: Storage
   readonly execution: Execution
@@ -81,6 +84,8 @@ export class Engine {
       timerNow: () => this.execution.recordTimers.now(),
       flush: () => this.#flushTurn(),
     })
+    const { random, network, Mesh } = ports
+    this.network = network && Mesh?.addRelays({ clock: this.clock, random, network })
 
     this.storage = new Storage(this)
     this.#context = this.#createContext()
@@ -135,10 +140,10 @@ export class Engine {
   }
 
   async #joinMesh(started: OpenedStore): Promise<void> {
-    const { random, network, Mesh } = this.ports
-    if (network === undefined) return
-    invariant(Mesh !== undefined, 'the engine was given a network but no Mesh class')
-    const { clock, events, execution, requests } = this
+    const { random, Mesh } = this.ports
+    if (this.ports.network === undefined) return
+    const { clock, network, events, execution, requests } = this
+    invariant(Mesh !== undefined && network !== undefined, 'the engine was given a network but no Mesh class')
     const { lifecycle, recordCache, takeover, running } = execution
     this.#mesh = new Mesh({ clock, random, network, events }, this.options.mesh, {
       ...this.#context,

@@ -127,7 +127,9 @@ export function collectMetrics({ status, tasks, queues, commitMs, instance }: Me
   ]
 }
 
-function meshMetrics({ ranges, stores, ready = true }: MeshView, standbyCount: number): Metric[] {
+function meshMetrics(mesh: MeshView, standbyCount: number): Metric[] {
+  const { ranges, stores, indirectLinks = [], ready = true } = mesh
+  const missingCount = indirectLinks.filter(({ via }) => via === null).length
   const skews = stores.map(({ skewMs }) => Math.abs(skewMs ?? 0))
   const states = { live: standbyCount, away: 0, gone: 0 }
   for (const { state } of stores) states[state]++
@@ -138,6 +140,15 @@ function meshMetrics({ ranges, stores, ready = true }: MeshView, standbyCount: n
       help: 'Mesh members as seen by this node. The state label is live, away (unreachable) or gone (presumed lost)',
       type: 'gauge',
       samples: Object.entries(states).map(([state, value]) => ({ labels: { state }, value })),
+    },
+    {
+      name: 'carillon_mesh_indirect_links',
+      help: 'Running members to which this node has no direct connection. The state label is relayed (another node carries the traffic) or missing (calls fail)',
+      type: 'gauge',
+      samples: [
+        { labels: { state: 'relayed' }, value: indirectLinks.length - missingCount },
+        { labels: { state: 'missing' }, value: missingCount },
+      ],
     },
     gauge('carillon_mesh_ranges', 'Number of hash ranges that the mesh divides its tasks into', ranges.of),
     gauge(

@@ -63,6 +63,8 @@ export interface Network {
    * inconclusive, because the peer may be slow.
    */
   isFirstContactPending(address: string): boolean
+  /** Only a network with relays has this method. It returns true while a third node carries the connection. */
+  isRelayed?(peer: string): boolean
   /** Ends the connection with a peer, if there is one. */
   disconnect(peer: string): void
   send(peer: string, channel: NetworkChannel, frame: Uint8Array): boolean
@@ -75,8 +77,8 @@ export interface Network {
 // Contract:
 // - Nodes exchange subscriptions over the Network's connections. While no other node subscribes to a topic,
 //   `hasSubscribers` returns false and `publish` sends nothing.
-// - Delivery is best effort and at most once. A message may be lost, delayed or reordered. A node does not receive its
-//   own messages.
+// - Delivery is best effort. A message may be lost, delayed or reordered. It arrives at most once, unless the publisher
+//   has only a relayed connection. A node does not receive its own messages.
 // - `publish` never blocks. A slow subscriber loses messages without affecting other subscribers.
 // - Events never fire during a call to this interface.
 

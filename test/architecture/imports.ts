@@ -13,7 +13,7 @@ const LAYERS: readonly (readonly Module[])[] = [
   [{ name: 'model/task' }],
   [{ name: 'model/wire' }],
   [{ name: 'protocols/membership' }],
-  [{ name: 'protocols/replication' }],
+  [{ name: 'protocols/replication' }, { name: 'protocols/relay' }],
   [{ name: 'protocols/consensus' }],
   [{ name: 'engine/store' }],
   [{ name: 'engine/timers' }, { name: 'engine/events' }, { name: 'engine/limits' }],

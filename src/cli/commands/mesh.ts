@@ -2,6 +2,7 @@
 
 import { isCarillonError } from '../../errors.ts'
 import { nodeNamer, nodeText, printable, shortNode } from '../../lib/text.ts'
+import { indirectLinkText, linkProblems, linkProblemText } from '../../model/task/indirect-links.ts'
 import { instancesOf } from '../../model/task/instance-texts.ts'
 import type { DrainView, MeshView, RangeView, RingView } from '../../model/task/views.ts'
 import { CliError, EXIT, pluralize, usageError } from '../arguments.ts'
@@ -37,6 +38,10 @@ export async function peers(context: CommandContext): Promise<number> {
   }
   if (mesh.isKeptOnce === true) await printInstances(context, mesh, store)
   else await printMembers(context, mesh, store)
+  for (const link of linkProblems(mesh))
+    await context.print(
+      context.paint(link.isMissing ? 'red' : 'yellow', `Warning: ${printable(linkProblemText(link))}.`),
+    )
   for (const { code, line } of mesh.refusals) await context.print(context.paint('yellow', `${code}: ${line}`))
   return EXIT.done
 }
@@ -54,13 +59,14 @@ async function printInstances(context: CommandContext, mesh: MeshView, store: st
 }
 
 async function printMembers(context: CommandContext, mesh: MeshView, store: string): Promise<void> {
+  const self = mesh.stores.find(each => each.store === store)?.node
   const rows = mesh.stores.map(each => [
     nodeText(each),
     each.suspect ? `${each.state}?` : each.state,
     each.addresses.join(', '),
     each.zone,
     String(each.weight),
-    each.store === store ? 'this node' : '',
+    each.store === store ? 'this node' : (indirectLinkText(mesh, self, each.node) ?? ''),
   ])
   for (const line of tableLines(PEER_COLUMNS, rows, context.width)) await context.print(line)
   const { owned, unsure, kept, of } = mesh.ranges

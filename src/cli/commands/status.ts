@@ -4,6 +4,7 @@ import { nodeText, printable } from '../../lib/text.ts'
 import { frozenText, nodesText } from '../../model/task/freeze.ts'
 import { hangingAdvice, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
 import { heldAdvice, heldTitle } from '../../model/task/held.ts'
+import { linkProblems, linkProblemText } from '../../model/task/indirect-links.ts'
 import {
   instancesOf,
   roleCountsText,
@@ -211,6 +212,8 @@ async function printMeshProblems(context: CommandContext, mesh: MeshView): Promi
     context.print(context.paint(style, text))
   if (mesh.ready === false)
     await printStyled('red', `This node is not ready to accept tasks: ${printable(mesh.missing ?? '')}`)
+  for (const link of linkProblems(mesh))
+    if (link.isMissing) await printStyled('red', `A link is missing: ${printable(linkProblemText(link))}.`)
   if (ranges.mismatched !== undefined)
     await printStyled(
       'red',

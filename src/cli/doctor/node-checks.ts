@@ -4,6 +4,7 @@ import { nodeText, printable } from '../../lib/text.ts'
 import { frozenText } from '../../model/task/freeze.ts'
 import { hangingAdvice, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
 import { heldAdvice, heldTitle } from '../../model/task/held.ts'
+import { linkProblems, linkProblemText } from '../../model/task/indirect-links.ts'
 import {
   roleCountsText,
   UNREACHABLE_SCHEDULER_ADVICE,
@@ -123,6 +124,10 @@ export function checkPeers(mesh: MeshView): Finding[] {
             `node ${nodeText({ node, name })}${addresses.length === 0 ? '' : `, at ${addresses[0]},`} is ${state}`,
             `Restart the node. If it will not return, run \`carillon forget ${store.slice(0, 8)}\`.`,
           ),
+    )
+  for (const link of linkProblems(mesh))
+    findings.push(
+      (link.isMissing ? failure : warning)('peers', printable(linkProblemText(link)), link.advice),
     )
   if (ranges.mismatched !== undefined)
     findings.push(failure('peers', mismatchedRangesText(ranges.mismatched), MISMATCHED_RANGES_ADVICE))

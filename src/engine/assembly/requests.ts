@@ -3,6 +3,7 @@
 import type { CarillonError } from '../../errors.ts'
 import { hexOf } from '../../lib/bytes.ts'
 import type { StatusView } from '../../model/task/views.ts'
+import type { Network } from '../../ports/network.ts'
 import { MeshEvents } from '../events/mesh-events.ts'
 import { InternalCalls } from '../mesh/peers/internal-calls.ts'
 import { TaskCallSequencer } from '../requests/call-order.ts'
@@ -20,6 +21,7 @@ import { createCallServices } from './call-services.ts'
 import type { Execution } from './execution.ts'
 
 interface RequestsHost extends EngineBase {
+  readonly network: Network | undefined
   readonly execution: Execution
   readonly storage: { readonly audit: AuditStore }
   readonly status: StatusView
@@ -162,7 +164,7 @@ export class Requests {
   }
 
   #createMeshEvents(context: EngineContext): MeshEvents {
-    const { network } = this.#engine.ports
+    const { network } = this.#engine
     return new MeshEvents({
       ...context,
       topics: network?.topics,

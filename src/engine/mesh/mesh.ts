@@ -10,13 +10,13 @@ import type { MeshView } from '../../model/task/views.ts'
 import type { CallResponses, KnownVoters, MeshCalls, MeshRequest } from '../../model/wire/calls.ts'
 import type { Capability } from '../../model/wire/capabilities.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { Network } from '../../ports/network.ts'
 import { type Random, streamOf } from '../../ports/random.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
 import { Membership } from '../../protocols/membership/membership.ts'
 import type { MembershipOptions } from '../../protocols/membership/options.ts'
 import { TIMINGS } from '../../protocols/membership/timings.ts'
 import type { MemberView, StoreId } from '../../protocols/membership/view.ts'
+import { RelayNetwork, type RelayPorts } from '../../protocols/relay/relay-network.ts'
 import type { ForwardedRuns } from '../dispatch/forwarded-runs.ts'
 import type { RecordedEvent } from '../events/event-types.ts'
 import type { Events } from '../events/events.ts'
@@ -79,7 +79,7 @@ export interface MeshOptions extends Omit<MembershipOptions, 'ranges'> {
 interface MeshPorts {
   readonly clock: Clock
   readonly random: Random
-  readonly network: Network
+  readonly network: RelayNetwork
   readonly events: Events
 }
 
@@ -145,6 +145,11 @@ export class Mesh implements MeshCalls {
   #previousView: MemberView | undefined
   /** Whether this node started outside any mesh and has not been admitted yet. */
   #awaitsAdmission = false
+
+  /** Wraps the network port. The engine needs the result for its events before it creates the mesh. */
+  static addRelays(ports: RelayPorts): RelayNetwork {
+    return new RelayNetwork({ ...ports, random: streamOf(ports.random, 'relay') })
+  }
 
   constructor(ports: MeshPorts, options: MeshOptions, host: MeshHost) {
     const { store, requestTurnEnd, failed } = host
@@ -382,6 +387,13 @@ export class Mesh implements MeshCalls {
     this.#previousView = view
     for (const { startId, node } of view.stores)
       store.history.runHistory?.nodesByStartId.learn(Buffer.from(startId, 'hex'), node)
+    this.#ports.network.setMembers({
+      members: this.membership.isAdmitted ? view.stores : [],
+      isSuspect: node =>
+        this.membership.suspects.some(id =>
+          view.stores.some(each => each.store === id && each.node === node),
+        ),
+    })
     this.forLimits.viewChanged(view)
     const { quorum, isFounder } = this.membership
     if (this.#awaitsAdmission && this.membership.isAdmitted) {
@@ -570,7 +582,7 @@ export class Mesh implements MeshCalls {
       ? [{ code: FREEZE_UNKNOWN_CODE, line: freezeUnknownText(`node ${this.names.displayNameOf()}`) }]
       : []
     return meshView(this.#ringParts, {
-      ...{ membership, ranges, readiness: this.#readiness },
+      ...{ membership, ranges, readiness: this.#readiness, network: this.#ports.network },
       self: this.#store.identity.meta.store,
       skewOf: node => this.clockSkews.of(node),
       draining: this.departure.drain?.view ?? null,

@@ -103,7 +103,11 @@ export class Readiness {
   }
 
   dialFailed(address: string, why: DialFailure): void {
-    if (this.#failures.size < ADDRESSES_MAX || this.#failures.has(address)) this.#failures.set(address, why)
+    // Addresses change over the years, so the oldest failure makes room for the newest.
+    this.#failures.delete(address)
+    this.#failures.set(address, why)
+    if (this.#failures.size > ADDRESSES_MAX)
+      this.#failures.delete(this.#failures.keys().next().value as string)
     if (!this.#isRejectedEverywhere) this.#rejectedSince = undefined
     else this.#rejectedSince ??= this.#parts.clock.monotonic()
   }
@@ -111,6 +115,15 @@ export class Readiness {
   /** Whether the address's host refused the latest connection, which shows that no node is running there. */
   wasRefused(address: string): boolean {
     return this.#failures.get(address) === 'refused'
+  }
+
+  /** Describes the last failed dial of each address. Returns null if no dial has failed. */
+  dialErrorOf(addresses: readonly string[]): string | null {
+    const texts = addresses.flatMap(address => {
+      const why = this.#failures.get(address)
+      return why === undefined ? [] : `${address}: ${DIAL_FAILURE_TEXT[why]}`
+    })
+    return texts.length === 0 ? null : texts.join(', ')
   }
 
   /** Records that a peer rejected this node (`byThem`), or that this node rejected a peer. */

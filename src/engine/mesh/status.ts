@@ -3,6 +3,7 @@
 import type { DrainView, MeshView, RangeView, RingView } from '../../model/task/views.ts'
 import type { Membership } from '../../protocols/membership/membership.ts'
 import type { MemberView, StoreId } from '../../protocols/membership/view.ts'
+import type { RelayNetwork } from '../../protocols/relay/relay-network.ts'
 import { defaultAckLevel } from '../../protocols/replication/acknowledgements.ts'
 import type { Placement, RingMember } from './ranges/placement/placement.ts'
 import type { Ranges } from './ranges/ranges.ts'
@@ -28,6 +29,7 @@ interface MeshParts {
   readonly membership: Membership
   readonly ranges: Ranges
   readonly readiness: Readiness
+  readonly network: Pick<RelayNetwork, 'self' | 'indirectLinks'>
   /** This node's member ID. */
   readonly self: string
   /** Returns another node's clock skew, in ms. */
@@ -46,6 +48,7 @@ export function meshView(ring: RingParts, parts: MeshParts): MeshView {
     each => each.contentCheck.isMismatched,
   ).length
   const { missing } = readiness
+  const indirectLinks = indirectLinkViews(view, parts)
   return {
     ready: missing === undefined,
     missing: missing ?? null,
@@ -68,11 +71,28 @@ export function meshView(ring: RingParts, parts: MeshParts): MeshView {
       suspect: suspects.has(each.store),
       skewMs: each.store === self ? 0 : (skewOf(each.node) ?? null),
     })),
+    ...(indirectLinks.length > 0 && { indirectLinks }),
     strict: ranges.voters.status(),
     ...(view.isKeptOnce === true ? { isKeptOnce: true } : {}),
     draining,
     refusals,
   }
+}
+
+function indirectLinkViews(
+  { stores }: MemberView,
+  { network, readiness }: MeshParts,
+): NonNullable<MeshView['indirectLinks']> {
+  return network.indirectLinks.flatMap(({ node, via }) => {
+    const member = stores.find(each => each.node === node && each.state !== 'away')
+    if (member === undefined) return []
+    return {
+      from: network.self,
+      to: node,
+      via: via ?? null,
+      dialError: readiness.dialErrorOf(member.addresses),
+    }
+  })
 }
 
 export function ringView(

@@ -95,6 +95,7 @@ export function mergedStatus(own: StatusView, others: readonly StatusView[]): St
     Math.max(...meshes.map(({ ranges }) => of(ranges)))
   const mismatched = maxOf(ranges => ranges.mismatched ?? 0)
   const refusals = new Map(meshes.flatMap(each => each.refusals).map(each => [each.line, each]))
+  const indirectLinks = meshes.flatMap(each => each.indirectLinks ?? [])
   const except = others.flatMap(({ freeze, store }) =>
     freeze === undefined ? (mesh.stores.find(each => each.store === store)?.node ?? []) : [],
   )
@@ -123,6 +124,7 @@ export function mergedStatus(own: StatusView, others: readonly StatusView[]): St
         const status = all.find(({ store }) => store === each.store)
         return status === undefined ? each : { ...each, told: memberSummary(status) }
       }),
+      ...(indirectLinks.length > 0 && { indirectLinks }),
       refusals: [...refusals.values()].sort((a, b) => (a.line < b.line ? -1 : 1)),
     },
   }

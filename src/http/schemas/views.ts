@@ -361,6 +361,19 @@ const MESH = Type.Object({
     ),
   } satisfies Fields<views.MeshView['ranges']>),
   stores: Type.Array(MEMBER_STATUS_SCHEMA),
+  indirectLinks: Type.Optional(
+    Type.Array(
+      Type.Object(
+        {
+          from: Type.String('the node that reports the link'),
+          to: Type.String('a running node to which it has no direct connection'),
+          via: orNull(Type.String('the node that relays the traffic, or null if the link is missing')),
+          dialError: orNull(Type.String('why the last dial failed')),
+        },
+        'a relayed or missing link between two nodes',
+      ),
+    ),
+  ),
   strict: Type.Optional(orNull(RAFT_GROUP_SCHEMA)),
   isKeptOnce: Type.Optional(Type.Boolean('true if all members share one database')),
   draining: orNull(DRAIN_PROGRESS_SCHEMA),

@@ -618,6 +618,20 @@ export interface MeshView {
     readonly told?: StoreTold
   }>
   /**
+   * The running members that cannot connect to each other directly, with one entry per direction. Absent if all members
+   * have direct connections.
+   */
+  readonly indirectLinks?: ReadonlyArray<{
+    /** The id of the node that reports the link. */
+    readonly from: string
+    /** The id of the node at the other end. */
+    readonly to: string
+    /** The id of the node that relays the traffic. Null if no node does, in which case calls between the two fail. */
+    readonly via: string | null
+    /** Why the last dial of `to` failed, for each of its addresses. Null if no dial has failed yet. */
+    readonly dialError: string | null
+  }>
+  /**
    * True if all nodes share one database, which holds the only copy of each task. The nodes do not replicate
    * tasks to each other.
    */

@@ -94,6 +94,9 @@ const MESH_STATUS = object({
     copying: number,
     mismatched: optional(number),
   }),
+  indirectLinks: optional(
+    list(object({ from: string, to: string, via: nullable(string), dialError: nullable(string) })),
+  ),
   strict: optional(nullable(object({ missed: STRINGS }))),
   refusals: list(object({ code: string, line: string })),
 })

@@ -1,7 +1,7 @@
 /**
  * Tracks connected nodes and decides which addresses to dial. In each pair, the node with the lower ID dials. The other
- * node dials only after a period without a connection, or to check whether a reset was a crash. `join` addresses are
- * always dialed, so the sides of a partition can reconnect.
+ * node dials only after a period without a connection, while the connection is relayed, or to check whether a reset was
+ * a crash. `join` addresses are always dialed, so the sides of a partition can reconnect.
  */
 
 import type { Network } from '../../ports/network.ts'
@@ -28,8 +28,10 @@ export interface ConnectedPeer {
   nextJoinAt: number
 }
 
+type DiallingNetwork = Pick<Network, 'self' | 'connect' | 'forget' | 'isRelayed'>
+
 export class Peers {
-  readonly #network: Pick<Network, 'self' | 'connect' | 'forget'>
+  readonly #network: DiallingNetwork
   readonly #byNode = new Map<string, ConnectedPeer>()
   readonly #byStore = new Map<StoreId, ConnectedPeer>()
   /** Peers whose handshake may be incomplete. The `handshaking` getter removes the completed ones lazily. */
@@ -39,7 +41,7 @@ export class Peers {
   readonly #otherMeshAddresses = new Map<string, number>()
   readonly #disconnectedAtByNode = new Map<string, number>()
 
-  constructor(network: Pick<Network, 'self' | 'connect' | 'forget'>) {
+  constructor(network: DiallingNetwork) {
     this.#network = network
   }
 
@@ -157,7 +159,7 @@ export class Peers {
     const { node, store } = member
     if (node === this.#network.self) return false
     if (this.#network.self < node) return true
-    if (this.#byNode.has(node)) return false
+    if (this.#byNode.has(node)) return this.#network.isRelayed?.(node) === true
     if (wanted.awaitsRedial(store)) return true
     let lostAt = this.#disconnectedAtByNode.get(node)
     if (lostAt === undefined) {

@@ -1,0 +1,258 @@
+/**
+ * Wraps the Network port, so that two members without a direct connection communicate through a third. The users of
+ * this port see an ordinary connection. See docs/internals/relay.md.
+ *
+ * Invariant L4: a relay and both ends of its circuits are admitted members of one mesh.
+ */
+
+import { CorruptBytes } from '../../lib/bytes.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { DisconnectReason, Network, NetworkChannel, NetworkEvents } from '../../ports/network.ts'
+import type { Random } from '../../ports/random.ts'
+import type { MemberState } from '../membership/view.ts'
+import { Circuits } from './circuits.ts'
+import { CircuitForwarder, type ForwarderLimits } from './forwarder.ts'
+import {
+  decodeRelayMessage,
+  encodeRelayMessage,
+  isRelayFrame,
+  type MessageOfType,
+  type RelayMessage,
+} from './messages.ts'
+import { Neighbours } from './neighbours.ts'
+import { DIAL_WAIT_MS, PathFinder } from './path-finder.ts'
+import { RelayedTopics } from './topics.ts'
+
+export const RELAY_LIMITS: ForwarderLimits = { circuitsMax: 4096, queueBytesMax: 32 * 1024 * 1024 }
+/** When a neighbour's `calls` channel has credit again, relayed data may use this much before this node's own calls. */
+const RELAYED_SHARE_BYTES = 1024 * 1024
+
+export interface RelayPorts {
+  readonly clock: Clock
+  readonly random: Random
+  readonly network: Network
+}
+
+/** The membership, as far as the relay needs it. */
+export interface RelayMembers {
+  /** Empty unless this node is admitted. */
+  readonly members: ReadonlyArray<{ readonly node: string; readonly state: MemberState }>
+  isSuspect(node: string): boolean
+}
+
+/** A running member to which this node has no direct connection. `via` is the relay, if there is one. */
+export interface IndirectLink {
+  readonly node: string
+  readonly via: string | undefined
+}
+
+export class RelayNetwork implements Network {
+  readonly self: string
+  readonly frameBytesMax: Network['frameBytesMax']
+  readonly topics: RelayedTopics | undefined
+  readonly databaseOutage?: () => Error | undefined
+  readonly #direct: Network
+  readonly #neighbours: Neighbours
+  readonly #circuits: Circuits
+  readonly #forwarder: CircuitForwarder
+  readonly #pathFinder: PathFinder
+  /** The state of each other member's node. */
+  #members: ReadonlyMap<string, MemberState> = new Map()
+  #isSuspect: RelayMembers['isSuspect'] = () => false
+  #events: NetworkEvents | undefined
+
+  constructor({ clock, random, network }: RelayPorts, limits = RELAY_LIMITS) {
+    this.#direct = network
+    this.self = network.self
+    this.frameBytesMax = network.frameBytesMax
+    this.topics = network.topics && new RelayedTopics(network.topics)
+    if (network.databaseOutage !== undefined) this.databaseOutage = network.databaseOutage.bind(network)
+    const neighbours = new Neighbours(network)
+    this.#neighbours = neighbours
+    this.#forwarder = new CircuitForwarder(neighbours, limits)
+    this.#circuits = new Circuits({
+      ...{ clock, random, network, neighbours, topics: this.topics },
+      events: {
+        connected: (peer, address) => this.#reportConnected(peer, address),
+        disconnected: (peer, why) => this.#reportDisconnected(peer, why, 0),
+        frame: (peer, channel, frame) => this.#events?.frame(peer, channel, frame),
+        drained: (peer, channel) => this.#events?.drained(peer, channel),
+      },
+    })
+    this.#pathFinder = new PathFinder(clock, {
+      relays: () => [...neighbours.all].filter(node => this.#mayRelay(node)),
+      isSuspect: node => this.#isSuspect(node),
+      probe: (via, node) => this.#probe(via, node),
+    })
+  }
+
+  get addresses(): readonly string[] {
+    return this.#direct.addresses
+  }
+
+  start(events: NetworkEvents): Promise<void> {
+    this.#events = events
+    return this.#direct.start({
+      connected: (peer, address) => {
+        this.#neighbours.add(peer)
+        if (!this.#circuits.beginMove(peer)) this.#reportConnected(peer, address)
+      },
+      disconnected: (peer, why) => this.#onNeighbourLost(peer, why),
+      dialFailed: (address, why) => this.#events?.dialFailed(address, why),
+      frame: (peer, channel, frame) => this.#onDirectFrame(peer, channel, frame),
+      drained: (peer, channel) => {
+        if (channel === 'calls') this.#neighbours.flush(peer, RELAYED_SHARE_BYTES)
+        this.#events?.drained(peer, channel)
+        if (channel === 'calls') this.#neighbours.flush(peer)
+      },
+    })
+  }
+
+  connect(address: string): void {
+    this.#direct.connect(address)
+  }
+
+  forget(address: string): void {
+    this.#direct.forget(address)
+  }
+
+  isFirstContactPending(address: string): boolean {
+    return this.#direct.isFirstContactPending(address)
+  }
+
+  isRelayed(peer: string): boolean {
+    return this.#circuits.get(peer)?.state === 'open'
+  }
+
+  disconnect(peer: string): void {
+    const circuit = this.#circuits.get(peer)
+    if (circuit === undefined) this.#direct.disconnect(peer)
+    else this.#circuits.closeLater(circuit)
+  }
+
+  send(peer: string, channel: NetworkChannel, frame: Uint8Array): boolean {
+    const circuit = this.#circuits.get(peer)
+    // Liveness frames have no order, so they need not wait for a move.
+    const isDirect = circuit === undefined || (circuit.state === 'moving' && channel === 'liveness')
+    return isDirect ? this.#direct.send(peer, channel, frame) : circuit.send(channel, frame)
+  }
+
+  stop(): Promise<void> {
+    this.#events = undefined
+    this.#pathFinder.stop()
+    this.#circuits.stop()
+    return this.#direct.stop()
+  }
+
+  /** Applies a new membership view. No event fires during the call. */
+  setMembers({ members, isSuspect }: RelayMembers): void {
+    // On a shared database, a relay would use the same database as a direct connection.
+    if (this.databaseOutage !== undefined) return
+    const states = new Map<string, MemberState>()
+    // A node has two members while its new data directory replaces its old one.
+    for (const { node, state } of members)
+      if (node !== this.self && states.get(node) !== 'live') states.set(node, state)
+    this.#members = states
+    this.#isSuspect = isSuspect
+    this.#forwarder.closeWhere(node => !states.has(node))
+    for (const circuit of this.#circuits.all)
+      if (!states.has(circuit.peer) || !this.#mayRelay(circuit.via)) this.#circuits.closeLater(circuit)
+    for (const node of this.#pathFinder.nodes) if (states.get(node) !== 'live') this.#pathFinder.end(node)
+    for (const node of states.keys()) this.#searchFor(node, DIAL_WAIT_MS)
+  }
+
+  get indirectLinks(): IndirectLink[] {
+    const relayed = this.#circuits.all.filter(({ state }) => state === 'open')
+    return [
+      ...relayed.map(({ peer, via }) => ({ node: peer, via })),
+      ...this.#pathFinder.unreached.map(node => ({ node, via: undefined })),
+    ]
+  }
+
+  /** A `gone` member that is still connected is draining, and may be the only relay. */
+  #mayRelay(node: string): boolean {
+    return (this.#members.get(node) ?? 'away') !== 'away'
+  }
+
+  #searchFor(node: string, waitMs: number): void {
+    const isConnected = this.#neighbours.has(node) || this.#circuits.get(node)?.isAnnounced === true
+    if (!isConnected && this.#members.get(node) === 'live') this.#pathFinder.begin(node, waitMs)
+  }
+
+  #reportConnected(peer: string, address: string | undefined): void {
+    this.#pathFinder.end(peer)
+    this.#events?.connected(peer, address)
+  }
+
+  #reportDisconnected(peer: string, why: DisconnectReason, dialWaitMs: number): void {
+    this.#searchFor(peer, dialWaitMs)
+    this.#events?.disconnected(peer, why)
+  }
+
+  #onNeighbourLost(node: string, why: DisconnectReason): void {
+    this.#neighbours.delete(node)
+    this.#forwarder.closeWhere(end => end === node)
+    for (const circuit of this.#circuits.all)
+      if (circuit.via === node || circuit.peer === node) this.#circuits.close(circuit)
+    // After a timeout, a new dial is unlikely to succeed.
+    this.#reportDisconnected(node, why, why === 'timeout' ? 0 : DIAL_WAIT_MS)
+  }
+
+  #onDirectFrame(node: string, channel: NetworkChannel, frame: Uint8Array): void {
+    if (isRelayFrame(channel, frame)) return this.#onRelayFrame(node, channel, frame)
+    const circuit = this.#circuits.get(node)
+    if (circuit === undefined || channel === 'liveness') this.#events?.frame(node, channel, frame)
+    else this.#circuits.hold(circuit, channel, frame)
+  }
+
+  #onRelayFrame(sender: string, channel: NetworkChannel, frame: Uint8Array): void {
+    let message: RelayMessage
+    try {
+      message = decodeRelayMessage(frame)
+    } catch (error) {
+      if (!(error instanceof CorruptBytes)) throw error
+      if (channel === 'calls') this.#direct.disconnect(sender)
+      return
+    }
+    if (message.type === 'probe') return this.#onProbe(sender, message, frame)
+    if (channel !== 'calls') return
+    if (message.type === 'open') return this.#onOpen(sender, message, frame)
+    const circuit = this.#circuits.withId(message.id)
+    if (message.type === 'resume') {
+      // Without the circuit, this node treats the connection as a new one. The peer does not, so both start again.
+      if (circuit?.peer === sender) this.#circuits.receive(circuit, message)
+      else this.#direct.disconnect(sender)
+    } else if (circuit?.via === sender) this.#circuits.receive(circuit, message)
+    else this.#forwarder.forward(sender, message, frame)
+  }
+
+  #probe(via: string, node: string): void {
+    this.#direct.send(via, 'liveness', encodeRelayMessage({ type: 'probe', from: this.self, to: node }))
+  }
+
+  /** The node with the lower ID opens the circuit. The other node answers a probe with its own probe. */
+  #onProbe(sender: string, path: MessageOfType<'probe'>, frame: Uint8Array): void {
+    const { from, to } = path
+    if (this.#mayForward(sender, path)) this.#direct.send(to, 'liveness', frame)
+    else if (!this.#mayAccept(sender, path)) return
+    else if (from < this.self) this.#probe(sender, from)
+    else if (this.#circuits.get(from) === undefined) this.#circuits.open(from, sender)
+  }
+
+  #onOpen(sender: string, message: MessageOfType<'open'>, frame: Uint8Array): void {
+    if (this.#mayForward(sender, message)) this.#forwarder.open(message, frame)
+    else if (this.#mayAccept(sender, message)) this.#circuits.accept(message, sender)
+    else if (this.#members.has(sender)) this.#neighbours.send(sender, { type: 'close', id: message.id })
+  }
+
+  #mayForward(sender: string, { from, to }: { readonly from: string; readonly to: string }): boolean {
+    const areMembers = this.#members.has(from) && this.#members.has(to)
+    return sender === from && from !== to && areMembers && this.#forwarder.canReach(to)
+  }
+
+  #mayAccept(sender: string, { from, to }: { readonly from: string; readonly to: string }): boolean {
+    return (
+      to === this.self && this.#mayRelay(sender) && this.#members.has(from) && !this.#neighbours.has(from)
+    )
+  }
+}
