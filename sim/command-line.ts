@@ -5,7 +5,14 @@ import { dirname } from 'node:path'
 import { parseArgs } from 'node:util'
 import { INSTANCES_MIX } from './instances/plan.ts'
 import { LIFECYCLE_MIX } from './lifecycle/plan.ts'
-import { ANY_MIX, BACKLOG_MIX, DECISIONS_MIX, MESH_MIXES } from './mesh/mixes.ts'
+import {
+  ANY_MIX,
+  BACKLOG_MIX,
+  DECISIONS_MIX,
+  MESH_MIXES,
+  MISSING_LINK_MIX,
+  SPECIAL_MIXES,
+} from './mesh/mixes.ts'
 import { MESH_MUTANTS } from './mesh/mutants.ts'
 import type { MeshPlan } from './mesh/planner.ts'
 import { meshMutantNames } from './mesh/regression-mutants.ts'
@@ -27,6 +34,7 @@ export const USAGE = `npm run sim -- [options]
                         (default ${ANY_MIX}: each seed picks a mix);
                         ${BACKLOG_MIX}: each seed picks a mesh mix with tasks, and tiny queues and journal segments;
                         ${DECISIONS_MIX}: conflicting calls and sagas on 2 to 7 nodes, mostly during partitions
+                        ${MISSING_LINK_MIX}: the same calls on 3 to 7 nodes, while only one node reaches all others
   --mesh                simulates a mesh instead of a standalone node; each seed picks the size (3 to 20 nodes),
                         the number of replicas, the network latency and the workload
   --nodes COUNT         simulates a mesh with this many nodes
@@ -102,7 +110,7 @@ export function readOptions(args: string[]): Options {
     },
   })
   const isMesh = values.mesh || values.nodes !== undefined || values.scenario !== undefined
-  const meshMixes = [ANY_MIX, ...Object.keys(MESH_MIXES), BACKLOG_MIX, DECISIONS_MIX]
+  const meshMixes = [ANY_MIX, ...Object.keys(MESH_MIXES), ...SPECIAL_MIXES]
   const mixes = isMesh ? meshMixes : [...Object.keys(MIXES), LIFECYCLE_MIX, INSTANCES_MIX]
   const mix = values.mix ?? (isMesh ? ANY_MIX : 'all')
   for (const option of ['mesh', 'nodes', 'minutes', 'html'] as const) {

@@ -9,6 +9,10 @@ export const ANY_MIX = 'any'
 export const BACKLOG_MIX = 'backlog'
 /** Runs the decision workload (sim/mesh/decisions). Odd seeds get one long partition, and even seeds the faults of a task mix. */
 export const DECISIONS_MIX = 'decisions'
+/** Runs the decision workload while some nodes can reach each other only through a third. */
+export const MISSING_LINK_MIX = 'missing-link'
+/** The mixes that are planned separately, and that `ANY_MIX` never picks. */
+export const SPECIAL_MIXES: readonly string[] = [BACKLOG_MIX, DECISIONS_MIX, MISSING_LINK_MIX]
 
 export interface Mix {
   readonly faults: readonly string[]

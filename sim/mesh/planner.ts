@@ -23,6 +23,7 @@ import {
   drawDecisionFaults,
   drawMix,
   MESH_MIXES,
+  MISSING_LINK_MIX,
   type Mix,
 } from './mixes.ts'
 import { DST_TRANSITIONS, type DstTransition } from './tasks/dst-schedules.ts'
@@ -149,6 +150,7 @@ export function planMesh(options: PlanOptions): MeshPlan {
     return { ...plan, capacities: drawCapacities(options.seed) }
   }
   if (options.mix === DECISIONS_MIX) return planDecisions(options)
+  if (options.mix === MISSING_LINK_MIX) return planMissingLink(options)
   const name = options.mix === ANY_MIX ? drawMix(options.seed, options.nodes) : options.mix
   const mix = MESH_MIXES[name]
   if (mix === undefined) throw new Error(`there is no mix ${name}`)
@@ -263,6 +265,27 @@ function planDecisions(options: PlanOptions): MeshPlan {
       ...{ calls: [], hasSteps: true, hasSagas: true, hasStrict: true, hasDecisions: true },
     },
   }
+}
+
+/** Blocks the links between two groups of nodes for almost the whole simulation. Even seeds block only one direction. */
+function planMissingLink(options: PlanOptions): MeshPlan {
+  const { seed, minutes } = options
+  const random = new SeededRandom(`mesh missing link ${seed}`)
+  const drawnSize = 3 + below(random, 5)
+  const { nodes: size = drawnSize } = options
+  const plan = planDecisions({ ...options, seed: 2 * seed + 1, nodes: size })
+  const order = randomPermutation(random, size).slice(1)
+  const count = 1 + below(random, Math.max(1, order.length - 1))
+  const strike: PlannedFault = {
+    ...{
+      fault: seed % 2 === 0 ? 'one-way' : 'bridge',
+      nodes: order.slice(0, count),
+      others: order.slice(count),
+    },
+    atMs: 0.1 * random.float() * minutes * 60_000,
+    lastsMs: 0.8 * minutes * 60_000,
+  }
+  return { ...plan, mix: MISSING_LINK_MIX, faults: [strike.fault], strikes: size < 3 ? [] : [strike] }
 }
 
 /** Briefly describes a plan's mix and topology. */

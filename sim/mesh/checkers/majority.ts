@@ -4,7 +4,9 @@
  */
 
 import { TIMINGS } from '../../../src/protocols/membership/timings.ts'
+import { IDLE_TIMEOUT_MS } from '../../network/link.ts'
 import type { InjectedFault, MeshHistory } from '../history.ts'
+import { MISSING_LINK_MIX } from '../mixes.ts'
 import type { MeshPlan } from '../planner.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
@@ -25,6 +27,8 @@ const SPLITS: readonly string[] = ['halves', 'isolate']
 const NOTICE_PROBES = 3
 /** The majority serves all ranges within this many probe intervals. */
 const TAKEOVER_PROBES = 15
+/** Two nodes find a relay within this time after their direct connection has timed out. */
+const RELAY_SEARCH_MS_MAX = 3000
 /** A new mesh has all its voters after this many probe intervals. */
 const ELECTION_PROBES = 5
 /** Time for the majority to acknowledge a task and start its run. */
@@ -59,7 +63,7 @@ export const minorityChecker: MeshChecker = {
 
 /**
  * While a minority is unreachable, the other nodes accept and run every new named task. Either node of a pair does so
- * too. The rule applies to a simulation's first fault, until another fault begins.
+ * too. While links are missing but one node reaches all others, all nodes do. The rule applies to a simulation's first fault, until another fault begins.
  */
 export const progressChecker: MeshChecker = {
   name: 'progress',
@@ -67,10 +71,9 @@ export const progressChecker: MeshChecker = {
     const { probes = [], probeStarts } = history.tasks?.decisions ?? {}
     const [first, second] = history.injectedFaults
     if (first === undefined || plan.isKeptOnce === true || plan.nodes.length < 2) return
-    if (!['halves', 'crash', 'power-cut'].includes(first.fault)) return
-    const minority = first.fault === 'halves' ? minorityOf(history, plan, first) : first.nodes
-    if (minority === undefined || !hadAllVoters(history, plan, first)) return
-    const since = first.from + TAKEOVER_PROBES * TIMINGS[plan.profile].probeMs
+    const expected = expectedProgress(history, plan, first)
+    if (expected === undefined) return
+    const { minority, since } = expected
     const until = Math.min(first.to, second?.from ?? first.to) - PROGRESS_MS_MAX
     for (const { id, method, node, sentAt, at, error } of probes) {
       if (method !== 'schedule' || minority.includes(node) || sentAt < since || sentAt > until) continue
@@ -84,6 +87,20 @@ export const progressChecker: MeshChecker = {
       )
     }
   },
+}
+
+/** Returns from when all nodes outside `minority` must make progress, or undefined if the fault allows none. */
+function expectedProgress(
+  history: MeshHistory,
+  plan: MeshPlan,
+  fault: InjectedFault,
+): { readonly minority: readonly number[]; readonly since: number } | undefined {
+  if (plan.mix === MISSING_LINK_MIX || fault.fault === 'bridge')
+    return { minority: [], since: fault.from + IDLE_TIMEOUT_MS + RELAY_SEARCH_MS_MAX }
+  if (!['halves', 'crash', 'power-cut'].includes(fault.fault)) return undefined
+  const minority = fault.fault === 'halves' ? minorityOf(history, plan, fault) : fault.nodes
+  if (minority === undefined || !hadAllVoters(history, plan, fault)) return undefined
+  return { minority, since: fault.from + TAKEOVER_PROBES * TIMINGS[plan.profile].probeMs }
 }
 
 /** Returns the side that cannot have a majority of the voters: a single node, or two nodes of an intact mesh of five or more. */

@@ -2,9 +2,10 @@
 
 import { Owners } from '../../../src/engine/mesh/ranges/owners.ts'
 import { Primacy } from '../../../src/engine/mesh/ranges/primacy.ts'
+import { CircuitForwarder } from '../../../src/protocols/relay/forwarder.ts'
 import type { Mutant } from '../../mutants/mutant.ts'
 import { combineMutants, patchMutant } from '../../mutants/patched.ts'
-import { DECISIONS_MIX } from '../mixes.ts'
+import { DECISIONS_MIX, MISSING_LINK_MIX } from '../mixes.ts'
 
 export const DECISION_MUTANTS: readonly Mutant[] = [
   combineMutants(
@@ -26,5 +27,13 @@ export const DECISION_MUTANTS: readonly Mutant[] = [
         return !(this as Owners).hasUnreachableMember && mayDecide.call(this, range)
       },
     DECISIONS_MIX,
+  ),
+  patchMutant(
+    'no-relay',
+    'no node relays between two nodes that cannot connect directly',
+    CircuitForwarder.prototype,
+    'canReach',
+    () => () => false,
+    MISSING_LINK_MIX,
   ),
 ]

@@ -4,7 +4,7 @@
  */
 
 import { describe, expect, test } from 'vitest'
-import { BACKLOG_MIX, DECISIONS_MIX, MESH_MIXES } from '../../../sim/mesh/mixes.ts'
+import { MESH_MIXES, SPECIAL_MIXES } from '../../../sim/mesh/mixes.ts'
 import { MESH_MUTANTS } from '../../../sim/mesh/mutants.ts'
 import { findMeshMutant } from '../../../sim/mesh/regression-mutants.ts'
 import { runMesh, runPlan } from '../../../sim/mesh/run.ts'
@@ -107,6 +107,6 @@ test('each mutant has a unique name, a description and a valid mix', () => {
   expect(new Set(MESH_MUTANTS.map(mutant => mutant.name)).size).toBe(MESH_MUTANTS.length)
   for (const { breaks, mix } of MESH_MUTANTS) {
     expect(breaks).not.toBe('')
-    expect([...Object.keys(MESH_MIXES), BACKLOG_MIX, DECISIONS_MIX]).toContain(mix)
+    expect([...Object.keys(MESH_MIXES), ...SPECIAL_MIXES]).toContain(mix)
   }
 })
