@@ -15,6 +15,8 @@ export const CAPABILITIES = [
   'audit-log',
   // The node applies `when.per`, `when.any` and the calendars of one-off tasks.
   'task-conditions',
+  // The node runs a task that has the `on` option on every host.
+  'fan-out',
   // The node reports its queues for forecasts.
   'queue-load',
   // The node counts the tasks of given ranges for `queues()`.
