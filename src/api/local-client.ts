@@ -28,12 +28,21 @@ export class LocalClient extends BaseClient {
   }
 }
 
+/** The settings that `carillon up --worker` adds to a client with `join`. */
+export interface DaemonClientSettings {
+  /** The directory in which to save the secret from a join token. */
+  readonly secretDir?: string | undefined
+  /** Receives a line when the client cannot reach the mesh, and when it has reconnected. */
+  readonly log?: ((line: string) => void) | undefined
+}
+
 const CONNECT_TIMEOUT_MS = 10_000
 
 /** Implements `createClient()`, but returns the concrete class, so that callers can use its internal methods. */
 export async function openClient<C extends LocalClient>(
   options: CreateClientOptions<Handlers>,
   Class: new (parts: BaseClientParts, options: BaseClientOptions) => C,
+  daemon: DaemonClientSettings = {},
 ): Promise<C> {
   checkOptions(options)
   const { join, store, nodeName, labels, waitMs = CONNECT_TIMEOUT_MS } = options
@@ -43,7 +52,7 @@ export async function openClient<C extends LocalClient>(
   const watchdog = watchdogSettings(options)
   const started = await (usesDatabase
     ? startDatabaseClient(options, waitMs, log)
-    : startNetworkClient(options, waitMs))
+    : startNetworkClient(options, waitMs, daemon))
   const client = new Class(
     { ...started, random: new SystemRandom(), clock: new SystemClock() },
     {
@@ -73,6 +82,7 @@ export async function openClient<C extends LocalClient>(
 function startNetworkClient(
   options: CreateClientOptions<Handlers>,
   waitMs: number,
+  { secretDir, log }: DaemonClientSettings,
 ): ReturnType<typeof startThread> {
   const { join, signal } = options
   if (join === undefined)
@@ -87,7 +97,7 @@ function startNetworkClient(
         field,
       })
   const mesh = parseJoinSettings(join, withMeshSecret(options, process.env))
-  return startThread('client-thread', port => ({ port, mesh, waitMs }), { signal })
+  return startThread('client-thread', port => ({ port, mesh, waitMs, secretDir }), { signal, log })
 }
 
 function checkOptions(options: CreateClientOptions<Handlers>): void {
