@@ -28,10 +28,12 @@ export interface BenchmarkOptions {
   readonly encrypted?: boolean | undefined
   /** Comma-separated names of the backends that the `stores` benchmark measures. */
   readonly stores?: string | undefined
-  /** Comma-separated names of the libraries and workloads that the `usual` and `backlog` benchmarks measure. */
+  /** Comma-separated names of the libraries and workloads that `usual`, `backlog` and `scaling` measure. */
   readonly only?: string | undefined
   /** The memory limit in the `backlog` benchmark, in MiB. */
   readonly cap?: string | undefined
+  /** The CPU quota of each node in the `scaling` benchmark, in cores. */
+  readonly quota?: string | undefined
   /** The network delay to the database in the `usual` benchmark, in milliseconds. */
   readonly delay?: string | undefined
 }

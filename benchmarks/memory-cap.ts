@@ -2,8 +2,9 @@
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
+import { readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { createCgroup } from './cgroups.ts'
 
 const SAMPLE_INTERVAL_MS = 50
 
@@ -40,12 +41,9 @@ export async function runCapped<T>(
   return { ...message, peakMib }
 }
 
-/** Creates a child of this process's own cgroup. */
 function createGroup(capMib: number): string {
   try {
-    const own = /^\d+:memory:(.*)$/m.exec(readFileSync('/proc/self/cgroup', 'utf8'))?.[1] ?? ''
-    const group = join('/sys/fs/cgroup/memory', own, `carillon-bench-${process.pid}`)
-    mkdirSync(group)
+    const group = createCgroup('memory')
     writeFileSync(join(group, 'memory.limit_in_bytes'), String(capMib * 2 ** 20))
     return group
   } catch (cause) {

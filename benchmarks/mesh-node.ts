@@ -6,7 +6,9 @@ import type { createNode as create, Run } from '../src/index.ts'
 import type { Guarantee } from '../src/model/task/policy.ts'
 import { totalCounts } from '../src/model/task/queues.ts'
 import { PAYLOAD, sleep } from './measure.ts'
-import type { Answer, Fire, Request } from './mesh-nodes.ts'
+import type { Answer, Fire, NodeTuning, Request } from './mesh-nodes.ts'
+import { ScalingLoad } from './scaling-load.ts'
+import '../test/support/bundled-threads.ts'
 
 const BULK = 1000
 /** Number of bulk calls in flight. */
@@ -18,9 +20,17 @@ const LARGE_PAYLOAD = { ...PAYLOAD, body: 'Some words of a letter. '.repeat(82) 
  * `entry` is Carillon's entry file. `place` is a data directory or a database URL. With a database, `join` holds the
  * replica count instead of peer addresses.
  */
-const [entry, place, listen, ...join] = process.argv.slice(2) as [string, string, string, ...string[]]
+const [entry, tuning, place, listen, ...join] = process.argv.slice(2) as [
+  string,
+  NodeTuning,
+  string,
+  string,
+  ...string[],
+]
 const { createNode } = (await import(pathToFileURL(entry).href)) as { createNode: typeof create }
 const secret = 'what only the benchmark knows'
+const isTuned = tuning === 'tuned'
+const load = new ScalingLoad()
 const late: number[] = []
 let fires: Fire[] = []
 
@@ -28,7 +38,12 @@ function note(run: Run<unknown>): void {
   fires.push({ task: run.taskId, at: Date.now(), attempt: run.attempt })
 }
 
-const byTcp = { listen, join, mesh: { secret, expect: join.length + 1 }, network: 'local' as const }
+const byTcp = {
+  listen,
+  join,
+  mesh: { secret, expect: join.length + 1 },
+  ...(isTuned && { network: 'local' as const }),
+}
 const node = await createNode({
   ...(place.includes('://')
     ? {
@@ -38,9 +53,10 @@ const node = await createNode({
           : { listen, mesh: join[0] === '1' ? { schedulers: 3 } : { replicas: Number(join[0]) } }),
       }
     : { dataDir: place, ...(listen === '' ? {} : byTcp) }),
-  concurrency: 2000,
+  ...(isTuned && { concurrency: 2000 }),
   handlers: {
     work: () => undefined,
+    load: load.handler,
     three: async (run: Run<unknown>) => {
       for (const step of ['a', 'b', 'c']) await run.step(step, () => 1)
     },
@@ -126,6 +142,11 @@ async function answer(request: Request): Promise<Answer> {
     case 'bulk':
       await bulk(request)
       return {}
+    case 'load':
+      await load.schedule(node, request.workload, request.until)
+      return {}
+    case 'load-report':
+      return { load: load.report() }
     case 'backlog':
       await backlog(request.count)
       return {}

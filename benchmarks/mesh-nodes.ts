@@ -9,9 +9,12 @@ import type { QueueCounts } from '../src/model/task/queues.ts'
 import type { StatusView } from '../src/model/task/views.ts'
 import { freePort } from '../test/support/free-port.ts'
 import { freshDir, removeDir, sleep } from './measure.ts'
+import type { LoadReport, Workload } from './scaling-load.ts'
 
 export type Request =
   | { readonly do: 'status' | 'late' | 'fires' | 'watch' | 'heard' | 'has-steps' | 'queues' | 'close' }
+  | { readonly do: 'load'; readonly workload: Workload; readonly until: number }
+  | { readonly do: 'load-report' }
   | { readonly do: 'backlog'; readonly count: number }
   | {
       readonly do: 'bulk'
@@ -48,7 +51,11 @@ export interface Answer {
   readonly fires?: readonly Fire[]
   readonly counts?: QueueCounts & { readonly partial: boolean }
   readonly hasSteps?: boolean
+  readonly load?: LoadReport
 }
+
+/** A `tuned` node has a high concurrency and the `local` network profile. */
+export type NodeTuning = 'tuned' | 'default'
 
 /** A folder for a CPU profile of each thread of each node. */
 const PROFILE = process.env.BENCH_PROFILE
@@ -66,8 +73,20 @@ export class MeshNode {
    * `place` is a data directory or a database URL. An empty `address` makes the node standalone. `entry` is Carillon's
    * entry file.
    */
-  constructor(place: string, address: string, peers: readonly string[], entry = SOURCE) {
-    this.#args = [entry, place, address, ...peers]
+  constructor(
+    place: string,
+    address: string,
+    peers: readonly string[],
+    entry = SOURCE,
+    tuning: NodeTuning = 'tuned',
+  ) {
+    this.#args = [entry, tuning, place, address, ...peers]
+  }
+
+  get pid(): number {
+    const pid = this.#child?.pid
+    if (pid === undefined) throw new Error('the node does not run')
+    return pid
   }
 
   async start(): Promise<void> {
@@ -119,9 +138,9 @@ export class MeshNode {
   }
 }
 
-function nodesAt(addresses: readonly string[], dir: string, entry?: string): MeshNode[] {
+function nodesAt(addresses: readonly string[], dir: string, entry?: string, tuning?: NodeTuning): MeshNode[] {
   return addresses.map(
-    (address, i) => new MeshNode(join(dir, String(i)), address, addresses.toSpliced(i, 1), entry),
+    (address, i) => new MeshNode(join(dir, String(i)), address, addresses.toSpliced(i, 1), entry, tuning),
   )
 }
 
@@ -150,11 +169,11 @@ export class BenchMesh {
     return mesh
   }
 
-  static async start(size = 3, entry?: string): Promise<BenchMesh> {
+  static async start(size = 3, entry?: string, tuning?: NodeTuning): Promise<BenchMesh> {
     const addresses = await Promise.all(
       Array.from({ length: size }, async () => `127.0.0.1:${await freePort()}`),
     )
-    const mesh = new BenchMesh(dir => nodesAt(addresses, dir, entry))
+    const mesh = new BenchMesh(dir => nodesAt(addresses, dir, entry, tuning))
     await Promise.all(mesh.nodes.map(node => node.start()))
     await mesh.settled()
     return mesh
@@ -192,6 +211,14 @@ export class BenchMesh {
       if (isWhole && owned === views[0]?.ranges.of) return
       await sleep(50)
     }
+  }
+
+  /** Resolves when all nodes have joined and have copied their ranges. A node that starts slowly joins after the bootstrap. */
+  async replicated(): Promise<void> {
+    await this.settled(this.nodes.length)
+    const isCopying = ({ mesh }: StatusView): boolean =>
+      mesh?.ranges.copying !== 0 || mesh.ranges.belowReplicas > 0
+    while ((await this.statuses()).some(isCopying)) await sleep(500)
   }
 
   /** Returns the status and resource use of each process. */
