@@ -16,6 +16,7 @@ import { meshKills } from './mesh-kills.ts'
 import { meshLoad } from './mesh-load.ts'
 import { meshPartitions } from './mesh-partitions.ts'
 import { replication } from './replication.ts'
+import { rollingRestart } from './rolling-restart.ts'
 import { sharedLimits } from './shared-limits.ts'
 import { simulation } from './simulation.ts'
 import { zones } from './zones.ts'
@@ -34,6 +35,7 @@ const USAGE = `npm run soak -- NAME [options]
               --schedulers N (default 1), --listen ADDRESS (default database), --one-machine: they see each other's processes end
   mesh-partitions  real processes, each with a network of its own, cut into parts: --scenario NAME (default all)
   mesh-load   three real processes under an even load, whose memory and handles must not grow: --minutes M (default 30)
+  rolling-restart  real processes restart one at a time under a light load of all guarantees: --nodes N (default 30)
   shared-limits  three real processes share a rate limit through 429 responses, a rolling deploy and kill -9
   forecast    estimated against real waits, in virtual time: --runs N (default 1000), --scenario NAME (default all)
   long-loop   run.each over 1,000,000 rows in real processes, through three deploys and then through kill -9
@@ -70,6 +72,8 @@ if (name === 'crash') {
   failures = await meshPartitions({ seed, scenario: values.scenario })
 } else if (name === 'mesh-load') {
   failures = await meshLoad({ minutes: number('minutes', values.minutes, 30, 1) })
+} else if (name === 'rolling-restart') {
+  failures = await rollingRestart(number('nodes', values.nodes, 30, 3), seed)
 } else if (name === 'simulation') {
   failures = await simulation({ seeds: number('seeds', values.seeds, 1000, 1), seed })
 } else if (name === 'mesh') failures = await mesh({ seeds: number('seeds', values.seeds, 2000, 1), seed })
@@ -95,6 +99,7 @@ function read() {
       allowPositionals: true,
       options: {
         kills: { type: 'string' },
+        nodes: { type: 'string' },
         runs: { type: 'string' },
         minutes: { type: 'string' },
         seeds: { type: 'string' },
