@@ -112,8 +112,8 @@ async function meshCredentials(
   return { ...(name === undefined ? {} : { name }), ...(secret === undefined ? {} : { secret }) }
 }
 
-export function dataDirOf(context: CommandContext): string {
-  return context.flags.text('--data') ?? withoutLineEnd(context.world.env.CARILLON_DATA) ?? DEFAULT_DATA_DIR
+export function dataDirOf(context: CommandContext, fallback = DEFAULT_DATA_DIR): string {
+  return context.flags.text('--data') ?? withoutLineEnd(context.world.env.CARILLON_DATA) ?? fallback
 }
 
 /** A variable that comes from a Windows file or from `echo` may end with a line break. */

@@ -36,8 +36,13 @@ async function run({ port, mesh, waitMs, secretDir }: ClientThreadData): Promise
   const log = (line: string): void => parentPort?.postMessage({ line } satisfies LogLine)
   let relay: ClientProxy | undefined
   let network: OpenedNetwork | undefined
+  let hasStarted = false
   try {
-    const onRejected = (code: string, line: string): void => relay?.refused(code, line)
+    const onRejected = (code: string, line: string): void => {
+      // During startup, a rejected handshake becomes the startup error.
+      if (hasStarted || code === 'STORE_FAILED') log(line)
+      relay?.refused(code, line)
+    }
     network = await openNetwork(
       { listen: undefined, advertise: undefined, movesPort: false, expect: undefined, ...mesh },
       { credentials },
@@ -47,6 +52,7 @@ async function run({ port, mesh, waitMs, secretDir }: ClientThreadData): Promise
     relay = new ClientProxy(ports, DEFAULT_CLIENT_OPTIONS, network.join)
     await relay.start(waitMs)
     await credentials?.saved
+    hasStarted = true
   } catch (error) {
     await network?.network.stop().catch(() => undefined)
     port.postMessage({ ready: false, error: wireError(error) } satisfies EngineThreadReady)

@@ -63,7 +63,7 @@ export async function installService(context: CommandContext): Promise<number> {
   if (user !== undefined && !/^\w[\w.-]*$/.test(user))
     throw usageError(`--user is '${user}'. Expected the name of a user account.`)
   // Validate the flags now, because invalid flags would make the service fail on every start.
-  checkUpFlags(flags)
+  checkUpFlags(flags, INSTALLER_FLAGS)
   if (flags.list('--join')?.some(each => each.trim().startsWith(TOKEN_PREFIX)))
     throw usageError(
       `Cannot put a join token in a unit file: the token is for a single start, and unit files are world-readable. Pass a node's address to --join, and set CARILLON_SECRET in ${envFilePath(name)}.`,
@@ -96,12 +96,12 @@ export async function installService(context: CommandContext): Promise<number> {
   }
   const path = join(flags.text('--to') ?? UNIT_DIRECTORY, `${name}.service`)
   await write(path, unit, flags.has('--force'))
+  const status = flags.has('--worker') ? '' : `\n  carillon status --data /var/lib/${name}`
   await context.print(`Wrote ${path}. Put any environment variables and secrets in ${envFilePath(name)} (mode 0600). Then run:
 
   systemctl daemon-reload
   systemctl enable --now ${name}
-  journalctl --follow --unit ${name}
-  carillon status --data /var/lib/${name}`)
+  journalctl --follow --unit ${name}${status}`)
   return EXIT.done
 }
 

@@ -1,4 +1,4 @@
-/** The spec of `carillon up`, which starts a node. */
+/** The spec of `carillon up`, which starts a node or a worker. */
 
 import { NODE_SCHEMA } from '../../api/options.ts'
 import type { CommandSpec } from './command.ts'
@@ -33,6 +33,12 @@ Mesh: With --listen or --join, the node is part of a mesh (cluster). All nodes
 share a secret, read from CARILLON_SECRET or else from the file MESH_SECRET in
 the data directory. The first node creates that file. While you rotate the
 secret, set CARILLON_PREVIOUS_SECRET to the old one.
+
+Worker: With --worker and --join, the process runs handlers and commands, but
+stores no tasks, does not vote and opens no port. It waits while the mesh is
+unreachable. A worker that joins with a token saves the secret in --data
+(default: ./carillon-worker), so the same command works after a restart. The
+flags for storage, ports and membership do not apply.
 
 Discovery: With --join local, nodes on this host find each other through
 loopback port 7400 (local:PORT selects another). The node that holds this port
@@ -73,6 +79,10 @@ code 130 or 143. A handler that blocks the event loop delays the shutdown.`,
         flags: '--encryption-keys <file>',
         text: 'encrypt stored data with the keys in this file, one per line, newest first (or put the keys in CARILLON_ENCRYPTION_KEYS)',
         completion: 'file',
+      },
+      {
+        flags: '--worker',
+        text: 'run handlers and commands for the mesh in --join, without storing tasks or voting',
       },
       { flags: '--memory', text: 'store tasks only in memory, so they are lost on exit' },
       {
@@ -138,7 +148,10 @@ code 130 or 143. A handler that blocks the event loop delays the shutdown.`,
         'mesh.schedulers',
       ),
       nodeFlag('--slots <n>', 'maximum number of nodes that share the data directory'),
-      nodeFlag('--node-name <name>', 'display name of this node (default: the dyno, machine or host name)'),
+      nodeFlag(
+        '--node-name <name>',
+        'name of this node or worker, which tasks can use as a label (default: the dyno, machine or host name)',
+      ),
       nodeFlag(
         '--zone <zone>',
         'availability zone of this node (replicas are spread across zones)',
@@ -225,6 +238,7 @@ code 130 or 143. A handler that blocks the event loop delays the shutdown.`,
       "carillon up --commands 'uname -s' 'backup *' --http off",
       'carillon up --handlers handlers.ts --listen 10.0.0.1:7400',
       'carillon up --handlers handlers.ts --join 10.0.0.1:7400',
+      "carillon up --worker --join 10.0.0.1:7400 --node-name laptop --commands 'backup *'",
       'carillon up --handlers handlers.ts --join local --slots 8',
       'carillon up --handlers handlers.ts --join mdns --expect 3',
       'carillon up --handlers handlers.ts --store postgres://app@db/app --listen 0.0.0.0',

@@ -4,9 +4,8 @@
  * log shows the command that forces the change.
  */
 
-import { closeSync, existsSync, openSync } from 'node:fs'
+import { closeSync, openSync } from 'node:fs'
 import { basename } from 'node:path'
-import type { Node } from '../../api/types.ts'
 import { printable } from '../../lib/text.ts'
 import { commandOf } from '../../model/task/task-label.ts'
 import type { TaskView } from '../../model/task/views.ts'
@@ -30,6 +29,7 @@ import {
 } from '../crontab/read-crontab.ts'
 import { DEFAULT_DATA_DIR } from '../find-node.ts'
 import { formatDuration, relativeText, wallClockText } from '../texts.ts'
+import type { TaskCalls } from './daemon.ts'
 import type { UpReport } from './up-report.ts'
 
 const UPCOMING_RUNS_SHOWN_MAX = 20
@@ -60,10 +60,9 @@ export async function readCrontabsAtStart(
   context: CommandContext,
   paths: readonly string[],
   choices: CrontabReadOptions,
-  { dataDir, store }: { readonly dataDir: string | undefined; readonly store: string | undefined },
+  mayHaveTasks: boolean,
 ): Promise<readonly CrontabAtStartup[]> {
   const found: CrontabAtStartup[] = []
-  const mayHaveTasks = store !== undefined || (dataDir !== undefined && existsSync(dataDir))
   for (const file of paths) {
     const name = crontabName(file, choices)
     const same = found.find(each => each.name === name)
@@ -86,7 +85,7 @@ export async function readCrontabsAtStart(
  */
 export async function applyCrontabsAtStart(
   context: CommandContext,
-  node: Node,
+  node: TaskCalls,
   crontabs: readonly CrontabAtStartup[],
   settings: CrontabSettings,
 ): Promise<readonly LoadedCrontab[]> {
@@ -130,7 +129,7 @@ function keepExistingTasks(
 /** Returns false if the file looks damaged, in which case its tasks stay unchanged. */
 async function applyCrontab(
   context: CommandContext,
-  node: Node,
+  node: TaskCalls,
   crontab: LoadedCrontab,
   settings: CrontabSettings,
 ): Promise<boolean> {
@@ -197,7 +196,7 @@ function addToAllowlist(allowed: string[] | undefined, commands: readonly string
 }
 
 /** Runs the `@reboot` lines. Their IDs are stable, so a run left over from an interrupted start is not duplicated. */
-export async function runRebootLines(node: Node, crontab: LoadedCrontab): Promise<void> {
+export async function runRebootLines(node: TaskCalls, crontab: LoadedCrontab): Promise<void> {
   for (const { id, idAsWritten, payload } of crontab.reboots) {
     // Reuse the old ID format if an earlier version left a task for this line.
     const hasLegacyTask = idAsWritten !== id && (await node.task(idAsWritten)) !== null
@@ -233,7 +232,7 @@ export function printUpcoming(
 /** On SIGHUP, reloads the crontabs or calls `end`. A crontab that fails to reload leaves its tasks unchanged. */
 export function installSighupHandler(
   context: CommandContext,
-  node: Node,
+  started: Promise<TaskCalls | undefined>,
   settings: CrontabSettings,
   end: () => void,
 ): { stop(): void } {
@@ -241,6 +240,8 @@ export function installSighupHandler(
   const shouldStop = createHangUpCheck(crontabPaths.length > 0, context.world.env)
   let reloading = Promise.resolve()
   const reread = async (): Promise<void> => {
+    const node = await started.catch(() => undefined)
+    if (node === undefined) return
     const began = performance.now()
     for (const path of crontabPaths) {
       try {

@@ -53,6 +53,14 @@ export class UpLog {
     this.#logger[levelOfEvent(event)]({ type, ...fields }, text)
   }
 
+  /** Logs an attempt of a worker. A failed attempt is only a warning, because the run may be retried. */
+  attempt(run: RunView): void {
+    this.#logger[run.state === 'completed' ? 'info' : 'warn'](
+      { type: 'attempt', ...runFields(run) },
+      `${run.name} ${run.state}`,
+    )
+  }
+
   /** Logs an event of the process itself, such as its start. */
   data(type: string, fields: object): void {
     // pino already adds the PID to every line.

@@ -86,7 +86,8 @@ export class UpReport {
   }
 
   event(given: EngineEvent): void {
-    const event = withRedactedError(given)
+    const event =
+      given.type === 'run' || given.type === 'retry' ? { ...given, run: withRedactedError(given.run) } : given
     const { type, ...fields } = event
     if (type === 'no-worker' && (event.waiting === 0 || this.#options.own.has(event.name))) return
     const { log } = this.#options
@@ -101,6 +102,16 @@ export class UpReport {
     const isRoutine =
       type === 'changed' || (event.type === 'member' && (event.state === 'live' || event.role !== undefined))
     this.#printOrBuffer(isRoutine ? line : this.#context.paint('yellow', line))
+  }
+
+  /** Reports an attempt that a worker has executed. */
+  attempt(given: RunView): void {
+    const run = withRedactedError(given)
+    const { log, quiet } = this.#options
+    if (log !== undefined) log.attempt(run)
+    else if (this.#context.json)
+      this.#printOrBuffer(JSON.stringify({ at: this.#context.now, type: 'attempt', run }))
+    else if (!quiet || !endedNormally(run)) this.#printOrBuffer(`  ${this.#formatRunLine(run)}`)
   }
 
   #printOrBuffer(line: string): void {
@@ -188,12 +199,11 @@ export class UpReport {
 }
 
 /**
- * Removes secrets from the error in a run event. Errors of database drivers and of fetch often quote a URL with its
+ * Removes secrets from the error of a run. Errors of database drivers and of fetch often quote a URL with its
  * password.
  */
-function withRedactedError(event: EngineEvent): EngineEvent {
-  if ((event.type !== 'run' && event.type !== 'retry') || event.run.error === undefined) return event
-  return { ...event, run: { ...event.run, error: JSON.parse(JSON.stringify(event.run.error, redactField)) } }
+function withRedactedError(run: RunView): RunView {
+  return run.error === undefined ? run : { ...run, error: JSON.parse(JSON.stringify(run.error, redactField)) }
 }
 
 function endedNormally({ state }: RunView): boolean {

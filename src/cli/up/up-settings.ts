@@ -1,11 +1,13 @@
-/** Converts the flags and environment of `carillon up` to node settings. */
+/** Converts the flags and environment of `carillon up` to the settings of a node or a worker. */
 
+import { existsSync } from 'node:fs'
 import { pathToFileURL } from 'node:url'
 import { parseAddress } from '../../adapters/network/addresses.ts'
+import { instanceName } from '../../adapters/system/process-identity.ts'
 import { parseKeys, withEnvironment } from '../../api/environment.ts'
 import { withMiddlewareFiles } from '../../api/handlers/handler-at.ts'
 import type { Middleware } from '../../api/handlers/handler-types.ts'
-import { meshSettings } from '../../api/mesh-options.ts'
+import { meshSettings, parseJoinSettings } from '../../api/mesh-options.ts'
 import { checkApiUrl, parseListen } from '../../api/node-options.ts'
 import type { CreateNodeOptions } from '../../api/options.ts'
 import type { Handlers, LimitOptions, NamedLimits } from '../../api/types.ts'
@@ -13,12 +15,13 @@ import { omitUndefined, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { type CrontabReadOptions, labelsOf, machineOf } from '../crontab/read-crontab.ts'
 import { DEFAULT_HTTP_ADDRESS, dataDirOf } from '../find-node.ts'
-import type { Flags } from '../flags.ts'
+import type { Flag, Flags } from '../flags.ts'
 import { type CrontabAtStartup, type CrontabSettings, readCrontabsAtStart } from './crontabs.ts'
 import { loadHandlers } from './handlers-file.ts'
 import { isLocalOnly, meshOptions } from './mesh-options.ts'
 import type { UpLog } from './up-log.ts'
 import { UpReport } from './up-report.ts'
+import { checkWorkerFlags } from './worker-flags.ts'
 
 const EXAMPLE_MONITOR_ADDRESS = '0.0.0.0:7411'
 /**
@@ -26,10 +29,15 @@ const EXAMPLE_MONITOR_ADDRESS = '0.0.0.0:7411'
  * directory.
  */
 const FREE_PORT_HTTP_ADDRESS = '127.0.0.1:0'
+/** Differs from the default of a node, which accepts only an empty directory or its own. */
+const DEFAULT_WORKER_DIR = './carillon-worker'
 export const DEFAULT_SHUTDOWN_GRACE_MS = 10_000
 
 export interface Settings extends CrontabSettings {
+  /** For a worker, only the options that a client accepts too, and `commands`. */
   readonly node: CreateNodeOptions<Handlers>
+  /** The directory in which a worker saves the mesh secret. Undefined for a node. */
+  readonly workerDir: string | undefined
   /** The database URL, if a database replaces the data directory. */
   readonly store: string | undefined
   readonly crontabs: readonly CrontabAtStartup[]
@@ -47,10 +55,12 @@ export interface Settings extends CrontabSettings {
  */
 export async function loadSettings(context: CommandContext): Promise<Settings> {
   const { flags } = context
+  const isWorker = flags.has('--worker')
+  if (isWorker) checkWorkerFlags(flags)
   if (flags.has('--memory') && flags.has('--data'))
     throw usageError('--memory cannot be combined with --data.')
-  const store = databaseUrlOf(context)
-  const dataDir = flags.has('--memory') || store !== undefined ? undefined : dataDirOf(context)
+  const store = isWorker ? undefined : databaseUrlOf(context)
+  const dataDir = isWorker || flags.has('--memory') || store !== undefined ? undefined : dataDirOf(context)
   const graceMs = flags.duration('--grace') ?? DEFAULT_SHUTDOWN_GRACE_MS
   if (graceMs > 86_400_000) throw usageError(`--grace is '${flags.text('--grace')}'. Expected at most 24h.`)
   const forMs = flags.duration('--for')
@@ -83,7 +93,8 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
   const crontabPaths = flags.list('--crontab') ?? []
   const machine = machineOf(flags)
   const crontabChoices = { ...flags.texts<CrontabReadOptions>('--tz', '--form'), machine }
-  const crontabs = await readCrontabsAtStart(context, crontabPaths, crontabChoices, { dataDir, store })
+  const mayHaveTasks = isWorker || store !== undefined || (dataDir !== undefined && existsSync(dataDir))
+  const crontabs = await readCrontabsAtStart(context, crontabPaths, crontabChoices, mayHaveTasks)
   const read = crontabs.flatMap(each => (each.read instanceof Error ? [] : [each.read]))
   const all = flags.value('--commands') === true
   const patterns = all ? [] : (flags.list('--commands') ?? [])
@@ -92,24 +103,35 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
   const log = await createLog(context)
   const own = new Set([...Object.keys(handlers), ...(runsCommands ? ['command'] : [])])
   const limits = flags.list('--limit')
-  const fromFlags: CreateNodeOptions<Handlers> = omitUndefined({
-    ...{ ...options, dataDir, store, handlers, monitor },
+  const common: CreateNodeOptions<Handlers> = omitUndefined({
+    ...options,
+    // Tasks can target only a process with an explicit name.
+    nodeName: options.nodeName ?? instanceName(),
+    handlers,
     middleware: middleware.size === 0 ? undefined : [...middleware.values()].flat(),
-    encryption: await encryptionOf(context),
     commands: runsCommands ? all || allowed : undefined,
     ...labelsOf(flags.list('--label'), machine),
     limits: limits && parseLimitFlags(limits),
-    http: listen && omitUndefined({ listen, ...(options.http as object) }),
     log: log && ((line: string) => log.warn(line)),
-    ...meshOptions(flags, context.world.env),
   })
-  const node = withEnvironment(fromFlags, context.world.env)
+  const node = isWorker
+    ? common
+    : withEnvironment(
+        omitUndefined({
+          ...{ ...common, dataDir, store, monitor },
+          encryption: await encryptionOf(context),
+          http: listen && omitUndefined({ listen, ...(options.http as object) }),
+          ...meshOptions(flags, context.world.env),
+        }),
+        context.world.env,
+      )
   const report = new UpReport(context, { quiet: flags.has('--quiet'), own, log })
   // Register the commands now, because stored tasks may run before the crontabs are imported.
   for (const { lines, reboots } of read) report.name([...lines, ...reboots])
   const allowedList = runsCommands && !all ? allowed : undefined
   return {
     node,
+    workerDir: isWorker ? dataDirOf(context, DEFAULT_WORKER_DIR) : undefined,
     dataDir,
     store,
     report,
@@ -163,14 +185,19 @@ function monitorOptionsOf(flags: Flags): CreateNodeOptions<Handlers>['monitor'] 
   return { listen, token }
 }
 
-/** Performs the checks of `carillon up` that need neither files nor environment variables. */
-export function checkUpFlags(flags: Flags): void {
+/** Performs the checks of `carillon up` that need neither files nor environment variables, except on the `ignored` flags. */
+export function checkUpFlags(flags: Flags, ignored: readonly Flag[]): void {
+  parseLimitFlags(flags.list('--limit') ?? [])
+  if (flags.has('--worker')) {
+    checkWorkerFlags(flags, ignored)
+    parseJoinSettings(flags.list('--join') ?? [], {})
+    return
+  }
   const options = { ...flags.options<CreateNodeOptions<Handlers>>(), ...meshOptions(flags, {}) }
   const mesh = meshSettings(options)
   if (mesh?.listen !== undefined) parseAddress(mesh.listen, '--listen')
   if (mesh?.advertise !== undefined) parseAddress(mesh.advertise, '--advertise')
   checkApiUrl(options.http)
-  parseLimitFlags(flags.list('--limit') ?? [])
   parseListen(httpAddressOf(flags, DEFAULT_HTTP_ADDRESS), '--http')
   parseListen(monitorOptionsOf(flags), '--monitor')
 }
