@@ -21,6 +21,8 @@ export class LossyNetwork {
   readonly #partitionedLinks = new Set<string>()
   /** The time until which each congested link holds its messages, keyed as `"<from> <to>"`. */
   readonly #stalledUntilByLink = new Map<string, number>()
+  /** The number of lost messages, keyed as `"<from> <to>"`. */
+  readonly #lossesByLink = new Map<string, number>()
   lossRate = 0
   duplicateRate = 0
   delayRate = 0
@@ -67,7 +69,19 @@ export class LossyNetwork {
     const { random } = this.#world
     this.#world.onSend(from, to, message)
     const copies = random.float() < this.duplicateRate ? 2 : 1
-    for (let i = 0; i < copies; i++) if (random.float() >= this.lossRate) this.#deliver(from, to, message)
+    for (let i = 0; i < copies; i++) {
+      if (random.float() >= this.lossRate) this.#deliver(from, to, message)
+      else this.#lose(from, to)
+    }
+  }
+
+  /** A real connection closes when it loses a message, so this count stands for the connection's identity. */
+  lossesOn(from: string, to: string): number {
+    return this.#lossesByLink.get(`${from} ${to}`) ?? 0
+  }
+
+  #lose(from: string, to: string): void {
+    this.#lossesByLink.set(`${from} ${to}`, this.lossesOn(from, to) + 1)
   }
 
   #deliver(from: string, to: string, message: ReplicationMessage): void {
@@ -77,7 +91,8 @@ export class LossyNetwork {
     agenda.after(this.#remainingStallMs(from, to) + delay, () => {
       const now = this.#world.process(to)
       // Drop the message if the receiver has crashed or restarted since it was sent.
-      if (now === undefined || now !== receiver || !now.isUp || this.isCut(from, to)) return
+      if (now === undefined || now !== receiver || !now.isUp || this.isCut(from, to))
+        return this.#lose(from, to)
       now.receive(from, message)
     })
   }

@@ -168,6 +168,10 @@ export class Process implements ReplicaRecords, FollowUpHost {
     return isUp && !network.isCut(this.store, store) && !network.isCut(store, this.store)
   }
 
+  connectionTo(store: string): number {
+    return this.world.network.lossesOn(this.store, store)
+  }
+
   answersRecordsQueries(): boolean {
     return true
   }

@@ -39,6 +39,8 @@ export const CAPABILITIES = [
   'queue-controls',
   // The node merges concurrent changes to a task by request and time.
   'action-log',
+  // The node copies a range first if a write waits for the copy.
+  'urgent-copies',
 ] as const
 
 export type Capability = (typeof CAPABILITIES)[number]

@@ -116,8 +116,8 @@ const layoutOf = memoizeByActorTable((vector, names) =>
       'the last task ID of a range copy chunk sorts before its first ID',
     ),
     /**
-     * Aborts a copy, because the sender has deleted the range or does not know the copy. The receiver must discard
-     * further chunks.
+     * Aborts a copy, because the sender has deleted the range, does not know the copy or has nothing new. The receiver
+     * must discard further chunks.
      */
     'copy-end': { range, copy: varuint },
     /** Per-bucket hashes of the IDs and dots of the sender's active records. `at` is the hash of its version vector. */
@@ -162,6 +162,8 @@ const layoutOf = memoizeByActorTable((vector, names) =>
     },
     /** One digest for each requested ID, and the sender's version vector after it has read the records. */
     'records-response': { range, number: varuint, vector, digests: list(u32le, CHECKED_RECORDS_MAX) },
+    /** Like `copy-offer`, but a write cannot reach its quorum until the receiver has copied the range. */
+    'urgent-copy-offer': { range },
   }),
 )
 
@@ -172,7 +174,7 @@ export type StableVectorMessage = Message<'stable'>
 export type ReplicaStateMessage = Message<'tail'>
 export type Digest = Message<'digest'>
 export type SyncSummary = Message<'sync-summary'>
-export type CopyOffer = Message<'copy-offer'>
+export type CopyOffer = Message<'copy-offer' | 'urgent-copy-offer'>
 export type CopyRequest = Message<'copy-want'>
 export type CopyChunk = Message<'copy-chunk'>
 export type CopyEnd = Message<'copy-end'>

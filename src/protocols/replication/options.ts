@@ -75,6 +75,14 @@ export interface ReplicationOptions {
   readonly goneRetireMs: number
 }
 
+/**
+ * Returns the interval between digests and queries while a range waits for a copy. Hundreds of ranges can wait
+ * at once, and their messages would compete with the active copies.
+ */
+export function copyPollMs({ copy }: ReplicationOptions): number {
+  return copy.patienceMs
+}
+
 export const REPLICATION_DEFAULTS: ReplicationOptions = {
   tickMs: 50,
   log: { changesMax: 4096, bytesMax: 4 * 1024 * 1024, burstBytesMax: 96 * 1024 * 1024 },

@@ -137,6 +137,11 @@ export interface ReplicaHost {
   readonly transport: {
     /** Returns true if there is a connection to the member, even if it responds slowly. */
     isConnected(store: string): boolean
+    /**
+     * Returns a number that changes whenever a chunk to the member may have been lost, or undefined if there is no
+     * connection.
+     */
+    connectionTo(store: string): number | undefined
     /** Returns whether the member's version knows `records-query`, or undefined if that is not known yet. */
     answersRecordsQueries(store: string): boolean | undefined
     /** Sends a message on a best-effort basis. The protocol retransmits lost messages. */

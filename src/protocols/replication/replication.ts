@@ -194,6 +194,11 @@ export class Replication {
     replica.receive(from, message, this.#host.clock.monotonic())
   }
 
+  /** Call this for each frame on the `bulk` channel, even if it holds only part of a message. */
+  bulkFrameArrived(from: string): void {
+    this.#parts.copySlots.frameArrived(from, this.#host.clock.monotonic())
+  }
+
   /** Replicates the changes that `write` makes to the range atomically: each peer receives all of them or none. */
   together(range: number, write: () => void): void {
     this.writerOf(range).log.together(write)

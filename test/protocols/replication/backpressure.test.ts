@@ -92,11 +92,11 @@ test("the sender's other chunks postpone a repeated request, but not until the c
   slots.acquire(copy, () => {
     copy.requestedAt = 0
   })
-  slots.progressed('other', 100)
+  slots.chunkArrived(new CopyReceiver(2, 1, 'other', [], 0), 100)
   expect(slots.retryTimeOf(copy, COPY)).toBe(200)
-  slots.progressed('sender', 150)
+  slots.chunkArrived(new CopyReceiver(3, 1, 'sender', [], 0), 150)
   expect(slots.retryTimeOf(copy, COPY)).toBe(350)
-  slots.progressed('sender', 1900)
+  slots.chunkArrived(new CopyReceiver(4, 1, 'sender', [], 0), 1900)
   expect(slots.retryTimeOf(copy, COPY)).toBe(1200)
 })
 

@@ -72,6 +72,7 @@ const message: fc.Arbitrary<ReplicationMessage> = fc.oneof(
     wantsAnswer: fc.boolean(),
   }),
   fc.record({ type: of('copy-offer'), range }),
+  fc.record({ type: of('urgent-copy-offer'), range }),
   fc.record({
     ...{ type: of('copy-want'), range, copy: number, chunk: fc.nat() },
     buckets: fc.array(fc.nat(HASH_BUCKETS_PER_RANGE - 1), { maxLength: 5 }),

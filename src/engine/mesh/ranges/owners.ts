@@ -161,6 +161,8 @@ export class Owners implements Ownership {
       )
     }
     const owner = known.owner(range)
+    // The caller will retry, and this node cannot take over before it has copied the range.
+    if (owner === self) known.replica(range)?.activeCopies.callerWaits()
     return this.#notOwnerError(owner === self ? undefined : owner)
   }
 

@@ -164,6 +164,7 @@ export class Ranges {
         if (message.type === 'group') this.voters.receive(from, message.bytes)
         else this.#replication?.receive(from, message)
       },
+      bulkFrameArrived: from => this.#replication?.bulkFrameArrived(from),
     })
     this.voters = new Voters(
       {

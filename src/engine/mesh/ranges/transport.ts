@@ -21,6 +21,7 @@ export interface TransportHost {
   /** Records that a node is alive, and returns its member ID if known. */
   markAlive(node: string): string | undefined
   received(store: string, message: ReplicationMessage): void
+  bulkFrameArrived(store: string): void
 }
 
 /**
@@ -48,6 +49,8 @@ interface PeerQueues {
   readonly bulk: ChannelQueue
   /** True once the peer has sent a frame. A peer that has not joined the mesh discards frames without decoding them. */
   hasJoined: boolean
+  /** Identifies the connection. A dropped message changes it too. */
+  connection: number
 }
 
 export class Transport {
@@ -60,6 +63,7 @@ export class Transport {
   /** The capabilities that each node has announced on its current connection. It may reconnect with an older version. */
   readonly #capabilities = new Map<string, readonly unknown[]>()
   readonly #queuesToFlush = new Map<ChannelQueue, string>()
+  #lastConnection = 0
   /** The number of messages dropped because a send buffer was full. */
   dropped = 0
 
@@ -98,6 +102,10 @@ export class Transport {
     return node !== undefined && this.#connected.has(node)
   }
 
+  connectionTo(store: string): number | undefined {
+    return this.#peer(this.#host.nodeOf(store) ?? '')?.connection
+  }
+
   send(store: string, message: ReplicationMessage): void {
     const node = this.#host.nodeOf(store)
     const peer = node === undefined ? undefined : this.#peer(node)
@@ -105,9 +113,12 @@ export class Transport {
     const queue = isBulk(message) ? peer.bulk : peer.replication
     if (queue.bytes > SEND_BUFFER_BYTES_MAX) {
       this.dropped++
+      peer.connection = ++this.#lastConnection
       return
     }
-    queue.writer.add(message, peer.hasJoined && this.#supports(node, 'vector-deltas'))
+    const isUnknown = message.type === 'urgent-copy-offer' && this.#supports(node, 'urgent-copies') !== true
+    const known: ReplicationMessage = isUnknown ? { type: 'copy-offer', range: message.range } : message
+    queue.writer.add(known, peer.hasJoined && this.#supports(node, 'vector-deltas'))
     this.#queuesToFlush.set(queue, node)
   }
 
@@ -144,6 +155,7 @@ export class Transport {
       this.#network.disconnect(node)
       return
     }
+    if (channel === 'bulk') this.#host.bulkFrameArrived(store)
     for (const message of messages) this.#host.received(store, message)
   }
 
@@ -165,7 +177,8 @@ export class Transport {
     const { frameBytesMax } = this.#network
     const queue = (channel: ReplicationChannel): ChannelQueue =>
       new ChannelQueue(channel, mesh, this.#names, frameBytesMax[channel])
-    const peer = { replication: queue('replication'), bulk: queue('bulk'), hasJoined: false }
+    const connection = ++this.#lastConnection
+    const peer = { replication: queue('replication'), bulk: queue('bulk'), hasJoined: false, connection }
     this.#peers.set(node, peer)
     return peer
   }

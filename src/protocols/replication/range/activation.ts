@@ -13,6 +13,7 @@
  */
 
 import { InvariantError } from '../../../errors.ts'
+import { copyPollMs } from '../options.ts'
 import type { VersionVector } from '../version-vector.ts'
 import { canRetireSet, hasAllAcknowledged, QuorumRound } from './quorum-round.ts'
 import type { Replica, ReplicaParts } from './replica.ts'
@@ -42,12 +43,25 @@ export class Activation {
     const { role, parts, round, ready } = this.#replica
     const { askMs, resendMs, unsureAfterMs, digestIdleMs } = parts.options
     // Hundreds of ranges can wait for their copies, and frequent queries would slow down the active copies.
-    if (this.#replica.activeCopies.incoming?.isWaiting === true) return digestIdleMs
+    const { incoming, awaitsSender } = this.#replica.activeCopies
+    if (incoming?.isWaiting === true && awaitsSender) return digestIdleMs
+    if (role === 'outside' && round !== undefined) return this.#deletionQueryIntervalMs(round)
     // A caught-up replica queries only to learn which members stored the range earlier. It can poll slowly, because the
     // member that finds out also sends that information unasked.
     if (role === 'replica' && ready) return hasOtherView(round) ? resendMs : digestIdleMs
     if (role !== 'activating' || parts.awakeMs() - this.#startedAt >= unsureAfterMs) return resendMs
     return hasOtherView(round) ? askMs / 4 : askMs
+  }
+
+  /** A replica reports the end of its copy unasked. Other waits before a deletion are polled with backoff. */
+  #deletionQueryIntervalMs(round: QuorumRound): number {
+    const { list, applied, peers, parts } = this.#replica
+    const pollMs = copyPollMs(parts.options)
+    const lacking = list.filter(store => !round.hasConfirmed(store, applied))
+    const isCopying = (store: string): boolean =>
+      round.responses.get(store)?.viewId === round.viewId && peers.get(store)?.needsCopy === true
+    if (lacking.length > 0 && lacking.every(isCopying)) return pollMs
+    return Math.max(parts.options.resendMs, Math.min((round.queriedAt - round.startedAt) / 2, pollMs))
   }
 
   /** Time of the next query retry, or Infinity if no round is in progress. */
@@ -186,11 +200,15 @@ export class Activation {
     this.#hasSeenOtherOwner = true
   }
 
-  /** Queries a member that has just sent its state, if activation is still waiting for it. */
-  queryUnlessReleased(store: string): void {
-    const { role, round, outgoing } = this.#replica
-    if (role === 'activating' && round !== undefined && !this.hasReleased(round, store))
-      outgoing.sendTail(store, 'ask', round.number)
+  /** Queries a member that has just sent its state, if the activation or the deletion is still waiting for it. */
+  queryIfAwaited(store: string): void {
+    const { role, round, outgoing, applied, list } = this.#replica
+    if (round === undefined) return
+    const isAwaited =
+      role === 'activating'
+        ? !this.hasReleased(round, store)
+        : role === 'outside' && list.includes(store) && !round.hasConfirmed(store, applied)
+    if (isAwaited) outgoing.sendTail(store, 'ask', round.number)
   }
 
   /**

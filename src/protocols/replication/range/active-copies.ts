@@ -9,14 +9,16 @@ import { nextStaggeredTime } from './digests.ts'
 import { type ChunkTarget, CopyReceiver, CopySender, differingBuckets, hashBuckets } from './range-copy.ts'
 import type { Replica } from './replica.ts'
 
-/** How long a sender's offers are ignored after its copy, as a multiple of the time that the last chunk took. */
+/** How long offers are ignored after a copy, as a multiple of the time that the last chunk took. */
 const STALE_OFFER_ROUND_TRIPS = 3
 
 export class ActiveCopies {
   readonly #replica: Replica
   readonly #sendersByMember = new Map<string, CopySender>()
   #incomingCopy: CopyReceiver | undefined
-  /** The sender of the last completed copy repeats its offer until it has received this member's new version vector. */
+  /** The members that have offered a copy since the last one was completed. */
+  readonly #offeredBy = new Set<string>()
+  /** After a completed copy, members repeat their offers until they have received this member's new version vector. */
   #staleOffers: { readonly from: string; readonly until: number } | undefined
   /** Time of the next comparison of record hashes. */
   #nextComparisonAt = Number.NaN
@@ -37,6 +39,12 @@ export class ActiveCopies {
   /** True while a full copy of the range is being received, as opposed to a repair of only some hash buckets. */
   get isReceivingRange(): boolean {
     return this.#incomingCopy?.isRepair === false
+  }
+
+  /** True while a connected member is sending the range. Other members can contribute nothing until that copy ends. */
+  get awaitsSender(): boolean {
+    const copy = this.#incomingCopy
+    return copy?.isRepair === false && this.#replica.parts.host.transport.isConnected(copy.from)
   }
 
   get inFlight(): number {
@@ -65,7 +73,11 @@ export class ActiveCopies {
   receive(from: string, message: CopyOffer | CopyRequest | CopyEnd, now: number): void {
     switch (message.type) {
       case 'copy-offer':
+      case 'urgent-copy-offer':
+        this.#offeredBy.add(from)
         if (this.#acceptsOffer(from, now)) this.begin(from, [], now)
+        else if (this.#incomingCopy === undefined) this.#reportAfterSync()
+        if (message.type === 'urgent-copy-offer') this.callerWaits()
         break
       case 'copy-want':
         this.#onChunkRequest(from, message, now)
@@ -76,13 +88,34 @@ export class ActiveCopies {
     }
   }
 
+  /** Cancels a copy that has not started, because this member has left the replica set. */
+  cancelWaiting(): void {
+    if (this.#incomingCopy?.isWaiting === true) this.#endIncoming()
+  }
+
+  /** Moves the incoming copy ahead of the copies for which no caller waits. */
+  callerWaits(): void {
+    if (this.#incomingCopy !== undefined)
+      this.#replica.parts.copySlots.prioritize(this.#incomingCopy, 'urgent')
+  }
+
+  /** True if this member is taking over with an earlier copy. It waits only briefly, and would then repeat finished runs. */
+  get #isTakingOver(): boolean {
+    return this.#replica.role === 'activating' && this.#replica.ready
+  }
+
+  #isStaleOffer(from: string, now: number): boolean {
+    const stale = this.#staleOffers
+    return stale !== undefined && now < stale.until && (from === stale.from || !this.#isTakingOver)
+  }
+
   /**
    * An offer replaces a copy whose sender has stopped, because the owner may need this member for its write quorum. A
    * draining sender is not live either, so the copy must also have stalled.
    */
   #acceptsOffer(from: string, now: number): boolean {
     const copy = this.#incomingCopy
-    if (copy === undefined) return this.#staleOffers?.from !== from || now >= this.#staleOffers.until
+    if (copy === undefined) return !this.#isStaleOffer(from, now)
     const { parts } = this.#replica
     const isStalled = !copy.syncing && now - copy.lastProgressAt >= parts.options.copy.retryMs
     return isStalled && !parts.view().isLive(copy.from) && parts.view().isLive(from)
@@ -111,27 +144,34 @@ export class ActiveCopies {
     const copy = this.#incomingCopy
     if (copy === undefined) return
     copy.requestedAt = now
+    copy.firstRequestedAt = Math.min(copy.firstRequestedAt, now)
     const { records, transport } = this.#replica.parts.host
     // While this store is overloaded, `tick` repeats the request later.
     if (!records.isOverloaded()) transport.send(copy.from, copy.want)
   }
 
   #onChunkRequest(from: string, message: CopyRequest, now: number): void {
-    const { parts, range, applied, hasData } = this.#replica
+    const { parts, range, applied } = this.#replica
     const { host, options } = parts
     let sender = this.#sendersByMember.get(from)
-    if (sender?.copy !== message.copy && message.chunk === 0 && hasData) {
+    if (sender?.copy !== message.copy && message.chunk === 0 && this.#hasDataFor(from, message)) {
       sender = new CopySender(message, applied, now)
       this.#sendersByMember.set(from, sender)
     }
     const end: CopyEnd = { type: 'copy-end', range, copy: message.copy }
     if (sender?.copy !== message.copy) return host.transport.send(from, end)
+    // A request that is repeated while its chunk is in flight only keeps the copy alive.
+    sender.usedAt = now
+    if (sender.wasSent(message.chunk, host.transport.connectionTo(from))) return
     let isAsync = false
     sender.chunk(message.chunk, host.records, options.copy, now, chunk => {
       // Send only after a sync, because the chunk may include changes that a crash would undo. The range may be deleted
       // in the meantime.
       const sendChunk = (): void => {
-        if (this.#sendersByMember.get(from) === sender) host.transport.send(from, chunk ?? end)
+        const connection = host.transport.connectionTo(from)
+        if (this.#sendersByMember.get(from) !== sender || sender.wasSent(message.chunk, connection)) return
+        if (chunk !== undefined) sender.markSent(chunk.chunk, connection)
+        host.transport.send(from, chunk ?? end)
       }
       if (this.#isSynced) return sendChunk()
       this.#replica.afterSync.push(sendChunk)
@@ -139,6 +179,14 @@ export class ActiveCopies {
       if (isAsync) parts.endTurn()
     })
     isAsync = true
+  }
+
+  /** An offer can arrive after the member has copied the range from elsewhere. Its report then precedes its request. */
+  #hasDataFor(store: string, { buckets }: CopyRequest): boolean {
+    const { hasData, applied, peers, contentCheck } = this.#replica
+    // A repair is needed although the version vectors show no difference.
+    const isRepair = buckets.length > 0 || contentCheck.isMismatched
+    return hasData && (isRepair || peers.get(store)?.has(applied) !== true)
   }
 
   get #isSynced(): boolean {
@@ -151,8 +199,8 @@ export class ActiveCopies {
     const copy = this.#incomingCopy
     const replica = this.#replica
     const { host } = replica.parts
-    replica.parts.copySlots.progressed(from, now)
     if (copy === undefined || !copy.accepts(from, message)) return done()
+    replica.parts.copySlots.chunkArrived(copy, now)
     copy.lastProgressAt = now
     copy.syncing = true
     copy.vector = message.vector
@@ -182,20 +230,32 @@ export class ActiveCopies {
   #onChunkSynced(copy: CopyReceiver, message: CopyChunk): void {
     if (!this.isCurrent(copy)) return
     const now = this.#replica.parts.host.clock.monotonic()
-    const roundTripMs = now - copy.requestedAt
+    const roundTripMs = now - copy.firstRequestedAt
     copy.lastProgressAt = now
     copy.syncing = false
     copy.chunk++
+    copy.firstRequestedAt = now
     if (message.upTo !== undefined) return this.#requestChunk(now)
     this.#endIncoming()
     // A repair copies only some buckets, so its version vector must not be merged.
     if (copy.buckets.length > 0) return
+    const { retryMs, patienceMs } = this.#replica.parts.options.copy
+    // The other members may be slower than the sender. A new replica can afford to wait for them.
+    const staleMs = Math.max(STALE_OFFER_ROUND_TRIPS * roundTripMs, this.#replica.ready ? 0 : retryMs)
+    this.#staleOffers = { from: copy.from, until: now + Math.min(staleMs, patienceMs / 2) }
     this.#replica.mergeCopiedVector(message.vector, now)
-    const until =
-      now + Math.min(STALE_OFFER_ROUND_TRIPS * roundTripMs, this.#replica.parts.options.copy.patienceMs / 2)
-    this.#staleOffers = { from: copy.from, until }
-    // A report contains only synced changes. Without the copy's changes, it would cause another offer.
-    this.#replica.afterSync.push(() => this.#replica.outgoing.sendTail(copy.from, 'tell', 0))
+    this.#reportAfterSync()
+  }
+
+  /**
+   * Sends this member's state to the members that have offered a copy. A report contains only synced changes. Without
+   * the copy's changes, it would cause another offer.
+   */
+  #reportAfterSync(): void {
+    this.#replica.afterSync.push(() => {
+      for (const store of this.#offeredBy) this.#replica.outgoing.sendTail(store, 'tell', 0)
+      this.#offeredBy.clear()
+    })
   }
 
   compareHashes(from: string, message: BucketHashes, now: number): void {
@@ -226,13 +286,13 @@ export class ActiveCopies {
   }
 
   tick(now: number): void {
-    const { parts, role, ready } = this.#replica
+    const { parts, role } = this.#replica
     const { patienceMs } = parts.options.copy
     const copy = this.#incomingCopy
     if (copy !== undefined) {
-      if (now - copy.lastProgressAt >= patienceMs) this.#endIncoming()
-      // A takeover waits only briefly for missing changes, and would then repeat finished runs.
-      else if (copy.isWaiting && role === 'activating' && ready) parts.copySlots.expedite(copy)
+      if (now >= parts.copySlots.timeoutOf(copy, parts.options.copy)) this.#endIncoming()
+      else if (copy.isWaiting && this.#isTakingOver) parts.copySlots.expedite(copy)
+      else if (copy.isWaiting && role === 'activating') parts.copySlots.prioritize(copy, 'ownerless')
       else if (!copy.syncing && now >= parts.copySlots.retryTimeOf(copy, parts.options.copy))
         this.#requestChunk(now)
     }
@@ -252,7 +312,7 @@ export class ActiveCopies {
     if (copy === undefined) return next
     return Math.min(
       next,
-      copy.lastProgressAt + patienceMs,
+      copySlots.timeoutOf(copy, options.copy),
       copy.syncing ? next : copySlots.retryTimeOf(copy, options.copy),
     )
   }
@@ -291,6 +351,7 @@ export class ActiveCopies {
     for (const [store, { copy }] of this.#sendersByMember)
       parts.host.transport.send(store, { type: 'copy-end', range, copy })
     this.#sendersByMember.clear()
+    this.#offeredBy.clear()
     this.#staleOffers = undefined
     this.#endIncoming()
   }

@@ -7,6 +7,7 @@
 
 import { hash32 } from '../../../lib/hash.ts'
 import type { Digest } from '../messages.ts'
+import { copyPollMs } from '../options.ts'
 import type { VersionVector } from '../version-vector.ts'
 import type { Replica, ReplicaParts } from './replica.ts'
 
@@ -111,8 +112,11 @@ export class DigestExchange {
    * digest is due immediately.
    */
   #earliestDigestAt(store: string): number {
-    const at = this.#replica.peers.get(store)?.digestAt ?? Number.NEGATIVE_INFINITY
-    return at + this.#parts.options.digestMs
+    const { options } = this.#parts
+    const peer = this.#replica.peers.get(store)
+    if (peer === undefined) return Number.NEGATIVE_INFINITY
+    const awaitsCopy = peer.needsCopy || this.#replica.activeCopies.awaitsSender
+    return peer.digestAt + (awaitsCopy ? copyPollMs(options) : options.digestMs)
   }
 
   #dueAt(store: string): number {

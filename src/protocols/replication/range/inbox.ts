@@ -2,8 +2,9 @@
  * Processes a range's messages sequentially. Applying a change or a copied record usually requires reading the local
  * record from disk, and later messages wait for that read. Consecutive appends share one read.
  *
- * The inbox is bounded. It drops excess messages, which senders retransmit. Deleting the range discards both the queued
- * messages and those that wait for a read.
+ * The inbox is bounded. It drops excess messages, which senders retransmit. It always has room for one chunk of a copy,
+ * because a chunk is sent only once per connection. Deleting the range discards both the queued messages and those that
+ * wait for a read.
  */
 
 import type { AppendMessage, ReplicationMessage } from '../messages.ts'
@@ -49,7 +50,8 @@ export class Inbox {
     const { messagesMax, bytesMax } = this.#options
     const bytes = bytesOf(received.message)
     const isFull = this.#queuedMessages.length >= messagesMax || this.#bytes + bytes > bytesMax
-    if (isFull && this.#queuedMessages.length > 0) return
+    const isOnlyChunk = isChunk(received) && !this.#queuedMessages.some(isChunk)
+    if (isFull && this.#queuedMessages.length > 0 && !isOnlyChunk) return
     this.#queuedMessages.push(received)
     this.#bytes += bytes
     this.#drain()
@@ -92,6 +94,10 @@ export class Inbox {
     for (const { message } of taken) this.#bytes -= bytesOf(message)
     return taken
   }
+}
+
+function isChunk({ message }: ReceivedMessage): boolean {
+  return message.type === 'copy-chunk'
 }
 
 function bytesOf(message: ReplicationMessage): number {

@@ -136,7 +136,7 @@ export class IncomingMessages implements InboxHandler {
     // If the sender knows all of the range's earlier replica sets, this member now knows them too. That holds only if
     // both have the same membership view, because another view may imply another set.
     if (message.knowsAllLists && isSameView) this.#replica.knowsAllLists = true
-    if (message.kind === 'tell') this.#replica.activation.queryUnlessReleased(from)
+    if (message.kind === 'tell') this.#replica.activation.queryIfAwaited(from)
     if (message.kind === 'answer') {
       this.#replica.round?.addResponse(from, number, { viewId, vector, ready, active, durable })
       this.#replica.rejoin.onResponse(from, message)
@@ -170,6 +170,8 @@ export class IncomingMessages implements InboxHandler {
     const differedBefore = peer.differs
     peer.differs = !this.#replica.digestExchange.receive(from, digest)
     if (!peer.differs || this.#waitsForOwner(from, differedBefore, now)) return
+    // The end of the copy starts an exchange with the members that offered it.
+    if (this.#replica.activeCopies.awaitsSender) return
     // Different vectors are normal while changes are in flight. However, changes that only the peer has must be
     // requested, such as a run that ended on a former owner (trace 77).
     const { appendedAt, resendAt, reported: peerVector } = peer

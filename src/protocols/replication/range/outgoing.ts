@@ -2,6 +2,8 @@
 
 import type { ReplicaStateMessage } from '../messages.ts'
 import type { VersionVector } from '../version-vector.ts'
+import type { PeerProgress } from './peer-progress.ts'
+import type { QuorumRound } from './quorum-round.ts'
 import type { Replica, ReplicaParts } from './replica.ts'
 
 /** After this many retransmissions of the same changes, a range copy is offered instead. */
@@ -38,18 +40,44 @@ export class OutgoingMessages {
     const peer = this.#replica.peer(to)
     if (peer.confirmed !== undefined && peer.sent.contains(this.#replica.applied)) return
     const batches = this.#replica.log.missingBatches(this.#replica.applied, peer.sent, options.appendBytesMax)
-    if (batches === undefined) {
-      if (peer.confirmed === undefined || now - peer.copyOfferedAt < options.resendMs) return
-      peer.copyOfferedAt = now
-      return host.transport.send(to, { type: 'copy-offer', range: this.#replica.range })
-    }
-    if (batches.length === 0) return
+    peer.needsCopy = batches === undefined && peer.confirmed !== undefined
+    if (peer.needsCopy) this.#offerCopy(to, now)
+    if (batches === undefined || batches.length === 0) return
     if (isResend) {
       peer.lastResend = { at: now, bytes: batches.reduce((sum, { bytes }) => sum + bytes.length, 0) }
       this.#parts.resendBudget.spend(to, peer.lastResend.bytes, now)
     }
     peer.markSent(batches, now, options.resendMs)
     host.transport.send(to, { type: 'append', range: this.#replica.range, batches })
+  }
+
+  #offerCopy(to: string, now: number): void {
+    const { host, options } = this.#parts
+    const peer = this.#replica.peer(to)
+    const isUrgent = this.#doWritesAwaitCopy
+    if (now - (isUrgent ? peer.urgentCopyOfferedAt : peer.copyOfferedAt) < options.resendMs) return
+    peer.copyOfferedAt = now
+    if (isUrgent) peer.urgentCopyOfferedAt = now
+    host.transport.send(to, {
+      type: isUrgent ? 'urgent-copy-offer' : 'copy-offer',
+      range: this.#replica.range,
+    })
+  }
+
+  /** True if a write is waiting, and the replicas that need no copy are too few to acknowledge it. */
+  get #doWritesAwaitCopy(): boolean {
+    const { acks, others, list, quorum } = this.#replica
+    if (acks.length === 0) return false
+    const current = others.filter(store => !this.#replica.peer(store).needsCopy)
+    return current.length + (list.includes(this.#parts.self) ? 1 : 0) < quorum
+  }
+
+  /**
+   * Only an urgent offer is repeated on a timer. Other offers respond to the peer's reports, because the peer may have
+   * copied the range from another member since its last report.
+   */
+  #resendTimeOf({ needsCopy, resendAt }: PeerProgress): number {
+    return needsCopy && !this.#doWritesAwaitCopy ? Number.POSITIVE_INFINITY : resendAt
   }
 
   onConfirmation(from: string, vector: VersionVector, now: number): void {
@@ -135,7 +163,7 @@ export class OutgoingMessages {
     const isActivating = this.#replica.role === 'activating'
     // An owner must also query former replica sets. Other roles need responses only from the current set.
     const isOwner = isActivating || this.#replica.role === 'owner'
-    const stores = isOwner ? this.#replica.activation.membersToQuery(round) : new Set(this.#replica.list)
+    const stores = isOwner ? this.#replica.activation.membersToQuery(round) : this.#replicasToQuery(round)
     // An owner skips members that have already responded. Other roles keep querying them, because a member may have
     // become the owner since its last response.
     for (const store of stores) {
@@ -145,6 +173,14 @@ export class OutgoingMessages {
       if (isActivating && this.#replica.activation.hasReleased(round, store)) continue
       this.sendTail(store, 'ask', round.number)
     }
+  }
+
+  /** While some replicas lack its changes, a member outside the replica set does not query the others again. */
+  #replicasToQuery(round: QuorumRound): readonly string[] {
+    const { role, list, applied } = this.#replica
+    if (role !== 'outside') return list
+    const lacking = list.filter(store => !round.hasConfirmed(store, applied))
+    return lacking.length > 0 ? lacking : list
   }
 
   get #shouldPushChanges(): boolean {
@@ -158,7 +194,7 @@ export class OutgoingMessages {
     const { others, applied } = this.#replica
     for (const store of others) {
       const peer = this.#replica.peer(store)
-      if (peer.resendAt < next && !peer.has(applied)) next = peer.resendAt
+      if (peer.resendAt < next && !peer.has(applied)) next = Math.min(next, this.#resendTimeOf(peer))
     }
     return next
   }
@@ -168,13 +204,13 @@ export class OutgoingMessages {
     const { options } = this.#parts
     for (const store of this.#replica.others) {
       const peer = this.#replica.peer(store)
-      if (now < peer.resendAt || peer.has(this.#replica.applied)) continue
+      if (now < this.#resendTimeOf(peer) || peer.has(this.#replica.applied)) continue
       peer.resendAt = now + peer.confirmTimeoutMs(options.resendMs)
       if (peer.confirmed === undefined) this.requestVector(store, now)
       else if (this.#parts.resendBudget.allows(store, now)) {
         peer.resetSent()
         // The peer may lack a dependency that now exists only in a record. Only a copy can deliver it.
-        if (++peer.resends > RESENDS_MAX) {
+        if (!peer.needsCopy && ++peer.resends > RESENDS_MAX) {
           peer.resends = 0
           this.#parts.host.transport.send(store, { type: 'copy-offer', range: this.#replica.range })
         } else this.sendChanges(store, now, true)

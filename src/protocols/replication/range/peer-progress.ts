@@ -41,7 +41,10 @@ export class PeerProgress {
   /** The latest retransmission, until the next confirmation arrives. */
   lastResend: { readonly at: number; readonly bytes: number } | undefined
   askedAt = Number.NEGATIVE_INFINITY
+  /** True if the send log lacked changes that the peer needs, and the peer has reported no progress since. */
+  needsCopy = false
   copyOfferedAt = Number.NEGATIVE_INFINITY
+  urgentCopyOfferedAt = Number.NEGATIVE_INFINITY
   digestAt = Number.NEGATIVE_INFINITY
   /** When the peer last sent a change that this replica lacked. */
   appendedAt = Number.NEGATIVE_INFINITY
@@ -56,6 +59,7 @@ export class PeerProgress {
    */
   resetProgress(): void {
     this.ready = false
+    this.needsCopy = false
     this.confirmed = undefined
     this.reported = undefined
     this.sent = VersionVector.EMPTY
@@ -78,7 +82,10 @@ export class PeerProgress {
    * Otherwise, a slow peer would receive them again after every report.
    */
   onReport(vector: VersionVector, now: number): void {
-    if (this.confirmed?.contains(vector) !== true) this.resends = 0
+    if (this.confirmed?.contains(vector) !== true) {
+      this.resends = 0
+      this.needsCopy = false
+    }
     this.confirmed = vector
     this.reported = vector
     this.#settleInFlight(now)
@@ -100,6 +107,7 @@ export class PeerProgress {
     if (before?.contains(vector) === true) return
     const confirmed = before?.join(vector) ?? vector
     this.confirmed = confirmed
+    this.needsCopy = false
     const upTo = this.#inFlight?.upTo
     if (!this.#settleInFlight(now)) {
       const had = before ?? VersionVector.EMPTY

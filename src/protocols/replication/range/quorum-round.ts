@@ -49,6 +49,12 @@ export class QuorumRound {
     const response = this.responses.get(store)
     return response !== undefined && applied.contains(response.vector)
   }
+
+  /** Returns true if the member has responded under this round's view, and had all changes in `vector`. */
+  hasConfirmed(store: string, vector: VersionVector): boolean {
+    const response = this.responses.get(store)
+    return response?.viewId === this.viewId && response.vector.contains(vector)
+  }
 }
 
 /**
@@ -138,8 +144,5 @@ export function mayDelete(round: QuorumRound, view: RangeDeletionState, self: st
   if (round.viewId !== viewId || !synced.contains(applied)) return false
   const disks = list.filter(store => round.responses.get(store)?.durable === true).length
   if (durable && !leaves && disks < quorum) return false
-  return list.every(store => {
-    const response = round.responses.get(store)
-    return response !== undefined && response.viewId === viewId && response.vector.contains(applied)
-  })
+  return list.every(store => round.hasConfirmed(store, applied))
 }

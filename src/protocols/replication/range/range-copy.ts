@@ -20,7 +20,7 @@ import type { RecordHead, ReplicaRecords } from '../replica-host.ts'
 import type { VersionVector } from '../version-vector.ts'
 
 export interface CopyOptions {
-  /** The number of ranges that are copied from one member concurrently. Undefined means no limit. */
+  /** The most ranges that memory allows to be copied from one member concurrently (copy-slots.ts). */
   readonly concurrency?: number
   readonly chunkRecordsMax: number
   /** A chunk ends with the record that reaches this size, so it can exceed the size by one record. */
@@ -46,6 +46,7 @@ export class CopySender {
   /** The next chunk begins after this ID. */
   #after = ''
   #isReading = false
+  #lastSent: { readonly chunk: number; readonly connection: number } | undefined
   usedAt: number
 
   constructor(want: CopyRequest, vector: VersionVector, now: number) {
@@ -54,6 +55,15 @@ export class CopySender {
     this.vector = vector
     this.#buckets = new Set(want.buckets)
     this.usedAt = now
+  }
+
+  /** Returns true if the chunk was sent on this connection, so it has arrived or will arrive. */
+  wasSent(chunk: number, connection: number | undefined): boolean {
+    return this.#lastSent?.chunk === chunk && this.#lastSent.connection === connection
+  }
+
+  markSent(chunk: number, connection: number | undefined): void {
+    this.#lastSent = connection === undefined ? undefined : { chunk, connection }
   }
 
   /**
@@ -149,6 +159,8 @@ export class CopyReceiver {
   syncing = false
   /** Infinity while the copy waits for a slot (copy-slots.ts). */
   requestedAt = Number.POSITIVE_INFINITY
+  /** Like `requestedAt`, but ignores repeated requests for the same chunk. */
+  firstRequestedAt = Number.POSITIVE_INFINITY
   lastProgressAt: number
 
   constructor(copy: number, range: number, from: string, buckets: readonly number[], now: number) {

@@ -185,6 +185,7 @@ export class RangeReplica implements Replica {
     // Update the list even if only its order changed, because the order determines the owner.
     this.list = [...list]
     if (list.includes(self)) this.contentCheck.reset()
+    else if (before.includes(self)) this.activeCopies.cancelWaiting()
     if (!sameMembers(before, list)) this.isOnlyReplica = false
     if (!sameMembers(before, list) || this.quorum !== view.quorum) {
       if (before.length > 0) {
@@ -404,6 +405,7 @@ export class RangeReplica implements Replica {
         this.incoming.onOwnershipDenied(from, message.viewId, now)
         break
       case 'copy-offer':
+      case 'urgent-copy-offer':
       case 'copy-want':
       case 'copy-end':
         this.activeCopies.receive(from, message, now)

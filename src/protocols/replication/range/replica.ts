@@ -96,8 +96,8 @@ export interface Replica {
     ownershipReleased(): void
     apply(batch: ChangeBatch, defers: boolean): void
   }
-  readonly contentCheck: { archiveIfRetained(head: RecordHead): void }
-  readonly acks: { redirect(from: Dot, to: Dot): void }
+  readonly contentCheck: { readonly isMismatched: boolean; archiveIfRetained(head: RecordHead): void }
+  readonly acks: { readonly length: number; redirect(from: Dot, to: Dot): void }
   readonly orphans: { adopted(dots: readonly Dot[]): void }
   readonly rejoin: { onResponse(from: string, response: ReplicaStateMessage): void }
   readonly handover: {
@@ -108,6 +108,7 @@ export interface Replica {
     /** The copy or repair that is being received, if any. */
     readonly incoming: { readonly isWaiting: boolean } | undefined
     readonly isReceivingRange: boolean
+    readonly awaitsSender: boolean
     covers(dot: Dot): boolean
     chunk(from: string, message: CopyChunk, now: number, done: () => void): void
     sendHashes(to: readonly string[]): void
@@ -119,7 +120,7 @@ export interface Replica {
     newRound(now: number): QuorumRound
     membersToQuery(round: QuorumRound): Set<string>
     hasReleased(round: QuorumRound, store: string): boolean
-    queryUnlessReleased(store: string): void
+    queryIfAwaited(store: string): void
     sawOtherOwner(): void
   }
   readonly outgoing: {

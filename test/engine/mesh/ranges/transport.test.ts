@@ -49,14 +49,16 @@ class NarrowNetwork implements Network {
 function bed(network = new NarrowNetwork()) {
   const actors = new Actors([ACTOR, ...Array.from({ length: 20 }, (_, i) => new Uint8Array(8).fill(100 + i))])
   const received: ReplicationMessage[] = []
+  const bulkSenders: string[] = []
   const host: TransportHost = {
     meshId: () => MESH,
     nodeOf: store => Object.entries(STORES).find(([, id]) => id === store)?.[0],
     markAlive: node => STORES[node as keyof typeof STORES],
     received: (_, message) => received.push(message),
+    bulkFrameArrived: store => bulkSenders.push(store),
   }
   const transport = new Transport(network, actors, host)
-  return { network, transport, received }
+  return { network, transport, received, bulkSenders }
 }
 
 const HAVE: ReplicationMessage = {
@@ -130,6 +132,7 @@ describe('the replication transport', () => {
     for (const { frame } of here.network.sent) there.transport.frame('n1', 'bulk', frame)
     expect(there.received).toHaveLength(1)
     expect(there.received[0]).toMatchObject({ type: 'append', range: 1 })
+    expect(there.bulkSenders).toEqual(here.network.sent.map(() => STORES.n1))
   })
 
   test('drops buffered frames when the connection closes', () => {
@@ -158,6 +161,38 @@ describe('the replication transport', () => {
     }
     expect(transport.dropped).toBeGreaterThan(15)
     expect(transport.dropped).toBeLessThan(40)
+  })
+
+  test('changes the connection number whenever a message may have been lost', () => {
+    const { network, transport } = bed()
+    expect(transport.connectionTo(STORES.n2)).toBeUndefined()
+    transport.connected('n2')
+    const first = transport.connectionTo(STORES.n2)
+    transport.disconnected('n2')
+    transport.connected('n2')
+    const second = transport.connectionTo(STORES.n2)
+    expect(second).not.toBe(first)
+    network.credit = 0
+    while (transport.dropped === 0) {
+      expect(transport.connectionTo(STORES.n2)).toBe(second)
+      transport.send(STORES.n2, append(900_000))
+      transport.flush()
+    }
+    expect([first, second, undefined]).not.toContain(transport.connectionTo(STORES.n2))
+  })
+
+  test.each([
+    [[], 'copy-offer'],
+    [['urgent-copies'], 'urgent-copy-offer'],
+  ])('sends an urgent offer to a peer with the capabilities %j as %s', (capabilities, type) => {
+    const [here, there] = [bed(), bed()]
+    here.transport.connected('n2')
+    here.transport.announced('n2', capabilities)
+    there.transport.connected('n1')
+    here.transport.send(STORES.n2, { type: 'urgent-copy-offer', range: 2 })
+    here.transport.flush()
+    there.transport.frame('n1', 'replication', here.network.sent[0].frame)
+    expect(there.received).toEqual([{ type, range: 2 }])
   })
 
   test('disconnects a member that sends a malformed frame, and ignores unknown peers', () => {
