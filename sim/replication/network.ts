@@ -21,7 +21,7 @@ export class LossyNetwork {
   readonly #partitionedLinks = new Set<string>()
   /** The time until which each congested link holds its messages, keyed as `"<from> <to>"`. */
   readonly #stalledUntilByLink = new Map<string, number>()
-  /** The number of lost messages, keyed as `"<from> <to>"`. */
+  /** The number of messages lost in either direction, keyed as `"<from> <to>"`. */
   readonly #lossesByLink = new Map<string, number>()
   lossRate = 0
   duplicateRate = 0
@@ -76,12 +76,13 @@ export class LossyNetwork {
   }
 
   /** A real connection closes when it loses a message, so this count stands for the connection's identity. */
-  lossesOn(from: string, to: string): number {
-    return this.#lossesByLink.get(`${from} ${to}`) ?? 0
+  lossesBetween(one: string, other: string): number {
+    return this.#lossesByLink.get(`${one} ${other}`) ?? 0
   }
 
   #lose(from: string, to: string): void {
-    this.#lossesByLink.set(`${from} ${to}`, this.lossesOn(from, to) + 1)
+    const losses = this.lossesBetween(from, to) + 1
+    this.#lossesByLink.set(`${from} ${to}`, losses).set(`${to} ${from}`, losses)
   }
 
   #deliver(from: string, to: string, message: ReplicationMessage): void {

@@ -169,7 +169,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
   }
 
   connectionTo(store: string): number {
-    return this.world.network.lossesOn(this.store, store)
+    return this.world.network.lossesBetween(this.store, store)
   }
 
   answersRecordsQueries(): boolean {

@@ -138,7 +138,7 @@ export interface ReplicaHost {
     /** Returns true if there is a connection to the member, even if it responds slowly. */
     isConnected(store: string): boolean
     /**
-     * Returns a number that changes whenever a chunk to the member may have been lost, or undefined if there is no
+     * Returns a number that changes whenever a message to the member may have been lost, or undefined if there is no
      * connection.
      */
     connectionTo(store: string): number | undefined

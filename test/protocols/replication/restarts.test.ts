@@ -386,6 +386,9 @@ test("trace 67: a response that reports a release includes the owner's final wri
   expect(bed.armed()).toEqual([a])
 })
 
+/** The fixture's network reorders messages, so the owner's last digest could overwrite the news of its release. */
+const claimsOwnership = (message: ReplicationMessage): boolean => message.type === 'digest' && message.active
+
 // Trace 72 (rule 4). A slow owner announces its release immediately, but sends its final writes only after a sync. If
 // the successor applied the 1 s timeout for non-owners, it would restart a run that has already begun.
 test("trace 72: the successor waits for the previous owner's final writes", () => {
@@ -397,7 +400,7 @@ test("trace 72: the successor waits for the previous owner's final writes", () =
   bed.world.network.send = (from, to, message: ReplicationMessage) => {
     if (from === b && message.type === 'tail' && message.kind === 'answer')
       late.push(() => send(from, to, message))
-    else send(from, to, message)
+    else if (from !== b || !claimsOwnership(message)) send(from, to, message)
   }
   hears()
   bed.pass(2000)
@@ -416,7 +419,8 @@ test('trace 72: the successor also waits if the release preceded its activation'
   bed.pass(bed.world.protocol.unsureAfterStartMs + 500)
   const send = bed.world.network.send.bind(bed.world.network)
   bed.world.network.send = (from, to, message: ReplicationMessage) => {
-    if (from !== b || message.type !== 'tail' || message.kind !== 'answer') send(from, to, message)
+    const isAnswer = message.type === 'tail' && message.kind === 'answer'
+    if (from !== b || !(isAnswer || claimsOwnership(message))) send(from, to, message)
   }
   hears()
   bed.pass(50)

@@ -8,6 +8,8 @@ import type { Replica, ReplicaParts } from './replica.ts'
 
 /** After this many retransmissions of the same changes, a range copy is offered instead. */
 const RESENDS_MAX = 8
+/** The longest interval between unanswered queries, as a multiple of `resendMs`. */
+const QUERY_BACKOFF_MAX = 8
 
 export class OutgoingMessages {
   readonly #replica: Replica
@@ -158,7 +160,7 @@ export class OutgoingMessages {
     const round = this.#replica.round
     if (round === undefined) return
     round.queriedAt = now
-    const { self } = this.#parts
+    const { self, host, options } = this.#parts
     const view = this.#parts.view()
     const isActivating = this.#replica.role === 'activating'
     // An owner must also query former replica sets. Other roles need responses only from the current set.
@@ -171,7 +173,9 @@ export class OutgoingMessages {
       if (this.#replica.role === 'owner' && round.isResponseApplied(store, self, this.#replica.applied))
         continue
       if (isActivating && this.#replica.activation.hasReleased(round, store)) continue
-      this.sendTail(store, 'ask', round.number)
+      const connection = host.transport.connectionTo(store)
+      if (round.takeQuery(store, connection, now, QUERY_BACKOFF_MAX * options.resendMs))
+        this.sendTail(store, 'ask', round.number)
     }
   }
 

@@ -24,12 +24,20 @@ interface QueriedReplicaSet {
   readonly quorum: number
 }
 
+/** The queries that a member has not answered on one connection. Times are in monotonic ms. */
+interface UnansweredQueries {
+  readonly connection: number
+  readonly firstAt: number
+  lastAt: number
+}
+
 export class QuorumRound {
   readonly number: number
   readonly viewId: string
   readonly startedAt: number
   queriedAt = Number.NEGATIVE_INFINITY
   readonly responses = new Map<string, ReplicaStateResponse>()
+  readonly #unanswered = new Map<string, UnansweredQueries>()
 
   constructor(number: number, viewId: string, startedAt: number) {
     this.number = number
@@ -40,6 +48,21 @@ export class QuorumRound {
   addResponse(store: string, number: number, response: ReplicaStateResponse): boolean {
     if (number !== this.number) return false
     this.responses.set(store, response)
+    this.#unanswered.delete(store)
+    return true
+  }
+
+  /**
+   * Returns true if the member should be queried now, and records that query. On an unbroken connection, an unanswered
+   * query is probably still queued at a busy member. Its repeats therefore back off exponentially, up to `backoffMsMax`.
+   */
+  takeQuery(store: string, connection: number | undefined, now: number, backoffMsMax: number): boolean {
+    if (connection === undefined) return true
+    const earlier = this.#unanswered.get(store)
+    if (earlier?.connection !== connection)
+      this.#unanswered.set(store, { connection, firstAt: now, lastAt: now })
+    else if (now - earlier.lastAt < Math.min(earlier.lastAt - earlier.firstAt, backoffMsMax)) return false
+    else earlier.lastAt = now
     return true
   }
 

@@ -456,15 +456,18 @@ export class RangeReplica implements Replica {
     this.outgoing.tickPeers(now)
     if (this.role !== 'none' && this.role !== 'outside') this.digestExchange.tick(now)
     this.#advanceState(now)
-    this.quietUntil = this.#nextAt
+    this.quietUntil = this.#nextTickAt(now)
     return this.quietUntil
   }
 
   /** Time of the next scheduled work, or -Infinity if the range needs every tick. */
-  get #nextAt(): number {
-    const acts = this.role === 'owner' || this.role === 'replica'
-    if (!acts || this.orphans.isBusy || this.handover.isSealed || this.rejoin.isPending)
+  #nextTickAt(now: number): number {
+    if (this.orphans.isBusy || this.handover.isSealed || this.rejoin.isPending)
       return Number.NEGATIVE_INFINITY
+    // Hundreds of ranges can wait for copies after a membership change. Any message wakes them earlier.
+    const awaitsSlot = this.role === 'activating' && this.activeCopies.incoming?.isWaiting === true
+    if (this.role === 'outside' || awaitsSlot) return now + this.parts.options.askMs
+    if (this.role !== 'owner' && this.role !== 'replica') return Number.NEGATIVE_INFINITY
     return Math.min(
       this.activation.nextAt,
       this.outgoing.nextAt,
