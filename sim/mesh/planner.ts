@@ -69,8 +69,6 @@ export interface MeshPlan {
   readonly strikes: readonly PlannedFault[]
   /** Whether faults begin during the bootstrap instead of after it. */
   readonly isEarly: boolean
-  /** Whether more fresh nodes start than `expect`. The bootstrap may then fail, but must not create two meshes. */
-  readonly isCrowded: boolean
   /** Chunk size for membership state and welcome messages. By default, the whole member list fits in one frame. */
   readonly chunkBytes: number | undefined
   /** Nodes that are killed at the end of the fault phase and never restarted. */
@@ -198,7 +196,6 @@ export function planMesh(options: PlanOptions): MeshPlan {
     isGentle: mix.isGentle === true,
     strikes,
     isEarly: mix.isEarly === true,
-    isCrowded: founding === 'crowd',
     chunkBytes: faults.includes('join') && own.float() < 0.5 ? SMALL_CHUNK_BYTES : undefined,
     leftDead:
       faults.includes('mass-crash') && mix.hasTasks !== true

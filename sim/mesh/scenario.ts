@@ -32,8 +32,6 @@ export interface Scenario {
   readonly profile?: TimingProfile | undefined
   /** Whether faults begin during the bootstrap instead of after it. */
   readonly isEarly?: boolean | undefined
-  /** Whether more fresh nodes start than `expect`, so that the bootstrap may fail. */
-  readonly isCrowded?: boolean | undefined
   /** Whether calls continue after the fault phase, until all partitioned nodes have caught up. */
   readonly isRush?: boolean | undefined
   /** Whether each range has a single replica, as with a shared database. */
@@ -168,7 +166,6 @@ export function planOf(scenario: Scenario): MeshPlan {
     isGentle: false,
     strikes: strikes.toSorted((a, b) => a.atMs - b.atMs),
     isEarly: scenario.isEarly ?? false,
-    isCrowded: scenario.isCrowded ?? false,
     isRush: scenario.isRush ?? false,
     ...(scenario.isKeptOnce === true ? { isKeptOnce: true } : {}),
     ...(scenario.partitions === undefined ? {} : { partitions: scenario.partitions }),
@@ -189,7 +186,6 @@ export function scenarioOf(
     replicas,
     profile,
     isEarly,
-    isCrowded,
     isRush,
     isKeptOnce,
     partitions,
@@ -214,7 +210,6 @@ export function scenarioOf(
     replicas,
     profile,
     ...(isEarly ? { isEarly } : {}),
-    ...(isCrowded ? { isCrowded } : {}),
     ...(isRush ? { isRush } : {}),
     ...(isKeptOnce === true ? { isKeptOnce } : {}),
     ...(partitions === undefined ? {} : { partitions }),
@@ -409,7 +404,6 @@ const SCENARIO_SCHEMA = objectSchema(
     profile: oneOf(Object.keys(LINK_CONDITIONS_BY_PROFILE)),
     partitions: oneOf(['majority', 'available']),
     isEarly: booleanSchema(),
-    isCrowded: booleanSchema(),
     isRush: booleanSchema(),
     isKeptOnce: booleanSchema(),
     chunkBytes: integerSchema(300, 1_000_000),

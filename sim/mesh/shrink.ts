@@ -152,7 +152,6 @@ class Shrinker {
       ...best,
       nodes: this.#nodeCount(),
       isEarly: undefined,
-      isCrowded: undefined,
     })
     if (typeof this.best.nodes !== 'number') {
       const nodes = this.best.nodes.map(({ zone: _, startAtMs: __, ...node }) => node)

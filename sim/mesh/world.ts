@@ -29,8 +29,6 @@ import { WIND_DOWN_WAIT_MS, WindDown } from './wind-down.ts'
 
 const BOOTSTRAP_TIMEOUT_MS = 120_000
 const STOP_MS_MAX = 30_000
-/** How long to wait when more nodes start than `expect`. They need not agree, but get time to violate an invariant. */
-const EXCESS_NODES_WAIT_MS = 20_000
 /** A frame that takes at least this long is recorded as congestion. A call waits equally long for its write quorum. */
 const CONGESTION_THRESHOLD_MS = 5000
 
@@ -248,8 +246,7 @@ export class MeshWorld {
   async #runUntilAgreed(): Promise<boolean> {
     const { clock, history, trace } = this.#ports
     // The limit includes the suspicion timeout needed to detect the last crashes.
-    const limitMs = this.#plan.isCrowded ? EXCESS_NODES_WAIT_MS : this.#agreeMsMax
-    const met = await this.#runUntil(() => this.#viewsAgree(), limitMs)
+    const met = await this.#runUntil(() => this.#viewsAgree(), this.#agreeMsMax)
     if (met) history.agreedAt = clock.monotonic()
     trace.note(met ? 'all agree' : 'they do not agree')
     return met

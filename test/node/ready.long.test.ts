@@ -60,7 +60,7 @@ test('the first node accepts calls immediately and completes them once the mesh 
     async () => (await missing()).includes('2 of 4 expected nodes are connected'),
     'who is there',
   )
-  // Three of four nodes are enough to bootstrap the mesh.
+  started(third)
   started(fourth)
   await node.ready()
   expect(await probe()).toBe(200)

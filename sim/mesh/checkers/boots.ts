@@ -16,7 +16,7 @@ const SYNC_MS_MAX = 1000
 
 export const bootCounterChecker: MeshChecker = {
   name: 'boots',
-  check(history, plan, fail) {
+  check(history, _plan, fail) {
     const persistedBoots = new Map<string, number>()
     const seen = new Map<string, number>()
     for (const report of history.views) {
@@ -36,7 +36,7 @@ export const bootCounterChecker: MeshChecker = {
         seen.set(ofProcess, Math.max(boot, before))
       }
     }
-    if (plan.isCrowded || history.agreedAt === undefined) return
+    if (history.agreedAt === undefined) return
     for (const start of startedFromOldDisks(history)) {
       const isNoticed = history.rejections.some(
         ({ store, code, at }) => store === start.store && code === 'ROLLED_BACK' && at >= start.at,

@@ -11,10 +11,9 @@ const RESTART_PROPAGATION_MS = 5000
 
 export const viewAgreementChecker: MeshChecker = {
   name: 'one-view',
-  check(history, plan, fail) {
+  check(history, _plan, fail) {
     if (history.agreedAt === undefined) {
-      if (!plan.isCrowded)
-        fail(`the nodes did not agree on a view after recovery:\n${history.disagreement}`, 'liveness')
+      fail(`the nodes did not agree on a view after recovery:\n${history.disagreement}`, 'liveness')
       return
     }
     // A graceful restart waits for its handlers, so it can finish after the fault phase has ended.

@@ -1,15 +1,16 @@
 /**
- * Bootstraps a mesh with single-decree Paxos (L. Lamport, Paxos Made Simple, 2001) among up to `expect` fresh members,
+ * Bootstraps a mesh with single-decree Paxos (L. Lamport, Paxos Made Simple, 2001) among `expect` or more fresh members,
  * which belong to no mesh yet. They decide a random mesh ID, the founders, the range count Q and the replica count R.
- * The majority is computed from `expect` rather than from the reachable members, so two sides of a partition cannot
- * both bootstrap.
+ * The quorum is computed from `expect` and the known members rather than from the reachable members, so two sides of a
+ * partition cannot both bootstrap.
  *
  * Invariants
  * - F1 At most one value is decided. Promises and acceptances are synced before they are sent. A proposer syncs its own
  *   promise before sending a prepare, so a ballot is never reused for another value.
- * - F2 Each fresh member counts once towards the majority. A wiped store counts as a different member.
- * - F3 A member that knows more than `expect` fresh members stops participating. The known members are included in
- *   messages and persisted with the promise, so a restart cannot make room for another.
+ * - F2 Each fresh member counts once towards the quorum. A wiped store counts as a different member.
+ * - F3 A quorum has at least `expect` members, and leaves out fewer than `expect` of the known fresh members. It therefore
+ *   overlaps every other quorum of those members. The known members are included in messages and persisted with the
+ *   promise, so a restart cannot lower the quorum. A member that knows more than it can list stops participating.
  * - F4 All participants use the same `expect`.
  * - F5 A member does not participate before searching for an existing mesh, or while it sees one (bootstrapper.ts). It is
  *   always safe to stop participating.
@@ -19,6 +20,7 @@
  */
 
 import { InvariantError, invariant } from '../../errors.ts'
+import { EXPECTED_MEMBERS_MAX } from './messages.ts'
 import { bootstrapQuorum } from './timings.ts'
 import type { MemberRecord, StoreId } from './view.ts'
 
@@ -98,7 +100,7 @@ interface Proposal {
   /** The value to propose unless a member has already accepted another. */
   readonly ours: BootstrapDecision
   readonly promises: Map<StoreId, AcceptedProposal | undefined>
-  /** The value proposed in Paxos phase 2. It is set once a majority has promised. */
+  /** The value proposed in Paxos phase 2. It is set once a quorum has promised. */
   value: BootstrapDecision | undefined
   readonly accepts: Set<StoreId>
 }
@@ -143,12 +145,17 @@ export class BootstrapPaxos {
     return this.#participants
   }
 
-  /** True if more members want to form the mesh than `mesh.expect` allows. */
-  get hasTooManyParticipants(): boolean {
-    return this.#participants.size > this.#expectedMemberCount
+  /** How many members must promise and accept (invariant F3). */
+  get quorum(): number {
+    return bootstrapQuorum(this.#expectedMemberCount, this.#participants.size)
   }
 
-  /** Adds a fresh member, and returns true if it was added. At most `expect` + 1 members are tracked. */
+  /** True if more members want to form the mesh than a message can list. */
+  get hasTooManyParticipants(): boolean {
+    return this.#participants.size > EXPECTED_MEMBERS_MAX
+  }
+
+  /** Adds a fresh member, and returns true if it was added. Tracking stops at one member above the limit. */
   addParticipant(store: StoreId): boolean {
     if (this.#participants.has(store) || this.hasTooManyParticipants) return false
     this.#participants.add(store)
@@ -157,7 +164,7 @@ export class BootstrapPaxos {
 
   /** Starts Paxos phase 1 with a ballot above all known ballots. */
   propose(ours: BootstrapDecision): BootstrapEffect[] {
-    if (ours.founders.length < bootstrapQuorum(this.#expectedMemberCount))
+    if (ours.founders.length < this.#expectedMemberCount)
       throw new InvariantError(
         `a new mesh was proposed with ${ours.founders.length} of ${this.#expectedMemberCount} members, which is not a quorum`,
       )
@@ -233,11 +240,11 @@ export class BootstrapPaxos {
   }
 
   /**
-   * Starts phase 2 once a majority has promised. Proposes the accepted value with the highest ballot, or else this
+   * Starts phase 2 once a quorum has promised. Proposes the accepted value with the highest ballot, or else this
    * member's own value.
    */
   #startAcceptPhase(proposal: Proposal): BootstrapEffect[] {
-    if (proposal.promises.size < bootstrapQuorum(this.#expectedMemberCount)) return []
+    if (proposal.promises.size < this.quorum) return []
     if (compareBallots(proposal.ballot, this.#promised as Ballot) !== 0) return []
     let highest: AcceptedProposal | undefined
     for (const accepted of proposal.promises.values()) {
@@ -276,7 +283,7 @@ export class BootstrapPaxos {
   }
 
   #decideIfAccepted(proposal: Proposal): BootstrapEffect[] {
-    if (proposal.accepts.size < bootstrapQuorum(this.#expectedMemberCount)) return []
+    if (proposal.accepts.size < this.quorum) return []
     invariant(proposal.value !== undefined, 'a quorum accepted a bootstrap proposal that has no value')
     return [{ type: 'decided', value: proposal.value }]
   }

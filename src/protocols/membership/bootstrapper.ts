@@ -2,9 +2,9 @@
  * Decides when a new member participates in bootstrapping a mesh, and when it proposes. The Paxos protocol itself is in
  * bootstrap-paxos.ts. A "fresh" member is one that belongs to no mesh yet.
  *
- * A member proposes when all `expect` members are connected, or after a wait if a majority is connected. The lowest
- * member ID proposes first, and the others follow with jitter. A member first searches for an existing mesh. If it
- * finds one, it asks to join instead.
+ * A member proposes when a quorum is connected, which is at least `expect` members. The lowest member ID proposes first,
+ * and the others follow with jitter. A member first searches for an existing mesh. If it finds one, it asks to join
+ * instead.
  */
 
 import type { Network } from '../../ports/network.ts'
@@ -18,11 +18,11 @@ import {
   markUnreplicatedIf,
 } from './bootstrap-paxos.ts'
 import type { Members } from './members.ts'
-import type { BootstrapPeer, MemberHello, RejectionCode } from './messages.ts'
+import { type BootstrapPeer, EXPECTED_MEMBERS_MAX, type MemberHello, type RejectionCode } from './messages.ts'
 import type { MembershipOptions } from './options.ts'
 import type { Peers } from './peers.ts'
 import type { MembershipDisk } from './persistence.ts'
-import { bootstrapQuorum, type Timings } from './timings.ts'
+import type { Timings } from './timings.ts'
 import type { MemberRecord, StoreId } from './view.ts'
 
 interface BootstrapperParts {
@@ -84,6 +84,11 @@ export class Bootstrapper {
     return this.#options.expect
   }
 
+  /** Number of fresh members that must be connected. It exceeds `expect` if at least twice that many are known. */
+  get quorum(): number {
+    return this.#paxos.quorum
+  }
+
   /** Number of connected fresh members, including this one. */
   get connectedCount(): number {
     return this.#peersWithoutMesh().length + 1
@@ -123,7 +128,7 @@ export class Bootstrapper {
     this.#checkParticipantLimit()
   }
 
-  /** Stops participating, because more than `expect` fresh members were seen. */
+  /** Stops participating, because too many fresh members were seen. */
   stop(reason: string): void {
     if (this.#stopped) return
     this.#stopped = true
@@ -151,18 +156,18 @@ export class Bootstrapper {
     const { expect, timings, seeded } = this.#options
     const peers = this.#peersWithoutMesh()
     const count = peers.length + 1
-    const all = count === expect && !(expect === 1 && seeded)
     const settled = now - this.#changedAt >= timings.foundingSettleMs
     const waited = now - this.#startedAt >= timings.foundingWaitMs
-    if (!settled || !(all || (waited && count >= bootstrapQuorum(expect)))) {
+    if (!settled || count < this.quorum || (count === 1 && seeded && !waited)) {
       this.#proposeAt = undefined
+      if (count >= expect && now - this.#changedAt >= timings.foundingLookMs) this.#reportMissingMembers(count)
       return
     }
     const rank = peers.filter(peer => peer.store < this.#options.self).length
     this.#proposeAt ??= now + (rank + this.#parts.random.float() * 0.5) * timings.helloMs
     if (now < this.#proposeAt) return
     // Schedule a retry in case messages are lost. Jitter keeps two proposers from preempting each other forever.
-    this.#proposeAt = now + (2 + this.#parts.random.float() * 2 * expect) * timings.helloMs
+    this.#proposeAt = now + (2 + this.#parts.random.float() * 2 * count) * timings.helloMs
     this.#persistAndExecute(this.#paxos.propose(this.#buildProposal(peers)))
   }
 
@@ -181,9 +186,17 @@ export class Bootstrapper {
 
   #checkParticipantLimit(): void {
     if (!this.#paxos.hasTooManyParticipants) return
-    const { expect } = this.#options
     this.stop(
-      `found at least ${this.#paxos.seen.size} new nodes, but mesh.expect is ${expect}, so two separate meshes could form. Start only the expected number of nodes until the mesh has formed, or raise mesh.expect on all nodes`,
+      `found more than ${EXPECTED_MEMBERS_MAX} new nodes, which is too many to create a mesh together. Stop all new nodes, start at most ${EXPECTED_MEMBERS_MAX}, and start the others when the mesh has formed`,
+    )
+  }
+
+  /** Explains why `expect` connected members are not enough. The bootstrap continues if the missing members return. */
+  #reportMissingMembers(connected: number): void {
+    const known = this.#paxos.seen.size
+    this.#actions.refused(
+      'TOO_MANY_FRESH',
+      `only ${connected} of ${known} known new nodes are connected, and mesh.expect is ${this.#options.expect}, so the others could form a separate mesh. Reconnect them or start more nodes. If they no longer exist, stop all new nodes and start them with empty data directories`,
     )
   }
 

@@ -194,7 +194,7 @@ export class Membership {
   /** During bootstrap, the number of expected members and of connected members (`here`). */
   get bootstrapProgress(): { readonly expect: number; readonly here: number } | undefined {
     return (
-      this.#bootstrapper && { expect: this.#bootstrapper.expect, here: this.#bootstrapper.connectedCount }
+      this.#bootstrapper && { expect: this.#bootstrapper.quorum, here: this.#bootstrapper.connectedCount }
     )
   }
 

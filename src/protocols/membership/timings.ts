@@ -38,7 +38,7 @@ export interface Timings {
   readonly pushPullMs: number
   /** Lifetime of crash evidence. The reset, the refused redial and both witnesses' votes must fall within it. */
   readonly crashVoteMs: number
-  /** How long bootstrap waits for all `expect` members before it proceeds with a majority. */
+  /** How long a member with `join` and `expect: 1` waits for other nodes before it bootstraps by itself. */
   readonly foundingWaitMs: number
   /** How long a new member searches its `join` addresses for an existing mesh. It must allow for several dials. */
   readonly foundingLookMs: number
@@ -187,9 +187,12 @@ export function quorumOf(replicas: number, rosterSize: number): number {
   return Math.floor(Math.min(replicas, rosterSize) / 2) + 1
 }
 
-/** Returns the Paxos majority for a bootstrap of `expect` members. */
-export function bootstrapQuorum(expect: number): number {
-  return Math.floor(expect / 2) + 1
+/**
+ * Returns how many of the `known` fresh members must agree on a new mesh. The quorum is at least `expect`, and leaves
+ * out fewer than `expect`, so the remaining members cannot form a second quorum.
+ */
+export function bootstrapQuorum(expect: number, known: number): number {
+  return Math.max(expect, known - expect + 1)
 }
 
 // --- Schedules the membership protocol's ticks. While a probe, suspicion, hello, gossip update or bootstrap is

@@ -103,13 +103,15 @@ test('a proposer persists its own promise before prepare, and its own acceptance
   const [prepare] = sent
   expect(prepare?.type).toBe('prepare')
   const { ballot } = prepare as Extract<BootstrapMessage, { type: 'prepare' }>
-  founder.receive(storeId(2), { type: 'promise', ballot, accepted: undefined, seen: [] }, 0)
+  for (const from of [2, 3])
+    founder.receive(storeId(from), { type: 'promise', ballot, accepted: undefined, seen: [] }, 0)
   await turn()
   expect(sent.some(({ type }) => type === 'accept')).toBe(false)
   await sync()
   expect(sent.some(({ type }) => type === 'accept')).toBe(true)
-  expect(decided).toEqual([])
   founder.receive(storeId(2), { type: 'accepted', ballot }, 0)
+  expect(decided).toEqual([])
+  founder.receive(storeId(3), { type: 'accepted', ballot }, 0)
   expect(decided).toHaveLength(1)
 })
 
@@ -137,6 +139,6 @@ test('a member that may not bootstrap still counts fresh members (F3)', () => {
   const { founder, sights } = bench()
   sights.mayFound = false
   const ballot = { counter: 1, store: storeId(2) }
-  founder.receive(storeId(2), { type: 'prepare', ballot, expect: 3, seen: [storeId(4)] }, 0)
-  expect(founder.stopped).toBe(true)
+  founder.receive(storeId(2), { type: 'prepare', ballot, expect: 3, seen: [4, 5, 6].map(storeId) }, 0)
+  expect(founder.quorum).toBe(4)
 })

@@ -30,16 +30,17 @@ test('three nodes bootstrap one mesh in any start order', async () => {
   }
 })
 
-test('two of three nodes bootstrap a mesh and admit the third later', async () => {
+test('two of three expected nodes wait for the third', async () => {
   const mesh = new MembershipFixture('two of three')
   const members = fresh(mesh, 3, 3)
   members[0]!.start()
   members[2]!.start()
-  await mesh.until(() => mesh.agreed(), 20_000)
-  const { meshId } = members[0]!.it
+  await mesh.run(120_000)
+  expect(foundedMeshes(mesh).size).toBe(0)
+  expect(members[0]!.it.bootstrapProgress).toEqual({ expect: 3, here: 2 })
   members[1]!.start()
   await mesh.until(() => mesh.agreed(), 20_000)
-  expect(members[1]!.it.meshId).toBe(meshId)
+  expect(members[1]!.it.founders).toHaveLength(3)
 })
 
 test('one of three expected nodes never bootstraps alone', async () => {
@@ -52,9 +53,7 @@ test('one of three expected nodes never bootstraps alone', async () => {
   expect(members[0]!.it.view.stores).toEqual([])
 })
 
-test('four fresh nodes with expect 3 never bootstrap two meshes, for any start order and timing', async () => {
-  let stopped = 0
-  let grown = 0
+test('four fresh nodes with expect 3 bootstrap one mesh, for any start order and timing', async () => {
   for (const order of permutations([0, 1, 2, 3])) {
     for (const paceMs of [0, 300, 2000, 8000]) {
       const mesh = new MembershipFixture(`four ${order} ${paceMs}`)
@@ -64,18 +63,57 @@ test('four fresh nodes with expect 3 never bootstrap two meshes, for any start o
         await mesh.run(mesh.random.float() * paceMs)
       }
       await mesh.run(30_000)
-      expect(foundedMeshes(mesh).size).toBeLessThanOrEqual(1)
-      if (foundedMeshes(mesh).size === 0) {
-        stopped++
-        expect(members.every(({ refused }) => refused.includes('TOO_MANY_FRESH'))).toBe(true)
-      } else {
-        grown++
-        expect(mesh.agreed()).toBe(true)
-      }
+      expect(foundedMeshes(mesh).size).toBe(1)
+      expect(mesh.agreed()).toBe(true)
     }
   }
-  expect(stopped).toBeGreaterThan(0)
-  expect(grown).toBeGreaterThan(0)
+})
+
+test.each([
+  [12, 3],
+  [5, 1],
+])('%i nodes with expect %i that know only one address bootstrap one mesh', async (count, expected) => {
+  for (let seed = 0; seed < 10; seed++) {
+    const mesh = new MembershipFixture(`many ${count} ${seed}`)
+    const members = fresh(mesh, count, expected)
+    for (const member of members) {
+      member.options = { expect: expected, join: [members[0]!.host.address] }
+      member.start()
+      await mesh.run(mesh.random.float() * 40 * seed)
+    }
+    await mesh.until(() => mesh.agreed(), 20_000)
+    expect(foundedMeshes(mesh).size).toBe(1)
+    expect(members.flatMap(({ refused }) => refused)).toEqual([])
+  }
+})
+
+test('two groups of the expected size that have met do not bootstrap during a partition (F3)', async () => {
+  const mesh = new MembershipFixture('two halves')
+  const members = fresh(mesh, 6, 3)
+  const hosts = members.map(({ host }) => host)
+  for (const member of members) member.start()
+  await mesh.until(() => members.every(each => each.membership?.bootstrapProgress?.here === 6), 400)
+  const heal = mesh.switch.partition(hosts.slice(0, 3), hosts.slice(3))
+  await mesh.run(90_000)
+  expect(foundedMeshes(mesh).size).toBe(0)
+  for (const { refused } of members) expect(refused).toContain('TOO_MANY_FRESH')
+  heal()
+  await mesh.until(() => mesh.agreed(), 30_000)
+  expect(foundedMeshes(mesh).size).toBe(1)
+})
+
+test('a node that loses its disk before the bootstrap does not block the others', async () => {
+  const mesh = new MembershipFixture('wiped early')
+  const [a, b, c] = fresh(mesh, 3, 3) as [MemberFixture, MemberFixture, MemberFixture]
+  a.start()
+  b.start()
+  await mesh.run(2000)
+  b.crash()
+  b.wipe()
+  b.start()
+  c.start()
+  await mesh.until(() => mesh.agreed(), 20_000)
+  expect(a.it.view.stores).toHaveLength(3)
 })
 
 test('three nodes bootstrap exactly one mesh despite partitions, loss and crashes', async () => {
@@ -120,7 +158,7 @@ test('nodes with different expect values reject each other', async () => {
 
 test('a bootstrapped member stays in its mesh when restarted without expect', async () => {
   const mesh = new MembershipFixture('bound')
-  const [a, b] = fresh(mesh, 2, 3) as [MemberFixture, MemberFixture]
+  const [a, b] = fresh(mesh, 2, 2) as [MemberFixture, MemberFixture]
   a.start()
   b.start()
   await mesh.until(() => mesh.agreed(), 20_000)
@@ -175,7 +213,7 @@ test('newcomers that meet before reaching the existing mesh do not bootstrap ano
 
 test('an unresponsive machine delays bootstrap but does not block it', async () => {
   const mesh = new MembershipFixture('never answers')
-  const members = fresh(mesh, 3, 3)
+  const members = fresh(mesh, 3, 2)
   const hosts = members.map(({ host }) => host)
   mesh.switch.partition([hosts[2]!], hosts.slice(0, 2))
   for (const member of members) member.start()

@@ -13,7 +13,7 @@ import {
   type BootstrapState,
   compareBallots,
 } from '../../../src/protocols/membership/bootstrap-paxos.ts'
-import { bootstrapQuorum } from '../../../src/protocols/membership/timings.ts'
+import { EXPECTED_MEMBERS_MAX } from '../../../src/protocols/membership/messages.ts'
 import { recordOf, storeId } from '../../support/membership.ts'
 
 type Bug = 'none' | 'forgets promises' | 'forgets acceptances' | 'own value always' | 'counts wiped stores'
@@ -27,6 +27,7 @@ interface Flight {
 class Explorer {
   readonly random: SeededRandom
   readonly count: number
+  readonly expect: number
   readonly bug: Bug
   readonly machines: BootstrapPaxos[] = []
   readonly disks: Array<BootstrapState | undefined> = []
@@ -35,9 +36,10 @@ class Explorer {
   readonly decided = new Map<string, number>()
   proposals = 0
 
-  constructor(seed: number, count: number, bug: Bug) {
+  constructor(seed: number, count: number, bug: Bug, expect = Math.floor(count / 2) + 1) {
     this.random = new SeededRandom(`${bug}/${count}/${seed}`)
     this.count = count
+    this.expect = expect
     this.bug = bug
     this.ids = Array.from({ length: count }, (_, i) => i)
     for (let i = 0; i < count; i++) this.restart(i)
@@ -56,8 +58,8 @@ class Explorer {
     this.proposals++
     const machine = this.machines[i]!
     const meshId = String(this.proposals).padStart(32, '0')
-    const founders = Array.from({ length: bootstrapQuorum(this.count) }, (_, k) => recordOf(k))
-    const value: BootstrapDecision = { meshId, expect: this.count, ranges: 16, replicas: 3, founders }
+    const founders = Array.from({ length: this.expect }, (_, k) => recordOf(k))
+    const value: BootstrapDecision = { meshId, expect: this.expect, ranges: 16, replicas: 3, founders }
     this.act(i, machine.propose(value))
   }
 
@@ -105,7 +107,9 @@ class Explorer {
   restart(i: number): void {
     // A wiped member reuses its old ID, which violates F2.
     if (this.bug === 'counts wiped stores' && this.random.float() < 0.5) this.disks[i] = undefined
-    this.machines[i] = new BootstrapPaxos(storeId(i), this.count, this.disks[i])
+    this.machines[i] = new BootstrapPaxos(storeId(i), this.expect, this.disks[i])
+    // Two disjoint groups of `expect` members are safe only if the members know of each other.
+    if (this.count >= 2 * this.expect) for (const id of this.ids) this.machines[i].addParticipant(storeId(id))
   }
 
   indexOf(store: string): number {
@@ -130,6 +134,17 @@ test('at most one mesh is decided under lost, repeated and reordered messages an
   // The explorer makes progress: most runs decide, and many decide the same again.
   expect(decided).toBeGreaterThan(1500)
   expect(again).toBeGreaterThan(500)
+})
+
+test('at most one mesh is decided among twice the expected members, or more (F3)', () => {
+  let decided = 0
+  for (let seed = 0; seed < 1000; seed++) {
+    const explorer = new Explorer(seed, 4 + (seed % 2), 'none', 2)
+    explorer.run(200)
+    expect(explorer.decided.size, `seed ${seed}`).toBeLessThanOrEqual(1)
+    decided += explorer.decided.size
+  }
+  expect(decided).toBeGreaterThan(200)
 })
 
 for (const bug of [
@@ -162,7 +177,7 @@ test('a member that sees too many fresh members stops participating, even after 
     type: 'prepare',
     ballot: { counter: 2, store: storeId(3) },
     expect: 2,
-    seen: [],
+    seen: Array.from({ length: EXPECTED_MEMBERS_MAX }, (_, i) => storeId(2 + i)),
   }
   expect(machine.receive(storeId(3), late)).toEqual([{ type: 'persist' }])
   expect(machine.hasTooManyParticipants).toBe(true)
@@ -179,10 +194,10 @@ test('a member that sees too many fresh members stops participating, even after 
 
 test('a message propagates the fresh members that its sender has seen', () => {
   const machine = new BootstrapPaxos(storeId(1), 2)
-  const seen = [storeId(2), storeId(3)]
+  const seen = [storeId(2), storeId(3), storeId(4)]
   machine.receive(storeId(2), { type: 'prepare', ballot: { counter: 1, store: storeId(2) }, expect: 2, seen })
-  expect(machine.hasTooManyParticipants).toBe(true)
-  expect(machine.hasPromised).toBe(false)
+  expect(machine.quorum).toBe(3)
+  expect(new BootstrapPaxos(storeId(1), 2, machine.state).quorum).toBe(3)
 })
 
 test("a prepare with a different expect or another member's ballot is ignored", () => {

@@ -72,8 +72,8 @@ test('with expect, a node bootstraps alone only if it has met no other node', as
   const [first, second] = members.map(({ host }) => host.address) as [string, string]
   for (const member of members) member.options = { join: [first, second], expect: 3, foundsAlone: () => true }
   for (const member of members) member.start()
-  await mesh.until(() => mesh.agreed(), 30_000)
-  expect(new Set(members.flatMap(({ founded }) => founded)).size).toBe(1)
+  await mesh.run(30_000)
+  expect(members.flatMap(({ founded }) => founded)).toEqual([])
   const alone = new MembershipFixture('expect, alone')
   const one = alone.add({ join: [NOBODY], expect: 3, foundsAlone: () => true })
   one.start()

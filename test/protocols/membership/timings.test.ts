@@ -97,9 +97,11 @@ test.each([
 
 test('any two bootstrap quorums overlap', () => {
   for (let expected = 1; expected <= 48; expected++)
-    expect(2 * bootstrapQuorum(expected)).toBeGreaterThan(expected)
-  expect(bootstrapQuorum(3)).toBe(2)
-  expect(bootstrapQuorum(4)).toBe(3)
+    for (let known = 1; known <= 48; known++) {
+      expect(bootstrapQuorum(expected, known)).toBeGreaterThanOrEqual(expected)
+      expect(known - bootstrapQuorum(expected, known)).toBeLessThan(expected)
+    }
+  expect([3, 5, 6, 12].map(known => bootstrapQuorum(3, known))).toEqual([3, 3, 4, 10])
 })
 
 test('an away member becomes gone sooner if its node has a new member ID', () => {

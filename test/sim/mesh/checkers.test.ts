@@ -9,12 +9,11 @@ import { noLeakedTimers } from '../../../sim/mesh/checkers/leaked-timers.ts'
 import { viewAgreementChecker } from '../../../sim/mesh/checkers/one-view.ts'
 import { viewIdsChecker } from '../../../sim/mesh/checkers/view-ids.ts'
 import { MeshHistory, type NodeStart, type UnreachableAlarm } from '../../../sim/mesh/history.ts'
-import { type MeshPlan, planMesh } from '../../../sim/mesh/planner.ts'
+import { planMesh } from '../../../sim/mesh/planner.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 import type { MemberState, MemberView, StoreId } from '../../../src/protocols/membership/view.ts'
 
 const PLAN = planMesh({ seed: 1, mix: 'all', minutes: 1 })
-const CROWDED: MeshPlan = { ...PLAN, isCrowded: true }
 
 function judged(checker: MeshChecker, fill: (history: MeshHistory) => void, plan = PLAN): string[] {
   const history = new MeshHistory(new VirtualClock())
@@ -50,12 +49,11 @@ function start(node: number, store: string, boot: number, at: number, disk = 1):
 }
 
 describe('one-view', () => {
-  test('fails if views never agree, unless too many nodes bootstrapped', () => {
+  test('fails if views never agree', () => {
     const fill = (history: MeshHistory): void => {
       history.agreedAt = undefined
     }
     expect(judged(viewAgreementChecker, fill)).toHaveLength(1)
-    expect(judged(viewAgreementChecker, fill, CROWDED)).toEqual([])
   })
 
   test.each<[string, boolean, MemberView]>([

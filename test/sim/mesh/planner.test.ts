@@ -129,16 +129,14 @@ test('a gentle mix never partitions a node from the majority', () => {
 })
 
 test('plans bootstrap with one node, the expected count, or one node more', () => {
-  for (const { nodes, isCrowded } of plans('all')) {
+  for (const { nodes } of plans('all')) {
     const founders = nodes.filter(node => node.isFounder)
     const expecting = nodes.filter(node => node.expect !== undefined)
-    expect(isCrowded).toBe(false)
     if (founders.length === 1) expect(expecting).toEqual([])
     else expect(expecting.every(({ expect }) => expect === expecting.length)).toBe(true)
     expect(founders.length + expecting.length).toBeGreaterThan(0)
   }
-  for (const { nodes, isCrowded } of plans('crowd')) {
-    expect(isCrowded).toBe(true)
+  for (const { nodes } of plans('crowd')) {
     expect(nodes.every(({ expect }) => expect === nodes.length - 1)).toBe(true)
   }
 })

@@ -111,15 +111,16 @@ test('a disk rollback is detected', async () => {
 })
 
 /**
- * A known limitation: if four new members expect three, each pair is a majority of three. While the pairs are
+ * A known limitation: if four new members expect two, each pair is a quorum. While the pairs are
  * partitioned, neither can detect the surplus. The checker must report this.
  */
-test('four nodes that expect three bootstrap two meshes if partitioned into pairs from the start', async () => {
+test('four nodes bootstrap two meshes only if each partitioned pair has the expected size', async () => {
   const crowd = planMesh({ seed: 1, mix: 'crowd', minutes: 2, nodes: 4 })
   const cut = { fault: 'halves', atMs: 0, lastsMs: 60_000, nodes: [0, 1], others: [2, 3] }
   const plan = { ...crowd, profile: 'lan' as const, faults: ['halves'], strikes: [cut] }
-  const { faults } = await runPlan(plan, { seed: 1, minutes: 2 })
+  const nodes = plan.nodes.map(node => ({ ...node, expect: 2 }))
+  const { faults } = await runPlan({ ...plan, nodes }, { seed: 1, minutes: 2 })
   expect(faults.some(fault => fault.startsWith('founding: '))).toBe(true)
-  const whole = await runPlan({ ...plan, strikes: [] }, { seed: 1, minutes: 2 })
-  expect(whole.faults).toEqual([])
+  const expectingThree = await runPlan(plan, { seed: 1, minutes: 2 })
+  expect(expectingThree.faults).toEqual([])
 })
