@@ -12,7 +12,6 @@
 
 import { lookup } from 'node:dns/promises'
 import { isIP, isIPv6 } from 'node:net'
-import { networkInterfaces } from 'node:os'
 import { CarillonError } from '../../errors.ts'
 import { redactUrl } from '../../lib/redact.ts'
 
@@ -130,23 +129,6 @@ export async function resolve(address: Endpoint): Promise<Endpoint[]> {
   } catch {
     return []
   }
-}
-
-/** Returns the addresses at which peers can dial a local endpoint. `0.0.0.0` and `::` expand to interface addresses. */
-export function dialableAddresses({ host, port }: Endpoint): string[] {
-  const isAny = host === '0.0.0.0' || isIPv6Wildcard(host)
-  if (!isAny) return [endpointText({ host, port })]
-  const own = Object.values(networkInterfaces())
-    .flatMap(addresses => addresses ?? [])
-    .filter(({ internal, address }) => !internal && !/^(?:fe80:|169\.254\.)/i.test(address))
-    .filter(({ family }) => family === 'IPv4' || isIPv6Wildcard(host))
-    .map(({ address }) => address)
-  const hosts = own.length > 0 ? own : [isIPv6Wildcard(host) ? '::1' : '127.0.0.1']
-  return [...new Set(hosts)].map(each => endpointText({ host: each, port }))
-}
-
-function isIPv6Wildcard(host: string): boolean {
-  return isIPv6(host) && /^[0:]+$/.test(host)
 }
 
 /** Discovers the endpoints of mesh members. */

@@ -14,7 +14,6 @@ import type { DisconnectReason, Network, NetworkChannel, NetworkEvents, Topics }
 import type { Random } from '../../ports/random.ts'
 import {
   createAddressLookup,
-  dialableAddresses,
   type Endpoint,
   endpointText,
   isLocal,
@@ -49,6 +48,7 @@ import {
   UNAUTHENTICATED_BYTES_MAX,
   WINDOW_BYTES_MAX,
 } from './options.ts'
+import { hostToBind, OwnAddresses } from './own-addresses.ts'
 import { CHANNELS_BY_PRIORITY, PeerConnection, type PeerConnectionHost } from './peer-connection.ts'
 import { RejectionReporter } from './rejection-reporter.ts'
 import { Rendezvous } from './rendezvous.ts'
@@ -63,6 +63,8 @@ interface NetworkPorts {
  * suspended.
  */
 const SILENCE_CHECK_INTERVAL_MS = 1000
+/** Interval between checks for changed interface addresses. */
+const ADDRESS_CHECK_INTERVAL_MS = 5000
 
 export class Libp2pNetwork implements Network {
   readonly self: string
@@ -78,7 +80,9 @@ export class Libp2pNetwork implements Network {
   readonly #connections: DuplicateConnections<PeerConnection>
   readonly #token: JoinToken | undefined
   #keys: MeshKeys | undefined
-  #addresses: readonly string[] = []
+  /** Undefined if the network does not listen, or if `advertise` gives the addresses. */
+  #ownAddresses: OwnAddresses | undefined
+  #addressesReadAt = 0
   #listensAt: Endpoint | undefined
   #state: 'new' | 'up' | 'over' = 'new'
   #events: NetworkEvents | undefined
@@ -196,7 +200,8 @@ export class Libp2pNetwork implements Network {
   }
 
   get addresses(): readonly string[] {
-    return this.#addresses
+    if (this.#listensAt === undefined) return []
+    return this.#ownAddresses?.current ?? advertisedAddresses(this.#options)
   }
 
   /** The bound endpoint with its actual port, or undefined if the network is not listening yet. */
@@ -276,7 +281,7 @@ export class Libp2pNetwork implements Network {
    * addresses that the joining node dials. Throws CONFLICT if this node has no secret yet.
    */
   makeToken(options: { readonly addresses?: readonly string[]; readonly ttlMs?: number } = {}): string {
-    const { addresses = this.#addresses, ttlMs = TOKEN_TTL_MS } = options
+    const { addresses = this.addresses, ttlMs = TOKEN_TTL_MS } = options
     const key = this.#keys?.keys[0]
     if (this.#keys === undefined || key === undefined) {
       throw new CarillonError(
@@ -309,8 +314,8 @@ export class Libp2pNetwork implements Network {
       )
     })
     this.#listensAt = { ...wanted, port }
-    const own = advertisedAddresses(this.#options)
-    this.#addresses = own.length > 0 ? own : dialableAddresses(this.#listensAt)
+    if (advertisedAddresses(this.#options).length === 0)
+      this.#ownAddresses = new OwnAddresses(this.#listensAt)
   }
 
   /**
@@ -406,7 +411,9 @@ export class Libp2pNetwork implements Network {
         calls: limits('calls'),
       },
       onUp: connection => {
-        connection.link.carryTopics()
+        const { link } = connection
+        link.carryTopics()
+        this.#ownAddresses?.connected(link.localHost, link.remote.host)
         this.#events?.connected(connection.peer, connection.address)
       },
       frame: (connection, channel, frame) => this.#events?.frame(connection.peer, channel, frame),
@@ -445,6 +452,10 @@ export class Libp2pNetwork implements Network {
           if (wasSuspended) connection.resetSilence(now)
           else connection.checkSilence(now, this.#limits.silenceMs)
         }
+        if (now - this.#addressesReadAt >= ADDRESS_CHECK_INTERVAL_MS) {
+          this.#addressesReadAt = now
+          this.#ownAddresses?.refresh()
+        }
         if (this.#state === 'up') this.#scheduleSilenceCheck(now)
       },
     )
@@ -468,7 +479,7 @@ function checkAdvertised(address: string): void {
 
 async function listenEndpoint(text: string): Promise<Endpoint> {
   const [endpoint] = await resolve(parseAddress(text, 'listen'))
-  if (endpoint !== undefined) return endpoint
+  if (endpoint !== undefined) return { ...endpoint, host: hostToBind(endpoint.host) }
   throw new CarillonError(
     'INVALID',
     `listen is ${JSON.stringify(text)}, but that host name cannot be resolved. Check the name, or use an IP address.`,

@@ -49,6 +49,12 @@ export function coalesceWrites(raw: object): void {
   }
 }
 
+/** Returns the local IP address of a raw connection's socket, which libp2p does not expose. */
+export function localHostOf(raw: object): string {
+  const { socket } = raw as SocketConnection
+  return (socket instanceof Socket && socket.localAddress) || ''
+}
+
 /** The message size from which Node's native cipher is faster than the WebAssembly cipher. Bun has no native one. */
 const NATIVE_CIPHER_BYTES_MIN = getCiphers().includes('chacha20-poly1305') ? 1200 : Number.POSITIVE_INFINITY
 

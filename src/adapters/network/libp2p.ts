@@ -20,7 +20,7 @@ import { createLibp2p } from 'libp2p'
 import type { Random } from '../../ports/random.ts'
 import type { Endpoint } from './addresses.ts'
 import { type HandshakeLimitOptions, HandshakeLimits } from './handshake-limits.ts'
-import { coalesceWrites, noiseWithoutThrows, throttleWindowUpdates } from './libp2p-tuning.ts'
+import { coalesceWrites, localHostOf, noiseWithoutThrows, throttleWindowUpdates } from './libp2p-tuning.ts'
 import { GOSSIP_PROTOCOL, type GossipConnection, type GossipStream, GossipTopics } from './pubsub.ts'
 
 /** Why a link ended: the peer or the network reset it, it timed out, or this side closed it. */
@@ -57,6 +57,8 @@ export interface EncryptedLink {
   readonly peer: string
   /** The peer's endpoint. */
   readonly remote: Endpoint
+  /** This node's IP address on the link. */
+  readonly localHost: string
   /** Registers the link's event handlers. They are never called synchronously from this method. */
   listen(events: LinkEvents): void
   open(protocol: string, signal: AbortSignal): Promise<ByteStream>
@@ -114,6 +116,9 @@ interface Transports {
   }[]
 }
 
+/** The local IP address of each connection, by the `timeline` that its raw and upgraded forms share. */
+type LocalHosts = WeakMap<object, string>
+
 /** Effectively disables libp2p's limits, because Carillon enforces its own. */
 const UNBOUNDED = 1_000_000
 const MAX_STREAMS = 8
@@ -129,6 +134,11 @@ export async function createLinkTransport(options: LinkTransportOptions): Promis
   const listenOptions = { ...socketOptions, ipv6Only: false }
   const privateKey = await generateKeyPairFromSeed('Ed25519', options.seed)
   const logger = { forComponent: () => SILENT_LOGGER }
+  const localHosts: LocalHosts = new WeakMap()
+  const prepare = (raw: { readonly timeline: object }): void => {
+    coalesceWrites(raw)
+    localHosts.set(raw.timeline, unmapIPv4Address(localHostOf(raw)))
+  }
   const node = await createLibp2p<{ transports: Transports }>({
     start: false,
     privateKey,
@@ -168,11 +178,11 @@ export async function createLinkTransport(options: LinkTransportOptions): Promis
     connectionGater: {
       denyDialMultiaddr: () => false,
       denyInboundConnection: raw => {
-        coalesceWrites(raw)
+        prepare(raw)
         return !handshakeLimits.tryAccept(raw)
       },
       denyOutboundEncryptedConnection: (_, raw) => {
-        coalesceWrites(raw)
+        prepare(raw)
         handshakeLimits.limitBytes(raw)
         return false
       },
@@ -182,20 +192,21 @@ export async function createLinkTransport(options: LinkTransportOptions): Promis
     logger,
   })
   const topics = new GossipTopics({ peerId: node.peerId, privateKey, logger }, options.random)
-  return new Libp2pTransport(node, handshakeLimits, topics, options)
+  return new Libp2pTransport(node, { handshakeLimits, localHosts }, topics, options)
 }
 
 class Libp2pTransport implements LinkTransport {
   readonly self: string
   readonly #node: Libp2pNode
   readonly #handshakeLimits: HandshakeLimits
+  readonly #localHosts: LocalHosts
   readonly #options: LinkTransportOptions
   readonly topics: GossipTopics
   readonly #links = new Map<Libp2pConnection, Libp2pLink>()
 
   constructor(
     node: Libp2pNode,
-    handshakeLimits: HandshakeLimits,
+    { handshakeLimits, localHosts }: { handshakeLimits: HandshakeLimits; localHosts: LocalHosts },
     topics: GossipTopics,
     options: LinkTransportOptions,
   ) {
@@ -203,6 +214,7 @@ class Libp2pTransport implements LinkTransport {
     this.topics = topics
     this.#node = node
     this.#handshakeLimits = handshakeLimits
+    this.#localHosts = localHosts
     this.#options = options
   }
 
@@ -258,7 +270,14 @@ class Libp2pTransport implements LinkTransport {
   }
 
   #createLink(connection: Libp2pConnection): Libp2pLink {
-    const link = new Libp2pLink(connection, this.#handshakeLimits, this.topics, this.#options.closeMs)
+    const localHost = this.#localHosts.get(connection.timeline) ?? ''
+    const link = new Libp2pLink(
+      connection,
+      localHost,
+      this.#handshakeLimits,
+      this.topics,
+      this.#options.closeMs,
+    )
     this.#links.set(connection, link)
     connection.addEventListener('close', ({ error }) => {
       this.#links.delete(connection)
@@ -272,6 +291,7 @@ class Libp2pTransport implements LinkTransport {
 class Libp2pLink implements EncryptedLink {
   readonly peer: string
   readonly remote: Endpoint
+  readonly localHost: string
   readonly #connection: Libp2pConnection
   readonly #handshakeLimits: HandshakeLimits
   readonly #topics: GossipTopics
@@ -284,6 +304,7 @@ class Libp2pLink implements EncryptedLink {
 
   constructor(
     connection: Libp2pConnection,
+    localHost: string,
     handshakeLimits: HandshakeLimits,
     topics: GossipTopics,
     closeMs: number,
@@ -292,6 +313,7 @@ class Libp2pLink implements EncryptedLink {
     const parts = connection.remoteAddr.getComponents()
     const value = (...names: string[]): string => parts.find(({ name }) => names.includes(name))?.value ?? ''
     this.remote = { host: unmapIPv4Address(value('ip4', 'ip6')), port: Number(value('tcp')) }
+    this.localHost = localHost
     this.#connection = connection
     this.#handshakeLimits = handshakeLimits
     this.#topics = topics

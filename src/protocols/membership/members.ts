@@ -6,8 +6,9 @@
  * - M1 Every change is a conflict-free merge of a record or removal marker, so message order does not matter.
  * - M2 This node syncs its own start, admissions and removals before gossiping them. Updates from other members may be
  *   forwarded earlier.
- * - M3 Only this node increases its own incarnation, which it does to refute a suspicion. An update that shows a later
- *   boot of this member, or another start of this boot, means that its data was rolled back.
+ * - M3 Only this node increases its own incarnation, which it does to refute a suspicion or to change its addresses.
+ *   An update that shows a later boot of this member, or another start of this boot, means that its data was rolled
+ *   back.
  */
 
 import { InvariantError } from '../../errors.ts'
@@ -22,7 +23,7 @@ import type { MembershipDisk, StoredMember } from './persistence.ts'
 import { checkRollback, type StartClaim, type StartHistory, withJournalSeq } from './rollback-check.ts'
 import { Roster } from './roster.ts'
 import { crashWitnessesWanted, delayUntilGoneMs, type Timings, transmissionsMax } from './timings.ts'
-import type { MemberRecord, StoreId } from './view.ts'
+import { type MemberRecord, type StoreId, sameAddresses } from './view.ts'
 
 interface MembersActions
   extends Pick<DetectorActions, 'helpers' | 'ping' | 'pingThrough' | 'nack' | 'ackIndirectly'> {
@@ -65,6 +66,8 @@ export class Members {
   readonly #awaySince = new Map<StoreId, number>()
   /** The unreachable members whose crash had a witness. */
   readonly #crashed = new Set<StoreId>()
+  /** Members whose addresses have changed within a boot. Their updates carry the whole record. */
+  readonly #movedMembers = new Set<StoreId>()
   #ownRecord: MemberRecord
   #changedAt: number
 
@@ -151,6 +154,11 @@ export class Members {
     this.#viewChanged()
   }
 
+  /** Announces this member's addresses if they have changed. */
+  setAddresses(addresses: readonly string[]): void {
+    if (!sameAddresses(addresses, this.#ownRecord.addresses)) this.#announceAddresses(addresses)
+  }
+
   get isWithdrawn(): boolean {
     return this.#ownRecord.state === 'gone'
   }
@@ -174,6 +182,7 @@ export class Members {
       this.#save(after.store)
       this.#deps.disk.commit(() => this.#queueUpdate(after, true))
     } else {
+      if (!sameAddresses(after.addresses, before.addresses)) this.#movedMembers.add(after.store)
       this.#unsavedMembers.add(after.store)
       this.#queueUpdate(after, false)
     }
@@ -199,6 +208,7 @@ export class Members {
     this.#startHistories.delete(store)
     this.#awaySince.delete(store)
     this.#crashed.delete(store)
+    this.#movedMembers.delete(store)
     this.#unsavedMembers.delete(store)
     this.#updates.delete(recordKey(store))
     this.#deps.disk.putMember(store, {
@@ -422,8 +432,22 @@ export class Members {
       this.#actions.rolledBack("a node was already started from another copy of this node's data")
       return false
     }
+    // A peer that missed an address change combines the old addresses with the next incarnation that it learns of.
+    if (record.incarnation === own.incarnation && !sameAddresses(record.addresses, own.addresses))
+      this.#announceAddresses(own.addresses)
     if (record.state === 'live' && record.incarnation <= own.incarnation) return false
     return this.#refute(record.boot, record.incarnation)
+  }
+
+  #announceAddresses(addresses: readonly string[]): void {
+    const { store, incarnation } = this.#ownRecord
+    if (incarnation >= COUNTER_MAX) return
+    this.#ownRecord = { ...this.#ownRecord, addresses, incarnation: incarnation + 1 }
+    this.#movedMembers.add(store)
+    if (!this.roster.has(store)) return
+    this.roster.merge(this.#ownRecord)
+    this.#queueUpdate(this.#ownRecord, true)
+    this.#actions.changed()
   }
 
   #refute(boot: number, incarnation: number): boolean {
@@ -445,9 +469,10 @@ export class Members {
 
   #queueUpdate(record: MemberRecord, whole: boolean): void {
     const { store, boot, incarnation, state } = record
-    const news: GossipUpdate = whole
-      ? { kind: 'record', record }
-      : { kind: 'state', store, boot, incarnation, state }
+    const news: GossipUpdate =
+      whole || this.#movedMembers.has(store)
+        ? { kind: 'record', record }
+        : { kind: 'state', store, boot, incarnation, state }
     this.#updates.put(recordKey(store), encodeGossipUpdate(news))
   }
 

@@ -267,7 +267,10 @@ export class Membership {
   #onConnected(node: string, address: string | undefined): void {
     const now = this.#now()
     const peer = this.#peers.connected(node, address, now)
-    if (this.#state === 'running') this.#handshake?.sendHello(peer, now)
+    if (this.#state !== 'running') return
+    // The connection may have shown which of this node's addresses works.
+    this.#loadedMembers().setAddresses(this.#ownAddresses())
+    this.#handshake?.sendHello(peer, now)
   }
 
   #onDisconnected(node: string, why: 'closed' | 'reset' | 'timeout'): void {
@@ -310,6 +313,7 @@ export class Membership {
   #runMaintenance(now: number): void {
     this.#nextMaintenanceAt = now + MAINTENANCE_INTERVALS.beatMs
     const members = this.#loadedMembers()
+    members.setAddresses(this.#ownAddresses())
     this.#dial(now)
     if (!this.#admitted) return
     members.slowTick(
@@ -341,9 +345,13 @@ export class Membership {
     )
   }
 
+  #ownAddresses(): readonly string[] {
+    return this.#ports.network.addresses.slice(0, ADDRESSES_MAX)
+  }
+
   #makeMembers(now: number): Members {
-    const { random, network } = this.#ports
-    const own = ownRecord(this.#self, this.#options, network.addresses.slice(0, ADDRESSES_MAX))
+    const { random } = this.#ports
+    const own = ownRecord(this.#self, this.#options, this.#ownAddresses())
     const [disk, self, options, timings] = [this.#disk, this.#self, this.#options, this.#timings]
     const probeRestMs = (): number => (this.#mesh?.isKeptOnce === true ? (options.probeRestMs ?? 0) : 0)
     const deps = { random, disk, self, options, timings, now, probeRestMs }

@@ -12,6 +12,7 @@ import {
   type MemberRecord,
   newerRecordOf,
   type StoreId,
+  sameAddresses,
   type ViewHash,
   ViewHasher,
   type ViewMember,
@@ -147,6 +148,6 @@ function sameRecord(a: MemberRecord, b: MemberRecord): boolean {
     a.node === b.node &&
     a.zone === b.zone &&
     a.weight === b.weight &&
-    a.addresses.join() === b.addresses.join()
+    sameAddresses(a.addresses, b.addresses)
   )
 }

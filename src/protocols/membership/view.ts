@@ -76,9 +76,7 @@ export function newerRecordOf(a: MemberRecord, b: MemberRecord): MemberRecord {
   return compareRecords(a, b) >= 0 ? a : b
 }
 
-/**
- * A deterministic tie-breaker. These fields should not change within a boot, but all nodes must agree even if they do.
- */
+/** A deterministic tie-breaker. These fields should not change within an incarnation, but all nodes must agree if they do. */
 function compareDetails(a: MemberRecord, b: MemberRecord): number {
   const left = detailsOf(a)
   const right = detailsOf(b)
@@ -87,6 +85,10 @@ function compareDetails(a: MemberRecord, b: MemberRecord): number {
 
 function detailsOf({ node, zone, weight, addresses, startId }: MemberRecord): string {
   return JSON.stringify([startId, node, zone, weight, addresses])
+}
+
+export function sameAddresses(a: readonly string[], b: readonly string[]): boolean {
+  return a.length === b.length && a.every((address, i) => address === b[i])
 }
 
 export function viewMemberOf(record: MemberRecord): ViewMember {
