@@ -122,7 +122,8 @@ export type ErrorCode =
   | 'STORE_CORRUPT'
   /**
    * The data directory or database was reverted to an older state, and the node cannot rewrite the missing changes.
-   * Restart the node to continue with the remaining data. In a mesh, the node rejoins as a new member.
+   * Restart the node to continue with the remaining data. In a mesh, the node rejoins as a new member. A copy of a
+   * running node's data directory also stops with this code, and joins with a new node id after a restart.
    */
   | 'STORE_ROLLED_BACK'
   /**

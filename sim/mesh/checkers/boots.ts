@@ -3,7 +3,8 @@
  * has seen before. If a member starts from an old disk image and reuses a boot number, the nodes that knew that number
  * must detect it.
  *
- * Membership updates are gossiped before they are synced, so a node may forget updates from just before a crash.
+ * Membership updates are gossiped before they are synced, so a node may forget updates from just before a crash. A
+ * node also forgets the boot of its own rejected start, which must not reach the other nodes.
  */
 
 import type { StoreId } from '../../../src/protocols/membership/view.ts'
@@ -24,7 +25,7 @@ export const bootCounterChecker: MeshChecker = {
       const start = latestNodeStart(history, node, at)
       const isPersisted = wasPersisted(history, report)
       for (const { store, boot } of view.stores) {
-        const ofDisk = `${node} ${start?.disk} ${store}`
+        const ofDisk = `${node} ${start?.disk} ${store} ${wasRejectedBefore(history, start, store)}`
         const ofProcess = `${ofDisk} ${start?.at}`
         const before = Math.max(persistedBoots.get(ofDisk) ?? 0, seen.get(ofProcess) ?? 0)
         if (boot < before) {
@@ -52,6 +53,15 @@ export const bootCounterChecker: MeshChecker = {
       }
     }
   },
+}
+
+/** Whether this member was rejected on the same node before this start, which runs a new member. */
+function wasRejectedBefore(history: MeshHistory, start: NodeStart | undefined, store: StoreId): boolean {
+  if (start === undefined || start.store === store) return false
+  return history.rejections.some(
+    ({ node, at, code, store: rejected }) =>
+      code === 'ROLLED_BACK' && rejected === store && node === start.node && at <= start.at,
+  )
 }
 
 /** Returns the starts that reused a boot number. */

@@ -47,6 +47,7 @@ const REJECTION_REASONS = [
   'token used',
   'token unknown',
   'not ready',
+  'node in use',
 ] as const
 export type RejectionReason = (typeof REJECTION_REASONS)[number]
 

@@ -12,7 +12,8 @@
  *                                 <-   verdict           (sent by the node with the lower ID)
  *
  * The dialler sends its proof first, so an unauthenticated caller learns nothing about the mesh. If two nodes have
- * duplicate connections, the node with the lower ID decides which one both keep.
+ * duplicate connections, the node with the lower ID decides which one both keep. Either node refuses the
+ * connection, even after the verdict, if another running process has the peer's ID.
  */
 
 import { CorruptBytes, hexOf } from '../../lib/bytes.ts'
@@ -44,6 +45,11 @@ export interface AdmissionContext {
   /** Called with the new connection's ID once the peer has proved that it knows the secret. */
   proven(id: string): void
   hello(): ConnectionHello
+  /**
+   * Resolves to a rejection reason if this connection would replace one to another running process with the peer's ID.
+   * `theirs` is known only on the node with the lower ID.
+   */
+  checkUnique(theirs?: ConnectionHello): Promise<RejectionReason | undefined>
   /** Decides whether to keep this connection, with immediate effect. Called only on the node with the lower ID. */
   decide(id: string, theirs: ConnectionHello): boolean
   /** Redeems the peer's join token. Resolves to a rejection reason, or undefined on success. */
@@ -119,14 +125,38 @@ async function dial(context: AdmissionContext, messages: AdmissionStream): Promi
   }
   const id = connectionId(transcript)
   context.proven(id)
-  if (self < peer) {
-    const isTaken = context.decide(id, welcome.hello)
-    messages.write({ type: 'verdict', isTaken })
-    return isTaken ? { kind: 'taken', id } : { kind: 'duplicate' }
-  }
+  if (self < peer) return sendVerdict(context, messages, id, welcome.hello)
   messages.write({ type: 'hello', hello: context.hello() })
-  const verdict = expectType(await messages.read(), 'verdict')
-  return verdict.isTaken ? { kind: 'taken', id } : { kind: 'duplicate' }
+  return receiveVerdict(context, messages, id)
+}
+
+async function sendVerdict(
+  context: AdmissionContext,
+  messages: AdmissionStream,
+  id: string,
+  theirs: ConnectionHello,
+): Promise<AdmissionOutcome> {
+  const reason = await context.checkUnique(theirs)
+  if (reason !== undefined) throw new AdmissionRejected(reason, false)
+  const isTaken = context.decide(id, theirs)
+  messages.write({ type: 'verdict', isTaken })
+  if (!isTaken) return { kind: 'duplicate' }
+  // The peer accepts the verdict by closing the stream.
+  const answer = await messages.read().catch(() => undefined)
+  if (answer?.type === 'refuse' && answer.reason !== undefined)
+    throw new AdmissionRejected(answer.reason, true, answer.version)
+  return { kind: 'taken', id }
+}
+
+async function receiveVerdict(
+  context: AdmissionContext,
+  messages: AdmissionStream,
+  id: string,
+): Promise<AdmissionOutcome> {
+  if (!expectType(await messages.read(), 'verdict').isTaken) return { kind: 'duplicate' }
+  const reason = await context.checkUnique()
+  if (reason !== undefined) throw new AdmissionRejected(reason, false)
+  return { kind: 'taken', id }
 }
 
 /** Exchanges a join token for the mesh secrets. */
@@ -161,14 +191,8 @@ async function listen(context: AdmissionContext, messages: AdmissionStream): Pro
   const id = connectionId(transcript)
   context.proven(id)
   messages.write({ type: 'welcome', proof: proofOf(key, 'listener', transcript), hello: context.hello() })
-  if (self < peer) {
-    const { hello } = expectType(await messages.read(), 'hello')
-    const isTaken = context.decide(id, hello)
-    messages.write({ type: 'verdict', isTaken })
-    return isTaken ? { kind: 'taken', id } : { kind: 'duplicate' }
-  }
-  const verdict = expectType(await messages.read(), 'verdict')
-  return verdict.isTaken ? { kind: 'taken', id } : { kind: 'duplicate' }
+  if (self < peer) return sendVerdict(context, messages, id, expectType(await messages.read(), 'hello').hello)
+  return receiveVerdict(context, messages, id)
 }
 
 /** Verifies a peer's join token and sends it the mesh secrets. */

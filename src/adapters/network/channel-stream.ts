@@ -18,6 +18,8 @@ interface ChannelHost {
   drained(): void
   /** Called whenever bytes arrive. */
   onActivity(): void
+  /** The peer has answered a ping. */
+  onPong(): void
   /** The stream closed, or is corrupt. Called once. */
   ended(why: 'lost' | 'corrupt'): void
 }
@@ -66,7 +68,7 @@ export class ChannelStream {
       ping: () => {
         if (!this.#stream.isFull) this.#stream.send(emptyFrame('pong'))
       },
-      pong: () => {},
+      pong: () => this.#host.onPong(),
     })
     this.#stream.listen({
       data: bytes => {

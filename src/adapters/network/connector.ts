@@ -33,6 +33,7 @@ interface ConnectorHost {
   /** Creates the connection once the peer has proved that it knows the secret. */
   proven(link: EncryptedLink, id: string, address: string | undefined): PeerConnection
   hello(peer: string): ConnectionHello
+  checkUnique(peer: string, theirs: ConnectionHello | undefined): Promise<RejectionReason | undefined>
   decide(connection: PeerConnection, theirs: ConnectionHello): boolean
   /** Makes this the active connection to the peer, after either side has chosen it. */
   activate(connection: PeerConnection): void
@@ -219,6 +220,7 @@ export class Connector {
         pending.connection = host.proven(link, id, address)
       },
       hello: () => host.hello(link.peer),
+      checkUnique: theirs => host.checkUnique(link.peer, theirs),
       decide: (_, theirs) => pending.connection !== undefined && host.decide(pending.connection, theirs),
       useToken: claim => host.useToken(claim, link.peer),
     }

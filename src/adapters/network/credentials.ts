@@ -54,12 +54,17 @@ export class FileCredentials implements Credentials {
         await assertPrivate(path, 'key file', 'delete the file to give the node a new id')
         return parseKeyFile(text, path)
       }
-      const seed = generateNodeKey()
-      await writeAtomically(this.#directory, KEY_FILE, `ed25519:${Buffer.from(seed).toString('base64url')}\n`)
-      return seed
+      return await this.renewNodeKey()
     } catch (error) {
       throw error instanceof CarillonError ? error : storeError(error, `Cannot read or write ${path}`)
     }
+  }
+
+  /** Replaces the key, which gives the node a new ID. Rejects with STORE_FAILED or STORE_FULL. */
+  async renewNodeKey(): Promise<Uint8Array> {
+    const seed = generateNodeKey()
+    await this.#write(KEY_FILE, `ed25519:${Buffer.from(seed).toString('base64url')}`)
+    return seed
   }
 
   /** Returns undefined if the file does not exist. Rejects with INVALID if the file is malformed. */
@@ -80,13 +85,13 @@ export class FileCredentials implements Credentials {
 
   async keep(access: MeshAccess): Promise<MeshAccess> {
     const { name: mesh, secrets } = access
-    await this.#write(SECRET_FILE, { mesh, secrets })
+    await this.#write(SECRET_FILE, JSON.stringify({ mesh, secrets }))
     return access
   }
 
   readonly usedTokens: UsedTokenStore = {
     load: async () => parseUsedTokens(await this.#read(TOKENS_FILE)),
-    save: used => this.#write(TOKENS_FILE, used),
+    save: used => this.#write(TOKENS_FILE, JSON.stringify(used)),
   }
 
   async #read(file: string): Promise<string | undefined> {
@@ -98,9 +103,9 @@ export class FileCredentials implements Credentials {
     }
   }
 
-  async #write(file: string, content: unknown): Promise<void> {
+  async #write(file: string, line: string): Promise<void> {
     try {
-      await writeAtomically(this.#directory, file, `${JSON.stringify(content)}\n`)
+      await writeAtomically(this.#directory, file, `${line}\n`)
     } catch (error) {
       throw storeError(error, `Cannot write ${join(this.#directory, file)}`)
     }

@@ -27,6 +27,7 @@ import type { ChannelLimits } from './channel-stream.ts'
 import { ADMISSION_PROTOCOL, Connector, protocolOf } from './connector.ts'
 import { type DialHost, Dialler, type DialResult, type EndpointDial } from './dialler.ts'
 import { DuplicateConnections } from './duplicate-connections.ts'
+import { checkUniqueProcess } from './duplicate-processes.ts'
 import {
   type JoinToken,
   readToken,
@@ -165,6 +166,8 @@ export class Libp2pNetwork implements Network {
     this.#rendezvous = this.#makeRendezvous()
     this.#connections = new DuplicateConnections(hexOf(ports.random.bytes(8)))
     const connectionHost = this.#connectionHost(creditBytes)
+    // In a database, the lease decides which process has a node ID. Clients follow the members' decision.
+    const rejectsClones = options.database === undefined && options.listen !== undefined
     this.#connector = new Connector(ports, parts.limits, {
       self: this.self,
       keys: () => this.#keys,
@@ -174,6 +177,10 @@ export class Libp2pNetwork implements Network {
       proven: (link, id, address) =>
         this.#onAuthenticated(new PeerConnection(link, { id, address }, ports.clock, connectionHost)),
       hello: peer => this.#connections.hello(peer),
+      checkUnique: async (peer, theirs) =>
+        rejectsClones
+          ? checkUniqueProcess(this.#connections.current(peer), theirs, ports.clock, parts.limits)
+          : undefined,
       decide: (connection, theirs) => {
         connection.theirs = theirs
         if (connection.state === 'over' || !this.#connections.becomesCurrent(connection)) return false

@@ -62,6 +62,11 @@ export interface NetworkLimits {
    * A peer that stays silent this long after being sent data is pinged. It is disconnected after the same time again.
    */
   readonly silenceMs: number
+  /**
+   * How long a peer's old connection may take to answer a ping before a new connection replaces it. It must be well
+   * below `admissionMs`. A peer that returns without closing its old connection waits this long.
+   */
+  readonly probeMs: number
   /** Timeout for flushing pending data when a connection closes. */
   readonly closeMs: number
 }
@@ -73,6 +78,7 @@ export const NETWORK_LIMITS: NetworkLimits = {
   dialMs: 5000,
   admissionMs: 5000,
   silenceMs: 10_000,
+  probeMs: 2000,
   closeMs: 500,
 }
 

@@ -58,6 +58,7 @@ export class PeerConnection {
   /** The total of bytes sent at the time when data last arrived from the peer. */
   #sentBytesAtLastReceive = 0
   #pingedAt: number | undefined
+  readonly #probes = new Set<(hasAnswered: boolean) => void>()
 
   constructor(link: EncryptedLink, facts: ConnectionInfo, clock: Clock, host: PeerConnectionHost) {
     this.id = facts.id
@@ -91,6 +92,7 @@ export class PeerConnection {
       frame: frame => this.#onFrame(channel, frame),
       drained: () => this.#host.drained(this, channel),
       onActivity: () => this.#onActivity(),
+      onPong: () => this.#endProbes(true),
       // Defer the failure, so that a closing link can report its more specific reason first.
       ended: why => {
         if (why === 'corrupt') this.fail('closed')
@@ -124,6 +126,21 @@ export class PeerConnection {
     }
   }
 
+  /** Pings the peer. Resolves to false if the connection ends, or if no answer arrives within `withinMs`. */
+  probe(withinMs: number): Promise<boolean> {
+    if (this.state !== 'up') return Promise.resolve(false)
+    return new Promise(resolve => {
+      const timer = this.#clock.setTimer(withinMs, () => end(false))
+      const end = (hasAnswered: boolean): void => {
+        timer.cancel()
+        this.#probes.delete(end)
+        resolve(hasAnswered)
+      }
+      this.#probes.add(end)
+      this.#channels.get('liveness')?.ping()
+    })
+  }
+
   /** Restarts the silence timeout after this process was suspended. */
   resetSilence(now: number): void {
     this.#lastReceivedAt = now
@@ -151,6 +168,11 @@ export class PeerConnection {
     this.#openTimer?.cancel()
     this.#earlyFrames = []
     for (const channel of this.#channels.values()) channel.stop()
+    this.#endProbes(false)
+  }
+
+  #endProbes(hasAnswered: boolean): void {
+    for (const end of this.#probes) end(hasAnswered)
   }
 
   #onChannelReady(channel: NetworkChannel): void {

@@ -6,7 +6,7 @@ import { ADMISSION_VERSION, type RejectionReason } from './admission-messages.ts
 
 type ConnectionRejectionCode = Extract<
   ErrorCode,
-  'SECRET_DIFFERS' | 'OTHER_MESH' | 'OTHER_VERSION' | 'TOKEN_REFUSED' | 'UNREACHABLE'
+  'SECRET_DIFFERS' | 'OTHER_MESH' | 'OTHER_VERSION' | 'TOKEN_REFUSED' | 'UNREACHABLE' | 'STORE_ROLLED_BACK'
 >
 
 export interface ConnectionRejection {
@@ -79,6 +79,8 @@ function codeOf(reason: RejectionReason): ConnectionRejectionCode | undefined {
       return 'OTHER_MESH'
     case 'secret':
       return 'SECRET_DIFFERS'
+    case 'node in use':
+      return 'STORE_ROLLED_BACK'
     case 'not ready':
       return undefined
     default:
@@ -98,6 +100,8 @@ function formatRejection({ address, peer, reason, byThem, version, mesh }: Rejec
       return `${what}that node does not belong to the mesh "${mesh}". Check the address, and mesh.name on both nodes`
     case 'secret':
       return `${what}the secrets for the mesh "${mesh}" differ. Start both nodes with the same secret, or join with a token`
+    case 'node in use':
+      return `${what}another running node has the same node key, so the data directory is a copy`
     case 'token expired':
       return `${what}the join token has expired. Run \`carillon token\` on a member to create a new token`
     case 'token used':

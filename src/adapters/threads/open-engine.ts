@@ -3,6 +3,7 @@
 import { DEFAULT_OPTIONS, type EngineOptions, type EnginePorts } from '../../engine/config.ts'
 import { Engine } from '../../engine/engine.ts'
 import { RUN_HISTORY_DEFAULTS } from '../../engine/store/history/options.ts'
+import { needsNewNodeKey } from '../../engine/store/meta.ts'
 import { MESH_KEY } from '../../protocols/membership/persistence.ts'
 import { DATABASE, endpointText, parseAddress } from '../network/addresses.ts'
 import { DatabaseCredentials, FileCredentials } from '../network/credentials.ts'
@@ -152,7 +153,10 @@ async function networkStorageOf({ path, store, shared }: OpenStore): Promise<Net
     const isOfMesh = (await store.get(MESH_KEY)) !== undefined
     return { credentials: new DatabaseCredentials(store, shared), database: shared, isOfMesh }
   }
-  return path === undefined ? {} : { credentials: new FileCredentials(path) }
+  if (path === undefined) return {}
+  const credentials = new FileCredentials(path)
+  if (await needsNewNodeKey(store)) await credentials.renewNodeKey()
+  return { credentials }
 }
 
 function withSlotPorts(mesh: MeshSettings, slot: number | undefined): MeshSettings {

@@ -89,7 +89,8 @@ export class Departure {
 
   /**
    * Stops the node because its disk holds an older copy of the store, which lacks writes that this member acknowledged.
-   * The node rejoins as a new member at its next start.
+   * The node rejoins as a new member at its next start. It also takes a new node key, because the original of the copy may
+   * still be running.
    */
   rolledBack(line: string): void {
     this.#rejoinAtNextStart(line, 'STORE_ROLLED_BACK')
@@ -102,7 +103,7 @@ export class Departure {
   #rejoinAtNextStart(line: string, failWith: 'REMOVED' | 'STORE_ROLLED_BACK' | undefined): string {
     const message = `${line.replace(/\.$/, '')}. Restart this node to rejoin as a new member. The node keeps its tasks.`
     const { failed } = this.#host
-    renewStoreIdAtNextStart(this.#host.store.shared).then(() => {
+    renewStoreIdAtNextStart(this.#host.store.shared, failWith === 'STORE_ROLLED_BACK').then(() => {
       if (failWith !== undefined) failed(new CarillonError(failWith, message))
     }, failed)
     return message

@@ -420,6 +420,7 @@ export class Mesh implements MeshCalls {
    * Records a rejected handshake. If `byThem` is true, `peer` rejected this node. Otherwise, this node rejected `peer`.
    */
   refused(code: string, line: string, byThem: boolean, peer: string): void {
+    if (code === 'STORE_ROLLED_BACK' && byThem) this.membership.rejectedAsClone(peer, line)
     this.#meshRejection.recordRejection(code, line, byThem, peer)
     this.#readiness.recordRejection(code, line, byThem)
     if (this.#meshRejection.exclusionReason !== undefined) this.ranges.replication?.revalidateOwnership()

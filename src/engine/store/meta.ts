@@ -205,9 +205,21 @@ export function actorOps(startIds: Actors, from: number): StoreOp[] {
   return ops
 }
 
-/** Makes the next startup take a new store ID and keep all data. Resolves once the marker is on disk. */
-export function renewStoreIdAtNextStart(store: Pick<Store, 'write'>): Promise<void> {
-  return store.write([{ type: 'put', key: RENEW_STORE_ID_KEY, value: new Uint8Array(0) }], { sync: true })
+/** The value of RENEW_STORE_ID_KEY if the node key must change too. Otherwise the value is empty. */
+const RENEW_NODE_KEY = 1
+
+/**
+ * Makes the next startup take a new store ID and keep all data. With `withNodeKey`, that startup also takes a new node
+ * key. Resolves once the marker is on disk.
+ */
+export function renewStoreIdAtNextStart(store: Pick<Store, 'write'>, withNodeKey = false): Promise<void> {
+  const value = withNodeKey ? Uint8Array.of(RENEW_NODE_KEY) : new Uint8Array(0)
+  return store.write([{ type: 'put', key: RENEW_STORE_ID_KEY, value }], { sync: true })
+}
+
+/** Returns true if this startup needs a new node key. Call it before `registerBoot`, which deletes the marker. */
+export async function needsNewNodeKey(store: Pick<Store, 'get'>): Promise<boolean> {
+  return (await store.get(RENEW_STORE_ID_KEY))?.[0] === RENEW_NODE_KEY
 }
 
 function startIdsOf(actors: ReadonlyMap<string, number>): Actors {

@@ -9,6 +9,7 @@
  * - M3 Only this node increases its own incarnation, which it does to refute a suspicion or to change its addresses.
  *   An update that shows a later boot of this member, or another start of this boot, means that its data was rolled
  *   back.
+ * - M4 A rejected start never reaches other members. Its boot number would stop the original of a cloned disk.
  */
 
 import { InvariantError } from '../../errors.ts'
@@ -152,6 +153,15 @@ export class Members {
     this.roster.merge(this.#ownRecord)
     this.#queueUpdate(this.#ownRecord, false)
     this.#viewChanged()
+  }
+
+  /**
+   * Deletes this member's record from the disk, and calls `then` once that is synced. The node's next member would
+   * otherwise gossip the record of this rejected start (invariant M4).
+   */
+  discardOwnRecord(then: () => void): void {
+    this.#deps.disk.putMember(this.#ownRecord.store, { record: undefined, memory: undefined, removed: false })
+    this.#deps.disk.commit(then)
   }
 
   /** Announces this member's addresses if they have changed. */

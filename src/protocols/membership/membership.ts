@@ -264,6 +264,17 @@ export class Membership {
     if (record !== undefined) this.#handshake?.reject(node, record, 'NOT_ADMITTED', reason)
   }
 
+  /**
+   * Handles a node's report that another running process has this node's key. Only a member of this mesh is believed. A
+   * store that supports failover ignores the report, because its previous holder stops when it misses the lease.
+   */
+  rejectedAsClone(node: string, reason: string): void {
+    if (this.#state !== 'running' || this.#options.isAdoptable === true) return
+    const isMember = [...this.#loadedMembers().roster.membersOfNode(node)].length > 0
+    if (isMember || this.#mesh === undefined)
+      this.#runOrFail(() => this.#exclude('STORE_ROLLED_BACK', reason))
+  }
+
   #onConnected(node: string, address: string | undefined): void {
     const now = this.#now()
     const peer = this.#peers.connected(node, address, now)
@@ -493,7 +504,8 @@ export class Membership {
     this.#admitted = false
     this.#bootstrapper = undefined
     this.#onViewChanged()
-    if (code === 'STORE_ROLLED_BACK') this.#hostNotifier.later(host => host.rolledBack(reason))
+    if (code === 'STORE_ROLLED_BACK')
+      this.#loadedMembers().discardOwnRecord(() => this.#hostNotifier.later(host => host.rolledBack(reason)))
     else if (!this.#leaving) this.#hostNotifier.refused(code, reason)
   }
 

@@ -147,6 +147,19 @@ describe('boots', () => {
     expect(restarted('wiped')).toEqual([])
   })
 
+  test('lets only the rejected node forget the boot of its rejected start', () => {
+    const forgets = (rejectedNode: number) =>
+      judged(bootCounterChecker, history => {
+        history.starts.push(start(0, 'a', 3, 0))
+        sees(history, 20, 0, view('1', ['a', 3, 'live']))
+        history.rejections.push({ at: 25, node: rejectedNode, store: 'a' as StoreId, code: 'ROLLED_BACK' })
+        history.starts.push(start(0, 'b', 4, 30))
+        sees(history, 40, 0, view('2', ['a', 2, 'away']))
+      })
+    expect(forgets(0)).toEqual([])
+    expect(forgets(1)).toHaveLength(1)
+  })
+
   test('exempts only a node that died before its view was persisted', () => {
     const ended = (at: number, fault?: 'disk-full' | 'busy-machine') =>
       judged(bootCounterChecker, history => {
