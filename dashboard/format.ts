@@ -3,6 +3,7 @@
 import cronstrue from 'cronstrue'
 import { formatDuration } from '../src/cli/texts.ts'
 import { meshNamer, nodeNamer } from '../src/lib/text.ts'
+import { hostReportOf, hostSummary } from '../src/model/task/host-report.ts'
 import { jitterText } from '../src/model/task/schedule/auto-jitter.ts'
 import { exceptionsText } from '../src/model/task/schedule/calendars/exceptions-text.ts'
 import { formatExactDuration } from '../src/model/task/schedule/duration.ts'
@@ -146,5 +147,8 @@ export function resultText({
   readonly error?: { readonly message: string } | undefined
   readonly result?: unknown
 }): string {
-  return error?.message ?? (result == null ? '' : shortJson(result, 120))
+  if (error !== undefined) return error.message
+  const report = hostReportOf({ result })
+  if (report !== undefined) return hostSummary(report)
+  return result == null ? '' : shortJson(result, 120)
 }

@@ -1,5 +1,6 @@
 /** Describes the outcome of a run and its causes in plain sentences. */
 
+import { hostReportOf, hostSummary } from '../src/model/task/host-report.ts'
 import { PRECISION_MS } from '../src/model/task/policy.ts'
 import type { AttemptView, Explanation, RunView, TaskView } from '../src/model/task/views.ts'
 import {
@@ -29,6 +30,8 @@ export function describeRun(run: RunView, task: TaskView | null, now: number): s
   }
   const lasted = startedAt === null || endedAt === null ? '' : ` after ${formatDuration(endedAt - startedAt)}`
   const max = (task?.handlerDefaults?.retry ?? task?.policy.retry)?.max
+  const report = hostReportOf(run)
+  if (report !== undefined) return `${call}The run ended${lasted}. ${toSentence(hostSummary(report))}`
   switch (state) {
     case 'completed':
       return `${call}${began()} and completed${lasted}.${attempt > 1 ? ` ${pluralize(attempt - 1, 'earlier attempt')} failed.` : ''}`

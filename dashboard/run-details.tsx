@@ -5,12 +5,14 @@
 
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
+import { hostReportOf } from '../src/model/task/host-report.ts'
 import { isRunEnd } from '../src/model/task/states.ts'
 import type { RunView, TaskView } from '../src/model/task/views.ts'
 import type { MeshEvent } from '../src/model/wire/events.ts'
 import { AttemptsTimeline } from './attempts.tsx'
 import { EditPayloadDialog } from './edit-payload-dialog.tsx'
 import { dateText, timeWithSecondsText } from './format.ts'
+import { HostResults } from './host-results.tsx'
 import { OutcomeIcon } from './marks.tsx'
 import { useLoaded, useMesh } from './mesh.ts'
 import { outcomeOf } from './outcomes.ts'
@@ -51,6 +53,7 @@ export function RunDetails({
   const isCurrent = explanation?.run?.state === state
   const isTwice = explanation?.reasons.some(({ code }) => code === 'ran-twice') === true
   const outcome = isTwice && state === 'completed' ? 'twice' : outcomeOf(run, task?.policy.precision)
+  const report = hostReportOf(run)
   const hasFailed = state === 'failed' || state === 'unknown'
   return (
     <section aria-labelledby="run">
@@ -67,7 +70,7 @@ export function RunDetails({
         {explanation !== undefined && explanation.attempts.length > 1 && (
           <AttemptsTimeline at={scheduledAt} attempts={explanation.attempts} now={now} />
         )}
-        {hasFailed && <RetryButtons run={run} task={task} again={again} />}
+        {hasFailed && report === undefined && <RetryButtons run={run} task={task} again={again} />}
         {isOpen && (
           <p class="acts">
             {run.held !== undefined && (
@@ -85,7 +88,8 @@ export function RunDetails({
             </CallButton>
           </p>
         )}
-        {(steps.length > 0 || run.children !== undefined) && (
+        {report !== undefined && <HostResults report={report} now={now} />}
+        {report === undefined && (steps.length > 0 || run.children !== undefined) && (
           <>
             <h3>Steps</h3>
             <Steps run={run} now={now} />
@@ -104,8 +108,10 @@ export function RunDetails({
             </pre>
           </>
         )}
-        {result !== undefined && result !== null && <TitledJson title="Result" value={result} />}
-        {error !== undefined && state !== 'skipped' && state !== 'missed' && (
+        {report === undefined && result !== undefined && result !== null && (
+          <TitledJson title="Result" value={result} />
+        )}
+        {report === undefined && error !== undefined && state !== 'skipped' && state !== 'missed' && (
           <>
             <h3>Error</h3>
             <pre>

@@ -3,6 +3,7 @@
 import type { JSX } from 'preact'
 import { useEffect, useMemo, useState } from 'preact/hooks'
 import { doneByText } from '../src/model/task/done-by.ts'
+import { placementText } from '../src/model/task/fan-out.ts'
 import { isPendingOneShot } from '../src/model/task/pending.ts'
 import type { RunView, TaskView } from '../src/model/task/views.ts'
 import { awaitedIds, isDependencySchedule } from '../src/model/task/when.ts'
@@ -449,6 +450,12 @@ function Settings({ task, now }: { task: TaskView; now: number }): JSX.Element {
         </dd>
         <dt>schedule</dt>
         <dd>{scheduleText(schedule, now)}</dd>
+        {placementText(policy) !== '' && (
+          <>
+            <dt>runs on</dt>
+            <dd>{placementText(policy)}</dd>
+          </>
+        )}
         <dt>retries</dt>
         <dd>{retries}</dd>
         <dt>timeout</dt>

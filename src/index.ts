@@ -108,6 +108,7 @@ export {
 } from './model/task/crontab/parse.ts'
 export type { FreezeProgress, FreezeView, Thawed } from './model/task/freeze.ts'
 export type { HandlerDefaults } from './model/task/handler-defaults.ts'
+export type { HostReport, HostResult } from './model/task/host-report.ts'
 export type { Meta, MetaOptions } from './model/task/meta.ts'
 export type { AnyTaskOptions } from './model/task/options/options.ts'
 export type { RunHistory, RunsFilter } from './model/task/options/run-filter.ts'

@@ -19,7 +19,7 @@ import { invalid } from '../model/task/options/schema.ts'
 import { checkName, type TaskDefaults } from '../model/task/options/validate.ts'
 import type { Profile } from '../model/task/policy.ts'
 import { type Origin, TENANT_BYTES_MAX } from '../model/task/policy-text.ts'
-import { isBulkHandler } from '../model/task/record-kind.ts'
+import { isBuiltInQueue, isBulkHandler } from '../model/task/record-kind.ts'
 import { type OccurrenceSpec, occurrences } from '../model/task/schedule/recurrence.ts'
 import type { TaskView } from '../model/task/views.ts'
 import { APP_PREFIX, type AuditPage } from '../model/wire/audit.ts'
@@ -49,12 +49,15 @@ import type {
 import { checkedFilter } from './contracts/event-filter.ts'
 import { EngineLink } from './engine-link.ts'
 import { EventFeed } from './events.ts'
+import type { FanOutParts } from './fan-out/plan.ts'
+import { FanOutWorkflow } from './fan-out/workflow.ts'
 import { ChildDefinitions, createTaskDefaults } from './handlers/child-definitions.ts'
 import { attachHandlerOptions, type HandlerOptions, handlerOptionsOf } from './handlers/define-handler.ts'
 import { getHandlerPlacement, handlerAt } from './handlers/handler-at.ts'
 import { HandlerRegistry } from './handlers/handler-registry.ts'
-import type { Middleware } from './handlers/handler-types.ts'
+import type { Middleware, Run } from './handlers/handler-types.ts'
 import type { AnyHandler } from './handlers/inline-executor.ts'
+import { InlineExecutor } from './handlers/inline-executor.ts'
 import type { ContainerOptions, HandlerAtOptions } from './handlers/placement-options.ts'
 import { Permits } from './limits/permits.ts'
 import { pauseQueue, resumeQueue } from './limits/queue-controls.ts'
@@ -123,6 +126,8 @@ export interface BaseClientOptions {
 }
 
 const WORKER_FLOW_CONTROL_WINDOW = 4000
+/** Independent of the `concurrency` option, which is meant for the application's handlers. */
+const FAN_OUT_CONCURRENCY = 100
 const PENDING_CALLS_MAX = 200_000
 const DEFAULT_CLOSE_GRACE_MS = 10_000
 
@@ -161,6 +166,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
    */
   readonly handlersReady: Promise<void> | undefined
   readonly #thread: Thread
+  readonly #clock: WorkerClock
   readonly #scheduling: Scheduling
   readonly #kind: ClientKind
   readonly #sender: CallSender
@@ -198,6 +204,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     this.#sender = sender
     this.#kind = kind
     this.#thread = parts.thread
+    this.#clock = clock
     this.ended = new Promise<void>((resolve, reject) => {
       this.#closedResolvers = { resolve, reject }
     })
@@ -521,11 +528,23 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     void this.closeExtensions()
   }
 
+  /** A node registers the built-in handlers on demand, so that they cost nothing until they are used. They bypass middleware. */
+  #serveBuiltInQueue(queue: string): void {
+    if (isBulkHandler(queue)) return this.bulk.serve()
+    if (this.#worker.has(queue)) return
+    const parts: FanOutParts = {
+      client: this,
+      clock: this.#clock,
+      connectedHosts: (selector, signal) => this.#scheduling.connectedHosts(selector, signal),
+    }
+    const executor = new InlineExecutor(run => new FanOutWorkflow(parts, run as Run).run())
+    this.#worker.add(queue, executor, FAN_OUT_CONCURRENCY)
+  }
+
   #onEvent(event: EngineEvent): void {
-    if (isBulkHandler(handlerNameOf(event) ?? '')) {
-      // A node registers this handler on demand, so that bulk operations cost nothing until they are used.
+    if (isBuiltInQueue(handlerNameOf(event) ?? '')) {
       if (event.type === 'no-worker' && this.#kind.what === 'node' && this.#closing === undefined)
-        this.bulk.serve()
+        this.#serveBuiltInQueue(event.name)
       return
     }
     if (event.type === 'stopped' && event.error !== null && this.#closing === undefined) {

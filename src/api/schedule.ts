@@ -9,6 +9,7 @@ import { inParallel } from '../lib/in-parallel.ts'
 import { nodeText } from '../lib/text.ts'
 import { backoffMs, sleep } from '../lib/try-again.ts'
 import type { DefinitionInput } from '../model/task/definition.ts'
+import { hashText } from '../model/task/derived-ids.ts'
 import type { MetaOptions } from '../model/task/meta.ts'
 import { isExported } from '../model/task/options/export.ts'
 import type { AnyTaskOptions, CommandOptions } from '../model/task/options/options.ts'
@@ -17,11 +18,13 @@ import { defineTask, type TaskDefaults } from '../model/task/options/validate.ts
 import { type Origin, queueNameOf } from '../model/task/policy-text.ts'
 import { hasScheduleEnded, recurrenceOf } from '../model/task/schedule/recurrence.ts'
 import { hasPendingRuns, type StatusView, type TaskView } from '../model/task/views.ts'
+import type { CallResponses } from '../model/wire/calls.ts'
 import type { Clock } from '../ports/clock.ts'
 import { type Change, isCoalesced, taskChange } from './audit-changes.ts'
 import { checkedCallOptions } from './call-options.ts'
 import { type EngineCalls, pendingMemoryOf, type ScheduleOutcome, type ScheduleOutcomes } from './calls.ts'
 import type { ScheduledBody } from './contracts/common-calls.ts'
+import type { HostSelector } from './fan-out/plan.ts'
 import type { HandlerRegistry } from './handlers/handler-registry.ts'
 import { runOutcomeError } from './handlers/run-errors.ts'
 import { tracing } from './handlers/tracing.ts'
@@ -100,26 +103,43 @@ export class Scheduling {
 
   async broadcast(task: AnyTaskOptions, options?: ChangeOptions): Promise<Task<never>[]> {
     const { signal, requestId } = checkedChangeOptions(options)
+    if (task?.on !== undefined)
+      throw invalid(
+        'on',
+        task.on,
+        'this option to be omitted in a broadcast. Pass the task to schedule() instead',
+      )
+    const isRecurring = (task?.every ?? task?.cron ?? task?.rrule) !== undefined
     const named = (['id', 'key'] as const).find(field => task?.[field] !== undefined)
-    if (named !== undefined)
+    if (named !== undefined && !isRecurring)
       throw invalid(
         named,
         task[named],
-        'id and key to be omitted in a broadcast, because each process gets its own task',
+        'id and key to be omitted in a one-off broadcast, because each process gets its own task',
       )
     // Validate the task even if no process has the handler.
     this.#buildDefinitions([task], {}, () => '')
     await this.#parts.readinessGate.readyForCall(signal)
-    const { processes = [], handlers } = await this.#statusFromAllNodes(signal)
-    const wanted = queueNameOf(task.name, task.label)
-    const targets = processes.filter(each => each.handlers.includes(wanted))
-    if (targets.length === 0 && handlers.includes(task.name))
+    const status = await this.#statusFromAllNodes(signal)
+    const targets = processLabelsOf(status, task)
+    if (targets.length === 0 && status.handlers.includes(task.name))
       throw invalid(
         'name',
         task.name,
         'a handler that accepts broadcasts. Register the handler with broadcast: true',
       )
-    const each = targets.map(({ label }) =>
+    if (isRecurring) {
+      // The same call at the next startup must find this task, instead of adding another.
+      const id = `broadcast-${hashText(JSON.stringify({ ...task, meta: undefined })).slice(0, 16)}`
+      try {
+        const recurring: AnyTaskOptions = { ...task, ...(named === undefined && { id }), on: 'broadcast' }
+        return [await this.#scheduleOne(recurring, { signal, requestId })] as Task<never>[]
+      } catch (error) {
+        // During a rolling upgrade, each process gets its own task, as in earlier releases.
+        if (!isCarillonError(error, 'CONFLICT') || error.field !== 'on' || named !== undefined) throw error
+      }
+    }
+    const each = targets.map(label =>
       this.#scheduleOne(
         { ...task, label, startWithin: task.startWithin ?? BROADCAST_START_DEADLINE },
         { signal, requestId: requestId && `${requestId} ${label}` },
@@ -127,6 +147,18 @@ export class Scheduling {
     )
     // The public signature supplies the result type.
     return (await Promise.all(each)) as Task<never>[]
+  }
+
+  /** Lists the connected hosts that a task with the `on` option selects. For a broadcast, each process counts as a host. */
+  async connectedHosts(
+    { on, name, label }: HostSelector,
+    signal: AbortSignal,
+  ): Promise<CallResponses['hosts']> {
+    if (on === 'all') return this.#parts.engineCalls.call({ method: 'hosts', name, label }, signal)
+    return {
+      hosts: processLabelsOf(await this.#statusFromAllNodes(signal), { name, label }),
+      isComplete: true,
+    }
   }
 
   /** Returns a status that includes a report from every live node, retrying while a node is too busy to respond. */
@@ -411,6 +443,15 @@ export class Scheduling {
     const task = new ScheduledTask(input, answer ?? 'created', copies, this.#parts.engineCalls)
     return ended === true ? Object.assign(task, { ended }) : task
   }
+}
+
+/** Returns the labels of the processes that a broadcast reaches. */
+function processLabelsOf(
+  { processes = [] }: StatusView,
+  task: Pick<AnyTaskOptions, 'name' | 'label'>,
+): string[] {
+  const wanted = queueNameOf(task.name, task.label)
+  return processes.filter(({ handlers }) => handlers.includes(wanted)).map(({ label }) => label)
 }
 
 /** A shorter payload takes less memory than the copy of the definition that would release it. */

@@ -3,8 +3,10 @@
  * are allowed but untyped. These types must not refer to types from dependencies.
  */
 
+import type { HostReport } from '../model/task/host-report.ts'
 import type { LimitOptions } from '../model/task/limits.ts'
 import type { CommandOptions } from '../model/task/options/options.ts'
+import type { Policy } from '../model/task/policy.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import type { DrainView } from '../model/task/views.ts'
 import type { Dependencies } from '../model/task/when.ts'
@@ -226,10 +228,10 @@ export interface Node<H = NoHandlers> extends CommonCalls {
    * await node.schedule({ id: 'weekly', name: 'report', cron: '0 9 * * 1', tz: 'Europe/Paris' })
    * ```
    */
-  schedule<const Name extends string, Payload = unknown>(
-    task: GivenTask<H, Name, Payload>,
+  schedule<const Name extends string, Payload = unknown, On extends Policy['on'] = undefined>(
+    task: GivenTask<H, Name, Payload> & { readonly on?: On },
     options?: ScheduleOptions,
-  ): Promise<Task<ResultOf<H, Name>>>
+  ): Promise<Task<undefined extends On ? ResultOf<H, Name> : HostReport>>
   /**
    * Schedules a shell command. The node that runs the command must allow it with the `commands` option.
    * @example
@@ -262,7 +264,9 @@ export interface Node<H = NoHandlers> extends CommonCalls {
    * Runs a task once in every process that registered the handler with `broadcast: true`. Returns one task
    * handle per process. If the task has a `label`, only processes with that label are included.
    *
-   * The task cannot have an `id` or a `key`. If a process exits before starting its run, that run is marked
+   * A recurring task is scheduled once, with `on: 'broadcast'`, so it also reaches processes that start later.
+   *
+   * A one-off task cannot have an `id` or a `key`. If a process exits before starting its run, that run is marked
    * as missed after `startWithin` (1 minute by default). Broadcasts support up to 33 nodes.
    * @example
    * ```ts

@@ -1,12 +1,14 @@
 /** Waits for runs to finish, formats their outcomes and draws progress bars. */
 
 import { printable } from '../lib/text.ts'
+import { type HostReport, type HostResult, hostReportOf, hostSummary } from '../model/task/host-report.ts'
 import type { RunView } from '../model/task/views.ts'
 import { EXIT } from './arguments.ts'
 import type { CommandContext, Style } from './context.ts'
 import type { Flags } from './flags.ts'
 import type { RemoteNode } from './remote.ts'
-import { formatDuration } from './texts.ts'
+import { tableLines } from './table.ts'
+import { formatDuration, wallClockText } from './texts.ts'
 
 const LONG_POLL_MS = 20_000
 const POLL_PAUSE_MS = 50
@@ -57,7 +59,8 @@ async function printOutcome(context: CommandContext, run: RunView): Promise<void
     run.startedAt === null || run.endedAt === null ? '' : ` in ${formatDuration(run.endedAt - run.startedAt)}`
   const attempts = run.attempt > 1 ? `, ${run.attempt} attempts` : ''
   await context.print(`${paintState(context, run.state)}${took}${attempts}`)
-  const output = outputOf(run)
+  const report = hostReportOf(run)
+  const output = report === undefined ? outputOf(run) : hostLines(context, report).join('\n')
   if (output !== '') await context.print(output)
 }
 
@@ -98,10 +101,43 @@ export function shortJson(value: unknown, lengthMax: number): string {
 /** The result, progress or error of a run, in a few words. */
 export function outcomeText(run: RunView, lengthMax = 200): string {
   if (run.error !== undefined) return printable(run.error.message.slice(0, lengthMax))
-  const { stdout } = (run.result ?? {}) as { stdout?: unknown }
-  if (typeof stdout === 'string') return printable(stdout.trim().split('\n').join(' | ').slice(0, lengthMax))
-  if (run.result !== undefined) return shortJson(run.result, lengthMax)
+  const report = hostReportOf(run)
+  if (report !== undefined) return printable(hostSummary(report).slice(0, lengthMax))
+  if (run.result !== undefined) return resultText(run.result, lengthMax)
   return run.progress === undefined ? '' : `progress ${shortJson(run.progress, lengthMax)}`
+}
+
+/** The output of a command, or any other result as JSON, on one line. */
+export function resultText(result: unknown, lengthMax = 200): string {
+  const { stdout } = (result ?? {}) as { stdout?: unknown }
+  if (typeof stdout === 'string') return printable(stdout.trim().split('\n').join(' | ').slice(0, lengthMax))
+  return shortJson(result, lengthMax)
+}
+
+const HOST_COLUMNS = [
+  { title: 'HOST', least: 8 },
+  { title: 'STATE', least: 9 },
+  { title: 'TASK', yields: 2, least: 16 },
+  { title: 'OUTCOME', yields: 1, least: 10 },
+]
+
+/** Formats the outcome per host of a run with the `on` option. */
+export function hostLines(context: CommandContext, report: HostReport): string[] {
+  const rows = report.hosts.map(each => [
+    printable(each.host),
+    each.state,
+    printable(each.task ?? ''),
+    hostOutcomeText(context, each),
+  ])
+  const lines = tableLines(HOST_COLUMNS, rows, context.width, (text, column, row) =>
+    row < 0 ? context.paint('bold', text) : column === 1 ? paintState(context, rows[row]![1]!, text) : text,
+  )
+  return report.omittedHosts === undefined ? lines : [...lines, printable(hostSummary(report))]
+}
+
+function hostOutcomeText({ zone }: CommandContext, { result, error, absentSince }: HostResult): string {
+  if (absentSince !== undefined) return `since ${wallClockText(absentSince, zone)}`
+  return error === undefined ? resultText(result) : printable(error)
 }
 
 const STYLE_BY_STATE: Readonly<Record<string, Style>> = {
@@ -114,6 +150,7 @@ const STYLE_BY_STATE: Readonly<Record<string, Style>> = {
   done: 'green',
   retrying: 'yellow',
   missed: 'yellow',
+  absent: 'yellow',
   skipped: 'yellow',
   cancelled: 'yellow',
   failed: 'red',

@@ -90,6 +90,16 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
       schedule: { everyMs: 6 * HOUR, anchor: Date.UTC(2040, 0, 1, 1), start: START_AT, jitterMs: 30_000 },
     },
   },
+  'every host': {
+    options: { ...COMMON.options, id: 'fleet', every: '6h', start: START, on: 'all' },
+    args: [...COMMON.args, ...words(`--id fleet --every 6h --start ${START} --on all`)],
+    view: { ...COMMON.view, policy: { ...COMMON.view.policy, on: 'all' } },
+  },
+  'every host, at most once': {
+    options: { name: 'job', at: START, guarantee: 'at-most-once', on: 'all', label: 'node:web-1' },
+    args: words(`job --at ${START} --guarantee at-most-once --on all --label node:web-1`),
+    view: { policy: { guarantee: 'at-most-once', on: 'all', label: 'node:web-1' } },
+  },
   'local time': {
     options: {
       name: 'job',

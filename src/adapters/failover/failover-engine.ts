@@ -10,7 +10,7 @@ import type { Engine } from '../../engine/engine.ts'
 import { concernsRuns } from '../../engine/events/event-types.ts'
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { dataLossText } from '../../model/task/lost-changes.ts'
-import { isBulkHandler } from '../../model/task/record-kind.ts'
+import { isBuiltInQueue } from '../../model/task/record-kind.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { ViewMember } from '../../protocols/membership/view.ts'
 import { openAlerts } from '../alerts/open-alerts.ts'
@@ -63,8 +63,8 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
     opened = await openEngine({ ...data, mesh, repair: false }, open, clock, { isStandIn: true })
     opened.engine.events.subscribe({
       read: event => {
-        const needsBulkHandler = event.type === 'no-worker' && isBulkHandler(event.name)
-        if (concernsRuns(event) || needsBulkHandler) host.engine.relayEvent(event)
+        const needsBuiltInHandler = event.type === 'no-worker' && isBuiltInQueue(event.name)
+        if (concernsRuns(event) || needsBuiltInHandler) host.engine.relayEvent(event)
       },
       get wantsRuns() {
         return host.engine.wantsRuns

@@ -3,6 +3,7 @@
 import { shareIdentity } from '../../class-identity.ts'
 import { CarillonError } from '../../errors.ts'
 import { truncateMiddle } from '../../lib/text.ts'
+import { type HostReport, hostReportOf } from '../../model/task/host-report.ts'
 import type { RunView } from '../../model/task/views.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { copyValue, isError, propertyOf } from './error-properties.ts'
@@ -22,6 +23,17 @@ export class NonRetryableError extends Error {
   readonly retryable = false
 }
 shareIdentity(NonRetryableError, 'NonRetryableError')
+
+/** Fails a run of a task with the `on` option. The report is stored with the error. */
+export class HostsFailedError extends NonRetryableError {
+  override readonly name: string = 'HostsFailedError'
+  readonly report: HostReport
+
+  constructor(message: string, report: HostReport) {
+    super(message)
+    this.report = report
+  }
+}
 
 /** Thrown if an external service may have executed an at-most-once run but did not report the outcome. */
 export class OutcomeUnknownError extends Error {
@@ -62,6 +74,7 @@ export function serializeThrown(error: unknown): WireError {
     const code = propertyOf(error, 'code')
     const summary = { ...summaryOf(error), ...(Number.isFinite(code) && { numericCode: code as number }) }
     if (!isError(error)) return summary
+    if (error instanceof HostsFailedError) return { ...summary, ...error.report }
     const { stdout, stderr } = error as { stdout?: unknown; stderr?: unknown }
     const causes = causesOf(error)
     return {
@@ -183,6 +196,12 @@ export function rebuildHandlerError(error: WireError): Error {
       : new ErrorClass(message, cause && { cause: rebuildHandlerError({ ...cause, causes: deeper }) })
   rebuilt.name = name
   if (stack !== undefined) rebuilt.stack = stack
-  const more = Object.entries({ code: numericCode ?? code, status, stdout, stderr })
+  const more = Object.entries({
+    code: numericCode ?? code,
+    status,
+    stdout,
+    stderr,
+    hosts: hostReportOf({ error })?.hosts,
+  })
   return Object.assign(rebuilt, Object.fromEntries(more.filter(([, value]) => value !== undefined)))
 }

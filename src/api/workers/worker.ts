@@ -13,7 +13,9 @@ import { inEmptyContext } from '../../adapters/system/async-context.ts'
 import { type ByteReader, ByteWriter, utf8Of } from '../../lib/bytes.ts'
 import { Deque } from '../../lib/deque.ts'
 import { HandleMap } from '../../lib/fast-maps.ts'
+import { isFanOutQueue } from '../../model/task/fan-out.ts'
 import type { HandlerDefaults } from '../../model/task/handler-defaults.ts'
+import { isHostQueue } from '../../model/task/hosts.ts'
 import { type HandlerLimit, LIMITS_WITHOUT_HANDLER } from '../../model/task/limits.ts'
 import { processLabel, queueNameOf } from '../../model/task/policy-text.ts'
 import { STEP_BYTES_MAX } from '../../model/task/steps/entries.ts'
@@ -158,11 +160,11 @@ export class Worker implements LinkUser, ExecutorHost {
         suspend: run => this.ended(run, 'waiting', undefined, true),
         failed: (run, error, isRetryable) => this.ended(run, isRetryable ? 'failed' : 'fatal', error, true),
         // During a shutdown, workflow runs move to another process between steps. At-most-once runs stay, because
-        // resuming would repeat their code outside of steps. Broadcast runs stay because they target this process.
+        // resuming would repeat their code outside of steps. Runs that target this process or its host stay too.
         handsOver: (run, isRequested) =>
           (this.#isHandingOverWorkflows || isRequested) &&
           run.message.isOnce !== true &&
-          !this.#isBroadcast(run),
+          !this.#isPinned(run),
         warn: line => this.onWarning?.(line),
         random: () => ports.random.float(),
         defer: callback => ports.clock.defer(callback),
@@ -206,7 +208,8 @@ export class Worker implements LinkUser, ExecutorHost {
         pendingPauses: 0,
       }
       this.#handlers.push(handler)
-      for (const label of new Set([undefined, ...(this.#options.labels ?? [])]))
+      const labels = isFanOutQueue(name) ? [] : (this.#options.labels ?? [])
+      for (const label of new Set([undefined, ...labels]))
         this.#queues.push({ name: queueNameOf(name, label), handler })
       this.#handlersByName.set(name, handler)
     }
@@ -214,6 +217,10 @@ export class Worker implements LinkUser, ExecutorHost {
     if (hasBroadcasts && !this.#queues.some(each => each.name === own))
       this.#queues.push({ name: own, handler: this.#handlersByName.get(name) as HandlerState })
     this.announce()
+  }
+
+  has(name: string): boolean {
+    return this.#handlersByName.has(name)
   }
 
   /** Sets a handler's mesh-wide limit, which is sent in the next hello message. */
@@ -273,9 +280,10 @@ export class Worker implements LinkUser, ExecutorHost {
     return this.#isHandingOverWorkflows
   }
 
-  /** Returns true for a broadcast run, which no other process could continue. */
-  #isBroadcast({ name, message }: HandlerRun): boolean {
-    return this.#queues[message.handler]?.name === queueNameOf(name, processLabel(this.#options.worker))
+  /** Returns true for a run that targets this process or its host, so that other workers cannot continue it. */
+  #isPinned({ name, message }: HandlerRun): boolean {
+    const queue = this.#queues[message.handler]?.name ?? name
+    return isHostQueue(queue) || queue === queueNameOf(name, processLabel(this.#options.worker))
   }
 
   /** Resolves once this worker has no running or prefetched runs. */

@@ -2,12 +2,21 @@
 
 import { meshNamer, type NodeNamer, nodeNamer, printable } from '../../lib/text.ts'
 import { doneByText } from '../../model/task/done-by.ts'
+import { placementText } from '../../model/task/fan-out.ts'
+import { hostReportOf } from '../../model/task/host-report.ts'
 import type { LastRun, RunView, TaskView } from '../../model/task/views.ts'
 import { isDependencySchedule } from '../../model/task/when.ts'
 import { CliError, EXIT } from '../arguments.ts'
 import { type CommandContext, toCliFailure } from '../context.ts'
 import { findNode } from '../find-node.ts'
-import { commandOutputLines, errorOutputLines, outcomeText, paintState, shortJson } from '../progress.ts'
+import {
+  commandOutputLines,
+  errorOutputLines,
+  hostLines,
+  outcomeText,
+  paintState,
+  shortJson,
+} from '../progress.ts'
 import type { RemoteNode } from '../remote.ts'
 import { displayState } from '../states.ts'
 import { tableLines } from '../table.ts'
@@ -42,7 +51,9 @@ export async function show(context: CommandContext, [given = '']: readonly strin
     for (const line of runLines(context, others)) await context.print(line)
   }
   for (const run of selectRunsForSteps(id, task, runs))
-    for (const line of stepLines(context, run, task)) await context.print(line)
+    if (hostReportOf(run) === undefined)
+      for (const line of stepLines(context, run, task)) await context.print(line)
+  await printLatestHostReport(context, runs)
   const failed = runs.find(run => run.error !== undefined)
   if (failed?.error !== undefined) {
     const { name, message, stack } = failed.error
@@ -82,6 +93,16 @@ export async function steps(context: CommandContext, [given = '']: readonly stri
       await context.print(line)
   }
   return EXIT.done
+}
+
+async function printLatestHostReport(context: CommandContext, runs: readonly RunView[]): Promise<void> {
+  for (const run of runs) {
+    const report = hostReportOf(run)
+    if (report === undefined) continue
+    await context.print(`\n${context.paint('bold', 'hosts')} (${run.id})`)
+    for (const line of hostLines(context, report)) await context.print(line)
+    return
+  }
 }
 
 async function printCommandOutput(
@@ -152,6 +173,7 @@ function taskLines(context: CommandContext, task: TaskView): string[] {
     ['', limits],
     ['occurrences', String(task.occurrences)],
     ['guarantee', `${policy.guarantee}, precision ${policy.precision}, priority ${policy.priority}`],
+    ['runs on', placementText(policy)],
     ['tenant', printable(task.tenant ?? '')],
     ['meta', task.meta === undefined ? '' : printable(JSON.stringify(task.meta))],
     ['retry', retryText],

@@ -5,6 +5,7 @@
 
 import { isDeepStrictEqual } from 'node:util'
 import type { DefinitionInput } from '../../model/task/definition.ts'
+import { fromStoredPolicy } from '../../model/task/fan-out.ts'
 import { metaField } from '../../model/task/meta.ts'
 import { toExportedTask } from '../../model/task/options/export.ts'
 import { DEFAULT_POLICY, type Policy } from '../../model/task/policy.ts'
@@ -119,7 +120,7 @@ function viewOf({ definition, options }: DeclaredTask): TaskView {
   return {
     ...{ id, name, state: 'scheduled', schedule, tenant: options.tenant },
     ...metaField(definition.meta),
-    policy: { ...DEFAULT_POLICY, ...policy },
+    policy: fromStoredPolicy({ ...DEFAULT_POLICY, ...policy }),
     payload: payload === undefined ? undefined : JSON.parse(payload),
     ...{ createdAt: madeAt, nextAt: null, lastAt: null, occurrences: 0, open: [] },
   }

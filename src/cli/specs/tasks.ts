@@ -141,6 +141,10 @@ preserved. Check the result with \`carillon preview\`.`,
       taskFlag('--in-order', "run this tenant's tasks for the handler one at a time, in order (FIFO)"),
       taskFlag('--label <label>', 'run only on nodes with this label or name'),
       taskFlag(
+        '--on <hosts>',
+        'all runs the task on every host that matches --label, and broadcast in every process',
+      ),
+      taskFlag(
         '--start-within <duration>',
         'mark a run as missed if it has not started this long after it was due',
       ),

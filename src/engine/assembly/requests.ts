@@ -96,7 +96,7 @@ export class Requests {
       order: this.#order,
       refusal: () => this.#engine.writeRefusal,
       queueRefusal: ({ name, tenant }) => limits.rejectionOf(name, tenant, waitingOf),
-      hasOutdatedNode: () => this.#engine.mesh?.hasMemberWithout('task-conditions') === true,
+      hasMemberWithout: capability => this.#engine.mesh?.hasMemberWithout(capability) === true,
       stampOf: definition => orderedTasks.stampOf(definition),
     })
   }
@@ -109,6 +109,7 @@ export class Requests {
       lifecycle,
       freeze,
       running,
+      workers: () => engine.execution.dispatcher.workers,
       order: this.#order,
       refusal: () => engine.writeRefusal,
       inbox: this.inbox,

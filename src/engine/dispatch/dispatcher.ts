@@ -8,6 +8,7 @@
 
 import { InvariantError } from '../../errors.ts'
 import type { ByteWriter } from '../../lib/bytes.ts'
+import { isFanOutQueue } from '../../model/task/fan-out.ts'
 import { isHostQueue } from '../../model/task/hosts.ts'
 import { EQUAL_WEIGHTS, type PayloadWeigher } from '../../model/task/payload-weight.ts'
 import { handlerOf, processLabelIn } from '../../model/task/policy-text.ts'
@@ -49,7 +50,7 @@ export interface DispatcherOptions {
 
 type DispatchLimits = Pick<
   Limits,
-  'setLimit' | 'has' | 'needsCosts' | 'admit' | 'take' | 'takeRunning' | 'queuePauses'
+  'setLimit' | 'has' | 'needsCosts' | 'admit' | 'admitUnlessPaused' | 'take' | 'takeRunning' | 'queuePauses'
 >
 
 interface DispatcherParts<R extends DueRun> {
@@ -448,7 +449,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     const { limits } = this.#parts
     const handler = handlerOf(run.name)
     this.#attempts.adopt(run)
-    if (!run.isForwarded && limits?.has(handler) === true)
+    if (!run.isForwarded && limits !== undefined && this.#isLimited(run.name))
       this.#attempts.holdPermit(run.handle, limits.takeRunning(handler, run.tenant ?? ''))
     via.resumeAttempt(run, credit, client && { ...client, lines })
     return true
@@ -458,7 +459,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   countRunningAttempts(): void {
     const { limits } = this.#parts
     for (const { name, handle, tenant = '', isForwarded } of this.runningRuns()) {
-      if (isForwarded || limits?.has(handlerOf(name)) !== true) continue
+      if (isForwarded || limits === undefined || !this.#isLimited(name)) continue
       this.#attempts.holdPermit(
         handle,
         limits.takeRunning(handlerOf(name), tenant, this.#attempts.permitOf(handle)),
@@ -581,9 +582,8 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     const { name } = queue
     if (this.#isFrozenFor(name)) return 0
     const { limits } = this.#parts
-    const handler = handlerOf(name)
     const admit =
-      limits?.has(handler) === true
+      limits?.has(handlerOf(name)) === true
         ? (tenant: string, next: DueRun | undefined, missedTurn: number) =>
             this.#admit(limits, queue, tenant, next, missedTurn)
         : undefined
@@ -594,7 +594,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
       if (credit === undefined) return count
       const run = local === undefined ? queue.shiftOwn(admit) : queue.shift(admit)
       if (run === undefined) return count
-      if (admit !== undefined && limits !== undefined && !run.isForwarded)
+      if (admit !== undefined && limits !== undefined && !run.isForwarded && !isFanOutQueue(name))
         this.#attempts.holdPermit(run.handle, limits.take())
       const version = run.handlerVersion ?? 0
       const isNewer = version > credit.version && !this.#isLeaving
@@ -603,8 +603,13 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return turn
   }
 
+  /** The limits of a handler count the runs on the hosts, and not the workflow that starts them. */
+  #isLimited(queue: string): boolean {
+    return this.#parts.limits?.has(handlerOf(queue)) === true && !isFanOutQueue(queue)
+  }
+
   #needsCosts(run: DueRun): boolean {
-    return !run.isForwarded && this.#parts.limits?.needsCosts(run.name) === true
+    return !run.isForwarded && this.#parts.limits?.needsCosts(run.name) === true && !isFanOutQueue(run.name)
   }
 
   #admit(
@@ -615,6 +620,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     missedTurn: number,
   ): Admission {
     const handler = handlerOf(queue.name)
+    if (isFanOutQueue(queue.name)) return limits.admitUnlessPaused(handler, tenant)
     // A paused tenant needs no cost. Waiting for its next task would block the other tenants.
     if (!limits.needsCosts(queue.name) || limits.queuePauses.covering(handler, tenant) !== undefined)
       return limits.admit(handler, tenant, queue.ownStartable, undefined, missedTurn)

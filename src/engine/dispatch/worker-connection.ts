@@ -191,6 +191,7 @@ export class WorkerConnection<R extends DueRun> {
   #registrations: readonly ClientRegistration[] = []
   /** True if the worker is a client, even if it has withdrawn its registration. */
   wasClient = false
+  hasHello = false
   /** True if any run dispatched in this turn resumes an attempt on a client. */
   #hasResumes = false
   #unknownOutcomeCount = 0
@@ -556,6 +557,7 @@ export class WorkerConnection<R extends DueRun> {
     const worker = this.isRemote && ENGINE_ID_PATTERN.test(name) ? '' : name
     if (worker !== this.#name.worker) this.#name = { node: this.#name.node, worker }
     this.#window = Math.min(hello.window, ATTEMPTS_PER_WORKER_MAX)
+    this.hasHello = true
     this.#wantsEvents = hello.events
     this.#wantsTraces = hello.traces === true
     this.#wantsTenants = hello.tenants === true

@@ -3,8 +3,9 @@
  * worker is another engine, and is used only if no local worker has capacity.
  */
 
+import { isFanOutQueue } from '../../model/task/fan-out.ts'
 import { type HandlerDefaults, mergeDefaults } from '../../model/task/handler-defaults.ts'
-import { hostLabel, isHostQueue } from '../../model/task/hosts.ts'
+import { hostLabel, isHostQueue, matchingHost } from '../../model/task/hosts.ts'
 import { type HandlerLimit, strictestLimit } from '../../model/task/limits.ts'
 import { handlerOf, labelIn, processLabelIn, queueNameOf } from '../../model/task/policy-text.ts'
 import { isBulkHandler } from '../../model/task/record-kind.ts'
@@ -147,6 +148,24 @@ export class Workers<R extends DueRun> {
     return [...names].sort()
   }
 
+  /** Returns the sorted names of the reachable hosts that have the handler and the label. */
+  hosts(handler: string, label: string | undefined): string[] {
+    const hosts = new Set<string>()
+    for (const worker of this) {
+      if (worker.isRemote && this.#unreachableNodes.has(worker.node)) continue
+      for (const queue of worker.credits.keys()) {
+        const host = handlerOf(queue) === handler ? matchingHost(labelIn(queue), label) : undefined
+        if (host !== undefined && worker.hasHandler(queue)) hosts.add(host)
+      }
+    }
+    return [...hosts].sort()
+  }
+
+  /** True if the other node has announced its handlers on an open link. */
+  hasHelloFrom(node: string): boolean {
+    return this.#remote.some(worker => worker.node === node && worker.isOpen && worker.hasHello)
+  }
+
   /** Lists each local worker process by label, with the handlers that a broadcast reaches there. */
   processes(): ProcessView[] {
     const processes = new Map<string, Set<string>>()
@@ -248,7 +267,13 @@ export class Workers<R extends DueRun> {
 function isAutomaticQueue({ credits }: WorkerConnection<DueRun>, queue: string): boolean {
   const handler = handlerOf(queue)
   const label = labelIn(queue)
-  if (isBulkHandler(handler) || isHostQueue(queue) || processLabelIn(queue) !== undefined) return true
+  if (
+    isBulkHandler(handler) ||
+    isFanOutQueue(queue) ||
+    isHostQueue(queue) ||
+    processLabelIn(queue) !== undefined
+  )
+    return true
   return label !== undefined && credits.has(queueNameOf(handler, hostLabel(label)))
 }
 

@@ -11,7 +11,7 @@ import { utf8Of } from '../../lib/bytes.ts'
 import { runIdOf } from '../../model/task/ids.ts'
 import { metaField } from '../../model/task/meta.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
-import { isBulkHandler } from '../../model/task/record-kind.ts'
+import { isBuiltInQueue, isBulkHandler } from '../../model/task/record-kind.ts'
 import {
   durationOf,
   isVisibleStep,
@@ -288,7 +288,7 @@ export class EventPublisher {
         return { type, full, freeBytes }
       }
       case 'no-worker':
-        return isBulkHandler(event.name) ? undefined : event
+        return isBuiltInQueue(event.name) ? undefined : event
       case 'clock-jump':
       case 'refused':
         return event

@@ -274,10 +274,8 @@ export class Limits {
    * `missedTurn` is the tenant's place among the tenants that a limit has blocked at their turn, or 0.
    */
   admit(handler: string, tenant: string, waiting: number, costs?: LimitCosts, missedTurn = 0): Admission {
-    const pause = this.queuePauses.covering(handler, tenant)
-    if (pause !== undefined) return pause.tenant === null ? 'all' : 'tenant'
-    if (this.isPaused(handler)) return 'all'
-    if (this.isPaused(handler, tenant)) return 'tenant'
+    const unlessPaused = this.admitUnlessPaused(handler, tenant)
+    if (unlessPaused !== 'yes') return unlessPaused
     const lookahead = costs === undefined ? this.#lookaheadOf(handler) : undefined
     if (
       lookahead !== undefined &&
@@ -299,6 +297,14 @@ export class Limits {
     if (admission !== 'yes') return admission
     this.#lastAdmitted.costs = costs
     return this.#keptTurns.tryTake(handler, missedTurn, this.#now) ? 'yes' : 'all'
+  }
+
+  /** Checks only the pauses, for a run that uses none of the handler's limits. */
+  admitUnlessPaused(handler: string, tenant: string): Admission {
+    const pause = this.queuePauses.covering(handler, tenant)
+    if (pause !== undefined) return pause.tenant === null ? 'all' : 'tenant'
+    if (this.isPaused(handler)) return 'all'
+    return this.isPaused(handler, tenant) ? 'tenant' : 'yes'
   }
 
   /** Whether the costs of the runs in this queue are computed by a function. */

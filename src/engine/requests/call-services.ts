@@ -4,6 +4,8 @@ import type { StatusView } from '../../model/task/views.ts'
 import type { CallRequest, CallResponses, FreezeCalls, TasksRequest } from '../../model/wire/calls.ts'
 import type { PermitsRequest, PermitsResponse } from '../../model/wire/limits.ts'
 import type { SettingName } from '../../model/wire/settings.ts'
+import type { DueRun } from '../dispatch/due-run.ts'
+import type { Workers } from '../dispatch/workers.ts'
 import type { EventFeed } from '../events/mesh-events.ts'
 import type { CallPermits } from '../limits/call-permits.ts'
 import type { CostQueries } from '../limits/cost-queries.ts'
@@ -50,6 +52,7 @@ export interface CallsParts extends CommandsParts {
   readonly standIns: { addCounts(own: StatusView): StatusView }
   /** Returns the runs of this node's tasks that workers are executing. */
   readonly running: () => readonly LiveRun[]
+  readonly workers: () => Pick<Workers<DueRun>, 'hosts' | 'hasHelloFrom'>
   /** Returns the addresses of all live members. */
   readonly addresses: () => readonly string[]
   /** Creates a join token. Returns undefined on a standalone node. */

@@ -6,6 +6,7 @@
 
 import { CarillonError } from '../../errors.ts'
 import type { Update } from '../../model/task/change.ts'
+import { hostReportOf } from '../../model/task/host-report.ts'
 import { parseRunId } from '../../model/task/ids.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { NEVER } from '../../model/task/record.ts'
@@ -19,6 +20,7 @@ import type { Lifecycle } from '../runs/lifecycle.ts'
 import { isPostponed, type LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
 import { skipPausedOccurrences } from '../runs/skips.ts'
+import { parseStoredJson } from '../runs/views.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { restoreInbox } from './restore-inbox.ts'
 import { skip } from './skip.ts'
@@ -88,6 +90,10 @@ function send(
   journal(parts, record, lifecycle.writer.incomingUpdateOf(run), answer)
   lifecycle.settle(record)
   return answer
+}
+
+function hasHostReport({ state, body }: LiveRun): boolean {
+  return state === 'failed' && hostReportOf({ error: parseStoredJson(body) }) !== undefined
 }
 
 /** Returns the task ID, given a task ID or a run ID. */
@@ -209,6 +215,11 @@ function retry(parts: CommandParts, id: string, record: LiveRecord, options: Ste
       `Cannot retry run ${runId}, because it is at-most-once. Schedule a new task instead.`,
     )
   }
+  if (record.definition.policy.on !== undefined && hasHostReport(run))
+    throw new CarillonError(
+      'CONFLICT',
+      `Cannot retry run ${runId}, because each host has its own task. Retry the task of a failed host, which the run lists. To run on all hosts again, trigger or schedule the task.`,
+    )
   if (mismatchBeingRechecked(run) !== undefined)
     throw new CarillonError(
       'CONFLICT',

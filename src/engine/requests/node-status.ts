@@ -1,6 +1,9 @@
-/** Builds the response to a `status` call. */
+/** Builds the responses to the `status` and `hosts` calls. */
 
 import type { StatusView } from '../../model/task/views.ts'
+import type { CallResponses } from '../../model/wire/calls.ts'
+import type { DueRun } from '../dispatch/due-run.ts'
+import type { Workers } from '../dispatch/workers.ts'
 import type { CommandsParts } from './commands.ts'
 import type { HangingRunFinder } from './hanging.ts'
 import { mergedStatus } from './merge-responses.ts'
@@ -9,6 +12,7 @@ import type { ProcessIncidents } from './process-incidents.ts'
 interface NodeStatusParts extends Pick<CommandsParts, 'lifecycle' | 'mesh'> {
   readonly status: () => StatusView
   readonly standIns: { addCounts(own: StatusView): StatusView }
+  readonly workers: () => Pick<Workers<DueRun>, 'hosts' | 'hasHelloFrom'>
   readonly hangingRuns: HangingRunFinder
   readonly incidents: ProcessIncidents
 }
@@ -52,6 +56,19 @@ export class NodeStatus {
     const [own, others = []] = await Promise.all([this.#ofInstance(), this.#parts.mesh()?.others.statuses()])
     const merged = mergedStatus(isReconnecting ? { ...own, isReconnecting } : own, others)
     return this.#parts.standIns.addCounts(this.instance?.addStandbys(merged, [own, ...others]) ?? merged)
+  }
+
+  /** Lists the hosts that this engine can send runs to. */
+  async hosts(handler: string, label: string | undefined): Promise<CallResponses['hosts']> {
+    const isReconnected = (await this.instance?.reconnected()) !== false
+    const workers = this.#parts.workers()
+    const { store: self, mesh } = this.#parts.status()
+    const members = mesh?.stores ?? []
+    const own = members.find(({ store }) => store === self)?.node
+    const hasSilentMember = members.some(
+      ({ node, state }) => state === 'live' && node !== own && !workers.hasHelloFrom(node),
+    )
+    return { hosts: workers.hosts(handler, label), isComplete: isReconnected && !hasSilentMember }
   }
 
   /** An instance can be older than its engine. */

@@ -6,7 +6,7 @@
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { isQueueFilter, outdatedNodeError } from '../../model/task/bulk.ts'
 import type { Definition } from '../../model/task/definition.ts'
-import { isBulkHandler } from '../../model/task/record-kind.ts'
+import { isBuiltInQueue } from '../../model/task/record-kind.ts'
 import {
   type CallRequest,
   callDefinitionOf,
@@ -281,8 +281,8 @@ export class Subscribers implements EventReader {
     if (event.type === 'stopped') return this.#close(event)
     const isRunEvent = event.type === 'run' || event.type === 'retry'
     if (this.#earlyEvents !== undefined && !isRunEvent) {
-      // This event is sent once, and bulk operations do not continue without it.
-      const isRequired = event.type === 'no-worker' && isBulkHandler(event.name)
+      // This event is sent once, and no node serves the queue without it.
+      const isRequired = event.type === 'no-worker' && isBuiltInQueue(event.name)
       if (isRequired || this.#earlyEvents.length < EARLY_EVENTS_MAX) this.#earlyEvents.push(event)
     }
     let instance: Session | undefined

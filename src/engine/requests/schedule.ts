@@ -8,6 +8,7 @@ import { ByteReader, CorruptBytes } from '../../lib/bytes.ts'
 import { isActive } from '../../model/task/actions/corrections.ts'
 import { Definition, withTimes } from '../../model/task/definition.ts'
 import { hashText, isFollowUpId, requestNumberOf } from '../../model/task/derived-ids.ts'
+import { fromStoredPolicy } from '../../model/task/fan-out.ts'
 import { isSameExplicitMeta } from '../../model/task/meta.ts'
 import { outcomeInquiriesFor } from '../../model/task/notices.ts'
 import type { Policy } from '../../model/task/policy.ts'
@@ -19,8 +20,9 @@ import type { Recurring } from '../../model/task/schedule/schedule.ts'
 import { toSortableKeyPart } from '../../model/task/staged.ts'
 import { distinctGeneration } from '../../model/task/strict-precedence.ts'
 import { carriedOccurrenceCount, isTaskFinished, maxOccurrencesOf } from '../../model/task/transitions.ts'
-import { taskConditionsError, usesTaskConditions } from '../../model/wire/capabilities.ts'
+import { type Capability, usesTaskConditions } from '../../model/wire/capabilities.ts'
 import type { ScheduleStatus } from '../../model/wire/frame.ts'
+import { unsupportedOptionError, usesNewOptions } from '../../model/wire/task-capabilities.ts'
 import { FOLLOW_UPS_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
 import { isCoalesced, withDebounce } from '../runs/coalescing.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
@@ -45,8 +47,8 @@ interface ScheduleCallsParts extends EngineContext {
   readonly refusal: () => CarillonError | undefined
   /** Returns an error if the handler's queue limit rejects another task that is due now. */
   readonly queueRefusal: (definition: Definition) => CarillonError | undefined
-  /** Returns true if a member of the mesh is known to run version 0.3.0. */
-  readonly hasOutdatedNode: () => boolean
+  /** Returns true if a member of the mesh is known to lack the capability. */
+  readonly hasMemberWithout: (capability: Capability) => boolean
   /** Returns the highest timestamp in an `inOrder` task's queue. */
   readonly stampOf: (definition: Definition) => number
 }
@@ -471,12 +473,10 @@ export class ScheduleCalls {
     const record = this.#parts.store.inMemory(given.id)
     if (record !== undefined && isBulkHandler(record.definition.name) && !given.ifAbsent)
       throw operationIdError(given.id)
-    if (
-      usesTaskConditions(given) &&
-      !(record && (given.ifAbsent || sameDefinition(record.definition, given)))
-    ) {
-      if (this.#parts.hasOutdatedNode()) throw taskConditionsError(given)
-      checkNewSchedule(this.#parts.lifecycle.exceptions, given)
+    if (usesNewOptions(given) && !(record && (given.ifAbsent || sameDefinition(record.definition, given)))) {
+      const rejection = unsupportedOptionError(given, this.#parts.hasMemberWithout)
+      if (rejection !== undefined) throw rejection
+      if (usesTaskConditions(given)) checkNewSchedule(this.#parts.lifecycle.exceptions, given)
     }
     if (!given.recurring && record?.definition.recurring !== true)
       return this.#upsert(given, record, position)
@@ -639,12 +639,18 @@ export class ScheduleCalls {
     definition: Definition,
     position: LogPosition,
   ): typeof REPLACED | typeof EXISTS | undefined {
-    if (definition.policy.guarantee !== record.definition.policy.guarantee) {
+    const [from, to] = [record.definition, definition].map(({ policy }) => fromStoredPolicy(policy).guarantee)
+    if (from !== to) {
       throw new CarillonError(
         'CONFLICT',
-        `Cannot change the guarantee of task "${record.id}" from ${record.definition.policy.guarantee} to ${definition.policy.guarantee}. Cancel the task first, or use another id.`,
+        `Cannot change the guarantee of task "${record.id}" from ${from} to ${to}. Cancel the task first, or use another id.`,
       )
     }
+    if (definition.policy.guarantee !== record.definition.policy.guarantee)
+      throw new CarillonError(
+        'CONFLICT',
+        `Cannot add or remove the \`on\` option of the at-most-once task "${record.id}". Cancel the task first, or use another id.`,
+      )
     const isReplaced = replaceTask(this.#parts, record, definition)
     if (isReplaced) this.#journalResponse(record, definition, REPLACED)
     position.add(record)

@@ -305,7 +305,12 @@ export function isBlockedByOverlap(run: LiveRun): boolean {
     place !== 'idle' || (isFenced && state === 'running')
   // Several runs can be queued under an earlier policy. The first one to leave the queue starts.
   const isBehind = ({ place }: LiveRun): boolean => run.place === 'queued' && place === 'queued'
-  const others = runs.filter(other => other !== run && isActive(other) && !isBehind(other))
+  // A run with the `on` option is suspended while the handler executes on the hosts.
+  const isOnHosts = (other: LiveRun): boolean =>
+    definition.policy.on !== undefined && run.attempt === 0 && other.attempt > 0 && run.record.isOpen(other)
+  const others = runs.filter(
+    other => other !== run && ((isActive(other) && !isBehind(other)) || isOnHosts(other)),
+  )
   if (overlap === 'queue-one') return others.length > 0
   // Overlapping runs can remain from a definition with another policy. Manual runs and retries neither wait nor block
   // others.

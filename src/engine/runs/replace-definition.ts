@@ -18,7 +18,12 @@ import { Jitter } from '../../model/task/schedule/jitter.ts'
 import { stableJitter } from '../../model/task/schedule/recurrence.ts'
 import type { RecurringSchedule, Schedule } from '../../model/task/schedule/schedule.ts'
 import { isRunEnd } from '../../model/task/states.ts'
-import { carriedOccurrenceCount, maxOccurrencesOf, replaceDefinition } from '../../model/task/transitions.ts'
+import {
+  carriedOccurrenceCount,
+  isTaskFinished,
+  maxOccurrencesOf,
+  replaceDefinition,
+} from '../../model/task/transitions.ts'
 import { dependencyIdsOf } from '../../model/task/when.ts'
 import { outcomeWithoutResult } from '../../model/wire/worker-protocol.ts'
 import type { TaskStore } from '../store/task-store.ts'
@@ -34,7 +39,7 @@ interface ReplaceParts {
 }
 
 /**
- * Replaces the definition. Returns false if processing a due occurrence ended the task first. A correction passes the
+ * Replaces the definition. Returns false if the task ended first, for example with a due occurrence. A correction passes the
  * timestamp of the original request as `requestHlc`.
  */
 export function replaceTask(
@@ -50,6 +55,10 @@ export function replaceTask(
     given,
     before.hasExtendedSchedule ? lifecycle.exceptions.of(before) : undefined,
   )
+  // Cancel these runs first, because their cleanup needs the old definition.
+  const obsolete = record.runs.filter(run => record.isOpen(run) && changesWorkflow(run, before, definition))
+  for (const run of obsolete) lifecycle.cancellation.cancelRun(run, 'replaced')
+  if (obsolete.length > 0 && (record.gone || isTaskFinished(record))) return false
   const continues = keepsOccurrences(record, definition)
   const isMoved = !continues && !before.recurring && !definition.recurring
   if (!continues && !isMoved && !record.paused && record.nextAt <= now()) {
@@ -83,7 +92,7 @@ export function replaceTask(
   store.created(record)
   if (requestHlc === undefined) lifecycle.actions.replaced(record, before)
   const isSameQueue =
-    before.name === definition.name &&
+    before.queue === definition.queue &&
     before.tenant === definition.tenant &&
     before.policy.priority === definition.policy.priority
   for (const run of [...record.runs]) {
@@ -220,7 +229,15 @@ function isCancelledByReschedule(run: LiveRun, definition: Definition): boolean 
   return !run.manual && !isRunEnd(run.state) && !isInHandler
 }
 
-/** Withdraws a run that is queued under the old handler, tenant or priority, so that it can be offered again. */
+/** True if adding or removing the `on` option would pass a started run's steps from the built-in workflow to the handler, or back. */
+function changesWorkflow(run: LiveRun, before: Definition, after: Definition): boolean {
+  const wasFanOut = before.policy.on !== undefined
+  return (
+    wasFanOut !== (after.policy.on !== undefined) && run.attempt > 0 && (wasFanOut || run.steps !== undefined)
+  )
+}
+
+/** Withdraws a run that is queued under the old handler, label, tenant or priority, so that it can be offered again. */
 function withdrawFromQueue(lifecycle: Lifecycle, run: LiveRun): void {
   if (run.place !== 'queued' && run.place !== 'claiming') return
   lifecycle.withdrawRun(run, 'replaced')

@@ -4,6 +4,7 @@
  */
 
 import { childGroupIdPrefix } from '../../model/task/derived-ids.ts'
+import { fromStoredPolicy } from '../../model/task/fan-out.ts'
 import { backfillSourceOf, runIdOf } from '../../model/task/ids.ts'
 import { metaField } from '../../model/task/meta.ts'
 import { DEFAULT_POLICY } from '../../model/task/policy.ts'
@@ -67,7 +68,7 @@ export function taskView(record: LiveRecord, self: string | undefined): TaskView
     name: definition.name,
     state,
     schedule,
-    policy: definition.policy,
+    policy: fromStoredPolicy(definition.policy),
     ...(definition.tenant === undefined ? {} : { tenant: definition.tenant }),
     ...metaField(definition.meta),
     ...keyField(definition.key),
@@ -132,7 +133,7 @@ export function endedTaskView(ended: EndedRun): TaskView {
     state: taskStateOf(run.state),
     // Earlier versions stored only the run, without the definition.
     schedule: definition?.schedule ?? { kind: 'at', at: run.instant },
-    policy: definition?.policy ?? DEFAULT_POLICY,
+    policy: fromStoredPolicy(definition?.policy ?? DEFAULT_POLICY),
     ...(definition?.tenant === undefined ? {} : { tenant: definition.tenant }),
     ...metaField(definition?.meta),
     ...keyField(definition?.key),

@@ -8,6 +8,7 @@ import { type Fields, Type } from '../../lib/json-schema.ts'
 import type { FreezeView } from '../../model/task/freeze.ts'
 import type { HandlerDefaults } from '../../model/task/handler-defaults.ts'
 import type { HangingRun } from '../../model/task/hanging.ts'
+import type { HostResult } from '../../model/task/host-report.ts'
 import { STORED_META } from '../../model/task/options/schema.ts'
 import { ORIGINS } from '../../model/task/policy-text.ts'
 import type { ProcessIncident } from '../../model/task/process-incident.ts'
@@ -51,6 +52,15 @@ const BLOCKED_RUNS = Type.Object({
   since: timestampSchema('when that run became blocked'),
 } satisfies Fields<views.HeldRuns>)
 
+const HOST_RESULT = Type.Object({
+  host: Type.String('the name of the host'),
+  state: Type.Enum(['completed', 'failed', 'absent']),
+  task: Type.Optional(Type.String("the id of the host's child task")),
+  result: Type.Optional(Type.Unknown()),
+  error: Type.Optional(Type.String('the first 200 characters of the error message')),
+  absentSince: Type.Optional(timestampSchema('the first run that the host has missed')),
+} satisfies Fields<HostResult>)
+
 export const RUN = Type.Object({
   id: Type.String('the run id, which is the idempotency key'),
   task: Type.String(),
@@ -85,6 +95,9 @@ export const RUN = Type.Object({
       stack: Type.Optional(Type.String()),
       stdout: Type.Optional(Type.String('standard output of the failed command')),
       stderr: Type.Optional(Type.String('standard error of the failed command')),
+      hosts: Type.Optional(Type.Array(HOST_RESULT, 'the outcome per host, if the task has the `on` option')),
+      label: Type.Optional(Type.String('the label that selected the hosts')),
+      omittedHosts: Type.Optional(Type.Integer('the number of hosts that did not fit into the list')),
     }),
   ),
   progress: Type.Optional(Type.Unknown()),
@@ -116,6 +129,9 @@ const POLICY = Type.Object(
     priority: Type.Number(),
     tags: Type.Array(Type.String()),
     label: Type.Optional(Type.String('only workers with this label run the task')),
+    on: Type.Optional(
+      Type.Enum(['all', 'broadcast'], 'set if each run executes on every host or in every process'),
+    ),
     inOrder: Type.Optional(
       Type.Boolean('true if the task waits for earlier tasks with the same handler and tenant (FIFO)'),
     ),

@@ -20,7 +20,7 @@ import {
 } from './compatibility-codec.ts'
 import { intern, parseObject } from './definition-json.ts'
 import { PAYLOAD_BYTES_MAX } from './json-value.ts'
-import { DEFAULT_POLICY, type Policy } from './policy.ts'
+import { DEFAULT_POLICY, type Policy, type StoredPolicy } from './policy.ts'
 import {
   decodeEmbeddedFields,
   decodePolicy,
@@ -156,7 +156,7 @@ export class Definition {
   /** The due time of a one-off task in epoch ms, or NaN for a recurring task. */
   readonly at: number
   readonly scheduleText: string
-  readonly policy: Policy
+  readonly policy: StoredPolicy
   /** The customer or other group that the task belongs to. */
   readonly tenant: string | undefined
   /** The length of the meta's JSON, or 0 if the task has no meta. */

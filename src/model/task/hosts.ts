@@ -27,6 +27,15 @@ export function hostOfLabel(label: string | undefined): string | undefined {
     : undefined
 }
 
+/** Returns the host of a label that a process declares, if the label shows that the host matches a task's label. */
+export function matchingHost(declared: string | undefined, wanted: string | undefined): string | undefined {
+  const host = hostOfLabel(declared)
+  if (host === undefined) return undefined
+  return declared === wanted || declared === hostLabel(host, wanted === host ? undefined : wanted)
+    ? host
+    : undefined
+}
+
 export function isHostQueue(queue: string): boolean {
   return queue.includes(`@${HOST_LABEL_PREFIX}`)
 }

@@ -65,6 +65,8 @@ export interface Policy {
   readonly doneBy?: string | undefined
   /** The label that a worker needs to run the task. */
   readonly label?: string | undefined
+  /** Set if each run executes on every matching host (`all`), or in every process that accepts broadcasts. */
+  readonly on?: 'all' | 'broadcast' | undefined
   /**
    * True if the task runs in FIFO order: it starts only after earlier `inOrder` tasks with the same handler
    * and tenant have finished.
@@ -102,6 +104,13 @@ export interface Policy {
         /** The maximum number of backfill runs that execute at a time. */
         readonly concurrency: number
       }
+    | undefined
+}
+
+/** A policy as the engine applies it. It differs from the user's policy only for a task with `on` (fan-out.ts). */
+export interface StoredPolicy extends Policy {
+  readonly perHost?:
+    | Partial<Pick<Policy, 'guarantee' | 'label' | 'retry' | 'ownRetry' | 'timeoutMs'>>
     | undefined
 }
 

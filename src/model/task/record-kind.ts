@@ -5,6 +5,7 @@
 
 import { NOTICE_ID_SEPARATOR } from '../../lib/hash.ts'
 import { RESERVED_NAME_SUFFIX } from './compatibility-codec.ts'
+import { isFanOutQueue } from './fan-out.ts'
 
 export type RecordKind =
   | 'task'
@@ -48,6 +49,11 @@ export function recordKind({ id, name }: { readonly id: string; readonly name: s
 /** Runs of this handler are hidden from events and the history, and continue during a freeze. */
 export function isBulkHandler(name: string): boolean {
   return name === RESERVED_HANDLERS.bulk
+}
+
+/** True for a queue that a node serves on demand, when the engine reports that the queue has no worker. */
+export function isBuiltInQueue(queue: string): boolean {
+  return isBulkHandler(queue) || isFanOutQueue(queue)
 }
 
 /** True for the IDs of markers, staged records, receipts and settings. Users cannot choose such an ID. */

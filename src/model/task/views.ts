@@ -6,6 +6,7 @@
 import type { FreezeView } from './freeze.ts'
 import type { HandlerDefaults } from './handler-defaults.ts'
 import type { HangingRun } from './hanging.ts'
+import type { HostResult } from './host-report.ts'
 import type { Lack } from './lost-changes.ts'
 import type { Meta } from './meta.ts'
 import type { Policy } from './policy.ts'
@@ -219,6 +220,12 @@ export interface RunView {
     readonly stdout?: string | undefined
     /** The standard error output of a failed command. */
     readonly stderr?: string | undefined
+    /** The outcome per host, if the task has the `on` option. See {@link HostReport}. */
+    readonly hosts?: readonly HostResult[] | undefined
+    /** The label that selected the `hosts`. */
+    readonly label?: string | undefined
+    /** The number of hosts that did not fit into `hosts`. */
+    readonly omittedHosts?: number | undefined
   }
   /** The latest value passed to `run.progress()`. */
   readonly progress?: unknown

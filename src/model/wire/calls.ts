@@ -403,6 +403,11 @@ export const CALLS = {
   // --- Calls about the receiving node and its mesh.
   /** Returns the counts of every handler in the mesh. */
   queues: defineNodeCall({}, answer<QueuesResponse>()),
+  /** Lists the connected hosts that have the handler and the label. `isComplete` is false while some may be connecting. */
+  hosts: defineNodeCall(
+    { name: isString, label: optional(isString) },
+    answer<{ hosts: readonly string[]; isComplete: boolean }>(),
+  ),
   /** With `own`, the status of other nodes is omitted. */
   status: defineNodeCall({ own: optional(isBoolean) }, answer<{ status: StatusView }>()),
   /**

@@ -131,3 +131,13 @@ test('a majority continues without a member of version 0.2.0, and both sides rep
   expect(engine.mesh?.missing).toBeUndefined()
   expect(recentRunsOn(0)).not.toEqual([])
 })
+
+test('a task for every host is rejected while an older member would be left out', async () => {
+  const { api } = await meshWith('0.3.0')
+  const calls = Array.from({ length: 12 }, (_, i) =>
+    api.schedule({ id: `all-${i}`, name: 'work', on: 'all' }),
+  )
+  expect(await bed.done(Promise.allSettled(calls))).toMatchObject(
+    calls.map(() => ({ reason: { code: 'CONFLICT', field: 'on' } })),
+  )
+})

@@ -10,6 +10,7 @@ import {
   SLACK,
   successive,
   TASK_PAUSE,
+  taskOf,
 } from './history.ts'
 import { DROPPING, isLabelled } from './task-samples.ts'
 
@@ -17,7 +18,7 @@ export const COMMON_PROMISES: ReadonlyArray<(history: History) => unknown> = [
   h => all([h.attempts.length], 'the handler is called', count => count > 0),
   h =>
     all(h.attempts, 'a run has the payload of a call for its task', ({ run, job, edit }) =>
-      h.calls.some(call => call.id === run.taskId && call.job === job && call.edit === edit),
+      h.calls.some(call => call.id === taskOf(run) && call.job === job && call.edit === edit),
     ),
   h => all(h.attempts, 'no run starts early', ({ at, due }) => at >= due - 0.001),
   h => all(h.attempts, 'no run starts during a freeze', ({ at }) => !isWithin(at, FREEZE)),

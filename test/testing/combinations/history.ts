@@ -97,3 +97,7 @@ export function successive(
 export function concurrentWith(attempts: readonly Attempt[], attempt: Attempt): Attempt[] {
   return attempts.filter(({ at, end }) => at <= attempt.at && end > attempt.at)
 }
+
+/** Returns the ID of the scheduled task. With `on`, the handler runs in a child of that task. */
+export const taskOf = ({ taskId }: Pick<Run, 'taskId'>): string =>
+  taskId.replace(/(?:~\d+)?@\d+\/c0\.1\.\d+$/, '')

@@ -10,6 +10,7 @@ import {
   type Sample,
   SLACK,
   successive,
+  taskOf,
 } from './history.ts'
 import { RECURRING } from './schedule-samples.ts'
 
@@ -80,7 +81,7 @@ async function pendingTask(h: History, options: object = {}): Promise<string> {
 export const TASK_SAMPLES: Record<string, Sample> = {
   id: {
     task: job => ({ id: `job-${job}` }),
-    check: h => all(h.attempts, 'a task has the given ID', ({ run, job }) => run.taskId === `job-${job}`),
+    check: h => all(h.attempts, 'a task has the given ID', ({ run, job }) => taskOf(run) === `job-${job}`),
   },
   key: {
     task: job => ({ key: `job-${job}` }),
@@ -193,6 +194,10 @@ export const TASK_SAMPLES: Record<string, Sample> = {
   label: {
     task: job => ({ label: isLabelled(job) ? 'gpu' : undefined }),
     check: h => all(h.attempts, 'a worker without the label gets no run', ({ job }) => !isLabelled(job)),
+  },
+  on: {
+    task: () => ({ on: 'all' }),
+    check: h => all(h.attempts, 'each host runs its own child task', ({ run }) => taskOf(run) !== run.taskId),
   },
   startWithin: {
     task: () => ({ startWithin: '5s' }),

@@ -16,7 +16,11 @@
 import { CarillonError, isCarillonError, isTransientStoreError } from '../../../errors.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import type { TaskRequest } from '../../../model/wire/calls.ts'
-import { taskConditionsError, usesTaskConditions } from '../../../model/wire/capabilities.ts'
+import {
+  LATEST_TASK_CAPABILITY,
+  unsupportedOptionError,
+  usesNewOptions,
+} from '../../../model/wire/task-capabilities.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import { isRetryableRejection, RejectedRounds } from '../../requests/call-order.ts'
 import { isMissingDataError } from '../../requests/merge-responses.ts'
@@ -206,12 +210,16 @@ export class Forwarder {
       for (const { indexes } of parts)
         for (let i = 0; i < indexes.length; i++)
           definitions.push(request.definitions[indexes[i] as number] as Definition)
-      const isCurrent = capabilities.supports(node, 'task-conditions')
+      const isCurrent = capabilities.supports(node, LATEST_TASK_CAPABILITY)
       if (peer === undefined) router.scheduleHere(definitions, request.mark, responder, round)
-      else if (isCurrent === true || !definitions.some(usesTaskConditions))
+      else if (isCurrent === true || !definitions.some(usesNewOptions))
         peer.schedule(definitions, request.mark, responder, at.round)
-      else if (isCurrent === false) scheduleOnOlderNode(peer, definitions, request.mark, responder, at.round)
-      else {
+      else if (isCurrent === false) {
+        const rejections = definitions.map(each =>
+          unsupportedOptionError(each, wanted => capabilities.supports(node, wanted) === false),
+        )
+        scheduleOnOlderNode(peer, definitions, rejections, request.mark, responder, at.round)
+      } else {
         const error = new CarillonError('NOT_OWNER', 'The node has not announced its capabilities yet.')
         responder.scheduled(
           definitions.map(() => error),
@@ -402,10 +410,11 @@ export class Forwarder {
   }
 }
 
-/** Rejects the tasks whose options a 0.3.0 node would ignore, and forwards the other tasks of the batch. */
+/** Rejects the tasks whose options an older node does not support, and forwards the other tasks of the batch. */
 function scheduleOnOlderNode(
   peer: PeerLink,
   definitions: readonly Definition[],
+  rejections: ReadonlyArray<CarillonError | undefined>,
   mark: number,
   responder: Required<LinkResponder>,
   round: number,
@@ -413,11 +422,11 @@ function scheduleOnOlderNode(
   const scheduled = (results: ScheduleResults, copies: number): void => {
     let next = 0
     responder.scheduled(
-      definitions.map(each => (usesTaskConditions(each) ? taskConditionsError(each) : results[next++])),
+      rejections.map(rejection => rejection ?? results[next++]),
       copies,
     )
   }
-  const supported = definitions.filter(each => !usesTaskConditions(each))
+  const supported = definitions.filter((_, i) => rejections[i] === undefined)
   if (supported.length === 0) scheduled([], 0)
   else peer.schedule(supported, mark, { ...responder, scheduled }, round)
 }

@@ -8,10 +8,11 @@ import type { OutcomeKind } from '../../../model/wire/worker-protocol.ts'
 import type { LiveRun } from '../live-run.ts'
 import type { LifecycleCore } from './core.ts'
 
-/** Reports an attempt to its handler's circuit breaker. The clean-up of a cancelled run does not count. */
+/** Reports an attempt to its handler's circuit breaker. Clean-ups and the workflow of the `on` option do not count. */
 export function countForBreaker(lifecycle: LifecycleCore, run: LiveRun, hasFailed: boolean): void {
   const { pauses } = lifecycle.context.host.limits
-  if (pauses.hasBreakers && run.record.definition.extras?.cleansUp === undefined)
+  const { definition } = run.record
+  if (pauses.hasBreakers && definition.extras?.cleansUp === undefined && definition.policy.on === undefined)
     pauses.recordAttempt(handlerOf(run.name), hasFailed)
 }
 

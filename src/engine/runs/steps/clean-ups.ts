@@ -289,7 +289,8 @@ function startDelayMs(cancelled: CancelledRun | undefined): number {
 
 export function mayNeedCleanUp({ record }: LiveRun): boolean {
   const { policy, extras } = record.definition
-  return policy.guarantee !== 'at-most-once' && extras?.cleansUp === undefined
+  // The workflow of the `on` option has no compensations.
+  return policy.guarantee !== 'at-most-once' && policy.on === undefined && extras?.cleansUp === undefined
 }
 
 export function cleanUpDefinition(run: LiveRun, at: number, rollbackId?: string): Uint8Array {

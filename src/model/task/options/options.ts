@@ -295,6 +295,13 @@ export interface TaskOptions<
    */
   readonly label?: string | undefined
   /**
+   * `'all'` executes each run once on every host that has the handler and the task's `label`. A host is a node or
+   * client with a `nodeName`. `'broadcast'` executes each run in every process that registered the handler with
+   * `broadcast: true`. The result of the run is then a {@link HostReport}.
+   * @default one worker executes each run
+   */
+  readonly on?: 'all' | 'broadcast' | undefined
+  /**
    * The retry policy. A number sets the total number of attempts, and `false` disables retries. At-most-once tasks
    * are never retried.
    * @default The handler's `retry`, or else 5 attempts with exponential backoff from 1 s to 1 h
@@ -464,6 +471,7 @@ export const TASK_SCHEMA = object(
     precision: oneOf(['high', 'normal', 'low']),
     priority: integer(-100, 100),
     label: TASK_LABEL,
+    on: oneOf(['all', 'broadcast']),
     startWithin: DURATION,
     doneBy: Type.String({ maxLength: 100, description: DONE_BY_HINT }),
     tenant: TENANT,
@@ -583,6 +591,7 @@ export const POLICY_OPTIONS: OptionMappings<
     }),
   },
   doneBy: { option: 'doneBy', keep: parseDoneBy },
+  on: { option: 'on' },
 }
 
 /** A loosely typed entry of an option table, for code that iterates over the table. */

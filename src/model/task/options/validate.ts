@@ -9,12 +9,14 @@
 
 import { CarillonError } from '../../../errors.ts'
 import type { DefinitionInput } from '../definition.ts'
+import { toStoredPolicy } from '../fan-out.ts'
+import { hostOfLabel } from '../hosts.ts'
 import { hashSlotOfSequence, inOrderKey, isInHashSlot, keyedIdInSlot, NAME_PATTERN } from '../ids.ts'
 import { jsonText, PAYLOAD_BYTES_MAX } from '../json-value.ts'
 import { ambientMaskOf, type MetaOptions, serializeMeta } from '../meta.ts'
 import { KEY_TTL_MS } from '../pending.ts'
 import { DEFAULT_POLICY, type Policy, policyText } from '../policy.ts'
-import { withTenant } from '../policy-text.ts'
+import { processLabelIn, queueNameOf, withTenant } from '../policy-text.ts'
 import { withAutoJitter } from '../schedule/auto-jitter.ts'
 import { parseCalendarOptions } from '../schedule/calendars/names.ts'
 import { withShortNames } from '../schedule/cron.ts'
@@ -222,7 +224,9 @@ function validateFully(
       : ({ kind: 'at', at: madeAt + coalescing.debounce.waitMs } as const)
   const schedule =
     task.jitter === 'auto' ? withAutoJitter(baseSchedule, madeAt, `${prefix}jitter`) : baseSchedule
-  const policy = policyText({ ...policyOf(task, defaults.policy, schedule, prefix), ...coalescing })
+  const policy = policyText(
+    toStoredPolicy({ ...policyOf(task, defaults.policy, schedule, prefix), ...coalescing }),
+  )
   if (policy.length > POLICY_BYTES_MAX / 3 && utf8Length(policy) > POLICY_BYTES_MAX) {
     throw invalid(
       `${prefix}tags`,
@@ -533,6 +537,18 @@ function policyOf(
       'this option to be false or omitted, because an at-most-once task is never retried',
     )
   }
+  if (task.on !== undefined && processLabelIn(queueNameOf(task.name, task.label)) !== undefined)
+    throw invalid(
+      `${prefix}label`,
+      task.label,
+      'a label that hosts declare, because the label of one process cannot be combined with `on`',
+    )
+  if (task.on === 'broadcast' && hostOfLabel(task.label) !== undefined)
+    throw invalid(
+      `${prefix}label`,
+      task.label,
+      "a label without 'node:', because a broadcast selects processes. Use on: 'all' to select hosts",
+    )
   // `doneBy` stores the time zone itself if the schedule does not.
   const context = { tz: 'tz' in schedule ? undefined : task.tz }
   const given: Partial<Policy> = storeOptions(

@@ -424,6 +424,7 @@ const IGNORED_OPTIONS: Readonly<
   precision: true,
   priority: true,
   label: true,
+  on: true,
   startWithin: true,
   doneBy: true,
   tenant: true,
