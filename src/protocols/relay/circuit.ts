@@ -27,14 +27,16 @@ export class Circuit {
   readonly id: string
   readonly peer: string
   readonly via: string
-  /** A circuit is `moving` from the arrival of a direct connection until both ends have switched to it. */
+  /** A circuit is `moving` once this end has sent its last message, and until the peer's last message arrives. */
   state: 'opening' | 'open' | 'moving' | 'closed' = 'opening'
   /** Whether the network's user has received `connected`. */
   isAnnounced = false
-  /** Limits the time in the states `opening` and `moving`. */
+  /** Whether a direct connection to the peer exists, which is to continue this circuit. */
+  hasSuccessor = false
+  /** Limits the time for opening the circuit, and for moving it. */
   deadline: Timer | undefined
-  /** The messages that the peer must still send before the direct connection can continue this circuit. */
-  readonly awaitedForMove = new Set<'move' | 'resume'>(['move', 'resume'])
+  /** Whether the peer's last message has arrived. */
+  hasPeerMoved = false
   /** Frames from the direct connection, which must wait for the circuit's last frames. */
   readonly heldFrames: { readonly lane: Exclude<Lane, 'topics'>; readonly frame: Uint8Array }[] = []
   heldBytes = 0

@@ -58,9 +58,9 @@ export class Circuits {
   }
 
   open(peer: string, via: string): void {
-    const { random, neighbours, network } = this.#parts
+    const { clock, random, neighbours, network } = this.#parts
     const circuit = this.#add(hexOf(random.bytes(CIRCUIT_ID_BYTES)), peer, via)
-    this.#setDeadline(circuit)
+    circuit.deadline = clock.setTimer(HANDSHAKE_MS_MAX, () => this.close(circuit))
     neighbours.send(via, { type: 'open', id: circuit.id, from: network.self, to: peer })
   }
 
@@ -84,58 +84,74 @@ export class Circuits {
       if (circuit.addCredit(message) && message.lane !== 'topics')
         this.#parts.events.drained(circuit.peer, message.lane)
     } else if (message.type === 'move' || message.type === 'resume') {
-      circuit.awaitedForMove.delete(message.type)
-      if (circuit.state === 'moving' && circuit.awaitedForMove.size === 0) this.#finishMove(circuit)
+      if (message.type === 'move') circuit.hasPeerMoved = true
+      else if (circuit.state === 'open') {
+        circuit.state = 'moving'
+        this.#parts.neighbours.send(circuit.via, { type: 'move', id: circuit.id })
+      }
+      if (circuit.state === 'moving' && circuit.hasPeerMoved) this.#finishMove(circuit)
     }
   }
 
-  /**
-   * Begins to move the peer's circuit to a new direct connection. Returns false if there is no open circuit, so that
-   * the connection is a new one.
-   */
-  beginMove(peer: string): boolean {
+  /** Offers to continue the peer's circuit on its new direct connection. Returns false if there is no open circuit. */
+  directConnected(peer: string): boolean {
     const circuit = this.#byPeer.get(peer)
     if (circuit === undefined) return false
     if (circuit.state !== 'open') {
       this.close(circuit)
       return false
     }
-    const { id, via } = circuit
-    circuit.state = 'moving'
-    this.#setDeadline(circuit)
-    this.#parts.neighbours.send(via, { type: 'move', id })
-    this.#parts.neighbours.send(peer, { type: 'resume', id })
+    const { clock, network, neighbours } = this.#parts
+    circuit.hasSuccessor = true
+    circuit.deadline = clock.setTimer(HANDSHAKE_MS_MAX, () => network.disconnect(peer))
+    neighbours.send(peer, { type: 'resume', id: circuit.id })
     return true
   }
 
-  /** Keeps a frame from the direct connection until the circuit's last frame has arrived. */
-  hold(circuit: Circuit, lane: NetworkChannel, frame: Uint8Array): void {
-    circuit.heldFrames.push({ lane, frame })
-    circuit.heldBytes += frame.length
-    if (circuit.heldBytes > HELD_BYTES_MAX) this.close(circuit)
+  /** Returns true if the peer's circuit stays open, because no frame has depended on the direct connection yet. */
+  directLost(peer: string): boolean {
+    const circuit = this.#byPeer.get(peer)
+    if (circuit === undefined) return false
+    if (circuit.state !== 'open' || circuit.hasPeerMoved) {
+      this.close(circuit)
+      return false
+    }
+    circuit.hasSuccessor = false
+    circuit.deadline?.cancel()
+    return true
   }
 
-  /** Closes the circuit, and reports the disconnection before it returns. */
+  /** Handles a frame from the direct connection that is to continue the circuit. */
+  directFrame(circuit: Circuit, lane: NetworkChannel, frame: Uint8Array): void {
+    // Before `resume`, the sender may be another process with the peer's node ID, such as a clone.
+    if (circuit.state !== 'moving') {
+      if (lane !== 'liveness') this.#parts.network.disconnect(circuit.peer)
+    } else if (lane === 'liveness') this.#parts.events.frame(circuit.peer, lane, frame)
+    else {
+      circuit.heldFrames.push({ lane, frame })
+      circuit.heldBytes += frame.length
+      if (circuit.heldBytes > HELD_BYTES_MAX) this.close(circuit)
+    }
+  }
+
+  /** Closes the circuit, and reports the disconnection. */
   close(circuit: Circuit): void {
     if (this.#byId.get(circuit.id) !== circuit) return
-    const { peer, state } = circuit
+    const { peer } = circuit
     const { network, neighbours, topics, events } = this.#parts
     this.#stopSending(circuit)
     this.#remove(circuit)
     topics?.ended(circuit)
-    // Frames may have been lost, so the direct connection cannot continue the circuit. Its end is reported instead.
-    if (state === 'moving') {
+    // Frames may have been lost, so a direct connection cannot continue the circuit. Its end is reported instead.
+    if (circuit.hasSuccessor) {
       if (neighbours.has(peer)) network.disconnect(peer)
     } else if (circuit.isAnnounced) events.disconnected(peer, 'closed')
   }
 
   /** Closes the circuit without firing an event during the call. */
   closeLater(circuit: Circuit): void {
-    if (circuit.state === 'moving') this.#parts.network.disconnect(circuit.peer)
-    else {
-      this.#stopSending(circuit)
-      this.#parts.clock.defer(() => this.close(circuit))
-    }
+    this.#stopSending(circuit)
+    this.#parts.clock.defer(() => this.close(circuit))
   }
 
   /** Forgets all circuits without events. Their relays notify the peers. */
@@ -192,10 +208,6 @@ export class Circuits {
     this.#subscriptionTimers.add(timer)
     for (const { lane, frame } of heldFrames) events.frame(peer, lane, frame)
     for (const lane of blockedLanes) if (lane !== 'topics') events.drained(peer, lane)
-  }
-
-  #setDeadline(circuit: Circuit): void {
-    circuit.deadline = this.#parts.clock.setTimer(HANDSHAKE_MS_MAX, () => this.close(circuit))
   }
 
   #stopSending(circuit: Circuit): void {

@@ -45,9 +45,9 @@ const MESSAGE = struct(
     data: { id, lane, isLast: bool, bytes: rest },
     credit: { id, lane, byteCount: varuint },
     close: { id },
-    /** The sender's last message on the circuit, because the sender has a direct connection. */
+    /** The sender's last message on the circuit. It is the response to `resume`. */
     move: { id },
-    /** Sent on the direct connection. It states that this connection continues the circuit. */
+    /** Sent on the direct connection. It offers to continue the circuit on that connection. */
     resume: { id },
   }),
 )

@@ -95,7 +95,7 @@ export class RelayNetwork implements Network {
     return this.#direct.start({
       connected: (peer, address) => {
         this.#neighbours.add(peer)
-        if (!this.#circuits.beginMove(peer)) this.#reportConnected(peer, address)
+        if (!this.#circuits.directConnected(peer)) this.#reportConnected(peer, address)
       },
       disconnected: (peer, why) => this.#onNeighbourLost(peer, why),
       dialFailed: (address, why) => this.#events?.dialFailed(address, why),
@@ -192,8 +192,8 @@ export class RelayNetwork implements Network {
   #onNeighbourLost(node: string, why: DisconnectReason): void {
     this.#neighbours.delete(node)
     this.#forwarder.closeWhere(end => end === node)
-    for (const circuit of this.#circuits.all)
-      if (circuit.via === node || circuit.peer === node) this.#circuits.close(circuit)
+    for (const circuit of this.#circuits.all) if (circuit.via === node) this.#circuits.close(circuit)
+    if (this.#circuits.directLost(node)) return
     // After a timeout, a new dial is unlikely to succeed.
     this.#reportDisconnected(node, why, why === 'timeout' ? 0 : DIAL_WAIT_MS)
   }
@@ -201,8 +201,8 @@ export class RelayNetwork implements Network {
   #onDirectFrame(node: string, channel: NetworkChannel, frame: Uint8Array): void {
     if (isRelayFrame(channel, frame)) return this.#onRelayFrame(node, channel, frame)
     const circuit = this.#circuits.get(node)
-    if (circuit === undefined || channel === 'liveness') this.#events?.frame(node, channel, frame)
-    else this.#circuits.hold(circuit, channel, frame)
+    if (circuit === undefined) this.#events?.frame(node, channel, frame)
+    else this.#circuits.directFrame(circuit, channel, frame)
   }
 
   #onRelayFrame(sender: string, channel: NetworkChannel, frame: Uint8Array): void {
@@ -219,7 +219,7 @@ export class RelayNetwork implements Network {
     if (message.type === 'open') return this.#onOpen(sender, message, frame)
     const circuit = this.#circuits.withId(message.id)
     if (message.type === 'resume') {
-      // Without the circuit, this node treats the connection as a new one. The peer does not, so both start again.
+      // Without the circuit, this node treats the connection as a new one. The peer does not, so the connection must end.
       if (circuit?.peer === sender) this.#circuits.receive(circuit, message)
       else this.#direct.disconnect(sender)
     } else if (circuit?.via === sender) this.#circuits.receive(circuit, message)

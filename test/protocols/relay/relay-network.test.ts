@@ -1,12 +1,16 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { LAN } from '../../../sim/network/link.ts'
+import { SimulatedNetwork } from '../../../sim/network.ts'
+import { SimulatedProcess } from '../../../sim/process.ts'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
+import { Trace } from '../../../sim/trace.ts'
 import { CorruptBytes } from '../../../src/lib/bytes.ts'
 import { TOPIC_BYTES_MAX } from '../../../src/ports/network.ts'
 import { decodeMessage } from '../../../src/protocols/membership/messages.ts'
 import { WINDOW_BYTES } from '../../../src/protocols/relay/circuit.ts'
 import { decodeRelayMessage, encodeRelayMessage } from '../../../src/protocols/relay/messages.ts'
+import { NetworkLog } from '../../support/network-log.ts'
 import { numbered, numberOf, relayMesh } from './fixture.ts'
 
 const CHANNELS = ['liveness', 'replication', 'bulk', 'calls']
@@ -146,6 +150,23 @@ test('a returning direct link takes over without a disconnection, and keeps the 
   a.log.send('n1', 'calls', numbered(0))
   await clock.advanceBy(1000)
   expect(hosts[2].traffic.channels.calls.sentFrames).toBe(relayedFrames)
+})
+
+test('another process with the ID of a relayed node does not displace it', async () => {
+  const { clock, links, hosts, nodes } = await triangle()
+  const [a, b] = nodes
+  const process = new SimulatedProcess(clock, new Trace(clock, {}))
+  const clone = new NetworkLog(new SimulatedNetwork(links.host('clone'), process, { self: 'n1' }))
+  clone.onConnected = () => {
+    for (const channel of CHANNELS) clone.send('n0', channel, numbered(7))
+  }
+  void clone.start().then(() => clone.connect(hosts[0].address))
+  await clock.advanceBy(15_000)
+  b.log.send('n0', 'calls', numbered(1))
+  await clock.advanceBy(100)
+  expect(clone.told.length).toBeGreaterThan(2)
+  expect(a.log.framesFrom('n1').map(numberOf)).toEqual([1])
+  expect(connectionEvents(a, 'n1')).toHaveLength(1)
 })
 
 test('topics reach a subscriber behind a relay that does not subscribe', async () => {
