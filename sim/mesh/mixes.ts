@@ -71,10 +71,7 @@ export const MEMBERSHIP_MIXES: Readonly<Record<string, Mix>> = {
     founding: 'expect',
     isEarly: true,
   },
-  /**
-   * Starts more fresh nodes than the `expect` option announces. This mix has no partitions or crashes: with four nodes
-   * and `expect: 3`, two separated pairs could each bootstrap a mesh.
-   */
+  /** Starts more fresh nodes than the `expect` option announces. */
   crowd: {
     faults: ['loss', 'slow-links', 'clock-step'],
     founding: 'crowd',

@@ -335,7 +335,7 @@ export interface MeshOptions {
    */
   readonly secret?: string | readonly string[] | undefined
   /**
-   * The number of nodes that must connect before a new mesh is created. Without `expect`, the mesh is created
+   * The minimum number of nodes that must connect before a new mesh is created. Without `expect`, the mesh is created
    * by a node that you start without the `join` option. You therefore need `expect` if every node lists the
    * others in `join`.
    */

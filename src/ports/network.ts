@@ -46,7 +46,10 @@ export interface NetworkEvents {
 export interface Network {
   /** This node's own id. */
   readonly self: string
-  /** The addresses at which others can dial this node; empty if it does not listen. Known once start() has resolved. */
+  /**
+   * The addresses at which others can dial this node, best first. The list is empty if the node does not listen. It is
+   * known once start() has resolved, and may change later.
+   */
   readonly addresses: readonly string[]
   readonly frameBytesMax: Readonly<Record<NetworkChannel, number>>
   /** Publish/subscribe over the same connections. */

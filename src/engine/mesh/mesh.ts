@@ -398,6 +398,7 @@ export class Mesh implements MeshCalls {
     const { quorum, isFounder } = this.membership
     if (this.#awaitsAdmission && this.membership.isAdmitted) {
       this.#awaitsAdmission = false
+      this.#rejections.delete('TOO_MANY_FRESH')
       if (!isFounder) {
         freeze.joined()
         this.#host.queueControls.joined()
