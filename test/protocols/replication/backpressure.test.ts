@@ -86,6 +86,14 @@ test('a takeover copies its range although no slot is free', () => {
   expect(IDS.filter(id => bed.holders(id).includes(stale))).toEqual(owned)
 })
 
+test('an owner that lacks changes copies them although no slot is free', () => {
+  const bed = new ReplicationFixture({}, { copy: { ...COPY, concurrency: 0 } })
+  const [owner, other] = bed.list()
+  const { process } = bed.site(owner)
+  process.receive(other, { type: 'copy-offer', range: 0 })
+  expect(process.replication.replica(0).activeCopies.incoming.isWaiting).toBe(false)
+})
+
 test("the sender's other chunks postpone a repeated request, but not until the copy times out", () => {
   const slots = new CopySlots(2)
   const copy = new CopyReceiver(1, 0, 'sender', [], 0)

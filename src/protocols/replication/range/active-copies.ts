@@ -99,14 +99,18 @@ export class ActiveCopies {
       this.#replica.parts.copySlots.prioritize(this.#incomingCopy, 'urgent')
   }
 
-  /** True if this member is taking over with an earlier copy. It waits only briefly, and would then repeat finished runs. */
-  get #isTakingOver(): boolean {
-    return this.#replica.role === 'activating' && this.#replica.ready
+  /**
+   * True if this member owns the range with outdated data, or will after a brief wait. It can then repeat finished runs
+   * and executed requests, so its copy must not wait.
+   */
+  get #actsOnOldData(): boolean {
+    const { role, ready } = this.#replica
+    return ready && (role === 'activating' || role === 'owner')
   }
 
   #isStaleOffer(from: string, now: number): boolean {
     const stale = this.#staleOffers
-    return stale !== undefined && now < stale.until && (from === stale.from || !this.#isTakingOver)
+    return stale !== undefined && now < stale.until && (from === stale.from || !this.#actsOnOldData)
   }
 
   /**
@@ -131,6 +135,7 @@ export class ActiveCopies {
       this.#requestChunk(parts.host.clock.monotonic())
       if (hasWaited) parts.wake(this.#replica)
     })
+    if (this.#actsOnOldData) parts.copySlots.expedite(copy)
     hasWaited = true
   }
 
@@ -291,7 +296,7 @@ export class ActiveCopies {
     const copy = this.#incomingCopy
     if (copy !== undefined) {
       if (now >= parts.copySlots.timeoutOf(copy, parts.options.copy)) this.#endIncoming()
-      else if (copy.isWaiting && this.#isTakingOver) parts.copySlots.expedite(copy)
+      else if (copy.isWaiting && this.#actsOnOldData) parts.copySlots.expedite(copy)
       else if (copy.isWaiting && role === 'activating') parts.copySlots.prioritize(copy, 'ownerless')
       else if (!copy.syncing && now >= parts.copySlots.retryTimeOf(copy, parts.options.copy))
         this.#requestChunk(now)
