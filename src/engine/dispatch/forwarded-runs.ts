@@ -10,8 +10,8 @@
  * Several engines may compete for the same capacity. A run that waits here too long is returned to its owner, which can
  * send it to any free worker.
  *
- * Flow-control windows change constantly, so they are announced at most every `announceMs`. The removal of a handler is
- * announced immediately.
+ * Flow-control windows change constantly, so they are announced at most every `announceMs`. A peer that forwards no
+ * runs learns only of large changes. The removal of a handler is announced immediately.
  */
 
 import { InvariantError } from '../../errors.ts'
@@ -356,10 +356,10 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     this.#announcedVersion = localVersion
     this.#announcedLoad = loadVersion
     this.#announcedAt = now
-    this.#announceCapacity()
+    this.#announceCapacity(isPressing)
   }
 
-  #announceCapacity(): void {
+  #announceCapacity(isPressing: boolean): void {
     const dispatcher = this.#parts.dispatcher()
     const { windowMax } = this.#options
     const loads = dispatcher.workers.localLoads()
@@ -385,7 +385,8 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
         const window = forwardedWindow({ ...load, waiting, queueRoom, held, share }, windowMax)
         windows.set(name, this.isClosing ? 0 : window)
       }
-      link.announce(this.#parts.worker(), windows, room, limits, loads, registrations)
+      if (isPressing || link.needsUpdate(windows, room))
+        link.announce(this.#parts.worker(), windows, room, limits, loads, registrations)
     }
   }
 }

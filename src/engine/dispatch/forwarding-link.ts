@@ -123,6 +123,10 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   #handlers: AnnouncedHandler[] = []
   #handlersByName = new Map<string, AnnouncedHandler>()
   #lastHello = ''
+  #announcedWindows: ReadonlyMap<string, number> = new Map()
+  #announcedRoom = 0
+  /** True if the peer had runs here at any time since the last announcement. */
+  #isInUse = false
   /** The worker name in the last hello. */
   #worker = ''
   #pendingHello: string | undefined
@@ -250,6 +254,17 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   }
 
   /**
+   * Whether the peer must learn of a change in load. A peer that forwards no runs needs only rough windows, because its
+   * first run brings it exact ones. Otherwise, every busy node would keep sending hellos to every other node.
+   */
+  needsUpdate(windows: ReadonlyMap<string, number>, room: number): boolean {
+    if (this.#isInUse || differsWidely(room, this.#announcedRoom)) return true
+    for (const [name, window] of windows)
+      if (differsWidely(window, this.#announcedWindows.get(name) ?? 0)) return true
+    return false
+  }
+
+  /**
    * Queues a hello with the local workers' windows and limits, if anything has changed. A previously announced handler
    * that is missing from `windows` is marked as gone.
    */
@@ -261,6 +276,9 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     loads?: ReadonlyMap<string, Pick<HelloHandler, 'version' | 'number' | 'defaults'>>,
     seats: readonly ClientRegistration[] = [],
   ): void {
+    this.#announcedWindows = windows
+    this.#announcedRoom = room
+    this.#isInUse = this.held > 0
     for (const name of [...windows.keys(), ...limits.keys()]) this.#ensureHandler(name)
     let sum = 0
     const handlers = this.#handlers.map(({ name }): HelloHandler => {
@@ -451,6 +469,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     }
     if (this.#forwardedRuns.has(message.handle))
       throw new CorruptBytes(`the run with handle ${message.handle} was received twice`)
+    this.#isInUse = true
     const annotated = this.#annotations.attach(message)
     const left =
       this.#reclaimableRuns.size === 0 ? undefined : this.#reclaimableRuns.get(nameOfAttempt(message))
@@ -486,4 +505,9 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     const news = steps === undefined ? undefined : extractStepUpdate(steps)
     if (news !== undefined && this.#forwardedRuns.has(handle)) this.#host.relayStepUpdate(run, news)
   }
+}
+
+/** True if one capacity is at least twice the other. That includes every change to or from zero. */
+function differsWidely(a: number, b: number): boolean {
+  return a !== b && (a >= 2 * b || b >= 2 * a)
 }
