@@ -21,9 +21,9 @@ const WORKLOADS: Readonly<Record<string, Workload>> = {
   batches: { callers: 1, batch: 100, hasKey: false },
 }
 const ROUNDS = 3
-const PASS_MS = 6000
+const PASS_MS = 5000
 /** The CPU time that each node spends on each workload before the measurement, so that V8 optimizes the hot paths. */
-const WARM_UP_CPU_MS = 4000
+const WARM_UP_CPU_MS = 2500
 const WARM_UP_PASS_MS = 3000
 /** The flushes and compactions of the warm-up would otherwise use up the quota of the first passes. */
 const REST_MS = 10_000
@@ -37,6 +37,8 @@ interface Pass {
   readonly failedCalls: number
   readonly ms: number
   readonly cpuUs: number
+  /** The period that `cpuUs` covers. It exceeds `ms` by the time that the throttled nodes need to report. */
+  readonly observedMs: number
 }
 
 export const scaling: Benchmark = {
@@ -100,6 +102,7 @@ async function warmUp(mesh: BenchMesh, workload: Workload, cpuMsPerNode: number)
 
 /** Schedules tasks on all nodes for `ms`, and waits until every task has run. The measured time includes that wait. */
 async function pass(mesh: BenchMesh, workload: Workload, ms: number): Promise<Pass> {
+  const observedFrom = Date.now()
   const before = await reportsOf(mesh)
   const from = Date.now()
   await Promise.all(mesh.nodes.map(node => node.ask({ do: 'load', workload, until: from + ms })))
@@ -122,7 +125,8 @@ async function pass(mesh: BenchMesh, workload: Workload, ms: number): Promise<Pa
   }
   const to = Math.max(...reports.map(({ lastRanAt }) => lastRanAt))
   const repeated = runs.length - new Set(runs).size
-  return { tasks, repeated, failedCalls, ms: to - from, cpuUs: totalCpuUs(reports) - totalCpuUs(before) }
+  const cpuUs = totalCpuUs(reports) - totalCpuUs(before)
+  return { tasks, repeated, failedCalls, ms: to - from, cpuUs, observedMs: Date.now() - observedFrom }
 }
 
 function reportsOf(mesh: BenchMesh): Promise<LoadReport[]> {
@@ -152,7 +156,7 @@ function summarize(name: string, rounds: readonly Pass[][], cores: number): Benc
       speedupMin: Math.min(...speedups),
       speedupMax: Math.max(...speedups),
       cpuUsPerTask: median(passes.map(({ cpuUs, tasks }) => cpuUs / tasks)),
-      quotaUsed: median(passes.map(({ cpuUs, ms }) => cpuUs / (ms * 1000 * cores * size))),
+      quotaUsed: median(passes.map(({ cpuUs, observedMs }) => cpuUs / (observedMs * 1000 * cores * size))),
       failedCalls: passes.reduce((sum, { failedCalls }) => sum + failedCalls, 0),
       repeatedRuns: passes.reduce((sum, { repeated }) => sum + repeated, 0),
     }
