@@ -5,6 +5,7 @@
 
 import { parseArgs } from 'node:util'
 import { DATABASES } from '../support/databases.ts'
+import { cpuQuota } from './cpu-quota.ts'
 import { crash } from './crash.ts'
 import { deploy } from './deploy.ts'
 import { forecast } from './forecast.ts'
@@ -36,6 +37,7 @@ const USAGE = `npm run soak -- NAME [options]
   mesh-partitions  real processes, each with a network of its own, cut into parts: --scenario NAME (default all)
   mesh-load   three real processes under an even load, whose memory and handles must not grow: --minutes M (default 30)
   rolling-restart  real processes restart one at a time under a light load of all guarantees: --nodes N (default 30)
+  cpu-quota   real processes with a quarter of a core each join and drain, and no call may fail
   shared-limits  three real processes share a rate limit through 429 responses, a rolling deploy and kill -9
   forecast    estimated against real waits, in virtual time: --runs N (default 1000), --scenario NAME (default all)
   long-loop   run.each over 1,000,000 rows in real processes, through three deploys and then through kill -9
@@ -84,6 +86,7 @@ else if (name === 'tasks') {
 } else if (name === 'replication') {
   failures = await replication({ seeds: number('seeds', values.seeds, 1000, 1), seed })
 } else if (name === 'zones') failures = zones()
+else if (name === 'cpu-quota') failures = await cpuQuota()
 else if (name === 'shared-limits') failures = await sharedLimits()
 else if (name === 'forecast')
   failures = await forecast(number('runs', values.runs, 1000, 1), seed, values.scenario)
