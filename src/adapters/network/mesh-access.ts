@@ -75,7 +75,7 @@ function storedSecretRemedy(environmentSecrets: readonly string[] | undefined): 
 function missingSecretError(join: readonly string[]): CarillonError {
   const what = join.some(each => isLocal(each) || isMdns(each))
     ? 'Set the same mesh.secret on all nodes (generate it with `openssl rand -base64 32`)'
-    : 'Set mesh.secret (see the file MESH_SECRET on a member)'
+    : 'Set CARILLON_SECRET or mesh.secret (see the file MESH_SECRET on a member)'
   return new CarillonError(
     'INVALID',
     `join is set without a secret. ${what}, or join with a token (run \`carillon token\` on a member).`,

@@ -3,9 +3,7 @@
  * limit, because a laptop or an edge machine is often offline. It fails only if the mesh rejects its first connection.
  */
 
-import { access, constants, mkdir } from 'node:fs/promises'
-import { join as joinPath } from 'node:path'
-import { storeError } from '../../adapters/system/atomic-files.ts'
+import { makeDirectory } from '../../adapters/system/make-directory.ts'
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
 import { auditOwnCalls } from '../../api/audit-own-calls.ts'
 import { getHandlerPlacement } from '../../api/handlers/handler-at.ts'
@@ -85,8 +83,8 @@ export class WorkerDaemon implements Daemon {
   async #connect(): Promise<LocalClient | undefined> {
     const { report } = this.#settings
     const secretDir = this.#secretDir
-    if (this.#options.join?.some(each => each.trim().startsWith(TOKEN_PREFIX)))
-      await prepareDirectory(secretDir)
+    // Check that the secret can be saved, before the token is spent.
+    if (this.#options.join?.some(each => each.trim().startsWith(TOKEN_PREFIX))) await makeDirectory(secretDir)
     const log = (line: string): void => {
       report.warn(line)
       this.#onUnreachable?.()
@@ -123,15 +121,5 @@ function checkPlacements(handlers: Handlers): void {
       throw usageError(
         `The handler '${name}' has run: '${run}', which --worker does not support. Use run: 'inline', or remove --worker to start a node.`,
       )
-  }
-}
-
-/** Checks that the secret can be saved, before the token is spent. */
-async function prepareDirectory(path: string): Promise<void> {
-  try {
-    await mkdir(path, { recursive: true, mode: 0o700 })
-    await access(joinPath(path, 'MESH_SECRET')).catch(() => access(path, constants.W_OK))
-  } catch (error) {
-    throw storeError(error, `Cannot save the mesh secret in ${path}. Pass --data with a writable directory`)
   }
 }
