@@ -153,13 +153,23 @@ export function parseJoinSettings(
 export function meshSecretIn(env: Readonly<Record<string, string | undefined>>): MeshOptions['secret'] {
   const { CARILLON_SECRET: current, CARILLON_PREVIOUS_SECRET: previous } = env
   if (!previous) return current || undefined
-  if (current)
-    return [singleSecret(current, 'CARILLON_SECRET'), singleSecret(previous, 'CARILLON_PREVIOUS_SECRET')]
-  throw new CarillonError(
-    'INVALID',
-    'CARILLON_PREVIOUS_SECRET is set without CARILLON_SECRET. Set CARILLON_SECRET to the new mesh secret.',
-    { field: 'mesh.secret' },
-  )
+  const fail = (message: string): never => {
+    throw new CarillonError('INVALID', message, { field: 'mesh.secret' })
+  }
+  if (!current)
+    return fail(
+      'CARILLON_PREVIOUS_SECRET is set without CARILLON_SECRET. Set CARILLON_SECRET to the new mesh secret.',
+    )
+  const secrets = [
+    singleSecret(current, 'CARILLON_SECRET'),
+    singleSecret(previous, 'CARILLON_PREVIOUS_SECRET'),
+  ]
+  // Saving such a list would lose the old secret, which the other nodes may still require.
+  if (secrets[0] === secrets[1])
+    fail(
+      'CARILLON_PREVIOUS_SECRET has the same secret as CARILLON_SECRET. Set it to the old mesh secret, or unset it.',
+    )
+  return secrets
 }
 
 /** Returns the secret in a variable without its line break, or the newest secret of a MESH_SECRET file. */

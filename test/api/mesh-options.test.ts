@@ -49,6 +49,9 @@ test('CARILLON_PREVIOUS_SECRET adds the old secret, as text or as the contents o
       SECRET,
     ])
   expect(meshSecretIn({ CARILLON_SECRET: next, CARILLON_PREVIOUS_SECRET: '' })).toBe(next)
+  expect(() => meshSecretIn({ CARILLON_SECRET: next, CARILLON_PREVIOUS_SECRET: next })).toThrow(
+    'has the same secret',
+  )
   expect(() => meshSecretIn({ CARILLON_PREVIOUS_SECRET: SECRET })).toThrow('is set without CARILLON_SECRET')
   expect(() => meshSecretIn({ CARILLON_SECRET: next, CARILLON_PREVIOUS_SECRET: 'short' })).toThrow(
     'CARILLON_PREVIOUS_SECRET is a string of 5 characters',

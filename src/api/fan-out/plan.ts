@@ -94,7 +94,8 @@ function childLabelOf({ on, label }: HostSelector, host: string): string {
   return hostLabel(host, label === host ? undefined : label)
 }
 
-async function discoverHosts(
+/** Lists the connected hosts. Waits briefly if the list may be incomplete, as after a failover. */
+export async function discoverHosts(
   parts: FanOutParts,
   { signal }: Run,
   selector: HostSelector,
@@ -130,5 +131,10 @@ function hostsOfRun(
   run: RunView,
 ): { readonly hosts: readonly PlannedHost[]; readonly label?: string | undefined } | undefined {
   const plan = run.steps?.find(({ name }) => name === PLAN_STEP)?.result as Partial<FanOutPlan> | undefined
-  return hostReportOf(run) ?? (plan?.hosts && { hosts: plan.hosts, label: plan.selector?.label })
+  const report = hostReportOf(run)
+  if (report === undefined) return plan?.hosts && { hosts: plan.hosts, label: plan.selector?.label }
+  if (report.omittedHosts === undefined) return report
+  const reported = new Set(report.hosts.map(({ host }) => host))
+  const omitted = plan?.hosts?.filter(({ host }) => !reported.has(host)) ?? []
+  return { ...report, hosts: [...report.hosts, ...omitted] }
 }

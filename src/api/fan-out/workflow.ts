@@ -19,7 +19,14 @@ import { hasPendingRuns } from '../../model/task/views.ts'
 import { ERROR_BYTES_MAX, FOLLOW_UPS_MAX, RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
 import type { Run } from '../handlers/handler-types.ts'
 import { HostsFailedError, NonRetryableError } from '../handlers/run-errors.ts'
-import { type FanOutParts, type FanOutPlan, PLAN_STEP, type PlannedHost, planFanOut } from './plan.ts'
+import {
+  discoverHosts,
+  type FanOutParts,
+  type FanOutPlan,
+  PLAN_STEP,
+  type PlannedHost,
+  planFanOut,
+} from './plan.ts'
 
 type Outcome = PromiseSettledResult<unknown>
 
@@ -109,7 +116,7 @@ export class FanOutWorkflow {
   ): Promise<string[]> {
     const { client } = this.#parts
     const { signal } = this.#run
-    const connected = new Set((await this.#parts.connectedHosts(selector, signal)).hosts)
+    const connected = new Set(await discoverHosts(this.#parts, this.#run, selector, children))
     const missing: string[] = []
     for (const { host, task: id } of children) {
       if (connected.has(host)) continue

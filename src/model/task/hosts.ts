@@ -4,7 +4,7 @@
  */
 
 import { NODE_NAME } from '../../lib/text.ts'
-import { LABEL_PATTERN } from './policy-text.ts'
+import { LABEL_PATTERN, PROCESS_LABEL_PREFIX } from './policy-text.ts'
 
 const HOST_LABEL_PREFIX = 'node:'
 
@@ -45,7 +45,11 @@ export function hostLabels(host: string, labels: readonly string[] = []): string
   return [undefined, ...labels].map(label => hostLabel(host, label))
 }
 
-/** Returns all labels of a process that has a `nodeName`. The name itself is a label too, if it has a label's format. */
+/**
+ * Returns all labels of a process that has a `nodeName`. The name itself is a label too, if it has a label's format and
+ * cannot be mistaken for the label that a broadcast uses for one process.
+ */
 export function labelsOfNamedProcess(name: string, labels: readonly string[] = []): string[] {
-  return [...labels, ...(LABEL_PATTERN.test(name) ? [name] : []), ...hostLabels(name, labels)]
+  const isLabel = LABEL_PATTERN.test(name) && !name.startsWith(PROCESS_LABEL_PREFIX)
+  return [...labels, ...(isLabel ? [name] : []), ...hostLabels(name, labels)]
 }

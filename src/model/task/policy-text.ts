@@ -253,7 +253,7 @@ export function processLabelIn(queue: string): string | undefined {
   return label?.startsWith(PROCESS_LABEL_PREFIX) === true ? label : undefined
 }
 
-const PROCESS_LABEL_PREFIX = 'process-'
+export const PROCESS_LABEL_PREFIX = 'process-'
 
 /** Validates a queue name (`handler` or `handler@label`) that an HTTP polling worker requests. */
 export function isQueueName(name: string, isName: (part: string) => boolean): boolean {
