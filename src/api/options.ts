@@ -330,7 +330,8 @@ export interface MeshOptions {
    * The shared secret that authenticates nodes and clients: at least 16 characters and at most 256 bytes. To
    * rotate the secret, pass `[newSecret, oldSecret]`. An explicit `undefined` is rejected, to catch an unset
    * environment variable.
-   * @default `CARILLON_SECRET`, or else the file `MESH_SECRET` in the data directory, which the first node
+   * @default `CARILLON_SECRET` and `CARILLON_PREVIOUS_SECRET`, or else the file `MESH_SECRET` in the data
+   * directory, which the first node
    * generates.
    */
   readonly secret?: string | readonly string[] | undefined
