@@ -20,7 +20,7 @@
  */
 
 import { InvariantError, invariant } from '../../errors.ts'
-import { EXPECTED_MEMBERS_MAX } from './messages.ts'
+import { EXPECTED_MEMBERS_MAX } from './member-codec.ts'
 import { bootstrapQuorum } from './timings.ts'
 import type { MemberRecord, StoreId } from './view.ts'
 

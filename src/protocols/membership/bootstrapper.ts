@@ -17,8 +17,9 @@ import {
   type BootstrapState,
   markUnreplicatedIf,
 } from './bootstrap-paxos.ts'
+import { EXPECTED_MEMBERS_MAX } from './member-codec.ts'
 import type { Members } from './members.ts'
-import { type BootstrapPeer, EXPECTED_MEMBERS_MAX, type MemberHello, type RejectionCode } from './messages.ts'
+import type { BootstrapPeer, MemberHello, RejectionCode } from './messages.ts'
 import type { MembershipOptions } from './options.ts'
 import type { Peers } from './peers.ts'
 import type { MembershipDisk } from './persistence.ts'
@@ -160,7 +161,8 @@ export class Bootstrapper {
     const waited = now - this.#startedAt >= timings.foundingWaitMs
     if (!settled || count < this.quorum || (count === 1 && seeded && !waited)) {
       this.#proposeAt = undefined
-      if (count >= expect && now - this.#changedAt >= timings.foundingLookMs) this.#reportMissingMembers(count)
+      if (count >= expect && now - this.#changedAt >= timings.foundingLookMs)
+        this.#reportMissingMembers(count)
       return
     }
     const rank = peers.filter(peer => peer.store < this.#options.self).length

@@ -20,6 +20,8 @@ const NODE_LENGTH_MAX = 128
 export const ZONE_LENGTH_MAX = 64
 export const ADDRESS_LENGTH_MAX = 200
 export const ADDRESSES_MAX = 4
+/** Maximum `mesh.expect`. A bootstrap decision with this many maximum-size records fits in one frame. */
+export const EXPECTED_MEMBERS_MAX = 48
 export const WEIGHT_MAX = 1000
 /**
  * Upper bound for boots, incarnations and ballots. It is far above real values, and low enough for exact arithmetic.

@@ -28,11 +28,18 @@ import {
   varuint,
 } from '../../lib/layout.ts'
 import type { Ballot, BootstrapDecision } from './bootstrap-paxos.ts'
-import { ADDRESSES_MAX, addresses, counter, GOSSIP_UPDATE, record, startId, store } from './member-codec.ts'
+import {
+  ADDRESSES_MAX,
+  addresses,
+  counter,
+  EXPECTED_MEMBERS_MAX,
+  GOSSIP_UPDATE,
+  record,
+  startId,
+  store,
+} from './member-codec.ts'
 
 export const FRAME_BYTES_MAX = 64 * 1024
-/** Maximum `mesh.expect`. A bootstrap decision with this many maximum-size records fits in one frame. */
-export const EXPECTED_MEMBERS_MAX = 48
 export const START_HISTORY_LENGTH_MAX = 16
 export const UPDATES_PER_FRAME_MAX = 64
 export const RECORDS_PER_FRAME_MAX = 512

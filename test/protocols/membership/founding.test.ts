@@ -13,7 +13,7 @@ import {
   type BootstrapState,
   compareBallots,
 } from '../../../src/protocols/membership/bootstrap-paxos.ts'
-import { EXPECTED_MEMBERS_MAX } from '../../../src/protocols/membership/messages.ts'
+import { EXPECTED_MEMBERS_MAX } from '../../../src/protocols/membership/member-codec.ts'
 import { recordOf, storeId } from '../../support/membership.ts'
 
 type Bug = 'none' | 'forgets promises' | 'forgets acceptances' | 'own value always' | 'counts wiped stores'

@@ -5,12 +5,12 @@ import { CorruptBytes } from '../../../src/lib/bytes.ts'
 import type { BootstrapDecision } from '../../../src/protocols/membership/bootstrap-paxos.ts'
 import {
   ADDRESSES_MAX,
+  EXPECTED_MEMBERS_MAX,
   encodeGossipUpdate,
   type GossipUpdate,
 } from '../../../src/protocols/membership/member-codec.ts'
 import {
   decodeMessage,
-  EXPECTED_MEMBERS_MAX,
   encodeMessage,
   FRAME_BYTES_MAX,
   type MemberHello,
