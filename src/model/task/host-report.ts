@@ -4,7 +4,7 @@ import { isObject } from '../../lib/json.ts'
 
 /** The outcome of one run on one host. */
 export interface HostResult {
-  /** The host's `nodeName`. With `on: 'broadcast'`, the label of the process. */
+  /** The host's `nodeName`. With `on: 'broadcast'`, this is the label of one process instead. */
   readonly host: string
   /** `absent` means that the host was not connected, so the handler did not start there. */
   readonly state: 'completed' | 'failed' | 'absent'
