@@ -139,7 +139,7 @@ export interface ReplicaHost {
     isConnected(store: string): boolean
     /**
      * Returns a number that changes whenever a message to the member may have been lost, or undefined if there is no
-     * connection.
+     * connection or the member may drop a chunk.
      */
     connectionTo(store: string): number | undefined
     /** Returns whether the member's version knows `records-query`, or undefined if that is not known yet. */

@@ -103,7 +103,9 @@ export class Transport {
   }
 
   connectionTo(store: string): number | undefined {
-    return this.#peer(this.#host.nodeOf(store) ?? '')?.connection
+    const node = this.#host.nodeOf(store) ?? ''
+    // An earlier version drops chunks while its inbox is full, and relies on their retransmission.
+    return this.#supports(node, 'urgent-copies') === false ? undefined : this.#peer(node)?.connection
   }
 
   send(store: string, message: ReplicationMessage): void {

@@ -14,7 +14,10 @@ function bed() {
     ranges: 4,
     actors: { nameOf: (actor: number) => `${actor}` },
     incarnations: { isLive: (start: string) => (start === '7' ? undefined : start === '1') },
-    replication: () => ({ owner: (range: number) => (range === 3 ? 'here' : 'there') }),
+    replication: () => ({
+      owner: (range: number) => (range === 3 ? 'here' : 'there'),
+      replica: () => undefined,
+    }),
     nodeOf: (store: string) => `node ${store}`,
     changed: (range: number, owns: boolean) => told.push([range, owns]),
   }

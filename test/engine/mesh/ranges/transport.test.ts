@@ -163,6 +163,13 @@ describe('the replication transport', () => {
     expect(transport.dropped).toBeLessThan(40)
   })
 
+  test('has no connection number for an earlier version, which needs its chunks resent', () => {
+    const { transport } = bed()
+    transport.connected('n2')
+    transport.announced('n2', ['strict-commit'])
+    expect(transport.connectionTo(STORES.n2)).toBeUndefined()
+  })
+
   test('changes the connection number whenever a message may have been lost', () => {
     const { network, transport } = bed()
     expect(transport.connectionTo(STORES.n2)).toBeUndefined()
