@@ -1,8 +1,8 @@
 /** Tests a mesh in which two of three nodes can reach each other only through the third. */
 
 import { expect, test } from 'vitest'
-import { CircuitForwarder } from '../../../src/protocols/relay/forwarder.ts'
 import { MeshFixture } from './fixture.ts'
+import { withoutRelays } from './without-relays.ts'
 
 const GUARANTEES = ['at-least-once', 'at-most-once', 'exactly-once']
 
@@ -49,10 +49,8 @@ test('every node reports the relayed link with its dial error, until the direct 
   expect((await mesh.done(relay.api.status())).mesh).not.toHaveProperty('indirectLinks')
 })
 
-test('a link is reported as missing if no node relays', async ({ onTestFinished }) => {
-  const { canReach } = CircuitForwarder.prototype
-  CircuitForwarder.prototype.canReach = () => false
-  onTestFinished(() => void Object.assign(CircuitForwarder.prototype, { canReach }))
+test('a link is reported as missing if no node relays', async () => {
+  withoutRelays()
   const mesh = new MeshFixture(3, { routed: true })
   const [a, b] = mesh.nodes
   await mesh.found()

@@ -4,6 +4,7 @@ import { afterEach, describe, expect, test } from 'vitest'
 import type { RangeInspection } from '../../../src/engine/mesh/ranges/range-inspection.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { BEGAN_AT, type FixtureNode, MeshFixture, RANGES } from './fixture.ts'
+import { withoutRelays } from './without-relays.ts'
 
 let bed: MeshFixture
 
@@ -212,6 +213,7 @@ describe('a mesh that grows and shrinks', () => {
     // The third node retains its former ranges, because it cannot confirm that the fourth has copied them.
     const third = bed.nodes[2] as FixtureNode
     const fourth = bed.add()
+    withoutRelays()
     bed.switch.partition([third.host], [fourth.host])
     await bed.restart(fourth)
     await bed.advance(20_000)
