@@ -8,12 +8,16 @@ import type { Task } from '../../src/api/types.ts'
 import { type CarillonError, isCarillonError } from '../../src/errors.ts'
 import type { Guarantee } from '../../src/model/task/policy.ts'
 import { pickOf } from '../seeded-random.ts'
-import { CONCURRENCY, FATAL_HANDLER } from './checkers.ts'
-import type { InstancesPorts, Invocation, ObservedCall, ObservedTask } from './history.ts'
+import { CONCURRENCY, FATAL_HANDLER, INTERVAL_MS } from './checkers.ts'
+import type { InstancesPorts, Invocation, ObservedCall, ObservedSchedule, ObservedTask } from './history.ts'
 import type { InstanceProcess } from './instance-process.ts'
 
 const SHARED_LIMIT = 'shared'
 const GUARANTEES: readonly Guarantee[] = ['at-least-once', 'at-least-once', 'at-most-once', 'exactly-once']
+const BACKLOG_HANDLER = 'backlog'
+/** With the smallest memory budget, a scheduler's queue holds only a few payloads of this size. */
+const BACKLOG_PADDING = ' '.repeat(200_000)
+const BACKLOG_TASKS_PER_SCHEDULER = 30
 
 export class Application {
   readonly #ports: InstancesPorts
@@ -30,6 +34,10 @@ export class Application {
         plain: (run: Run) => work(run),
         limited: defineHandler({ limit: { concurrency: CONCURRENCY } }, (run: Run) => work(run, 'limited')),
         workflow: (run: Run) => run.step('only', () => work(run, SHARED_LIMIT), { limit: SHARED_LIMIT }),
+        [BACKLOG_HANDLER]: defineHandler({ limit: { concurrency: CONCURRENCY } }, (run: Run) =>
+          work(run, BACKLOG_HANDLER),
+        ),
+        recurring: (run: Run) => this.#executeOccurrence(host, run),
         [FATAL_HANDLER]: (run: Run) => work(run).then(crash),
       },
     }
@@ -86,7 +94,7 @@ export class Application {
       const handle = (await api.schedule({
         name: handler,
         guarantee,
-        payload: number,
+        payload: handler === BACKLOG_HANDLER ? number + BACKLOG_PADDING : number,
         after,
         ...identity,
       })) as Task
@@ -96,6 +104,36 @@ export class Application {
         this.#call(host, `result of t${number}`, true, () => handle.result().catch(ignoreFailedRun))
     })
     return task
+  }
+
+  /** Schedules large tasks that take about ten seconds to drain. */
+  addBacklog(host: InstanceProcess, schedulers: number): void {
+    for (let i = 0; i < BACKLOG_TASKS_PER_SCHEDULER * schedulers; i++)
+      this.schedule(host, BACKLOG_HANDLER, pickOf(this.#ports.random, GUARANTEES), 720 / schedulers)
+  }
+
+  /** Declares the recurring tasks, as an application does at every start. */
+  declareSchedules(host: InstanceProcess): void {
+    const { schedules, clock } = this.#ports.history
+    for (const [payload, guarantee] of [...new Set(GUARANTEES)].entries()) {
+      schedules[payload] ??= {
+        guarantee,
+        start: Math.ceil(clock.now()) + 10_000 + payload * 1000,
+        invocations: new Map(),
+      }
+      const start = new Date(schedules[payload].start)
+      this.#call(host, `declare the ${guarantee} schedule`, false, api =>
+        api.schedule({
+          id: guarantee,
+          name: 'recurring',
+          guarantee,
+          payload,
+          every: INTERVAL_MS,
+          start,
+          misfire: 'all',
+        }),
+      )
+    }
   }
 
   #call(
@@ -123,7 +161,7 @@ export class Application {
     limit: string | undefined,
   ): Promise<string> {
     const { history, trace } = this.#ports
-    const task = history.tasks[payload as number] as ObservedTask
+    const task = history.tasks[Number(payload)] as ObservedTask
     const invocation = this.#begin(host, limit)
     trace.note(`${host.name} runs t${task.number}, attempt ${attempt}, for ${task.durationMs} ms`)
     history.count('attempts')
@@ -131,6 +169,19 @@ export class Application {
     await this.#occupy(host, invocation, task.durationMs, signal)
     signal.throwIfAborted()
     return host.name
+  }
+
+  async #executeOccurrence(host: InstanceProcess, { payload, scheduledAt, signal }: Run): Promise<void> {
+    const { history, trace } = this.#ports
+    const { guarantee, invocations } = history.schedules[payload as number] as ObservedSchedule
+    const invocation = this.#begin(host, undefined)
+    trace.note(
+      `${host.name} runs the ${guarantee} occurrence at ${Math.round(scheduledAt - history.clock.wallOffset)}`,
+    )
+    history.count('occurrences')
+    invocations.set(scheduledAt, [...(invocations.get(scheduledAt) ?? []), invocation])
+    await this.#occupy(host, invocation, INTERVAL_MS / 3, signal)
+    signal.throwIfAborted()
   }
 
   #begin({ name }: InstanceProcess, limit: string | undefined): Invocation {

@@ -1,10 +1,13 @@
 /** The invariant checkers of the instance simulation. docs/internals/simulator.md lists their rules. */
 
+import type { Guarantee } from '../../src/model/task/policy.ts'
 import type { RunView } from '../../src/model/task/views.ts'
-import type { InstancesHistory, Invocation, ObservedTask, Period } from './history.ts'
+import type { InstancesHistory, Invocation, ObservedSchedule, ObservedTask, Period } from './history.ts'
 
 export const CONCURRENCY = 2
 export const FATAL_HANDLER = 'fatal'
+/** The interval of the recurring tasks. */
+export const INTERVAL_MS = 3000
 const POISON_CRASHES_MAX = 3
 /** How long a call or a due run may wait for handovers. */
 const DELAY_MS_MAX = 8000
@@ -26,26 +29,18 @@ export function checkTask(history: InstancesHistory, task: ObservedTask, runs: r
     if (invocations.length > POISON_CRASHES_MAX || run?.state !== 'failed') fail('poison', `is ${run?.state}`)
     return
   }
-  const healthy = invocations.filter(each => !isOnVictim(history, each))
-  if ((guarantee === 'at-most-once' ? invocations : healthy).length > 1) fail('repeats', 'ran twice')
-  if (healthy.length === invocations.length && healthy.some(({ isAborted }) => isAborted))
-    fail('repeats', 'was aborted')
+  checkRepeats(history, guarantee, invocations, fail)
   if (handler === 'plain' && first !== undefined && second !== undefined)
     history.recordMax('max ms until a lost attempt restarts', Math.round(second.from - first.until))
   if (id === undefined) return
   if (run === undefined) return fail('durability', 'was acknowledged, but has no run')
-  const life = {
-    from: dueAt,
-    until: (run.endedAt ?? Number.POSITIVE_INFINITY) - history.clock.wallOffset + UNSTORED_MS,
-  }
-  const hadFault = history.injectedFaults.some(fault => overlap(fault, life))
-  const mayBeUnknown = guarantee === 'at-most-once' && hadFault && healthy.length === 0
+  const life = lifetimeOf(history, dueAt, run)
   const hasResult = run.state === 'completed' && invocations.some(({ instance }) => instance === run.result)
-  if (!hasResult && !(run.state === 'unknown' && mayBeUnknown)) fail('outcomes', `is ${run.state}`)
+  if (!hasResult && !isExcusedAsUnknown(history, task, run)) fail('outcomes', `is ${run.state}`)
   const { tasks, gapsAt } = history.watched
   if (hasResult && !tasks.has(id) && !gapsAt.some(at => at >= dueAt))
     fail('events', 'is missing in watch() without a gap')
-  if (hadFault || history.downtimes.some(each => overlap(each, life))) return
+  if (isDisturbed(history, life)) return
   if (handler === 'plain' && first !== undefined && first.from > dueAt + DELAY_MS_MAX)
     fail('progress', 'started late')
   const mayMissEvent = task.durationMs < UNSTORED_MS || history.shutdowns.some(each => overlap(each, life))
@@ -53,12 +48,84 @@ export function checkTask(history: InstancesHistory, task: ObservedTask, runs: r
     fail('events', `was reported to ${notified.length} nodes`)
 }
 
+/** Returns the occurrences up to `until`, in epoch ms. */
+export function occurrencesOf({ start }: ObservedSchedule, until: number): number[] {
+  return Array.from(
+    { length: Math.floor((until - start) / INTERVAL_MS) + 1 },
+    (_, i) => start + i * INTERVAL_MS,
+  )
+}
+
+/** Checks the occurrences up to `until`, in epoch ms. `runs` is the task's history after all faults have ended. */
+export function checkSchedule(
+  history: InstancesHistory,
+  schedule: ObservedSchedule,
+  until: number,
+  runs: readonly RunView[],
+): void {
+  const { guarantee, start } = schedule
+  for (const at of schedule.invocations.keys())
+    if (at < start || (at - start) % INTERVAL_MS !== 0)
+      history.fail('recurrence', `${at} is no occurrence of the ${guarantee} schedule`)
+  for (const at of occurrencesOf(schedule, until)) {
+    const invocations = schedule.invocations.get(at) ?? []
+    const dueAt = at - history.clock.wallOffset
+    const fail = (checker: string, text: string): void =>
+      history.fail(
+        checker,
+        `the ${guarantee} occurrence at ${Math.round(dueAt)} ${text}: ${invocations.map(describe).join(', ')}`,
+      )
+    checkRepeats(history, guarantee, invocations, fail)
+    const run = runs.find(({ scheduledAt }) => scheduledAt === at)
+    const [first] = invocations
+    if (isExcusedAsUnknown(history, { guarantee, dueAt, invocations }, run)) continue
+    if (first === undefined || run?.state !== 'completed') fail('recurrence', `is ${run?.state ?? 'missing'}`)
+    else if (first.from < dueAt - 1) fail('recurrence', 'started early')
+    else if (first.from > dueAt + DELAY_MS_MAX && !isDisturbed(history, { from: dueAt, until: first.from }))
+      fail('recurrence', 'started late')
+  }
+}
+
+function checkRepeats(
+  history: InstancesHistory,
+  guarantee: Guarantee,
+  invocations: readonly Invocation[],
+  fail: (checker: string, text: string) => void,
+): void {
+  const healthy = invocations.filter(each => !isOnVictim(history, each))
+  if ((guarantee === 'at-most-once' ? invocations : healthy).length > 1) fail('repeats', 'ran twice')
+  if (healthy.length === invocations.length && healthy.some(({ isAborted }) => isAborted))
+    fail('repeats', 'was aborted')
+}
+
+/** A fault may leave an at-most-once run `unknown`, unless a healthy instance has started the run. */
+function isExcusedAsUnknown(
+  history: InstancesHistory,
+  { guarantee, dueAt, invocations }: Pick<ObservedTask, 'guarantee' | 'dueAt' | 'invocations'>,
+  run: RunView | undefined,
+): boolean {
+  if (run?.state !== 'unknown' || guarantee !== 'at-most-once') return false
+  const life = lifetimeOf(history, dueAt, run)
+  return (
+    history.injectedFaults.some(fault => overlap(fault, life)) &&
+    invocations.every(each => isOnVictim(history, each))
+  )
+}
+
+function lifetimeOf({ clock }: InstancesHistory, dueAt: number, { endedAt }: RunView): Period {
+  return { from: dueAt, until: (endedAt ?? Number.POSITIVE_INFINITY) - clock.wallOffset + UNSTORED_MS }
+}
+
+function isDisturbed({ injectedFaults, downtimes }: InstancesHistory, period: Period): boolean {
+  return [...injectedFaults, ...downtimes].some(each => overlap(each, period))
+}
+
 export function checkCalls(history: InstancesHistory): void {
   for (const call of history.calls) {
     const { what, error, from, until, mayWait } = call
     const text = `${what} on ${describe(call)}`
     if (!Number.isFinite(until)) history.fail('calls', `${text} got no response`, 'liveness')
-    if ([...history.injectedFaults, ...history.downtimes].some(each => overlap(each, call))) continue
+    if (isDisturbed(history, call)) continue
     if (error !== undefined) history.fail('calls', `${text} failed with ${error}`)
     if (mayWait) continue
     history.recordMax('max ms of a call without a fault', Math.round(until - from))

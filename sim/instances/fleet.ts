@@ -41,7 +41,9 @@ export class Fleet {
         ? this.application.optionsOf(client, () => this.onCrash(client))
         : { handlers: {} }
     await this.growTo(this.#plan.nodes)
-    await client.process.run(async () => void this.application.watch(await client.start(0, options)))
+    await client.process.run(
+      async () => void this.application.watch(await client.start({ schedulers: 0 }, options)),
+    )
     await this.settle()
     await this.#ports.history.sleep(2000)
     this.#sendTraffic()
@@ -57,9 +59,10 @@ export class Fleet {
     this.#started.push(node)
     const options = application.optionsOf(node, () => this.onCrash(node))
     const started = node.process.run(async () =>
-      application.listen(node, await node.start(this.#plan.schedulers, options)),
+      application.listen(node, await node.start(this.#plan, options)),
     )
     await this.#ports.history.within(START_MS_MAX, `starting ${node.name}`, started)
+    if (this.#plan.hasSchedules === true) application.declareSchedules(node)
   }
 
   /** Waits until each slot has a scheduler of its own, and all nodes are ready. */
@@ -69,6 +72,14 @@ export class Fleet {
       this.nodes.filter(({ isScheduler }) => isScheduler).length === this.#plan.schedulers &&
       this.nodes.every(({ instance }) => instance?.notReadyReason === undefined)
     return history.within(START_MS_MAX, 'finding schedulers', history.until(isSettled))
+  }
+
+  /** The number of due tasks that wait behind the schedulers' queues. */
+  get backlogSize(): number {
+    return this.nodes.reduce(
+      (sum, { instance }) => sum + (instance?.engine?.execution.recordCache.backlog.size ?? 0),
+      0,
+    )
   }
 
   /** Starts long runs and takes a permit, so that an operation meets work that outlasts it. */

@@ -31,6 +31,14 @@ export interface ObservedTask {
   readonly notified: string[]
 }
 
+export interface ObservedSchedule {
+  readonly guarantee: Guarantee
+  /** The first occurrence, in epoch ms. */
+  readonly start: number
+  /** The handler calls by occurrence, in epoch ms. */
+  readonly invocations: Map<number, Invocation[]>
+}
+
 /** One call of a handler, a step or a function under `withLimit()`. */
 export interface Invocation extends Period {
   readonly instance: string
@@ -54,6 +62,7 @@ export interface Fault extends Period {
 
 export class InstancesHistory extends SimulationHistory {
   readonly tasks: ObservedTask[] = []
+  readonly schedules: ObservedSchedule[] = []
   readonly invocations: Invocation[] = []
   readonly calls: ObservedCall[] = []
   readonly injectedFaults: Fault[] = []

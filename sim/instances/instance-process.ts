@@ -2,21 +2,26 @@
 
 import { setMaxListeners } from 'node:events'
 import { type InstanceData, openInstance } from '../../src/adapters/instance/open-instance.ts'
+import { BUDGET_BYTES_MIN } from '../../src/adapters/system/memory-budget.ts'
 import type { BaseClient, BaseClientOptions, BaseClientParts } from '../../src/api/base-client.ts'
 import { LocalClient } from '../../src/api/local-client.ts'
 import { LocalNode } from '../../src/api/local-node.ts'
 import { meshSettings } from '../../src/api/mesh-options.ts'
 import type { Instance } from '../../src/engine/instance/instance.ts'
+import { isCarillonError } from '../../src/errors.ts'
 import { sleep } from '../../src/lib/try-again.ts'
 import { channelPair } from '../channel.ts'
 import { pickOf } from '../seeded-random.ts'
 import { SCHEME } from './backend.ts'
 import { Connection, type DatabaseServer } from './database-server.ts'
 import type { InstancesPorts } from './history.ts'
+import type { InstancesPlan } from './plan.ts'
 import { ProcessWithGlobals } from './virtual-globals.ts'
 
 /** How long a shutdown may exceed its grace period. Each statement to a silent database takes seconds to fail. */
 const CLOSE_OVERRUN_MS_MAX = 20_000
+
+export const INJECTED_FAILURE = new Error('an injected failure')
 
 export class InstanceProcess {
   readonly name: string
@@ -52,7 +57,7 @@ export class InstanceProcess {
 
   /** A client has 0 schedulers. */
   async start(
-    schedulers: number,
+    { schedulers, hasBacklog }: Pick<InstancesPlan, 'schedulers' | 'hasBacklog'>,
     options: Pick<BaseClientOptions, 'handlers' | 'limits'>,
   ): Promise<BaseClient> {
     const { name, process } = this
@@ -68,13 +73,20 @@ export class InstanceProcess {
       durability: 'sync',
       repair: false,
       past: {},
-      maxMemory: 2 ** 30,
+      maxMemory: hasBacklog === true ? BUDGET_BYTES_MIN : 2 ** 30,
     }
     const { instance, launcher } = await openInstance(data as InstanceData, async () => undefined)
     if (launcher !== undefined) {
       const prepare = launcher.prepare.bind(launcher)
       const loadMs = pickOf(random, [10, 200, 1500])
       launcher.prepare = () => sleep(clock, loadMs).then(prepare)
+      const launch = launcher.launch.bind(launcher)
+      launcher.launch = () => {
+        const launched = launch()
+        const check = (error: unknown): void => this.#checkEngineEnd(error)
+        launched.then(scheduler => scheduler?.ended).then(check, check)
+        return launched
+      }
     }
     this.instance = instance
     await (launcher?.start(instance) ?? instance.start())
@@ -97,6 +109,13 @@ export class InstanceProcess {
         : new LocalNode(parts, all, { isAlone: false })
     this.api.closed.catch((error: Error) => history.fail('survival', `${name} stopped: ${error.message}`))
     return this.api
+  }
+
+  /** An instance replaces a failed engine, which would hide a violated invariant or any other exception. */
+  #checkEngineEnd(error: unknown): void {
+    const cause = isCarillonError(error, 'ENGINE_STOPPED') ? error.cause : error
+    if (cause instanceof Error && cause !== INJECTED_FAILURE && !isCarillonError(cause))
+      this.#ports.history.fail('exceptions', `the engine of ${this.name} failed: ${cause.stack}`)
   }
 
   async close(graceMs: number): Promise<void> {

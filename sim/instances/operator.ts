@@ -6,7 +6,7 @@ import { FATAL_HANDLER } from './checkers.ts'
 import type { Interruption } from './database-server.ts'
 import type { Fleet } from './fleet.ts'
 import type { InstancesPorts } from './history.ts'
-import type { InstanceProcess } from './instance-process.ts'
+import { INJECTED_FAILURE, type InstanceProcess } from './instance-process.ts'
 import type { InstancesPlan, Operation } from './plan.ts'
 
 /** Long enough for every handler. */
@@ -30,6 +30,8 @@ export class Operator {
 
   async perform(operation: Operation): Promise<void> {
     const { history, trace } = this.#ports
+    if (this.#plan.hasBacklog === true)
+      this.#fleet.application.addBacklog(this.#fleet.client, this.#plan.schedulers)
     await this.#pause([2000, 3500])
     this.#fleet.startLongWork()
     await history.sleep(500)
@@ -37,6 +39,7 @@ export class Operator {
     await history.sleep(100)
     trace.note(`--- ${operation}`)
     history.count(`operation ${operation}`)
+    history.recordMax('max backlog at an operation', this.#fleet.backlogSize)
     await this.#operations[operation]()
     await this.#fleet.growTo(this.#plan.nodes)
     await this.#fleet.settle()
@@ -173,7 +176,7 @@ export class Operator {
     const node = this.#scheduler
     // Other schedulers cannot tell the failure from a crash.
     return this.#fault(this.#plan.schedulers > 1 ? [node] : [], async () => {
-      await node.process.run(async () => node.instance?.engine?.failed(new Error('an injected failure')))
+      await node.process.run(async () => node.instance?.engine?.failed(INJECTED_FAILURE))
       if (this.#pick([false, false, true])) await node.close(GRACE_MS)
     })
   }

@@ -5,7 +5,7 @@ import type { ServerOptions } from './database-server.ts'
 
 export const INSTANCES_MIX = 'instances'
 
-const ROUTINE_OPERATIONS = [
+export const ROUTINE_OPERATIONS = [
   'deploy',
   'scale',
   'replace-scheduler',
@@ -13,7 +13,7 @@ const ROUTINE_OPERATIONS = [
   'restart-all',
   'drain',
 ] as const
-const FAULTS = [
+export const FAULTS = [
   'kill-scheduler',
   'kill-standby',
   'kill-all',
@@ -40,15 +40,21 @@ export interface InstancesPlan extends ServerOptions {
   readonly operations: readonly Operation[]
   /** Whether the client runs handlers. Only fixed plans set this, and none with `poison`. */
   readonly hasClientWorker?: boolean
+  /** Whether each operation meets more due tasks than the schedulers keep in memory. */
+  readonly hasBacklog?: boolean
+  /** Whether a recurring task of each guarantee runs throughout. */
+  readonly hasSchedules?: boolean
 }
 
 export function planInstances(seed: number): InstancesPlan {
   const random = new SeededRandom(`instances plan ${seed}`)
   const schedulers = pickOf(random, [1, 1, 1, 1, 2, 3])
-  const faultShare = pickOf(random, [0, 0.5, 0.8])
-  const operations = Array.from({ length: 4 }, () =>
-    pickOf<Operation>(random, random.float() < faultShare ? FAULTS : ROUTINE_OPERATIONS),
+  const operations = Array.from({ length: 2 }, () =>
+    pickOf<Operation>(random, pickOf(random, [FAULTS, ROUTINE_OPERATIONS])),
   )
+  // Every seed has a fault and a routine operation, and consecutive seeds cover all of them.
+  for (const kinds of [FAULTS, ROUTINE_OPERATIONS])
+    operations.splice(below(random, operations.length + 1), 0, kinds[seed % kinds.length] as Operation)
   if (random.float() < 0.08) operations.push('poison')
   return {
     schedulers,
@@ -56,5 +62,7 @@ export function planInstances(seed: number): InstancesPlan {
     latencyMs: pickOf(random, [0.5, 3, 15]),
     seesSessions: random.float() < 0.6,
     operations,
+    hasBacklog: random.float() < 0.5,
+    hasSchedules: true,
   }
 }

@@ -1,5 +1,6 @@
 /** The instance simulation: nodes and a client on one shared database, under deploys, scaling and faults. */
 
+import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
 import { isCarillonError } from '../../src/errors.ts'
 import { isRunEnd } from '../../src/model/task/states.ts'
 import type { RunView } from '../../src/model/task/views.ts'
@@ -10,9 +11,9 @@ import type { SeedResult } from '../seed-runner.ts'
 import { SeededRandom } from '../seeded-random.ts'
 import { EVENTS_PER_YIELD, VirtualClock } from '../virtual-clock.ts'
 import { installBackend } from './backend.ts'
-import { checkCalls, checkLimits, checkTask } from './checkers.ts'
+import { checkCalls, checkLimits, checkSchedule, checkTask, occurrencesOf } from './checkers.ts'
 import { Fleet } from './fleet.ts'
-import { InstancesHistory, type InstancesPorts, type ObservedTask } from './history.ts'
+import { InstancesHistory, type InstancesPorts, type ObservedSchedule, type ObservedTask } from './history.ts'
 import { Operator } from './operator.ts'
 import { type InstancesPlan, planInstances } from './plan.ts'
 import { Replacements } from './replacements.ts'
@@ -39,8 +40,8 @@ export async function runInstances(
   // The adapters import modules on demand. A first import takes real time, which would make a seed unrepeatable.
   for (let tries = 0; !isWarm && tries < 20; tries++)
     isWarm = (await simulate({ seed: 0 }, WARM_UP_PLAN)).failures.every(({ kind }) => kind !== 'liveness')
-  const { schedulers, nodes, latencyMs, seesSessions, operations } = plan
-  const drawn = `${schedulers} of ${nodes} nodes schedule, ${latencyMs} ms${seesSessions ? '' : ', pooler'}, ${operations.join(', ')}`
+  const { schedulers, nodes, latencyMs, seesSessions, hasBacklog, operations } = plan
+  const drawn = `${schedulers} of ${nodes} nodes schedule, ${latencyMs} ms${seesSessions ? '' : ', pooler'}${hasBacklog === true ? ', backlog' : ''}, ${operations.join(', ')}`
   return { ...(await simulate(options, plan)), drawn }
 }
 
@@ -71,6 +72,8 @@ class InstancesWorld implements World {
     const replacements = new Replacements()
     installVirtualGlobals(replacements)
     installBackend(replacements, this.#fleet.server)
+    // A new scheduler loads the first page of each range, and queues the later tasks without loading them.
+    if (this.#plan.hasBacklog === true) replacements.set(DEFAULT_OPTIONS.dueLoader, 'pageMax', 2)
     try {
       let isDone = false
       const work = this.#runPlan()
@@ -93,7 +96,9 @@ class InstancesWorld implements World {
   tooLittleWork(): string | undefined {
     const { counters, violations } = this.#ports.history
     const { attempts = 0 } = counters
-    return violations.length === 0 && attempts < ATTEMPTS_MIN ? `${attempts} attempts` : undefined
+    if (violations.length > 0) return undefined
+    if (this.#plan.hasBacklog === true && counters['max backlog at an operation'] === 0) return 'no backlog'
+    return attempts < ATTEMPTS_MIN ? `${attempts} attempts` : undefined
   }
 
   async #runPlan(): Promise<void> {
@@ -104,11 +109,14 @@ class InstancesWorld implements World {
     for (const operation of this.#plan.operations) await operator.perform(operation)
     fleet.hasTraffic = false
     await history.sleep(4000)
+    const endedAt = history.clock.now()
     const deadline = history.now + WIND_DOWN_MS_MAX
     await history.until(
       () => history.now > deadline || history.calls.every(({ until }) => Number.isFinite(until)),
     )
     const runs = await Promise.all(history.tasks.map(task => this.#finalRunsOf(task, deadline)))
+    for (const schedule of history.schedules)
+      checkSchedule(history, schedule, endedAt, await this.#finalOccurrencesOf(schedule, endedAt, deadline))
     await history.sleep(HEARTBEAT_MS + 1000)
     for (const task of history.tasks) checkTask(history, task, runs[task.number] ?? [])
     checkCalls(history)
@@ -116,6 +124,23 @@ class InstancesWorld implements World {
     const { slots, moveCount } = fleet.server
     history.count('slot moves', moveCount)
     if (slots.size > this.#plan.schedulers) history.fail('slots', `the database has ${slots.size} slots`)
+  }
+
+  async #finalOccurrencesOf(
+    schedule: ObservedSchedule,
+    until: number,
+    deadline: number,
+  ): Promise<readonly RunView[]> {
+    const { history } = this.#ports
+    const { process, api } = this.#fleet.client
+    for (; ; await history.sleep(10_000)) {
+      const runs: RunView[] = []
+      await process.run(async () => {
+        for await (const run of api?.runs({ task: schedule.guarantee }) ?? []) runs.push(run)
+      })
+      const ended = new Set(runs.filter(({ state }) => isRunEnd(state)).map(({ scheduledAt }) => scheduledAt))
+      if (history.now > deadline || occurrencesOf(schedule, until).every(at => ended.has(at))) return runs
+    }
   }
 
   async #finalRunsOf({ id }: ObservedTask, deadline: number): Promise<readonly RunView[]> {

@@ -280,7 +280,7 @@ export class DueLoader<R extends Run> {
     await this.#store.flushBatchWritten()
     const cursor = this.#store.dueCursor(range, keyAfter(range, from))
     let position = from
-    let pageMax = FIRST_PAGE_MAX
+    let pageMax = Math.min(FIRST_PAGE_MAX, this.#options.pageMax)
     try {
       for (let page = 0; page < pages || position.due <= LOAD_FIRST_DUE_TIME; page++) {
         const max = Math.min(pageMax, Math.max(1, this.#freeRecordCapacity))

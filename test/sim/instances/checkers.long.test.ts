@@ -1,15 +1,24 @@
 /** Runs the operations of the instance simulation, and proves with injected bugs that its checkers can fail. */
 
 import { expect, test } from 'vitest'
-import type { InstancesPlan, Operation } from '../../../sim/instances/plan.ts'
+import {
+  FAULTS,
+  type InstancesPlan,
+  type Operation,
+  planInstances,
+  ROUTINE_OPERATIONS,
+} from '../../../sim/instances/plan.ts'
 import { runInstances } from '../../../sim/instances/world.ts'
 import type { Mutant } from '../../../sim/mutants/mutant.ts'
 import { patchMutant } from '../../../sim/mutants/patched.ts'
 import { DatabaseContact } from '../../../src/adapters/stores/databases/database-contact.ts'
 import { RecentWrites } from '../../../src/adapters/stores/databases/recent-writes.ts'
+import { BaseClient } from '../../../src/api/base-client.ts'
 import { AttemptReconciler } from '../../../src/engine/dispatch/attempt-reconciler.ts'
 import { Engine } from '../../../src/engine/engine.ts'
 import { HeldPermits } from '../../../src/engine/mesh/client/held-permits.ts'
+import { Backlog } from '../../../src/engine/runs/backlog.ts'
+import { Lane } from '../../../src/engine/runs/backlog-lanes.ts'
 import { CarillonError } from '../../../src/errors.ts'
 
 const planOf = (operations: readonly Operation[], more?: Partial<InstancesPlan>): InstancesPlan => ({
@@ -19,6 +28,12 @@ const planOf = (operations: readonly Operation[], more?: Partial<InstancesPlan>)
 
 const returning = <T extends object>(target: T, method: keyof T & string, value?: unknown): Mutant =>
   patchMutant(method, '', target, method, () => () => value)
+
+test('every plan has a fault, and consecutive seeds cover all operations', () => {
+  const plans = FAULTS.map((_, i) => planInstances(1 + i).operations)
+  for (const operations of plans) expect(FAULTS.filter(fault => operations.includes(fault))).not.toEqual([])
+  expect(plans.flat()).toEqual(expect.arrayContaining([...FAULTS, ...ROUTINE_OPERATIONS]))
+})
 
 test.each([
   planOf(['scale', 'deploy', 'restart-all']),
@@ -56,7 +71,11 @@ test('a client keeps its attempts when all schedulers close together without a s
 })
 
 test('a scheduler closes although its database fails during an index flush', async () => {
-  expect((await runInstances({ seed: 1015 })).faults).toEqual([])
+  const plan = planOf(['silence', 'close-together', 'close-in-outage', 'kill-in-handover'], {
+    schedulers: 3,
+    nodes: 6,
+  })
+  expect((await runInstances({ seed: 1015 }, plan)).faults).toEqual([])
 })
 
 const eventsForAll = patchMutant('broadcast', '', Engine.prototype, 'attach', attach => {
@@ -71,7 +90,22 @@ const permanentFailure = patchMutant('permanent', '', Engine.prototype, 'failed'
   }
 })
 
-const MUTANTS: ReadonlyArray<[checker: string, bug: string, Mutant, Operation]> = [
+const uncountedLoads = patchMutant('loads', '', Lane.prototype, 'addLoading', addLoading => {
+  return function (this: unknown, by) {
+    return addLoading.call(this, by < 0 ? by - 1 : by)
+  }
+})
+
+const ignoredMisfire = patchMutant('misfire', '', BaseClient.prototype, 'schedule', schedule => {
+  return function (this: unknown, task) {
+    return schedule.call(
+      this,
+      task.misfire === undefined ? task : { ...task, misfire: { kind: 'skip', after: '1s' } },
+    )
+  }
+})
+
+const MUTANTS: ReadonlyArray<[checker: string, bug: string, Mutant, Operation, Partial<InstancesPlan>?]> = [
   ['repeats', 'ignored attempt reports', returning(AttemptReconciler.prototype, 'take'), 'kill-scheduler'],
   ['limits', 'forgotten permits', returning(HeldPermits.prototype, 'claimIn'), 'fail-engine'],
   [
@@ -88,13 +122,18 @@ const MUTANTS: ReadonlyArray<[checker: string, bug: string, Mutant, Operation]> 
   ],
   ['events', 'events that reach every node', eventsForAll, 'drain'],
   ['survival', 'a node that ends with its engine', permanentFailure, 'fail-engine'],
+  ['exceptions', 'a violated invariant', uncountedLoads, 'scale', { hasBacklog: true }],
+  [
+    'outcomes',
+    'a backlog that a successor forgets',
+    returning(Backlog.prototype, 'addStored'),
+    'replace-scheduler',
+    { hasBacklog: true },
+  ],
+  ['recurrence', 'dropped occurrences', ignoredMisfire, 'power-cut', { hasSchedules: true, nodes: 1 }],
 ]
 
-test.each(MUTANTS)('the %s checker finds %s', async (checker, _bug, mutant, operation) => {
-  const found: string[] = []
-  for (let seed = 1; seed <= 10 && !found.includes(checker); seed++) {
-    const { failures } = await runInstances({ seed, mutant }, planOf([operation]))
-    found.push(...failures.map(each => each.checker))
-  }
-  expect(found).toContain(checker)
+test.each(MUTANTS)('the %s checker finds %s', async (checker, _bug, mutant, operation, more) => {
+  const { failures } = await runInstances({ seed: 1, mutant }, planOf([operation], more))
+  expect(failures.map(each => each.checker)).toContain(checker)
 })
