@@ -1,6 +1,6 @@
 /** Decides when an instance starts an engine, and what follows the engine's failure. */
 
-import { CarillonError, type ErrorCode, isCarillonError } from '../../errors.ts'
+import { CarillonError, type ErrorCode, invariant, isCarillonError } from '../../errors.ts'
 import { backoffMs } from '../../lib/try-again.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
@@ -104,10 +104,15 @@ export class Candidacy {
     const launchedAt = this.#clock.monotonic()
     this.#notBefore = launchedAt + LOST_RACE_MS
     if (scheduler === undefined) return
+    invariant(this.scheduler === undefined, 'an instance started a second engine')
     this.scheduler = scheduler
     this.failure = undefined
     this.#host.launched(scheduler)
     void scheduler.ended.then(error => {
+      invariant(
+        scheduler.engine.state === 'stopped',
+        'an instance released its slot while its engine was running',
+      )
       this.scheduler = undefined
       if (this.#clock.monotonic() - launchedAt >= STABLE_MS) this.#failureCount = 0
       if (error !== undefined) this.#onFailure(error, 'engine')

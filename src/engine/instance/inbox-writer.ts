@@ -1,6 +1,6 @@
 /** Stores an instance's plain tasks in the database's inbox while no scheduler is connected (docs/internals/inbox.md). */
 
-import { isCarillonError } from '../../errors.ts'
+import { InvariantError, isCarillonError } from '../../errors.ts'
 import { ByteReader } from '../../lib/bytes.ts'
 import { tryAgain } from '../../lib/try-again.ts'
 import type { Definition } from '../../model/task/definition.ts'
@@ -91,12 +91,16 @@ export class InboxWriter implements RelayInbox {
 
   async #write(tasks: readonly Definition[]): Promise<void> {
     this.#queued = undefined
+    let storedCount = 0
     for (const some of splitIntoRows(tasks)) {
       // Task IDs are unique and ordered by time.
       const row = { id: (some[0] as Definition).id, bytes: encodeInboxRow(some) }
       await tryAgain(this.#clock, () => this.#inbox.table.insert(row), INSERT_TRIES)
       this.#unannouncedId = row.id
+      storedCount += some.length
     }
+    if (storedCount !== tasks.length)
+      throw new InvariantError(`the inbox stored ${storedCount} tasks, but would acknowledge ${tasks.length}`)
     this.update()
     if (!this.#host.isAlone() || this.#clock.monotonic() < this.#warnsFrom) return
     this.#warnsFrom = Number.POSITIVE_INFINITY
@@ -108,10 +112,15 @@ export class InboxWriter implements RelayInbox {
 
 function plainTasksOf(message: Uint8Array): Definition[] | undefined {
   const reader = new ByteReader(message)
-  // Skip the message type, the call number, the deduplication mark and the number of tasks.
+  // Skip the message type, the call number and the deduplication mark.
   reader.u8()
-  for (let i = 0; i < 3; i++) reader.varuint()
-  return readPlainTasks(reader)
+  reader.varuint()
+  reader.varuint()
+  const count = reader.varuint()
+  const tasks = readPlainTasks(reader)
+  if (tasks !== undefined && tasks.length !== count)
+    throw new InvariantError(`a request for ${count} tasks would store ${tasks.length} tasks in the inbox`)
+  return tasks
 }
 
 function* splitIntoRows(tasks: readonly Definition[]): Generator<readonly Definition[]> {

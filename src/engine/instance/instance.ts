@@ -3,7 +3,7 @@
  * relay, so they do not notice whether that engine runs in this process. docs/internals/instances.md has the invariants.
  */
 
-import { CarillonError, SHUTTING_DOWN_TEXT } from '../../errors.ts'
+import { CarillonError, invariant, SHUTTING_DOWN_TEXT } from '../../errors.ts'
 import { sleep, waitUntil } from '../../lib/try-again.ts'
 import type { CallRequest, CallResponses, EngineEvent } from '../../model/wire/calls.ts'
 import { wireError } from '../../model/wire/frame.ts'
@@ -312,6 +312,7 @@ export class Instance {
     if (!this.#isHandingOver)
       this.#successor =
         this.engine && chooseSuccessor(this.peers.states, isClosing ? undefined : this.#successor)
+    invariant(this.#successor !== this.#ports.network.self, 'a scheduler chose itself as its successor')
     // The choice outlives the scheduler that made it.
     if (states.some(({ role }) => role === 'scheduler' || role === 'leaving'))
       this.#isSuccessor = states.some(({ successor }) => successor === this.#ports.network.self)
@@ -346,6 +347,7 @@ export class Instance {
   }
 
   #onLaunched({ engine }: HostedScheduler): void {
+    invariant(!this.#isHandingOver, 'an instance started an engine after it had handed over its slot')
     this.#isSuccessor = false
     if (this.#isStopped) return void engine.stop(0)
     this.#roster.attach(engine, this.#startedAt)
@@ -486,7 +488,8 @@ export class Instance {
       this.#isHandingOver = true
       this.#update()
     }
-    const grace = this.#grace as GracePeriod
+    const grace = this.#grace
+    invariant(grace !== undefined, 'an instance began a handover although it is not closing')
     // A drained node closes without a grace period, because its runs have ended. The handover still needs time.
     const until = grace.until + (this.#drain.isRequested && this.#successor !== undefined ? SETTLE_MS : 0)
     await handOver(

@@ -3,7 +3,7 @@
  * twice is harmless, because a task from the inbox keeps its ID reserved after it has ended.
  */
 
-import { CarillonError, isCarillonError } from '../../errors.ts'
+import { CarillonError, InvariantError, isCarillonError } from '../../errors.ts'
 import { generatedAt } from '../../lib/id-generator.ts'
 import { backoffMs } from '../../lib/try-again.ts'
 import { asInboxRequest, CALLER_BYTES, type Definition } from '../../model/task/definition.ts'
@@ -96,6 +96,7 @@ export class InboxReader {
       const batch = new Map<string, readonly Definition[]>()
       let batchBytes = 0
       for (const { id, bytes } of rows) {
+        if (id <= after) throw new InvariantError(`the inbox returned row "${id}" after row "${after}"`)
         after = id
         const tasks = decodeInboxRow(bytes)
         if (tasks === undefined) {
@@ -124,7 +125,11 @@ export class InboxReader {
     this.#idlePasses = 0
     const [mark, now] = [this.#requestCount, this.#parts.clock.now()]
     const requests = tasks.map(task => asInboxRequest(task, this.#caller, this.#requestCount++, now))
-    const error = (await this.#parts.schedule(requests, mark)).find(result => isCarillonError(result))
+    const results = await this.#parts.schedule(requests, mark)
+    // An empty list means that all tasks were created.
+    if (results.length > 0 && results.length !== tasks.length)
+      throw new InvariantError(`${tasks.length} tasks from the inbox got ${results.length} results`)
+    const error = results.find(result => isCarillonError(result))
     if (error !== undefined) throw error
   }
 

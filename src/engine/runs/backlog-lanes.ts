@@ -7,6 +7,7 @@
  * A paused tenant always gets its own lane, because its tasks would block a shared lane.
  */
 
+import { InvariantError } from '../../errors.ts'
 import { hash32 } from '../../lib/hash.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { QueueTail } from '../dispatch/due-run.ts'
@@ -71,6 +72,8 @@ export class Lane implements QueueTail {
 
   addLoading(by: number): void {
     this.loading += by
+    if (this.loading < 0)
+      throw new InvariantError(`a lane of "${this.name}" is loading ${this.loading} tasks`)
     this.#lanes.resized(this, by)
   }
 
@@ -119,6 +122,8 @@ export class Lanes {
       level.size < GUARANTEED_LANES ||
       this.host.dispatcher().isTenantPaused(queue, tenant)
     const lane = new Lane(this, queue, priority, hasRoom ? tenant : sharedKeyOf(tenant))
+    if (level.has(lane.key))
+      throw new InvariantError(`a new lane of "${queue}" would replace an existing lane`)
     this.#levels.set(queue, levels.set(priority, level.set(lane.key, lane)))
     this.count++
     lane.lastWeight = weight
@@ -153,12 +158,16 @@ export class Lanes {
   }
 
   #remove(lane: Lane): void {
-    const levels = this.#levels.get(lane.name) as Map<number, Level>
-    const level = levels.get(lane.priority) as Level
+    const levels = this.#levels.get(lane.name)
+    const level = levels?.get(lane.priority)
+    if (levels === undefined || level?.get(lane.key) !== lane)
+      throw new InvariantError(`a lane of "${lane.name}" was used after its removal`)
     level.delete(lane.key)
     if (level.size === 0) levels.delete(lane.priority)
     if (levels.size === 0) this.#levels.delete(lane.name)
     this.count--
+    if (this.count === 0 && this.taskCount !== 0)
+      throw new InvariantError(`the backlog has no lane, but counts ${this.taskCount} tasks`)
     if (this.#hasStarted && !lane.isShared) this.host.dispatcher().detachTail(lane)
     this.host.removed(lane)
   }

@@ -9,6 +9,7 @@
  * The due-time index remains the durable copy. A restarted node or a new owner rebuilds the lanes from it.
  */
 
+import { InvariantError } from '../../errors.ts'
 import { ChurnMap } from '../../lib/fast-maps.ts'
 import { type PayloadWeigher, weightOf } from '../../model/task/payload-weight.ts'
 import type { DueSummary } from '../store/due-summary.ts'
@@ -160,6 +161,10 @@ export class Backlog {
     if (place === undefined) return
     this.#places.delete(id)
     if (place.wasAdded) this.#residentWeight -= weightOfEntry(place.entry)
+    if (this.#places.size === 0 && this.#residentWeight !== 0)
+      throw new InvariantError(
+        `the backlog has no record in memory, but counts a weight of ${this.#residentWeight}`,
+      )
   }
 
   isEvictable(record: LiveRecord): boolean {

@@ -12,11 +12,11 @@
  * ahead of its version vector. That is safe, because replay skips the changes that a record already includes.
  */
 
-import { type CarillonError, isTransientStoreError, storeFailed } from '../../errors.ts'
+import { type CarillonError, InvariantError, isTransientStoreError, storeFailed } from '../../errors.ts'
 import { ByteWriter } from '../../lib/bytes.ts'
 import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import type { Dot } from '../../model/task/versions.ts'
-import type { KeyRange, StoreOp } from '../../ports/store.ts'
+import { type KeyRange, PLACEHOLDER_VALUE, type StoreOp } from '../../ports/store.ts'
 import type { TaskCounts } from './counts/task-counts.ts'
 import { encodeDueSummary } from './due-summary.ts'
 import type { RecentResults } from './history/recent-results.ts'
@@ -284,13 +284,18 @@ export class IndexFlusher<R extends Run> {
     ops.push({ type: 'put', key: taskKey(range, id), value })
     if (due !== indexedDue && Number.isFinite(indexedDue))
       ops.push({ type: 'del', key: dueKey(range, indexedDue, id) })
+    const summary = encodeDueSummary(this.#out, record, this.#parts.meta)
     if (due !== NEVER) {
       if (due !== indexedDue) this.#parts.nextDue.lowerBound(range, due)
-      const summary = encodeDueSummary(this.#out, record, this.#parts.meta)
       ops.push({ type: 'put', key: dueKey(range, due, id), value: summary })
     }
     record.indexedDue = due
     this.#parts.counts.put(record, ops)
+    // The due loader does not load a task with a summary, so the task would never be counted as overdue.
+    if (summary !== PLACEHOLDER_VALUE && record.indexedGroup?.isTimed === true)
+      throw new InvariantError(
+        `task "${id}" waits in the backlog, but is counted as ${record.indexedGroup.state}`,
+      )
     return value.length + 64
   }
 

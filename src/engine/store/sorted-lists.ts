@@ -131,6 +131,8 @@ export class SortedLists {
 
   /** Removes the first `count` entries. `at` must have returned each of them. */
   shift(list: SortedList, count: number): ByteString[] {
+    if (count > 0 && list.at(count - 1) === undefined)
+      throw new InvariantError(`${count} entries were taken from a queue whose head is not in memory`)
     const entries = list.inMemory.splice(0, count)
     this.#removed(list, entries.length, 0)
     return entries
@@ -230,6 +232,7 @@ export class SortedLists {
 
   #countStored(list: SortedList, by: number): void {
     list.storedCount += by
+    if (list.storedCount < 0) throw new InvariantError(`a queue counts ${list.storedCount} stored entries`)
     if (by < 0 && list.storedCount === 0) this.#byKeyPrefix.delete(list.keyPrefix)
   }
 

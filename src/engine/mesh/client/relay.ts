@@ -7,7 +7,7 @@
  * relay polls the task's owner to learn whether the run was cancelled or retried elsewhere.
  */
 
-import { CarillonError } from '../../../errors.ts'
+import { CarillonError, InvariantError } from '../../../errors.ts'
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
 import { runIdOf } from '../../../model/task/ids.ts'
 import { handlerOf } from '../../../model/task/policy-text.ts'
@@ -593,6 +593,8 @@ export class Relay {
         (error: CarillonError) => this.#outbox.reject(request, error),
       )
       .then(() => {
+        if (this.#pendingRequests.get(request.call) !== undefined)
+          throw new InvariantError(`call ${request.call} went to the inbox, but still waits for a scheduler`)
         this.#inboxWriteCount--
         this.flush()
       })

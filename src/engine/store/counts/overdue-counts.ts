@@ -7,6 +7,7 @@
  * moves only over entries that the due loader has read, and whose tasks are thus in memory.
  */
 
+import { InvariantError } from '../../../errors.ts'
 import type { CountGroup } from '../../../model/task/states.ts'
 import type { Tombstone } from '../memtable.ts'
 
@@ -54,9 +55,11 @@ export class OverdueCounts {
 
   evicted(record: Tombstone): void {
     const { id, range, indexedDue, indexedGroup: group } = record
-    if (group?.wakeAt !== undefined) this.#countsOf(range).sleepers.set(id, group)
-    if (group?.isTimed !== true) return
+    if (group?.wakeAt === undefined && group?.isTimed !== true) return
     const counts = this.#countsOf(range)
+    if (counts.sleepers.has(id) || counts.undecided.has(id))
+      throw new InvariantError(`task "${id}" left memory twice without a load, and would be counted twice`)
+    if (group.wakeAt !== undefined) return void counts.sleepers.set(id, group)
     if (isCounted(counts, record)) return add(counts, group, 1)
     if (this.scan?.hasPassed(range, indexedDue, id) !== true) return
     if (this.scan.isReading(range)) counts.undecided.set(id, { id, indexedDue, group })

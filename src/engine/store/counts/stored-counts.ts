@@ -5,6 +5,7 @@
  * rows, and shows whether the rows are valid. A store that has never indexed a task has neither.
  */
 
+import { InvariantError } from '../../../errors.ts'
 import { toChecksummedJson, tryParseChecksummedJson } from '../../../lib/checksum.ts'
 import { QUEUE_STATES, type QueueState } from '../../../model/task/queues.ts'
 import { NO_BYTES } from '../../../model/task/record.ts'
@@ -116,7 +117,12 @@ export class StoredCounts {
 
   /** Appends the writes for the header and for the rows that have changed since the last call. */
   takeOps(ops: StoreOp[]): void {
+    const rows = this.#rows.size + this.#freeNumbers.length
     for (const { number, name, cells } of this.#changedRows) {
+      if (number >= rows)
+        throw new InvariantError(
+          `the counts of "${name}" are in row ${number}, but startup would read ${rows} rows`,
+        )
       const key = countsRowKey(number)
       if (cells.size > 0) {
         ops.push({ type: 'put', key, value: toChecksummedJson([name, [...cells]] satisfies StoredRow) })
@@ -127,11 +133,7 @@ export class StoredCounts {
       this.#freeNumbers.push(number)
     }
     this.#changedRows.clear()
-    const header: Header = {
-      ...this.#validity,
-      states: QUEUE_STATES.length,
-      rows: this.#rows.size + this.#freeNumbers.length,
-    }
+    const header: Header = { ...this.#validity, states: QUEUE_STATES.length, rows }
     ops.push({ type: 'put', key: COUNTS_HEADER_KEY, value: toChecksummedJson(header) })
   }
 }

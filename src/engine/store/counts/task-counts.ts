@@ -6,13 +6,14 @@
  * query can replace the stored version's count with the current one.
  */
 
+import { InvariantError } from '../../../errors.ts'
 import { tryDecode } from '../../../lib/bytes.ts'
 import { NO_TASKS, QUEUE_STATES, type QueueState } from '../../../model/task/queues.ts'
 import { NEVER, Run, type TaskRecord } from '../../../model/task/record.ts'
 import type { CountGroup } from '../../../model/task/states.ts'
 import { deadRunOf } from '../../../model/task/transitions.ts'
 import type { StoreOp } from '../../../ports/store.ts'
-import { type DeadLetter, deadLetterOf, putDeadLetter } from '../dead-letters/entry.ts'
+import { deadLetterOf, putDeadLetter } from '../dead-letters/entry.ts'
 import { deadLetterKey, keysWithPrefix, rangeOfKey } from '../keys.ts'
 import type { Memtable, Tombstone } from '../memtable.ts'
 import type { StoreMeta } from '../meta.ts'
@@ -167,8 +168,11 @@ export class TaskCounts<R extends Run> {
   put(record: TaskRecord, ops: StoreOp[]): void {
     const group = groupOf(record)
     this.#move(record, group, ops)
-    if (group?.state === 'dead')
-      ops.push(putDeadLetter(this.#memory.partitionOf(record.range), deadLetterOf(record) as DeadLetter))
+    if (group?.state !== 'dead') return
+    const deadLetter = deadLetterOf(record)
+    if (deadLetter === undefined)
+      throw new InvariantError(`task "${record.id}" is counted as dead without a failed run`)
+    ops.push(putDeadLetter(this.#memory.partitionOf(record.range), deadLetter))
   }
 
   /** Stops counting a record that the batch `ops` deletes. */
