@@ -96,7 +96,7 @@ describe.runIf(hasPostgres)('a client on a database', () => {
       expect(client.schedule({ name: 'note', id: 'own' })).rejects.toMatchObject({ code: 'NOT_CONNECTED' }),
       client.schedule(payloads.map(payload => ({ name: 'note', payload }))),
     ])
-    expect(lines).toEqual([expect.stringContaining('No node is running')])
+    await expect.poll(() => lines).toEqual([expect.stringContaining('No node is running')])
     await query(store, 'create table copy as select * from carillon.entries where place = 0')
     expect(await query(store, `select from copy where value like '%top secret%'`)).toEqual([])
 

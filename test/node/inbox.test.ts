@@ -1,5 +1,5 @@
 import fc from 'fast-check'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { InboxWriter } from '../../src/engine/instance/inbox-writer.ts'
 import { CarillonError } from '../../src/errors.ts'
 import { ByteWriter } from '../../src/lib/bytes.ts'
@@ -14,6 +14,7 @@ import { listed, NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 const HOUR_MS = 3_600_000
 const unreachable = (): Promise<never> =>
   Promise.reject(new CarillonError('STORE_UNREACHABLE', 'No response.'))
+const FULL = new CarillonError('STORE_FULL', 'The database is full.')
 
 function setUp(bed = new NodeFixture()) {
   const rows = new Map<string, Uint8Array>()
@@ -32,29 +33,34 @@ function setUp(bed = new NodeFixture()) {
   }
   bed.inbox = { table, log: line => lines.push(line) }
   bed.handle('mail')
-  const writer = new InboxWriter(bed.clock, bed.inbox, {
-    session: () => undefined,
-    isAlone: () => false,
-    isCompatible: () => true,
-  })
+  const host = { session: (): unknown => undefined, isAlone: () => false, isCompatible: () => true }
+  const writer = new InboxWriter(bed.clock, bed.inbox, host)
   const caller = new Uint8Array(8)
   const ids = new IdGenerator(caller, () => bed.clock.now())
-  /** Resolves to the task's ID, or to undefined if the inbox does not take the task. */
-  const leave = async (fields: Partial<DefinitionInput> = {}, wasSent = false) => {
-    const [id, at] = [ids.next(), bed.clock.now()]
+  /** Resolves to the ID of the request's last task, or to undefined if the inbox does not take the request. */
+  const leave = async (
+    tasks: Partial<DefinitionInput> | Partial<DefinitionInput>[] = {},
+    wasSent = false,
+  ) => {
+    const list = [tasks].flat().map(fields => ({ id: ids.next(), ...fields }))
+    const at = bed.clock.now()
+    const plain = { name: 'mail', isGenerated: true, ifAbsent: false, keyTtlMs: 0, policyText: '' }
     const out = new ByteWriter()
-    out.bytes(Uint8Array.of(MESSAGE.schedule, 1, 0, 1, 0, 0, 0, 0))
-    const plain = { id, name: 'mail', isGenerated: true, ifAbsent: false, keyTtlMs: 0, policyText: '' }
-    writeDefinition(
-      out,
-      { ...plain, madeAt: at, schedule: { kind: 'at', at }, payload: '1', ...fields },
-      caller,
-      0,
-    )
-    out.patchU32(4, out.position - 8)
-    return writer.store(out.take(), wasSent)?.then(() => id)
+    out.bytes(Uint8Array.of(MESSAGE.schedule, 1, 0, list.length))
+    for (const fields of list) {
+      const start = out.position
+      out.u32le(0)
+      writeDefinition(
+        out,
+        { ...plain, madeAt: at, schedule: { kind: 'at', at }, payload: '1', ...fields },
+        caller,
+        0,
+      )
+      out.patchU32(start, out.position - start - 4)
+    }
+    return writer.store(out.take(), wasSent)?.then(() => list.at(-1)?.id)
   }
-  return { bed, rows, lines, table, leave }
+  return { bed, rows, lines, table, leave, host, writer }
 }
 
 test('a node runs an inbox of many pages and large rows hours later, despite a queue limit', async () => {
@@ -134,6 +140,133 @@ test('the inbox takes no task that a scheduler could reject, or that must not ru
   await leave({ policyText: '{"inOrder":true}' })
   await leave({ policyText: '{"guarantee":"at-most-once"}' }, true)
   expect(rows.size).toBe(0)
+})
+
+test.each(['at-most-once', 'exactly-once'])(
+  'a list with one %s task enters the inbox only if no scheduler has received it',
+  async guarantee => {
+    const { rows, leave } = setUp()
+    const list = [{}, { policyText: JSON.stringify({ guarantee }) }, {}]
+    expect(await leave(list, true)).toBeUndefined()
+    expect(rows.size).toBe(0)
+    await leave(list, false)
+    await leave([{}, {}], true)
+    expect([...rows.values()].map(row => decodeInboxRow(row)?.length)).toEqual([3, 2])
+  },
+)
+
+test('the inbox takes no part of a list that has a task with an ID, and nothing that the nodes could not read', async () => {
+  const { rows, leave, host } = setUp()
+  expect(await leave([{}, { isGenerated: false }])).toBeUndefined()
+  host.isCompatible = () => false
+  expect(await leave()).toBeUndefined()
+  expect(rows.size).toBe(0)
+})
+
+test.each([
+  ['STORE_FULL', false],
+  ['STORE_UNREACHABLE', true],
+] as const)(
+  'an insert that fails with %s rejects every call in its row, but no later call',
+  async (code, isRetried) => {
+    const { bed, rows, leave, table } = setUp()
+    const insert = vi.spyOn(table, 'insert').mockRejectedValue(new CarillonError(code, 'It failed.'))
+    const results = await bed.done(Promise.allSettled([leave(), leave()]), 5000)
+    expect(results).toMatchObject([{ reason: { code } }, { reason: { code } }])
+    expect(insert.mock.calls.length > 1).toBe(isRetried)
+    insert.mockRestore()
+    const id = await leave()
+    expect([...rows.keys()]).toEqual([id])
+  },
+)
+
+test('a list is rejected if only its first row was stored', async () => {
+  const { rows, leave, table } = setUp()
+  const { insert } = table
+  table.insert = row => (rows.size === 0 ? insert(row) : Promise.reject(FULL))
+  const large = { payload: `"${'x'.repeat(60_000)}"` }
+  await expect(leave([large, large])).rejects.toBe(FULL)
+})
+
+test('a writer that reconnects asks once about its last row', async () => {
+  const { leave, host, writer } = setUp()
+  await leave()
+  const id = await leave()
+  const sendInternalCall = vi.fn()
+  host.session = () => ({ sendInternalCall })
+  writer.update()
+  writer.update()
+  expect(sendInternalCall.mock.calls).toEqual([[{ method: 'task', id }, undefined]])
+})
+
+test.each(['one task', 'the request'])(
+  'a row stays while the engine rejects %s, and each task then runs once',
+  async rejected => {
+    const { bed, rows, lines, leave } = setUp()
+    await bed.start()
+    const { router } = bed.engine.requests
+    const schedule = router.internalSchedule.bind(router)
+    router.internalSchedule = (tasks, mark) =>
+      rejected === 'one task'
+        ? schedule(tasks.slice(0, 1), mark).then(() => [undefined, FULL])
+        : Promise.reject(FULL)
+    await leave([{}, {}])
+    await bed.clock.advanceBy(20_000)
+    expect(rows.size).toBe(1)
+    expect(lines).toEqual([expect.stringContaining(FULL.message)])
+    router.internalSchedule = schedule
+    await bed.clock.advanceBy(1100)
+    expect([bed.entered.length, new Set(bed.entered.map(({ task }) => task)).size, rows.size]).toEqual([
+      2, 2, 0,
+    ])
+  },
+)
+
+test('a cancellation first deletes the row of its task, so that the task does not return', async () => {
+  const { bed, rows, leave, table } = setUp()
+  const id = (await leave({ schedule: { kind: 'at', at: bed.clock.now() + 10_000 } })) as string
+  vi.spyOn(table, 'delete').mockImplementationOnce(unreachable)
+  await bed.start()
+  await bed.clock.advanceBy(100)
+  expect(rows.size).toBe(1)
+  expect(await bed.done(bed.node.cancel(id))).toBe(true)
+  await bed.clock.advanceBy(20_000)
+  expect([bed.entered.length, rows.size]).toEqual([0, 0])
+})
+
+test('a task from the inbox can be cancelled while the inbox is unreachable, and the reader logs nothing', async () => {
+  const { bed, lines, leave, table } = setUp()
+  const id = (await leave({ schedule: { kind: 'at', at: bed.clock.now() + 10_000 } })) as string
+  await bed.start()
+  await bed.clock.advanceBy(100)
+  table.page = unreachable
+  expect(await bed.done(bed.node.cancel(id))).toBe(true)
+  await bed.clock.advanceBy(20_000)
+  expect([bed.entered, lines]).toEqual([[], []])
+})
+
+test('a node that stops during a read of the inbox leaves the rows', async () => {
+  const { bed, rows, leave, table } = setUp()
+  await leave()
+  const [page, read] = [await table.page('', 1), Promise.withResolvers()]
+  table.page = () => read.promise
+  await bed.start()
+  await bed.stop()
+  read.resolve(page)
+  await bed.clock.advanceBy(5000)
+  expect([bed.entered.length, rows.size]).toEqual([0, 1])
+})
+
+test('rows that are out of order violate an invariant, and are not deleted', async () => {
+  const { bed, rows, leave, table } = setUp()
+  await bed.start()
+  await leave()
+  await leave()
+  const { page } = table
+  table.page = async (after, max) => (await page(after, max)).reverse()
+  bed.node.closed.catch(() => undefined)
+  await expect(bed.done(bed.engine.stopped, 2000)).rejects.toThrow('invariant violated')
+  expect(rows.size).toBe(2)
 })
 
 test('decoding a damaged row never throws, even with a valid checksum', async () => {
