@@ -47,12 +47,10 @@ function readArguments(): { steps: readonly Step[] } & Omit<SuiteOptions, 'requi
       throw new Error(`--slowest is "${values.slowest}". Expected a whole number.`)
     const defaults = values.all ? PARTS : ['quick']
     const names = positionals.length > 0 ? positionals : defaults
-    const otherGroups = GROUPS.map(({ name }) => name).filter(name => !names.includes(name))
     return {
       steps: stepsNamed(names),
       keepGoing: values['keep-going'],
       slowestCount: Number(values.slowest),
-      leftOut: names.includes('core') ? otherGroups : [],
     }
   } catch (error) {
     console.error(`${(error as Error).message}\n\n${USAGE}`)

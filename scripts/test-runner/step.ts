@@ -9,6 +9,8 @@ export interface Step {
   readonly name: string
   /** Arguments for Node.js. Paths are relative to the repository root. */
   readonly args: readonly string[]
+  /** Additional environment variables. */
+  readonly env?: Readonly<Record<string, string>>
   /** Detects a hang. Choose several times the normal duration. Default: 20. */
   readonly timeoutMinutes?: number
   /** Commands on the PATH, or absolute paths, that must exist. Without them, the step is skipped locally and fails in CI. */

@@ -19,8 +19,6 @@ export interface SuiteOptions {
   readonly requireTools: boolean
   /** How many of the slowest test files the summary lists. */
   readonly slowestCount: number
-  /** The groups that the summary lists as left out. */
-  readonly leftOut: readonly string[]
   readonly print: (text: string) => void
 }
 
@@ -155,6 +153,7 @@ export class SuiteRun {
     // Tests start hundreds of processes. The steps share a compile cache, a thread bundle and the packed package.
     const env = {
       ...process.env,
+      ...step.env,
       // Test scripts block their own event loop in synchronous calls, which take longer on a busy machine.
       CARILLON_WATCHDOG: '1h',
       NODE_COMPILE_CACHE: join(this.#scratch, 'compiled'),
@@ -189,15 +188,13 @@ export class SuiteRun {
 
   /** Repeats the failures, because a CI system may keep only the end of the output. */
   #printSummary(duration: string): void {
-    const { print, slowestCount, leftOut } = this.#options
+    const { print, slowestCount } = this.#options
     const { passed, failed, skipped } = this.#counts
     if (this.#fileTimings.length > 0) {
       print(formatSlowest('Slowest files by wall time', this.#fileTimings, 'wallSeconds', slowestCount))
       print(formatSlowest('Slowest files by CPU time', this.#fileTimings, 'cpuSeconds', slowestCount))
     }
     print(formatSlowest('Steps', this.#stepTimings, 'wallSeconds'))
-    if (leftOut.length > 0)
-      print(`\nGroups left out: ${leftOut.join(', ')}. \`npm run test:all\` runs everything.`)
     if (skipped > 0)
       print('\nThe skipped tests need another operating system, or a tool that is not installed.')
     if (failed > 0) print(`\nFAILED after ${duration}:\n${this.#failures.join('\n')}`)

@@ -1,11 +1,11 @@
 /**
- * Divides the tests into parts: the quick suite, the core suite and the groups. Each test belongs to exactly one part.
+ * Divides the tests into parts: the quick suite, the core suite and the groups.
  * docs/internals/testing.md describes the parts and their steps.
  */
 
 import { globSync } from 'node:fs'
-import { sep } from 'node:path'
-import { GROUPS, matchesAny } from './groups.ts'
+import { posix, sep } from 'node:path'
+import { GROUPS } from './groups.ts'
 import { SLOW_FILES } from './slow-files.ts'
 import { ROOT, type Step } from './step.ts'
 
@@ -39,7 +39,7 @@ const EXCLUSIVE_FILES: readonly string[] = [
 
 const TEST_FILES = globSync('{test,examples}/**/*.test.ts', { cwd: ROOT, exclude: ['**/node_modules'] })
   .map(file => file.replaceAll(sep, '/'))
-  .map(file => ({ file, ...placeOf(file) }))
+  .map(file => ({ file, step: stepOf(file), parts: stepOf(file) === 'unit' ? ['quick'] : partsOf(file) }))
 
 /** Mutants of each kind that the first seeds detect. `npm run sim -- --mutants` runs all mutants. */
 const QUICK_MUTANTS =
@@ -49,15 +49,17 @@ const ZOOKEEPER_JAR = '/usr/share/java/zookeeper.jar'
 
 /** Returns the steps of the given parts, in the order of execution. */
 export function stepsOf(parts: readonly string[]): Step[] {
-  const only = (part: string, ...steps: Step[]): Step[] => (parts.includes(part) ? steps : [])
+  const isSelected = (owners: readonly string[]): boolean => owners.some(part => parts.includes(part))
+  const quick = (...steps: Step[]): Step[] => (parts.includes('quick') ? steps : [])
+  const long = (...steps: Step[]): Step[] => steps.filter(({ name }) => isSelected(partsOf(name)))
+  const env = { TEST_SHORT: isSelected(GROUPS.map(({ name }) => name)) ? '0' : '1' }
   // The parts share their Vitest steps, so that a small group does not leave workers idle.
   const testFiles = (name: string, ...flags: string[]): Step[] => {
-    const files = TEST_FILES.filter(({ part, step }) => step === name && parts.includes(part))
-    return files.length === 0 ? [] : [vitest(name, [...files.map(({ file }) => file), ...flags])]
+    const files = TEST_FILES.filter(file => file.step === name && isSelected(file.parts))
+    return files.length === 0 ? [] : [{ ...vitest(name, [...files.map(({ file }) => file), ...flags]), env }]
   }
   const foreground = [
-    ...only(
-      'quick',
+    ...quick(
       typeCheck('types:source', '.'),
       typeCheck('types:viewer', 'sim/viewer/browser'),
       typeCheck('types:dashboard', 'dashboard'),
@@ -68,11 +70,9 @@ export function stepsOf(parts: readonly string[]): Step[] {
     ...testFiles('slow'),
     // These tests rebuild `dist`, so they cannot run beside the real-time tests.
     ...testFiles('pack', '--maxWorkers=2'),
-    ...only('core', released('core')),
-    ...only('older-apis', released('older-apis')),
-    ...only('manual', script('terminal', 'test/terminal/main.ts', ['tmux'])),
-    ...only(
-      'browser',
+    ...long(
+      { ...script('released', 'test/released/main.mjs'), timeoutMinutes: 40 },
+      script('terminal', 'test/terminal/main.ts', ['tmux']),
       script('browser:viewer', 'test/sim/viewer/browser.ts', ['chromium']),
       script('browser:nodes', 'test/dashboard/nodes.ts', ['chromium']),
       script('browser:search', 'test/dashboard/search.ts', ['chromium']),
@@ -83,26 +83,14 @@ export function stepsOf(parts: readonly string[]): Step[] {
       script('browser:incident', 'test/dashboard/incident.ts', ['chromium']),
       script('browser:task-page', 'test/dashboard/task-page.ts', ['chromium']),
       script('browser:scenes', 'test/dashboard/scenes.ts', ['chromium']),
-    ),
-    ...only(
-      'core',
       crash('crash:level', '--kills 9'),
       crash('crash:postgres', '--kills 9 --store postgres', ['pg_ctlcluster']),
       crash('crash:redis', '--kills 9 --store redis', ['redis-server']),
       script('partitions', 'test/soak/main.ts mesh-partitions --scenario short', ['unshare', 'ip', 'nft']),
-    ),
-    ...only(
-      'mongodb',
       crash('crash:mongodb', '--kills 5 --store mongodb', ['mongod']),
       crash('crash:mongodb-cluster', '--kills 6 --store mongodb --servers 3', ['mongod']),
-    ),
-    ...only(
-      'etcd',
       crash('crash:etcd', '--kills 5 --store etcd', ['etcd']),
       crash('crash:etcd-cluster', '--kills 6 --store etcd --servers 3', ['etcd']),
-    ),
-    ...only(
-      'zookeeper',
       crash('crash:zookeeper', '--kills 5 --store zookeeper', ['java', ZOOKEEPER_JAR]),
       crash('crash:zookeeper-cluster', '--kills 6 --store zookeeper --servers 3', ['java', ZOOKEEPER_JAR]),
     ),
@@ -111,12 +99,11 @@ export function stepsOf(parts: readonly string[]): Step[] {
     ...testFiles('real-time'),
   ]
   const background = [
-    ...only('quick', simulation('sim:mesh', '--mesh --seed 1 --seeds 12 --minutes 0.15')),
-    ...only('quick', simulation('sim:lifecycle', '--mix lifecycle --seed 2 --seeds 2')),
+    ...quick(simulation('sim:mesh', '--mesh --seed 1 --seeds 12 --minutes 0.15')),
+    ...quick(simulation('sim:lifecycle', '--mix lifecycle --seed 2 --seeds 2')),
     // A background test may get almost no CPU time, so only the step has a timeout.
     ...testFiles('cpu-bound', '--maxWorkers=2', '--testTimeout=0', '--hookTimeout=0'),
-    ...only(
-      'core',
+    ...long(
       {
         name: 'mutants',
         args: ['sim/main.ts', '--mutants', '--mutant', QUICK_MUTANTS, '--seeds', '20', '--minutes', '1'],
@@ -151,20 +138,20 @@ export function stepsNamed(names: readonly string[]): Step[] {
   return allSteps.flatMap(({ name }) => selected.find(step => step.name === name) ?? [])
 }
 
-function placeOf(file: string): { part: string; step: string } {
-  if (SLOW_FILES.includes(file)) return { part: 'core', step: 'slow' }
-  if (!file.endsWith('.long.test.ts')) return { part: 'quick', step: 'unit' }
-  const part = GROUPS.find(({ tests }) => matchesAny(file, tests))?.name ?? 'core'
-  if (file.startsWith('test/pack/')) return { part, step: 'pack' }
-  if (EXCLUSIVE_FILES.includes(file)) return { part, step: 'exclusive' }
-  return { part, step: CPU_BOUND.test(file) && !WITH_REAL_NODES.has(file) ? 'cpu-bound' : 'real-time' }
+/** Returns the parts that contain a long test, which is a file or a step. */
+function partsOf(test: string): string[] {
+  const matches = (pattern: string): boolean => posix.matchesGlob(test, pattern)
+  const group = GROUPS.find(({ short, rest }) => short.some(matches) || rest.some(matches))
+  if (group === undefined) return ['core']
+  return group.short.some(matches) ? ['core', group.name] : [group.name]
 }
 
-function released(selection: string): Step {
-  return {
-    ...script(`released:${selection}`, `test/released/main.mjs --${selection}`),
-    timeoutMinutes: 40,
-  }
+function stepOf(file: string): string {
+  if (SLOW_FILES.includes(file)) return 'slow'
+  if (!file.endsWith('.long.test.ts')) return 'unit'
+  if (file.startsWith('test/pack/')) return 'pack'
+  if (EXCLUSIVE_FILES.includes(file)) return 'exclusive'
+  return CPU_BOUND.test(file) && !WITH_REAL_NODES.has(file) ? 'cpu-bound' : 'real-time'
 }
 
 function script(name: string, command: string, needs: readonly string[] = []): Step {

@@ -21,7 +21,6 @@ async function execute(steps: Step[], options: Partial<SuiteOptions> = {}, signa
     keepGoing: false,
     requireTools: false,
     slowestCount: 10,
-    leftOut: [],
     print: text => lines.push(text),
     ...options,
   })
@@ -108,7 +107,6 @@ test('a failed test in the background is printed while its step still runs', asy
     keepGoing: true,
     requireTools: false,
     slowestCount: 0,
-    leftOut: [],
     print: text => lines.push(text),
   })
   const finished = run.execute([step(HANG), step(failing, { isBackground: true })])
@@ -149,8 +147,4 @@ test.runIf(process.platform === 'linux')('the summary gives each step its own CP
   const cpuSeconds = (name: string) => Number(output.match(new RegExp(`([\\d.]+)  ${name}`))?.[1])
   expect(cpuSeconds('busy')).toBeGreaterThanOrEqual(0.4)
   expect(cpuSeconds('idle')).toBeLessThan(cpuSeconds('busy'))
-})
-
-test('the summary names the groups that were left out', async () => {
-  expect((await execute([], { leftOut: ['etcd', 'cli'] })).output).toContain('Groups left out: etcd, cli.')
 })

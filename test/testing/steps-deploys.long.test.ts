@@ -7,10 +7,11 @@
 import { expect, test } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
 import type { TestMesh } from '../../testing/index.ts'
+import { isShortRun } from '../support/matrix.ts'
 import { deploysOf } from './deploys.ts'
 import { meshOf } from './meshes.ts'
 
-const RUNS = Number(process.env.RUNS ?? 1000)
+const RUNS = Number(process.env.RUNS ?? (isShortRun ? 50 : 1000))
 const EFFECT_MS = 300
 
 let mesh: TestMesh

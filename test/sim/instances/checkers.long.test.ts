@@ -124,7 +124,7 @@ const MUTANTS: ReadonlyArray<[checker: string, bug: string, Mutant, Operation, P
   ['survival', 'a node that ends with its engine', permanentFailure, 'fail-engine'],
   ['exceptions', 'a violated invariant', uncountedLoads, 'scale', { hasBacklog: true }],
   [
-    'outcomes',
+    'durability',
     'a backlog that a successor forgets',
     returning(Backlog.prototype, 'addStored'),
     'replace-scheduler',
