@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, describe } from 'vitest'
 import { connect } from '../../src/adapters/stores/databases/etcd/driver.ts'
 import { EtcdServer, hasEtcd } from '../support/etcd-server.ts'
+import { isShortRun } from '../support/matrix.ts'
 import { recordDriverConformance } from './record-driver.ts'
 
 describe.runIf(hasEtcd)('on a server', () => {
@@ -18,6 +19,6 @@ describe.runIf(hasEtcd)('on a server', () => {
       const url = server.database()
       return { connect: () => connect(url) }
     },
-    { runs: 15 },
+    { runs: isShortRun ? 2 : 15 },
   )
 })

@@ -9,6 +9,7 @@ import { connect } from '../../src/adapters/stores/databases/mongodb/driver.ts'
 import { isTransientStoreError } from '../../src/errors.ts'
 import type { StoreOp } from '../../src/ports/store.ts'
 import { eventually } from '../support/loopback-nodes.ts'
+import { isShortRun } from '../support/matrix.ts'
 import { hasMongo, MongoServer } from '../support/mongo-server.ts'
 import { TcpProxy } from '../support/tcp-proxy.ts'
 import { NEVER_MS, put, textAt } from './database.ts'
@@ -91,10 +92,14 @@ describe.runIf(hasMongo)('on a replica set of one', () => {
     expect(await store.cursor({ gte: Buffer.from('a'), lt: Buffer.from('c') }).next(5)).toHaveLength(2)
   })
 
-  recordDriverConformance('MongoDB', async () => {
-    const url = server.database()
-    return { connect: () => connect(url) }
-  })
+  recordDriverConformance(
+    'MongoDB',
+    async () => {
+      const url = server.database()
+      return { connect: () => connect(url) }
+    },
+    { runs: isShortRun ? 2 : 10 },
+  )
 
   test('a write that is in flight when its lease expires is not applied and does not block the next holder', async () => {
     const { first, next, late, arrive } = await takenInMidWrite(server, server.database())

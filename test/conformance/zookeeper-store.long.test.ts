@@ -1,5 +1,6 @@
 import { afterAll, beforeAll, describe } from 'vitest'
 import { connect } from '../../src/adapters/stores/databases/zookeeper/driver.ts'
+import { isShortRun } from '../support/matrix.ts'
 import { hasZooKeeper, ZooKeeperServer } from '../support/zookeeper-server.ts'
 import { recordDriverConformance } from './record-driver.ts'
 
@@ -18,6 +19,6 @@ describe.runIf(hasZooKeeper)('on a server', () => {
       const url = server.database()
       return { connect: () => connect(url) }
     },
-    { runs: 15 },
+    { runs: isShortRun ? 2 : 15 },
   )
 })
