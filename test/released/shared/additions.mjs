@@ -1,6 +1,6 @@
-/** The state that is new in this release: its tasks, its handlers and its limits. make.mjs writes it; ../data.mjs checks it. */
+/** The state that 0.4.0 added: its tasks, its handlers and its limits. */
 
-import { AGES, FAR, hashOf } from './contents.mjs'
+import { AGES, FAR, hashOf, LINE_LENGTH } from './contents.mjs'
 
 /** The keys `trace`, `origin` and `taskKey` are also names of stored fields. */
 export const META = {
@@ -51,7 +51,7 @@ export const INTERRUPTED = [
 /** One commit of about 270 KB, which a data directory stores in its value log. Every line differs. */
 export const BULKY = [0, 1, 2].map(n => ({
   ...{ id: `bulky:${n}`, name: 'hash', at: FAR, keep: AGES },
-  payload: Array.from({ length: 90 }, (_, i) => `${n} ${i} ü ${'-'.repeat(1000)}\n`).join(''),
+  payload: Array.from({ length: 90 }, (_, i) => `${n} ${i} ü ${'-'.repeat(LINE_LENGTH)}\n`).join(''),
 }))
 
 export const LIMITS = { partner: { name: 'partner', rate: '500/s' }, bank: { name: 'bank', rate: '400/s' } }

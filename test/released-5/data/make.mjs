@@ -9,9 +9,8 @@
 
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdir, readdir, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { carillon, freeAddress, load, root, scratch, sleep, TOKEN, until } from '../../released-3/kit.mjs'
 import {
   AMBIENT,
   BULKY,
@@ -22,7 +21,7 @@ import {
   newHandlersOf,
   occurrence,
   STOPS_AT,
-} from './additions.mjs'
+} from '../../released/shared/additions.mjs'
 import {
   AGES,
   answersOf,
@@ -34,28 +33,41 @@ import {
   PAST,
   RECURRING,
   SECRET,
-} from './contents.mjs'
-import { startPostgres } from './postgres.mjs'
+} from '../../released/shared/contents.mjs'
+import {
+  carillon,
+  freeAddress,
+  load,
+  root,
+  scratch,
+  sleep,
+  TOKEN,
+  until,
+} from '../../released/shared/kit.mjs'
+import { startPostgres } from '../../released/shared/postgres.mjs'
+import { writeBeforeFlush, writeBeforeFreeze, writeInbox, writeLast } from './make-queues.mjs'
+import { handleQueues, hasOwnGroup, hasShortLines, hostOf, MAX_MEMORY } from './queues.mjs'
+import { OWN_OBJECTS, query, readViews } from './views.mjs'
 
 const { KIND, END, FOLDER, STORE, KINDS = 'one,encrypted,mesh,postgres' } = process.env
 const ADDRESSES = [await freeAddress(), await freeAddress(), await freeAddress()]
 const http = { listen: await freeAddress(), token: TOKEN }
 /** A journal with at least 1,000 changes is normally flushed to the index within this time. */
-const IDLE_MS = 45_000
+const IDLE_MS = 15_000
 /** Encrypted data does not compress, so one of its two directories has no filler tasks. */
-const FILLER_TASKS = KIND === 'postgres' ? 1800 : KIND === 'encrypted' && END === 'closed' ? 0 : 600
+const FILLER_TASKS = KIND === 'encrypted' && END === 'closed' ? 0 : 200
 const done = []
 let ambientMeta
 
 async function makeAll() {
+  // A made-up host name and boot ID, and no stack traces, keep this machine out of the data.
+  await writeFile(join(scratch, 'boot-id'), '00000000-0000-4000-8000-000000000000\n')
   for (const kind of KINDS.split(',')) {
     const work = join(scratch, kind)
     const postgres = kind === 'postgres' ? await startPostgres() : undefined
-    for (const end of ['closed', 'killed']) {
+    const write = async end => {
       const store = postgres?.create(end)
       await mkdir(join(work, end), { recursive: true })
-      // A made-up host name and boot ID, and no stack traces, keep this machine out of the data.
-      await writeFile(join(scratch, 'boot-id'), '00000000-0000-4000-8000-000000000000\n')
       const setUp =
         'hostname example && mount --bind boot-id /proc/sys/kernel/random/boot_id && exec "$0" "$@"'
       const node = [process.execPath, '--stack-trace-limit=0', import.meta.filename, root, scratch]
@@ -66,6 +78,7 @@ async function makeAll() {
           HOSTNAME: 'example',
           KIND: kind,
           END: end,
+          SHORT_LINES: hasShortLines(kind, end),
           FOLDER: join(work, end),
           STORE: store,
         },
@@ -74,11 +87,16 @@ async function makeAll() {
       const [code, signal] = await once(child, 'exit')
       if ((signal ?? code) !== (end === 'killed' ? 'SIGKILL' : 0))
         throw new Error(`${kind}, ${end} ended with ${signal ?? code}`)
+      const inbox = store && (await writeInbox(store))
+      const file = join(work, end, 'expected.json')
+      const expected = { stoppedAt: Date.now(), inbox, ...JSON.parse(await readFile(file, 'utf8')) }
+      await writeFile(file, `${JSON.stringify(expected, null, 1)}\n`)
+      return { end, store }
+    }
+    for (const { end, store } of await Promise.all(['closed', 'killed'].map(write))) {
       if (postgres !== undefined) await writeFile(join(work, end, 'dump.sql'), postgres.dump(store))
-      else if (
-        end === 'killed' &&
-        !(await readdir(join(work, end), { recursive: true })).some(name => name.endsWith('.vlog'))
-      )
+      const files = await readdir(join(work, end), { recursive: true })
+      if (end === 'killed' && kind !== 'postgres' && !files.some(name => name.endsWith('.vlog')))
         throw new Error(`${kind}, killed has no value log`)
     }
     const flags = [
@@ -90,7 +108,9 @@ async function makeAll() {
       '-C',
       work,
     ]
-    execFileSync('tar', [...flags, '-cJf', join(import.meta.dirname, `${kind}.tar.xz`), 'closed', 'killed'])
+    execFileSync('tar', [...flags, '-cJf', join(import.meta.dirname, `${kind}.tar.xz`), 'closed', 'killed'], {
+      env: { ...process.env, XZ_OPT: '--lzma2=preset=3,dict=64MiB' },
+    })
   }
 }
 
@@ -116,28 +136,25 @@ async function start() {
     watchdog: false,
     keep: { age: AGES, failures: AGES },
   }
+  const optionsOf = i => ({ ...common, maxMemory: MAX_MEMORY, nodeName: hostOf(i), ...(i === 0 && { http }) })
   if (KIND === 'postgres')
     return Promise.all(
-      [0, 1, 2].map(i =>
-        createNode({ ...common, store: STORE, listen: 'database', ...(i === 0 && { http }) }),
-      ),
+      [0, 1, 2].map(i => createNode({ ...optionsOf(i), store: STORE, listen: 'database', sql: true })),
     )
   if (KIND !== 'mesh')
     return [
       await createNode({
-        ...common,
+        ...optionsOf(0),
         dataDir: join(FOLDER, '1'),
-        http,
         ...(KIND === 'encrypted' && { encryption }),
       }),
     ]
   return Promise.all(
     ADDRESSES.map((listen, i) =>
       createNode({
-        ...common,
+        ...optionsOf(i),
         ...{ dataDir: join(FOLDER, `${i + 1}`), listen, mesh: { secret: SECRET, expect: 3 } },
         join: ADDRESSES.filter(each => each !== listen),
-        ...(i === 0 && { http }),
       }),
     ),
   )
@@ -162,6 +179,8 @@ async function make() {
     const requestId = crypto.randomUUID()
     return again(() => node[method](...args, { requestId }))
   }
+  const context = { nodes, kind: KIND, end: END, change, runOf, done }
+  for (const [i, each] of nodes.entries()) handleQueues(each, hostOf(i), 'first', step => done.push(step))
   await whole()
 
   for (const [name, calendar] of Object.entries(CALENDARS))
@@ -206,6 +225,7 @@ async function make() {
     await runOf((await again(() => node.backfill(id, occurrence(year, 0)))).instants[0].id, completed)
   await runOf('per', completed)
   await carillon(['limit', 'partner', '1/h'], node.http.url)
+  const early = await writeBeforeFlush(context)
 
   // The earlier changes reach the index, and the later changes stay in the journal.
   for (let from = 0; from < FILLER_TASKS; from += 200)
@@ -232,6 +252,7 @@ async function make() {
       'the handlers have started',
     )
   }
+  await writeBeforeFreeze(context)
   await again(() => node.freeze({ for: '30 days', why: 'the database moves', wait: END === 'closed' }))
   await sleep(2000)
   await whole()
@@ -243,6 +264,7 @@ async function make() {
       await writeFile(join(FOLDER, 'export.jsonl'), await carillon(['export'], node.http.url))
   }
   const listed = (await Array.fromAsync(node.tasks()))
+    .filter(task => !hasOwnGroup(task))
     .map(({ id }) => id)
     .filter(id => !/^bulky:|^once:/.test(id))
   const ids = [...new Set([...listed, 'strict:done', 'over', 'searched'])]
@@ -264,10 +286,20 @@ async function make() {
       previews,
       backfill: backfill.instants.map(({ at, id }) => ({ at, id })),
     },
-    keyed,
+    ...{
+      keyed,
+      ...early,
+      failure: JSON.parse(await carillon(['failures', '--name', 'letter', '--json'], node.http.url))
+        .failures[0].id,
+    },
     audit: (await node.audit({ limit: 1000 })).entries,
     answers: await answersOf(node, ids),
   }
+  if (KIND === 'postgres') {
+    await query(STORE, OWN_OBJECTS)
+    expected.views = await readViews(STORE)
+  }
+  Object.assign(expected, await writeLast(context))
   await writeFile(join(FOLDER, 'expected.json'), `${JSON.stringify(expected, null, 1)}\n`)
   if (END === 'killed') {
     // This commit comes last, because a flush would empty the value log.

@@ -1,4 +1,4 @@
-/** The kinds of state that earlier releases also stored, and their handlers. additions.mjs has the new kinds. */
+/** The state in every archive since 0.3.0, and its handlers. */
 
 import { createHash } from 'node:crypto'
 
@@ -55,15 +55,18 @@ export const OTHERS = [
 export const PAST = { id: 'past', name: 'past', cron: '0 0 1 1 *' }
 export const BACKFILL = { since: '2021-01-01', until: '2023-01-01' }
 
+/** An archive that was written with SHORT_LINES has no large values. */
+export const LINE_LENGTH = process.env.SHORT_LINES === 'true' ? 1 : 1000
+
 /** About 280 KB: more than one record holds. Every line differs, so a lost or swapped piece shows. */
-export const LARGE = Array.from({ length: 280 }, (_, i) => `${i} ü ${'.'.repeat(1000)}\n`).join('')
+export const LARGE = Array.from({ length: 280 }, (_, i) => `${i} ü ${'.'.repeat(LINE_LENGTH)}\n`).join('')
 export const hashOf = text => createHash('sha256').update(text).digest('hex')
 
 /**
  * The handlers of three deploys: `first` starts the runs, `second` renames a step so that runs are held, and `last` is that of the check.
- * `did` is called for each step that executes.
+ * `did` is called for each step that executes. `interrupted` names the handler that runs when the node is killed.
  */
-export function handlersOf(deploy, did = () => undefined) {
+export function handlersOf(deploy, did = () => undefined, interrupted = 'interrupted') {
   const noted = (run, name, result) => () => {
     did(`${run.taskId} ${name}`)
     return result
@@ -106,9 +109,9 @@ export function handlersOf(deploy, did = () => undefined) {
       return run.all(children, { name: 'children' })
     },
     child: async run => [await run.step('begin', noted(run, 'begin', 'begun')), await run.waitFor('go')],
-    interrupted: async run => {
+    [interrupted]: async run => {
       const text = await run.step('fetch', noted(run, 'fetch', LARGE.slice(0, 1000)))
-      run.schedule({ name: 'echo', payload: deploy, at: FAR, tags: ['interrupted'] })
+      run.schedule({ name: 'echo', payload: deploy, at: FAR, tags: [interrupted] })
       return deploy === 'last' ? hashOf(text) : new Promise(() => undefined)
     },
   }

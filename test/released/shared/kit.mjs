@@ -30,7 +30,7 @@ export const TOKEN = 'a-token-for-the-check'
 export function carillon(words, url) {
   const args = [...process.execArgv, join(root, manifest.bin.carillon), ...words]
   const env = { ...process.env, ...(url && { CARILLON_URL: url, CARILLON_TOKEN: TOKEN }) }
-  const options = { env, cwd: scratch, maxBuffer: 2 ** 26, timeout: 120_000 }
+  const options = { env, cwd: scratch, maxBuffer: 2 ** 28, timeout: 120_000 }
   return new Promise((done, fail) =>
     execFile(process.execPath, args, options, (error, stdout, stderr) =>
       error
@@ -106,10 +106,10 @@ export function same(value, wanted, at = 'value') {
 }
 
 const taken = new Set()
-/** A free loopback address with a port from 26000 to 26899. */
+/** A free loopback address with one of the 900 ports from FIRST_PORT. main.mjs explains the ranges. */
 export async function freeAddress() {
   for (;;) {
-    const port = 26_000 + Math.floor(Math.random() * 900)
+    const port = Number(process.env.FIRST_PORT ?? 27_000) + Math.floor(Math.random() * 900)
     if (taken.has(port)) continue
     taken.add(port)
     const isFree = await new Promise(answer => {

@@ -4,7 +4,7 @@ import { execFileSync } from 'node:child_process'
 import { chownSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
-import { freeAddress } from '../../released-3/kit.mjs'
+import { freeAddress } from './kit.mjs'
 
 const DEBIAN = '/usr/lib/postgresql'
 
@@ -21,7 +21,7 @@ export async function startPostgres() {
   const idOf = flag => Number(execFileSync('id', [flag, 'nobody'], { encoding: 'utf8' }))
   const user = process.getuid() === 0 ? { uid: idOf('-u'), gid: idOf('-g') } : {}
   if (user.uid !== undefined) chownSync(directory, user.uid, user.gid)
-  const options = { ...user, cwd: directory, env: { LC_ALL: 'C' }, encoding: 'utf8', maxBuffer: 2 ** 28 }
+  const options = { ...user, cwd: directory, env: { LC_ALL: 'C' }, encoding: 'utf8', maxBuffer: 2 ** 29 }
   const run = (program, args, input) => execFileSync(join(bin, program), args, { ...options, input })
   process.on('exit', () => {
     if (existsSync(join(directory, 'data/postmaster.pid')))
@@ -46,7 +46,6 @@ export async function startPostgres() {
       return urlOf(name)
     },
     /** Omits the comments and the `\restrict` lines, which older versions of psql reject. */
-    dump: url =>
-      run('pg_dump', ['--no-owner', '--no-privileges', url]).replace(/^(--|\\(un)?restrict ).*\n/gm, ''),
+    dump: url => run('pg_dump', ['--no-owner', url]).replace(/^(--|\\(un)?restrict ).*\n/gm, ''),
   }
 }

@@ -1,0 +1,5 @@
+/** Checks the public names of version 0.5.0. */
+
+import { checkSurface } from '../released/shared/surface.mjs'
+
+await checkSurface(import.meta.dirname)
