@@ -19,8 +19,7 @@ export async function refreshCalendars(
 ): Promise<void> {
   const isNeeded = tasks?.some(task => task !== null && calendarsOf(task.schedule).length > 0) ?? true
   if (!isNeeded || (tasks !== undefined && Date.now() - fetchedAt < CACHE_TTL_MS)) return
-  // On failure, tasks are still shown with the next occurrence that the node reports. Earlier versions have no calendar
-  // API.
+  // On failure, tasks are still shown with the next occurrence that the node reports.
   calendars = await calls.calendars.list().then(indexCalendars, () => calendars)
   fetchedAt = Date.now()
 }

@@ -43,9 +43,6 @@ export function FailureGroups({
       </h2>
       <ErrorBanner error={error} at={at} again={again} />
       {value === undefined && <Loading error={error} />}
-      {value?.isWhole === false && (
-        <p class="late coverage">These counts are partial, because a node runs an older Carillon version.</p>
-      )}
       {groups.length > 0 && (
         <ul class="errors">
           {groups.slice(0, shown).map(group => (

@@ -129,25 +129,20 @@ export class Mesh {
     return { items: page.runs, after: page.after }
   }
 
-  /** Like the first page of `history()`, but with payloads. Only a search returns them, which an older node cannot do. */
+  /** Like the first page of `history()`, but with payloads. Only a search returns them. */
   async runsWithPayloads(
     filter: Readonly<Record<string, string | undefined>>,
     limit: number,
     signal?: AbortSignal,
   ): Promise<Page<FoundRun>> {
-    try {
-      const items: FoundRun[] = []
-      let cursor: string | undefined
-      do {
-        const page = await this.calls.searchRuns({ ...filter, limit: limit - items.length, cursor, signal })
-        items.push(...page.runs)
-        cursor = page.cursor ?? undefined
-      } while (cursor !== undefined && items.length < limit)
-      return { items, after: cursor ?? null }
-    } catch (error) {
-      if (!isCarillonError(error, 'CONFLICT')) throw error
-      return this.history(filter, limit, undefined, signal)
-    }
+    const items: FoundRun[] = []
+    let cursor: string | undefined
+    do {
+      const page = await this.calls.searchRuns({ ...filter, limit: limit - items.length, cursor, signal })
+      items.push(...page.runs)
+      cursor = page.cursor ?? undefined
+    } while (cursor !== undefined && items.length < limit)
+    return { items, after: cursor ?? null }
   }
 
   /** Fetches run counts per handler and hour. They include runs whose details were not retained. */
@@ -206,9 +201,8 @@ export class Mesh {
       try {
         await seen.again
         for await (const event of this.calls.watch({ signal: seen.signal })) this.#pendingEvents.push(event)
-      } catch (error) {
-        // Earlier versions have no event stream.
-        if (isCarillonError(error, 'NOT_FOUND')) return
+      } catch {
+        // The next round reconnects.
       }
       // A `gap` event makes the views reload whatever they missed.
       this.#pendingEvents.push({ type: 'gap', count: 0, at: Date.now(), node: '' })
@@ -245,7 +239,7 @@ export class Mesh {
       )
       if (!this.#isFailoverDisabled) this.#transport.useUrls([this.#originUrl, ...failoverUrls])
     } catch {
-      // Keep the known URLs. Earlier versions do not have this route.
+      // Keep the known URLs.
     }
   }
 

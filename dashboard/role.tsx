@@ -15,8 +15,7 @@ export function useHasRole(needs: Role): boolean {
 
 export function RoleProvider({ children }: { children: ComponentChildren }): JSX.Element {
   const mesh = useMesh()
-  const { value, error } = useLoaded('caller', signal => mesh.calls.caller({ signal }), 60_000)
-  // Earlier versions do not report a role. Show all actions and let the node reject the forbidden ones.
-  const role = value?.role ?? (error?.code === 'NOT_FOUND' ? 'admin' : 'viewer')
+  const { value } = useLoaded('caller', signal => mesh.calls.caller({ signal }), 60_000)
+  const role = value?.role ?? 'viewer'
   return <RoleContext.Provider value={role}>{children}</RoleContext.Provider>
 }

@@ -39,9 +39,7 @@ export function TaskAudit({
     60_000,
   )
   useEffect(again, [loadedAt])
-  // Earlier versions do not have the route.
-  if (value === undefined)
-    return error?.code === 'NOT_FOUND' ? null : <ErrorBanner error={error} at={loadedAt} again={again} />
+  if (value === undefined) return <ErrorBanner error={error} at={loadedAt} again={again} />
   return (
     <section class="audit" aria-labelledby="audit">
       <h2 id="audit">Audit log</h2>

@@ -1,17 +1,16 @@
 /**
  * The model of the infinitely scrolling task list. Pages load on demand, and only the displayed fields are retained.
- * The server applies the filters and the search text. If a node is too old for that, the list searches IDs and labels.
+ * The server applies the filters and the search text.
  */
 
-import { isCarillonError } from '../src/errors.ts'
 import type { QueueState } from '../src/model/task/queues.ts'
 import type { Schedule } from '../src/model/task/schedule/schedule.ts'
 import type { TaskSearchPage } from '../src/model/task/search.ts'
-import { TASK_STATES, type TaskState } from '../src/model/task/states.ts'
+import type { TaskState } from '../src/model/task/states.ts'
 import type { TaskView } from '../src/model/task/views.ts'
 import { isFailing } from './issues.ts'
 import { labelOf, payloadBeside } from './labels.ts'
-import type { Mesh, Page, TasksFilter } from './mesh.ts'
+import type { Mesh, TasksFilter } from './mesh.ts'
 import { queueStateOfView } from './task-filter.ts'
 
 export interface TaskRow {
@@ -40,7 +39,6 @@ export class TaskList {
   readonly #filter: TasksFilter
   readonly #onChange: () => void
   readonly #stopController = new AbortController()
-  readonly #idsFoundByKey = new Set<string>()
   #nextPageCursor: string | undefined
   #pageRequest: Promise<void> | undefined
   readonly search: string
@@ -51,8 +49,6 @@ export class TaskList {
   progress = 0
   /** True once the last page has been loaded. */
   isWhole = false
-  /** True if the search covers only IDs, commands and keys, because a node cannot search by contents. */
-  isSearchLimited = false
   error: unknown
 
   constructor(
@@ -100,53 +96,16 @@ export class TaskList {
 
   /** Sorts a list that fits in one page by next run. Longer lists and search results keep the server's order. */
   #sortIfSmall(): void {
-    const isNewestFirst = this.search !== '' && !this.isSearchLimited
+    const isNewestFirst = this.search !== ''
     if (this.isWhole && this.seen <= PAGE_SIZE && !isNewestFirst) this.rows.sort(byNextRun)
   }
 
   async #fetchPage(limit: number, signal: AbortSignal): Promise<TaskSearchPage> {
     const cursor = this.#nextPageCursor
-    if (this.search !== '' && !this.isSearchLimited) {
-      try {
-        return await this.#mesh.searchTasks({ ...this.#filter, text: this.search, limit, cursor, signal })
-      } catch (error) {
-        // A listing cannot continue from the cursor of a search.
-        if (!isCarillonError(error, 'CONFLICT') || cursor !== undefined) throw error
-        this.isSearchLimited = true
-      }
-    }
-    const { items, after } = await this.#list(this.#filter, limit, cursor, signal)
-    const tasks = this.isSearchLimited ? await this.#matchLocally(items, signal) : items
-    return { tasks, cursor: after, scanned: items.length, progress: 0 }
-  }
-
-  /** A node of version 0.4.0 cannot filter by `queueState`, so the browser then applies that filter. */
-  async #list(
-    filter: TasksFilter,
-    ...rest: [number, string | undefined, AbortSignal]
-  ): Promise<Page<TaskView>> {
-    const { queueState, ...others } = filter
-    try {
-      return await this.#mesh.tasks(filter, ...rest)
-    } catch (error) {
-      if (!isCarillonError(error, 'CONFLICT') || queueState === undefined) throw error
-    }
-    const state = TASK_STATES.find(each => each === queueState)
-    const { items, after } = await this.#mesh.tasks({ ...others, state }, ...rest)
-    return { items: items.filter(task => queueStateOfView(task, Date.now()) === queueState), after }
-  }
-
-  /** Filters a page by ID and label. The first page also gets the tasks whose key equals the search text. */
-  async #matchLocally(page: readonly TaskView[], signal: AbortSignal): Promise<TaskView[]> {
-    const keyed =
-      this.#nextPageCursor === undefined
-        ? (await this.#list({ ...this.#filter, key: this.search }, PAGE_SIZE, undefined, signal)).items
-        : []
-    for (const { id } of keyed) this.#idsFoundByKey.add(id)
-    const part = this.search.toLowerCase()
-    const matches = (task: TaskView): boolean =>
-      [task.id, labelOf(task)].some(text => text.toLowerCase().includes(part))
-    return [...keyed, ...page.filter(task => !this.#idsFoundByKey.has(task.id) && matches(task))]
+    if (this.search !== '')
+      return await this.#mesh.searchTasks({ ...this.#filter, text: this.search, limit, cursor, signal })
+    const { items, after } = await this.#mesh.tasks(this.#filter, limit, cursor, signal)
+    return { tasks: items, cursor: after, scanned: items.length, progress: 0 }
   }
 
   async #readPage(limit: number): Promise<void> {

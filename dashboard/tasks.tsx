@@ -329,8 +329,6 @@ function Row({
 /** `list` still belongs to the previous search text until the first page of the new search has loaded. */
 function coverageText(list: TaskList | undefined, search: string): string {
   if (list?.search !== search) return 'Searching…'
-  if (list.isSearchLimited)
-    return 'This search covers only IDs, commands and complete keys, because a node runs an older Carillon version.'
   return list.isWhole ? 'Searched all tasks.' : `Searched ${Math.floor(list.progress * 100)}% of the tasks.`
 }
 

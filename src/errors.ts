@@ -183,7 +183,10 @@ export type ErrorCode =
    * separately, never merge. Check the mesh name and the join address.
    */
   | 'OTHER_MESH'
-  /** A node could not join because it uses an incompatible protocol version. Run the same release on both nodes. */
+  /**
+   * A node or client could not join, because another node runs an incompatible Carillon version. If that version is older than 0.5.0,
+   * upgrade every node to 0.5.0 first, or stop all nodes and upgrade them together.
+   */
   | 'OTHER_VERSION'
   /**
    * A node could not join because its join token is already used, expired or unknown. Create a new token on a member of

@@ -180,7 +180,7 @@ export class HttpAddresses implements MemberApis {
         this.#isAnnounced = true
         return void (await this.#reloader.refresh())
       } catch {
-        // The mesh is unavailable, or runs an older version that does not support this setting.
+        // The mesh is unavailable.
         await new Promise<void>(resolve => setTimer(ANNOUNCE_RETRY_MS, resolve, { ref: false }))
       }
     }
@@ -195,7 +195,7 @@ export class HttpAddresses implements MemberApis {
     const at = Math.floor(now())
     const value: AddressEntry = { urls, machine, token: ownTokenOnly ? '' : tokenHash(token), at }
     try {
-      // Versions before 0.5.0 look for a scheduler under its store ID.
+      // A member that does not know a scheduler's instance ID looks under the store ID.
       for (const key of new Set([ownKeyOf(status), status.store])) {
         const known = entries.get(key)?.value as AddressEntry | undefined
         if (known === undefined || JSON.stringify({ ...known, at }) !== JSON.stringify(value))

@@ -248,7 +248,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
           thread: parts.thread,
           worker,
           runs: () => this.#worker.activeRuns,
-          // A node of an earlier release rejects the call.
+          // A report that fails must not disturb the application.
           report: incident =>
             void engineCalls.call({ method: 'report-incident', incident }).catch(() => undefined),
         },

@@ -1,7 +1,7 @@
 /** Sends one API call to the engine, after waiting for mesh readiness and for earlier calls on the same task. */
 
 import type { TaskCallSequencer } from '../engine/requests/call-order.ts'
-import { CarillonError, isCarillonError } from '../errors.ts'
+import { isCarillonError } from '../errors.ts'
 import { wireMethod } from '../model/task/compatibility-codec.ts'
 import { checkId } from '../model/task/options/validate.ts'
 import {
@@ -11,7 +11,6 @@ import {
   type CallResponses,
   type MethodOf,
 } from '../model/wire/calls.ts'
-import { isUnknownCallError } from '../model/wire/capabilities.ts'
 import { checkedCallOptions } from './call-options.ts'
 import type { EngineCalls } from './calls.ts'
 import { AUTO_KEY_PREFIX } from './contracts/constants.ts'
@@ -78,17 +77,5 @@ export class CallSender {
     return Promise.resolve(
       this.#perTaskCallOrder.after([{ id }], () => this.#readinessGate.runWhenReady(change, 1, signal)),
     )
-  }
-}
-
-export const rethrowBackupError = rethrowUnsupported('consistent backups')
-export const rethrowQueuesError = rethrowUnsupported('queue counts')
-
-/** Explains the "unknown method" error of an older node. A client cannot check the node's capabilities in advance. */
-function rethrowUnsupported(feature: string): (error: unknown) => never {
-  return error => {
-    if (!isUnknownCallError(error)) throw error
-    const why = `A node in the mesh runs a Carillon version that does not support ${feature}. Upgrade all nodes first.`
-    throw new CarillonError('CONFLICT', why, { cause: error })
   }
 }

@@ -1,7 +1,7 @@
 /** The methods of nodes and clients that need no local state. Each validates its arguments and sends requests to the engine. */
 
 import { CarillonError } from '../errors.ts'
-import { isQueueFilter, outdatedNodeError } from '../model/task/bulk.ts'
+import { isQueueFilter } from '../model/task/bulk.ts'
 import { idsOfKey } from '../model/task/derived-ids.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
 import { PAYLOAD_BYTES_MAX } from '../model/task/json-value.ts'
@@ -47,18 +47,11 @@ import type {
 } from '../model/task/views.ts'
 import type { AuditChange, AuditPage } from '../model/wire/audit.ts'
 import type { BackupPage, BackupReadRequest, BackupSnapshotSet, Inbox } from '../model/wire/backup.ts'
-import {
-  type CallFields,
-  type CallResponses,
-  encodeRangeSet,
-  type ForgottenStore,
-  type TaskFilter,
-} from '../model/wire/calls.ts'
-import { isUnknownCallError } from '../model/wire/capabilities.ts'
+import type { CallFields, CallResponses, ForgottenStore, TaskFilter } from '../model/wire/calls.ts'
 import type { CopiedRuns, RunFilter } from '../model/wire/history.ts'
 import { auditQueryOf } from './audit-query.ts'
 import { checkedCallOptions, checkSignal } from './call-options.ts'
-import { type CallSender, rethrowBackupError, rethrowQueuesError } from './call-sender.ts'
+import type { CallSender } from './call-sender.ts'
 import type { AuditFilter } from './contracts/audit.ts'
 import type {
   BackfillOptions,
@@ -68,7 +61,7 @@ import type {
   TaskSearchFilter,
 } from './contracts/common-calls.ts'
 import { checkedFreeze, waitUntilFrozen } from './contracts/freeze.ts'
-import { matchingRuns, matchingTasks, rethrowSearchError } from './contracts/search.ts'
+import { matchingRuns, matchingTasks } from './contracts/search.ts'
 import type { CallOptions, ChangeOptions, RecoverOptions, TasksFilter, TokenOptions } from './types.ts'
 import type { WorkerClock } from './workers/worker.ts'
 
@@ -108,25 +101,7 @@ export class ClientCalls {
         after: null,
       }
     }
-    const page = this.#sender.query('tasks', { filter, after, limit, ranges }, { signal })
-    return await (isQueueFilter(filter) ? this.#rejectIfUnfiltered(page, signal) : page)
-  }
-
-  /**
-   * Version 0.4.0 ignores `queueState` and `failure`, and returns other tasks too. That version rejects a scan, so an
-   * empty scan accompanies the request for the page.
-   */
-  async #rejectIfUnfiltered<Page>(page: Promise<Page>, signal: AbortSignal | undefined): Promise<Page> {
-    const selection = { action: 'retry', filter: {} } as const
-    const probe = this.#sender
-      .query('scan-tasks', { selection, output: 'clock', limit: 0, ranges: encodeRangeSet([]) }, { signal })
-      .catch((error: unknown) => {
-        throw isUnknownCallError(error)
-          ? outdatedNodeError('list tasks by queue state or failure group', error)
-          : error
-      })
-    await Promise.all([page, probe])
-    return page
+    return await this.#sender.query('tasks', { filter, after, limit, ranges }, { signal })
   }
 
   /**
@@ -193,18 +168,13 @@ export class ClientCalls {
   async searchTasks(search: TaskSearchFilter): Promise<TaskSearchPage> {
     const { signal, limit, cursor, ...filter } = checkedSearch(search)
     checkTaskSearchShape({ ...filter, limit, cursor })
-    const page = this.#sender
-      .query('search-tasks', { filter, ...searchPaging(search) }, { signal })
-      .catch(rethrowSearchError)
-    return isQueueFilter(filter) ? this.#rejectIfUnfiltered(page, signal) : page
+    return this.#sender.query('search-tasks', { filter, ...searchPaging(search) }, { signal })
   }
 
   async searchRuns(search: RunsFilter): Promise<RunSearchPage> {
     const filter = this.#runFilterOf(checkedSearch(search))
     const { signal } = search
-    return this.#sender
-      .query('search-runs', { filter, ...searchPaging(search) }, { signal })
-      .catch(rethrowSearchError)
+    return this.#sender.query('search-runs', { filter, ...searchPaging(search) }, { signal })
   }
 
   async #runsOf(id: string, options?: RunsOptions): Promise<readonly RunView[]> {
@@ -309,13 +279,11 @@ export class ClientCalls {
   }
 
   async status(options?: CallOptions): Promise<StatusView> {
-    const { status } = await this.#sender.query('status', {}, options)
-    // Derive `ready` from its older name `takesWork`, which is the only one that nodes before 0.4.0 send.
-    return { ...status, ready: status.takesWork }
+    return (await this.#sender.query('status', {}, options)).status
   }
 
   async queues(options?: CallOptions): Promise<QueueList> {
-    return toQueueList(await this.#sender.query('queues', {}, options).catch(rethrowQueuesError))
+    return toQueueList(await this.#sender.query('queues', {}, options))
   }
 
   async token(options?: TokenOptions): Promise<string> {
@@ -350,7 +318,7 @@ export class ClientCalls {
 
   /** Takes consistent snapshots on all nodes, for `carillon backup`. */
   openBackup(options?: CallOptions): Promise<BackupSnapshotSet> {
-    return this.#sender.query('backup-open', {}, options).catch(rethrowBackupError)
+    return this.#sender.query('backup-open', {}, options)
   }
 
   readBackup(backup: string, read: BackupReadRequest, options?: CallOptions): Promise<BackupPage> {
@@ -362,7 +330,7 @@ export class ClientCalls {
   }
 
   async restoreInbox(id: string, inbox: Inbox, options?: CallOptions): Promise<void> {
-    await this.#sender.change('restore-inbox', { id, inbox }, options).catch(rethrowBackupError)
+    await this.#sender.change('restore-inbox', { id, inbox }, options)
   }
 
   /** Returns one page of the run history in its stored format, for a backup. */

@@ -14,7 +14,6 @@
 import { CarillonError, isCarillonError } from '../errors.ts'
 import { waitUntil } from '../lib/try-again.ts'
 import type { CallResponses } from '../model/wire/calls.ts'
-import { isUnknownCallError, unsupportedVersionText } from '../model/wire/capabilities.ts'
 import type { Clock } from '../ports/clock.ts'
 
 interface ReadinessGateOptions {
@@ -226,8 +225,6 @@ export class ReadinessGate {
         !this.#options.isOpen
       )
         response = { ready: false, missing: error.message, isShutOut: false }
-      else if (isUnknownCallError(error))
-        throw new CarillonError('OTHER_VERSION', `${unsupportedVersionText('The connected node')}.`)
       else throw error
     }
     this.#notReadyReason = response.missing

@@ -50,7 +50,7 @@ export async function retryRun(
   )
   checkRetryOptions({ from, ignoreStepChanges, asItIs, dryRun })
   if (dryRun === true) return retryPlanOf(client, id, from, call)
-  // The wire format still uses `asItIs`, the old name of `ignoreStepChanges`, so that older nodes understand it.
+  // The wire format calls the option `asItIs`.
   const ignores = ignoresStepChanges({ ignoreStepChanges, asItIs })
   const steps = from !== undefined || ignores === true ? { from, asItIs: ignores } : undefined
   if (changesPayload({ payload, merge })) return retryWithPayload(parts, id, { payload, merge }, steps, call)

@@ -131,13 +131,8 @@ export class Scheduling {
     if (isRecurring) {
       // The same call at the next startup must find this task, instead of adding another.
       const id = `broadcast-${hashText(JSON.stringify({ ...task, meta: undefined })).slice(0, 16)}`
-      try {
-        const recurring: AnyTaskOptions = { ...task, ...(named === undefined && { id }), on: 'broadcast' }
-        return [await this.#scheduleOne(recurring, { signal, requestId })] as Task<never>[]
-      } catch (error) {
-        // During a rolling upgrade, each process gets its own task, as in earlier releases.
-        if (!isCarillonError(error, 'CONFLICT') || error.field !== 'on' || named !== undefined) throw error
-      }
+      const recurring: AnyTaskOptions = { ...task, ...(named === undefined && { id }), on: 'broadcast' }
+      return [await this.#scheduleOne(recurring, { signal, requestId })] as Task<never>[]
     }
     const each = targets.map(label =>
       this.#scheduleOne(

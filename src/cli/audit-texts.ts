@@ -12,7 +12,7 @@ export function auditGapTexts(
   timeText: (at: number) => string,
 ): string[] {
   const texts = unreachable.map(
-    node => `Entries may be missing, because node ${nodeText(node)} is unreachable or runs an older version.`,
+    node => `Entries may be missing, because node ${nodeText(node)} is unreachable.`,
   )
   if (truncatedAt !== null)
     texts.push(

@@ -7,7 +7,7 @@ export interface QueueTotals extends QueueCounts {
   readonly partial: boolean
 }
 
-/** Resolves to undefined if the node cannot count, as in version 0.4.0. The caller then shows the node's own figures. */
+/** Resolves to undefined if the node cannot count. The caller then shows the node's own figures. */
 export async function fetchQueueTotals(node: Pick<RemoteNode, 'queues'>): Promise<QueueTotals | undefined> {
   try {
     const list = await node.queues()

@@ -34,7 +34,7 @@ import type {
 import { WAIT_MS_MAX } from '../api/contracts/constants.ts'
 import { checkedFreeze, waitUntilFrozen } from '../api/contracts/freeze.ts'
 import { changesPayload, ignoresStepChanges, retryPlanOf } from '../api/contracts/retry.ts'
-import { matchingRuns, matchingTasks, rethrowSearchError } from '../api/contracts/search.ts'
+import { matchingRuns, matchingTasks } from '../api/contracts/search.ts'
 import { CarillonError, TRANSIENT_REMOTE_CODES } from '../errors.ts'
 import { isDate } from '../lib/is-date.ts'
 import type { Static } from '../lib/json-schema.ts'
@@ -67,7 +67,6 @@ import type { MeshEvent } from '../model/wire/events.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
 import { TASKS_PER_REQUEST_MAX } from './contract.ts'
 import type { FailureFilter, Retried, RetryFilter } from './failures.ts'
-import { explainOutdatedNode } from './outdated-node.ts'
 import type { BulkOperation } from './route.ts'
 import type { Api } from './routes.ts'
 import type { ErrorBody } from './schemas/shared.ts'
@@ -120,11 +119,7 @@ export class HttpClient implements CommonCalls {
         field === 'id' ? 'a task id or run id' : "a name that is not empty, '.' or '..'",
       )
     })
-    return this.#transport
-      .request<ResponseOf<At>>(method, filled, request as HttpRequest)
-      .catch((error: unknown) => {
-        throw explainOutdatedNode(at, error)
-      })
+    return this.#transport.request<ResponseOf<At>>(method, filled, request as HttpRequest)
   }
 
   /**
@@ -198,18 +193,14 @@ export class HttpClient implements CommonCalls {
 
   async searchTasks({ signal, cursor, ...filter }: TaskSearchFilter): Promise<TaskSearchPage> {
     const query = { ...filter, ...searchParams(filter), after: cursor }
-    const { after, ...page } = await this.#call('GET /v1/search/tasks', { query, signal }).catch(
-      rethrowSearchError,
-    )
+    const { after, ...page } = await this.#call('GET /v1/search/tasks', { query, signal })
     return { ...page, cursor: after }
   }
 
   async searchRuns({ signal, cursor, since, until, ...filter }: RunsFilter): Promise<RunSearchPage> {
     const period = { since: timeToQueryParam(since), until: timeToQueryParam(until) }
     const query = { ...filter, ...searchParams(filter), ...period, after: cursor }
-    const { after, ...page } = await this.#call('GET /v1/search/runs', { query, signal }).catch(
-      rethrowSearchError,
-    )
+    const { after, ...page } = await this.#call('GET /v1/search/runs', { query, signal })
     return { ...page, cursor: after }
   }
 
@@ -398,10 +389,8 @@ export class HttpClient implements CommonCalls {
     return this.#call('GET /v1/caller', call)
   }
 
-  async status(call?: CallOptions): Promise<views.StatusView> {
-    const status = await this.#call('GET /v1/status', call)
-    // Nodes before 0.4.0 send only `takesWork`.
-    return { ...status, ready: status.takesWork }
+  status(call?: CallOptions): Promise<views.StatusView> {
+    return this.#call('GET /v1/status', call)
   }
 
   async queues(call?: CallOptions): Promise<QueueList> {
@@ -626,7 +615,6 @@ function invalidEventError(why: string, cause?: unknown): CarillonError {
 /** Returns the body of a retry request, or no body if the retry changes nothing. */
 function retryBody(change: RetryChange): { readonly body?: string } {
   const { payload, merge, from } = change
-  // Send `ignoreStepChanges` under its old name `asItIs`, which is the only name that nodes before 0.4.0 accept.
-  const body = JSON.stringify({ payload, merge, from, asItIs: ignoresStepChanges(change) })
+  const body = JSON.stringify({ payload, merge, from, ignoreStepChanges: ignoresStepChanges(change) })
   return body === '{}' ? {} : { body }
 }

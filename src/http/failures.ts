@@ -52,7 +52,6 @@ const FAILURE_GROUP_SCHEMA = Type.Object({
     message: Type.String('the error message with numbers and ids removed'),
     code: Type.Optional(Type.String()),
   }),
-  // Optional because older nodes do not send this field.
   message: Type.Optional(Type.String('the original message of the latest failure')),
   count: Type.Integer(),
   firstAt: timestampSchema('time of the first failure'),
@@ -172,28 +171,16 @@ interface GroupsPage {
   readonly after: string | null
 }
 
-/** The owners group their own dead letters. While a member is too old for that, this node reads each dead task. */
+/** The owners group their own dead letters. */
 async function deadLetterGroups(
   node: Reads,
   { since = 0, ...filter }: PageFilter,
   after: string | undefined,
   options: CallOptions,
 ): Promise<GroupsPage> {
-  const isListCursor = /^\d/.test(after ?? '')
-  if (!isListCursor) {
-    try {
-      const selection = { action: 'retry', filter: { ...filter, queueState: 'dead' }, since } as const
-      const page = await node.bulk.scan({ selection, output: 'failures', after, limit: PAGE_SIZE }, options)
-      return { failures: page.failures, after: page.after ?? HISTORY_START }
-    } catch (error) {
-      if (!isCarillonError(error, 'CONFLICT') || after !== undefined) throw error
-    }
-  }
-  const page = await deadTasksPage(node, filter, after, options)
-  return {
-    failures: page.runs.map(failureGroupOf).filter(({ lastAt }) => lastAt >= since),
-    after: page.after,
-  }
+  const selection = { action: 'retry', filter: { ...filter, queueState: 'dead' }, since } as const
+  const page = await node.bulk.scan({ selection, output: 'failures', after, limit: PAGE_SIZE }, options)
+  return { failures: page.failures, after: page.after ?? HISTORY_START }
 }
 
 async function historyGroups(
@@ -203,22 +190,7 @@ async function historyGroups(
   options: CallOptions,
 ): Promise<GroupsPage> {
   const { runs, after } = await historyPage(node, filter, position, options)
-  return { failures: (await withoutDeadRuns(node, runs, options)).map(failureGroupOf), after }
-}
-
-/** Removes the last runs of dead tasks, which are already counted. Only older nodes return such runs. */
-async function withoutDeadRuns(
-  node: Reads,
-  runs: readonly RunView[],
-  options: CallOptions,
-): Promise<RunView[]> {
-  const deadTasks: TaskView[] = []
-  await inParallel([...new Set(runs.map(({ task }) => task))], async id => {
-    const task = await node.task(id, options)
-    if (task?.state === 'dead') deadTasks.push(task)
-  })
-  const counted = new Set((await lastFailures(node, deadTasks, options)).map(({ id }) => id))
-  return runs.filter(({ id }) => !counted.has(id))
+  return { failures: runs.map(failureGroupOf), after }
 }
 
 interface HistoryPosition {

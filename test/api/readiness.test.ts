@@ -84,17 +84,6 @@ test('if all peers reject this node, calls and ready() fail with the reason, and
   expect(bed.sent).toEqual([2])
 })
 
-test('calls fail with the upgrade step if the node is too old to know the readiness call', async () => {
-  const bed = new Bed()
-  const call = expect(bed.call(1)).rejects.toMatchObject({
-    code: 'OTHER_VERSION',
-    message: expect.stringContaining('Upgrade every node to 0.3.0 first'),
-  })
-  await bed.answer(new CarillonError('INVALID', 'unknown method "ready"', { field: 'method' }))
-  await call
-  expect(bed.sent).toEqual([])
-})
-
 test('queued calls reject when the node closes or its engine dies', async () => {
   const closed = new Bed()
   const call = expect(closed.call(1)).rejects.toMatchObject({ code: 'CLOSED' })

@@ -27,14 +27,11 @@ describe.each([
   })
 })
 
-test.each(['--as-it-is', '--ignore-step-changes'])(
-  'retry %s sends the field that older nodes understand',
-  async flag => {
-    const retry = vi.fn(async () => 'order@1')
-    await carillon(['retry', 'order', flag], { node: Object.assign(new FakeNode(), { retry }) })
-    expect(retry).toHaveBeenCalledWith('order', { asItIs: true })
-  },
-)
+test.each(['--as-it-is', '--ignore-step-changes'])('retry %s ignores step changes', async flag => {
+  const retry = vi.fn(async () => 'order@1')
+  await carillon(['retry', 'order', flag], { node: Object.assign(new FakeNode(), { retry }) })
+  expect(retry).toHaveBeenCalledWith('order', { ignoreStepChanges: true })
+})
 
 test.each(['--anyway', '--force'])('schedule --file %s accepts a task without a handler', async flag => {
   const node = new FakeNode()

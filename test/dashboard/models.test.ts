@@ -302,21 +302,6 @@ test('the task list loads pages lazily and continues a search after an empty pag
   expect(found.rows.some(({ id }) => id === 't-22')).toBe(false)
 })
 
-test('the task list searches IDs and keys on all pages while a node cannot search by contents', async () => {
-  const mesh = {
-    searchTasks: () => Promise.reject(new CarillonError('CONFLICT', 'Upgrade all nodes first.')),
-    tasks: async ({ key }: { readonly key?: string }, _: number, after?: string) => {
-      if (key === 'A') return { items: [taskOf('key-1'), taskOf('key-a')], after: null }
-      return after === undefined
-        ? { items: [taskOf('a1'), taskOf('b1')], after: 'next' }
-        : { items: [taskOf('a2'), taskOf('key-a')], after: null }
-    },
-  }
-  const list = new TaskList(mesh, {}, 'A', () => undefined)
-  await list.fill(100)
-  expect(list.rows.map(({ id }) => id).sort()).toEqual(['a1', 'a2', 'key-1', 'key-a'])
-})
-
 test('a short task list stays sorted by next run as tasks update', async () => {
   const all = [1, 2, 3].map(n => taskOf(`t-${n}`, { nextAt: NOW + n * MINUTE }))
   const list = new TaskList({ tasks: async () => ({ items: all, after: null }) }, {}, '', () => undefined)
@@ -450,13 +435,9 @@ test('a key or a payload replaces a generated ID', () => {
   expect(labelOf({ id: 'nightly', payload: 1 })).toBe('nightly')
 })
 
-test('the task list filters by queue state while a node is too old to do so', async () => {
+test('the task list drops a task that leaves the selected queue state', async () => {
   const open = [runOf('a', NOW, { state: 'queued' })]
-  const items = [taskOf('a', { open }), taskOf('b', { nextAt: null })]
-  const tasks = async ({ queueState }: { readonly queueState?: string }) => {
-    if (queueState !== undefined) throw new CarillonError('CONFLICT', 'Upgrade all nodes first.')
-    return { items, after: null }
-  }
+  const tasks = async () => ({ items: [taskOf('a', { open })], after: null })
   const list = new TaskList({ tasks }, { queueState: 'queued' }, '', () => undefined)
   await list.fill(10)
   expect(list.rows.map(({ id }) => id)).toEqual(['a'])

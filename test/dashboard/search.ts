@@ -39,19 +39,6 @@ try {
   )
   await expectAccessible(page, 'a search for tasks')
 
-  // During a rolling upgrade, the search still finds IDs and keys.
-  await node.schedule({ ...task, key: 'WAIT', after: '1d' })
-  await page.evaluate(`{
-    const real = fetch
-    const error = { code: 'CONFLICT', message: 'Upgrade all nodes first.' }
-    window.fetch = async (url, options) =>
-      String(url).includes('text=WAIT') ? Response.json({ error }, { status: 409 }) : real(url, options)
-  }`)
-  await write(page, '#find', 'WAIT')
-  await holds(page, `${rows(2)} && text('tbody').includes('waits') && text('.coverage').includes('only IDs')`)
-  await write(page, '#find', 'CUST-5')
-  await holds(page, `text('.coverage').includes('all tasks')`)
-
   await page.evaluate(`document.querySelector('.coverage a').click()`)
   await holds(page, `${rows(50)} && /Searched back to.*only a sample.*mail/.test(text('.coverage'))`)
   await holds(page, `text('tbody').includes('${MARKUP}') && document.querySelector('main img') === null`)

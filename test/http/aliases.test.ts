@@ -30,7 +30,7 @@ test.each([
 })
 
 /** A client whose node knows only the old names. */
-function clientOfOldNode(response: object) {
+function recordingClient(response: object) {
   const bodies: unknown[] = []
   const fetch: typeof globalThis.fetch = async (_, request) => {
     bodies.push(request?.body)
@@ -39,12 +39,8 @@ function clientOfOldNode(response: object) {
   return { client: new HttpClient({ url: 'http://node.invalid', timeoutMs: 60_000, fetch }), bodies }
 }
 
-test('the client sends ignoreStepChanges under the name that older nodes accept', async () => {
-  const { client, bodies } = clientOfOldNode({ id: 'a', run: 'a@1' })
-  await client.retry('a', { ignoreStepChanges: true })
-  expect(bodies).toEqual(['{"asItIs":true}'])
-})
-
-test.each([true, false])('the client derives ready from takesWork: %s', async takesWork => {
-  expect(await clientOfOldNode({ takesWork }).client.status()).toEqual({ takesWork, ready: takesWork })
+test.each(['asItIs', 'ignoreStepChanges'])('the client sends %s as ignoreStepChanges', async option => {
+  const { client, bodies } = recordingClient({ id: 'a', run: 'a@1' })
+  await client.retry('a', { [option]: true })
+  expect(bodies).toEqual(['{"ignoreStepChanges":true}'])
 })

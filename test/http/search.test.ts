@@ -64,13 +64,6 @@ test('a condition is never ignored', async () => {
   }
 })
 
-test('the client explains the response of an older node', async () => {
-  const fetch = async () =>
-    Response.json({ error: { code: 'NOT_FOUND', message: 'no route' } }, { status: 404 })
-  const old = new HttpNode({ url: api.url, timeoutMs: 60_000, fetch })
-  await expect(listed(old.tasks({ where }))).rejects.toThrow('Upgrade all nodes')
-})
-
 test('ls shows the newest matches first, whenever they are due', async () => {
   const task = { name: 'talk', payload: 'by age' }
   await api.node.schedule({ ...task, id: 'age-1', after: '1d' })

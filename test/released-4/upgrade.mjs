@@ -1,4 +1,4 @@
-/** The rolling upgrade of `released/upgrade.mjs`, starting from the package of commit 50a354f3. */
+/** The rejection and the all-stopped upgrade of `released/upgrade.mjs`, with the package of commit 50a354f3. */
 
 import { join } from 'node:path'
 

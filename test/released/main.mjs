@@ -20,6 +20,7 @@ const CHECKS = [
   'released-2/api',
   'released-5/upgrade',
   'released-4/upgrade',
+  'released-4/rejection',
   'released/api',
   'released-3/data',
   'released/upgrade',

@@ -5,8 +5,8 @@
  *     node upgrade.mjs PATH-TO-PACKAGE-ROOT SCRATCH-DIR
  *
  * By default it starts from version 0.1.0, which is too old for a rolling upgrade. It checks the rejection, then stops all nodes and
- * upgrades them together. The `upgrade.mjs` of a later release sets UPGRADE_FROM to its archive. That upgrade is rolling, and its
- * workload includes exactly-once and at-most-once tasks.
+ * upgrades them together. The `upgrade.mjs` of a later release sets UPGRADE_FROM to its archive, which adds exactly-once and
+ * at-most-once tasks to the workload. With UPGRADE_ROLLING, the nodes are replaced one at a time.
  *
  * What counts is what users were told and what handlers wrote down. Each node is a process of its own (this file again, with UPGRADE_NODE set).
  */
@@ -35,7 +35,7 @@ import {
 } from './kit.mjs'
 
 const SECRET = 'what only these nodes know'
-const { UPGRADE_FROM } = process.env
+const { UPGRADE_FROM, UPGRADE_ROLLING } = process.env
 const STRICT_GUARANTEES = UPGRADE_FROM === undefined ? [] : ['exactly-once', 'at-most-once']
 const RECURRING = 20
 const USERS = 4
@@ -310,20 +310,25 @@ group('three nodes of the released version', async () => {
   await sleep(2000)
 })
 
-if (UPGRADE_FROM === undefined) addStopAllUpgrade()
+if (UPGRADE_ROLLING === undefined) addStopAllUpgrade()
 else for (const n of members.keys()) addRollingStep(n)
 
 function addStopAllUpgrade() {
   nextStage()
   group('a rolling upgrade is rejected, and both sides name the upgrade step', async () => {
     await until(() => acknowledged.size > 100, 'the released nodes have accepted tasks')
+    for (const each of STRICT_GUARANTEES)
+      await until(
+        () => strictTasks.filter(({ guarantee }) => guarantee === each).length > 40,
+        `there are ${each} tasks`,
+      )
     isOver = true
     await work
-    await Promise.all(results)
+    await Promise.all([...results, ...strictTasks.map(({ outcome }) => outcome)])
     await members[0].close()
     members[0] = new Member(0, root)
     await members[0].up
-    const step = 'Upgrade every node to 0.3.0 first, or stop all nodes and upgrade them together'
+    const step = 'Upgrade every node to 0.5.0 first, or stop all nodes and upgrade them together'
     for (const member of members)
       await until(
         async () => (await member.call('status')).mesh.refusals.some(({ line }) => line.includes(step)),
@@ -334,6 +339,17 @@ function addStopAllUpgrade() {
       'the released nodes continue without the new node',
     )
     same((await members[0].call('status')).mesh.ready, false, 'the readiness of the new node')
+    const task = { key: 'beside-the-new-node', name: 'work' }
+    const { id } = await until(
+      () => members[1].call('run', task).catch(() => undefined),
+      'the released nodes run a new task',
+    )
+    acknowledged.add(id)
+    same(
+      lines().filter(({ by }) => by === '0-new'),
+      [],
+      'the runs of the new node',
+    )
   })
   nextStage()
   group('all nodes are stopped and upgraded together', async () => {
@@ -495,4 +511,5 @@ group('what was held and what lies ahead is there still', async () => {
     await fails(() => member.call('cancel', 'never-there'), 'NOT_FOUND')
   }
 })
-await judge({ atOnce: 1 })
+// The CPU time of a node counts only if its process ends before this process.
+await judge({ atOnce: 1, nodes: [{ close: () => Promise.all(members.map(member => member.kill())) }] })

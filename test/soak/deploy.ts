@@ -62,9 +62,12 @@ class Scene {
   }
 
   /** Starts three instances under load. */
-  async begin({ isPooled = false, entry = this.options.entry } = {}): Promise<void> {
-    const { store, listen, isOneMachine, earlier } = this.options
-    const schedulers = earlier !== undefined && entry === earlier ? undefined : this.options.schedulers
+  async begin({
+    isPooled = false,
+    entry = this.options.entry,
+    schedulers = this.options.schedulers,
+  } = {}): Promise<void> {
+    const { store, listen, isOneMachine } = this.options
     const server = this.keep(
       await (store === 'redis' ? RedisServer.start() : PostgresServer.start({ fsync: true })),
     )
@@ -307,10 +310,10 @@ const SCENARIOS = {
     )
   },
 
-  /** Upgrades and rolls back, before and after the surplus slots drain. The earlier version is not held to the latency and connection bounds. */
+  /** Upgrades and rolls back, and drains surplus slots. The earlier version is not held to the latency and connection bounds. */
   async upgrade(scene: Scene) {
     const { earlier, entry, schedulers } = scene.options
-    await scene.begin({ entry: earlier })
+    await scene.begin({ entry: earlier, schedulers: 3 })
     const { app } = scene
     const to = { entry: entry ?? join(ROOT, 'src/index.ts'), schedulers }
     await scene.calm('an upgrade in place', () => app.deploy('in place', to, 3000), NO_LIMITS)
@@ -323,27 +326,6 @@ const SCENARIOS = {
     await scene.nothingLost('after it', ({ at }) => at < upgradedAt)
     await scene.calm('a way back after the drain', () => app.deploy('overlapping', {}, 3000), NO_LIMITS)
     await scene.nothingLost('after it', () => true)
-  },
-
-  /**
-   * One instance still runs the earlier version, which holds no session lock. It must keep its slot while it is
-   * disconnected for less than a lease.
-   */
-  async mixed(scene: Scene) {
-    const { earlier, entry = join(ROOT, 'src/index.ts') } = scene.options
-    await scene.begin({ entry })
-    const { app } = scene
-    await app.living[0]?.end('SIGTERM')
-    const old = await app.start({ entry: earlier, schedulers: undefined })
-    await scene.calm('both versions', () => old.ask('load').then(() => sleep(2000)), NO_LIMITS)
-    await scene.outage('closed connections of the earlier version', async () => {
-      old.proxy.isClosed = true
-      old.proxy.cut()
-      await sleep(2000)
-      old.proxy.isClosed = false
-    })
-    scene.noTakeover('both versions')
-    await scene.kill()
   },
 }
 
@@ -367,8 +349,8 @@ export async function runScenario(name: Scenario, options: DeployOptions): Promi
 }
 
 const ROOT = join(import.meta.dirname, '../..')
-/** The earlier release in each scenario that needs one: 0.4.0, and 0.3.0, which holds no session lock. */
-const EARLIER_COMMITS: Partial<Record<Scenario, string>> = { upgrade: '50a354f3', mixed: 'c2b3e37e' }
+/** Version 0.5.0, the oldest release that supports a rolling upgrade. */
+const EARLIER_COMMIT = '9df03690'
 
 interface SoakOptions extends Pick<DeployOptions, 'store' | 'listen' | 'schedulers' | 'isOneMachine'> {
   readonly scenario: string | undefined
@@ -390,8 +372,7 @@ export async function deploy({ scenario, busy, ...options }: SoakOptions): Promi
   try {
     for (const name of names) {
       console.log(name)
-      const commit = EARLIER_COMMITS[name]
-      const earlier = commit && sourceAt(commit)
+      const earlier = name === 'upgrade' ? sourceAt(EARLIER_COMMIT) : undefined
       const say = (line: string): void => console.log(`  ${line}`)
       failures.push(
         ...(await runScenario(name, { ...options, entry, earlier, say, slowestMs: busy > 0 ? 5000 : 1000 })),

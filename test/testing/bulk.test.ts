@@ -1,7 +1,6 @@
 import fc from 'fast-check'
 import { afterEach, expect, test, vi } from 'vitest'
 import { CallSender } from '../../src/api/call-sender.ts'
-import { PeerCapabilities } from '../../src/engine/mesh/peers/capabilities.ts'
 import { formatScanCursor, parseScanCursor } from '../../src/engine/requests/bulk/scan-cursor.ts'
 import { Subscribers } from '../../src/engine/requests/request-router.ts'
 import { SearchBudget } from '../../src/engine/requests/search/budget.ts'
@@ -291,15 +290,6 @@ test('invalid arguments start nothing', async () => {
   expect(await node.bulk.list()).toEqual([])
 })
 
-test('with an older member, operations are rejected and failures are still grouped', async () => {
-  const mesh = await meshWith(3, many(5, 'a'))
-  vi.spyOn(PeerCapabilities.prototype, 'lacks').mockImplementation((_, capability) => capability === 'bulk')
-  const conflict = { code: 'CONFLICT', message: expect.stringContaining('Upgrade all nodes') }
-  await expect(mesh.node.bulk.start('retry', {})).rejects.toMatchObject(conflict)
-  await expect(listed(mesh.node.tasks({ queueState: 'queued' }))).rejects.toMatchObject(conflict)
-  expect(await groupsOf(mesh)).toMatchObject([{ count: 5 }])
-})
-
 test('any text is either a scan cursor that round-trips, or INVALID', () => {
   const parts = fc.array(fc.oneof(fc.base64String(), fc.string()))
   fc.assert(
@@ -325,17 +315,6 @@ test('a pause rejects queued inOrder tasks', async () => {
   const fifo = { id: undefined, name: 'idle', tenant: 'acme', inOrder: true }
   const mesh = await meshWith(1, many(3, 'a', fifo), many(1, 'b', { ...fifo, after: '1h' }))
   expect(await apply(mesh, 'pause', {})).toMatchObject({ changed: 1, rejected: 3 })
-})
-
-test('an operation waits while an older member is present', async () => {
-  const mesh = await meshWith(3, many(4, 'a'))
-  const { id } = await mesh.node.bulk.start('retry', {}, { rate: '1/s' })
-  await mesh.until(() => mesh.runs.length === 5)
-  vi.spyOn(PeerCapabilities.prototype, 'lacks').mockImplementation((_, capability) => capability === 'bulk')
-  await mesh.advance('5s')
-  expect(mesh.runs).toHaveLength(5)
-  vi.restoreAllMocks()
-  expect(await mesh.node.bulk.wait(id)).toMatchObject({ state: 'completed', changed: 4 })
 })
 
 test('a stop after an interrupted batch leaves no change unaudited', async () => {

@@ -3,7 +3,7 @@
 import type { Engine } from '../../engine/engine.ts'
 import type { SharedDatabase } from '../stores/databases/shared-database.ts'
 
-/** The delay after the last older instance was seen. A deploy that is still running or is rolled back then moves no tasks. */
+/** The delay after the engine's startup. A deploy that is still running or is rolled back then moves no tasks. */
 const SETTLE_MS = 60_000
 /** A drain delays the member's due tasks until its running attempts end, so it waits this long for an idle moment. */
 const IDLE_WAIT_MS = 20 * 60_000
@@ -14,10 +14,8 @@ export function drainIfSurplus(
   schedulers: number,
 ): void {
   if (shared.slot <= schedulers) return
-  let settledAt = performance.now() + SETTLE_MS
+  const settledAt = performance.now() + SETTLE_MS
   shared.watchSlots((slots, now) => {
-    if (slots.some(({ held }) => held?.isOver === false && held.holder.instance === undefined))
-      settledAt = now + SETTLE_MS
     const { mesh } = engine
     if (mesh === undefined || engine.state !== 'running' || engine.isLeaving || now < settledAt) return
     const { stores, isKeptOnce } = mesh.membership.view

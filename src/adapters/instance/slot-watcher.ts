@@ -178,7 +178,7 @@ export class SlotWatcher implements SlotDirectory {
   #findVacancy(free: readonly KnownSlot[], live: readonly HeldSlot[]): Vacancy | undefined {
     if (this.#schedulers === 0) return undefined
     if (this.#schedulers === Number.POSITIVE_INFINITY) return 'any'
-    // An older version expects every node to hold a slot. The search for a slot also rejects a wrong configuration.
+    // The search for a slot rejects an unsupported version or a wrong configuration.
     const isForeign = ({ holder, addresses: [address] = [] }: HeldSlot): boolean =>
       holder.instance === undefined || address?.startsWith(`${DATABASE}:`) === this.#options.usesTcp
     if (live.some(isForeign) && (!this.#hasHadScheduler || this.holders.length === 0)) return 'any'

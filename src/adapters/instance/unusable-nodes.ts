@@ -1,7 +1,7 @@
 /** Recognises a database whose running nodes cannot serve a client. */
 
 import { CarillonError } from '../../errors.ts'
-import { hasHolderExited, type KnownSlot } from '../stores/databases/slots.ts'
+import { hasHolderExited, type KnownSlot, unsupportedHolderError } from '../stores/databases/slots.ts'
 import { holderText } from '../system/process-identity.ts'
 
 /** Returns an error if nodes are running and none of them has an instance's mailbox. */
@@ -16,8 +16,5 @@ export function unusableNodesError(database: string, slots: readonly KnownSlot[]
         'CONFLICT',
         `${inUse}, a standalone node, which accepts no clients. Start that node with listen: 'database'.`,
       )
-    : new CarillonError(
-        'OTHER_VERSION',
-        `${inUse}, whose Carillon version accepts no clients through the database. Upgrade the nodes first.`,
-      )
+    : unsupportedHolderError(database, node)
 }

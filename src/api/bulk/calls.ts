@@ -2,14 +2,13 @@
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { omitUndefined } from '../../lib/omit-undefined.ts'
-import { type BulkAction, type BulkFilter, type BulkView, outdatedNodeError } from '../../model/task/bulk.ts'
+import type { BulkAction, BulkFilter, BulkView } from '../../model/task/bulk.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import { policyText } from '../../model/task/policy.ts'
 import { RESERVED_HANDLERS } from '../../model/task/record-kind.ts'
 import type { ScanPage } from '../../model/wire/bulk.ts'
 import type { CallFields } from '../../model/wire/calls.ts'
-import { isUnknownCallError } from '../../model/wire/capabilities.ts'
 import { checkedCallOptions } from '../call-options.ts'
 import type { EngineCalls } from '../calls.ts'
 import { serializeValue } from '../client-calls.ts'
@@ -79,11 +78,8 @@ export class BulkCalls implements Bulk {
     return { count: page.count, after: page.after }
   }
 
-  /** Rejects with CONFLICT while a node runs an older version. */
   scan(request: CallFields<'scan-tasks'>, call: CallOptions): Promise<ScanPage> {
-    return this.#parts.sender.query('scan-tasks', request, call).catch((error: unknown) => {
-      throw isUnknownCallError(error) ? outdatedNodeError('change tasks in bulk', error) : error
-    })
+    return this.#parts.sender.query('scan-tasks', request, call)
   }
 
   /** With `by`, each changed task gets an entry under that name in the audit log. */
@@ -182,7 +178,7 @@ export class BulkCalls implements Bulk {
     if (answer instanceof Error) throw answer
   }
 
-  /** The loop cannot report its end if its task has failed permanently, or an older node has cancelled it. */
+  /** The loop cannot report its end if its task has failed permanently, or no longer exists. */
   async #endIfAbandoned(operation: BulkView, call: CallOptions): Promise<BulkView> {
     if (operation.endedAt !== null) return operation
     const { client, clock } = this.#parts

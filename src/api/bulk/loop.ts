@@ -7,7 +7,7 @@
 
 import { type CarillonError, isCarillonError, TRANSIENT_REMOTE_CODES } from '../../errors.ts'
 import { sleep } from '../../lib/try-again.ts'
-import { type BulkRejection, type BulkView, isOutdatedNodeError } from '../../model/task/bulk.ts'
+import type { BulkRejection, BulkView } from '../../model/task/bulk.ts'
 import { parseRunId } from '../../model/task/ids.ts'
 import { parseRate } from '../../model/task/limits.ts'
 import type { ScanOutput, ScanPage, Target } from '../../model/wire/bulk.ts'
@@ -179,8 +179,6 @@ export class BulkLoop {
     const { progress, targets, inDoubt } = checkpoint
     const isRepeated = inDoubt !== undefined
     const batch = targets.slice(0, inDoubt ?? this.#batchSize)
-    // This scan rejects if an older member has joined, which would ignore the preconditions.
-    await this.#scan('clock', checkpoint)
     const results = await Promise.allSettled(
       batch.map(target => changeTarget(this.#parts, this.#plan, target)),
     )
@@ -263,5 +261,5 @@ function rejectionOf(id: string, error: CarillonError): BulkRejection {
 }
 
 function isTemporary(error: unknown): boolean {
-  return isOutdatedNodeError(error) || (isCarillonError(error) && TEMPORARY_CODES.has(error.code))
+  return isCarillonError(error) && TEMPORARY_CODES.has(error.code)
 }

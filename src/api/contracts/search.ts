@@ -1,6 +1,6 @@
 /** The parts of a search by contents that nodes and the HTTP client share. */
 
-import { CarillonError, isCarillonError } from '../../errors.ts'
+import { CarillonError } from '../../errors.ts'
 import { checkContentFilter } from '../../model/task/options/content-filter.ts'
 import {
   type HistorySource,
@@ -45,14 +45,4 @@ export function matchingRuns(node: Pick<CommonCalls, 'searchRuns'>, filter: Runs
     },
   }
   return new PagedHistory(source, filter)
-}
-
-/** Explains the error with which an older node rejects the unknown call or route. */
-export function rethrowSearchError(error: unknown): never {
-  if (!isCarillonError(error) || (error.code !== 'NOT_FOUND' && error.field !== 'method')) throw error
-  throw new CarillonError(
-    'CONFLICT',
-    'Cannot search by contents while a node runs an older Carillon version. Upgrade all nodes first.',
-    { cause: error },
-  )
 }

@@ -87,7 +87,7 @@ export class HttpHandler {
       const waitMs =
         status === 429 || status === 503 ? retryAfterMs(answer.headers['retry-after']) : undefined
       if (status === 429) {
-        // A last attempt waits here instead. An at-most-once run cannot restart, and an older owner would fail the run.
+        // A last attempt waits here instead, because an at-most-once run cannot restart.
         if (waitMs !== undefined && run.message.isLast !== true)
           throw new RateLimitError({ retryAfter: waitMs, message: this.#statusError(answer).message })
         reportTooManyRequests(run, waitMs)

@@ -1,7 +1,7 @@
 /**
  * Ensures that a run whose `cost` is a function has its rate tokens. Normally, the run's owner has taken them
- * (engine/dispatch/run-costs.ts). A run arrives without tokens if the function failed, or if a node on its way runs
- * version 0.4.0. Such a run fails or takes its tokens here, before the attempt and its timeout start.
+ * (engine/dispatch/run-costs.ts). A run arrives without tokens if the function failed.
+ * Such a run fails or takes its tokens here, before the attempt and its timeout start.
  */
 
 import { CarillonError, isCarillonError } from '../../errors.ts'

@@ -1,10 +1,8 @@
 /** Takes permits for single calls from the engine (engine/limits/call-permits.ts). */
 
 import { AsyncLocalStorage } from 'node:async_hooks'
-import { CarillonError } from '../../errors.ts'
 import type { CallPermit } from '../../lib/retry-permit.ts'
 import type { CallFields, CallRequest, Method } from '../../model/wire/calls.ts'
-import { isUnknownCallError } from '../../model/wire/capabilities.ts'
 import type { LimitCosts } from '../../model/wire/limits.ts'
 import { requestedPauseMs } from './rate-limit-error.ts'
 
@@ -92,11 +90,9 @@ export class Permits {
     await this.#parts.engineCalls.call({ method: 'back-off', ...request }).catch(() => undefined)
   }
 
-  /** Ends the pauses of a limit in the whole mesh. Does nothing on a node of version 0.4.0. */
+  /** Ends the pauses of a limit in the whole mesh. */
   async endPause(name: string, signal: AbortSignal | undefined): Promise<void> {
-    await this.#parts.engineCalls.call({ method: 'end-pause', name }, signal).catch((error: unknown) => {
-      if (!isUnknownCallError(error)) throw error
-    })
+    await this.#parts.engineCalls.call({ method: 'end-pause', name }, signal)
   }
 
   /** Takes the permit that starts a run whose cost is a function. */
@@ -161,11 +157,7 @@ export class Permits {
       await engineCalls.call({ method: 'take-permit', permit, ...request }, signal)
     } catch (cause) {
       if (signal?.aborted === true) report('unused')
-      if (!isUnknownCallError(cause)) throw cause
-      // An older node counts only the starts of runs.
-      if (request.name === undefined) return undefined
-      const why = `Cannot use limit "${request.name}", because the connected node runs a Carillon version without shared limits. Upgrade all nodes first.`
-      throw new CarillonError('UNSUPPORTED', why, { cause })
+      throw cause
     }
     let hasBegun = false
     return {

@@ -12,7 +12,6 @@ import {
 } from '../../model/task/queue-controls.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
 import type { CallResponses } from '../../model/wire/calls.ts'
-import { isUnknownCallError, queueControlsError } from '../../model/wire/capabilities.ts'
 import { checkedCallOptions } from '../call-options.ts'
 import type { CallSender } from '../call-sender.ts'
 import type {
@@ -59,14 +58,10 @@ export function checkedDuration(duration: Duration | undefined): number | undefi
   return ms
 }
 
-export async function sendControl(
+export function sendControl(
   sender: CallSender,
   change: ControlChange,
   signal: AbortSignal | undefined,
 ): Promise<CallResponses['control-queue']> {
-  try {
-    return await sender.queryMember('control-queue', { change }, { signal })
-  } catch (error) {
-    throw isUnknownCallError(error) ? queueControlsError() : error
-  }
+  return sender.queryMember('control-queue', { change }, { signal })
 }

@@ -15,7 +15,7 @@ import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import type { RemoteNode } from '../remote.ts'
 import { type BackupLine, type BackupSummary, writeBackup } from './backup-file.ts'
-import { linesOfSnapshot, linesWithoutSnapshot } from './task-lines.ts'
+import { linesOfSnapshot } from './task-lines.ts'
 
 type AddBackupLine = (line: BackupLine) => Promise<void>
 
@@ -46,11 +46,12 @@ async function writeWithRetries(
   path: string,
 ): Promise<BackupSummary> {
   for (let attempt = 1; ; attempt++) {
-    let cut: BackupSnapshotSet | undefined
+    let snapshotId: string | undefined
     let canRetry = attempt < BACKUP_ATTEMPTS_MAX
     try {
       const before = await node.status()
-      cut = await openSnapshot(node)
+      const cut = await node.openBackup()
+      snapshotId = cut.id
       if (canRetry && !mayBeMissingWrites(before) && unacknowledgedFollowUpHandlers(cut).length > 0) continue
       // A backup to stdout cannot be retried from here on, because the lines of the failed attempt would remain in the
       // output.
@@ -60,26 +61,13 @@ async function writeWithRetries(
       if (!canRetry || !isCarillonError(error, 'NOT_OWNER')) throw error
     } finally {
       // A snapshot that can't be discarded now expires by itself.
-      if (cut !== undefined) await node.closeBackup(cut.id).catch(() => undefined)
+      if (snapshotId !== undefined) await node.closeBackup(snapshotId).catch(() => undefined)
     }
   }
 }
 
-/**
- * Returns undefined if a node's version does not support snapshots. The called node then lacks the route (NOT_FOUND) or
- * reports an older member (CONFLICT).
- */
-async function openSnapshot(node: RemoteNode): Promise<BackupSnapshotSet | undefined> {
-  try {
-    return await node.openBackup()
-  } catch (error) {
-    if (isCarillonError(error, 'NOT_FOUND') || isCarillonError(error, 'CONFLICT')) return undefined
-    throw error
-  }
-}
-
-function unacknowledgedFollowUpHandlers(cut: BackupSnapshotSet | undefined): string[] {
-  return [...new Set(cut?.snapshots.flatMap(({ inDoubt }) => inDoubt))]
+function unacknowledgedFollowUpHandlers(cut: BackupSnapshotSet): string[] {
+  return [...new Set(cut.snapshots.flatMap(({ inDoubt }) => inDoubt))]
 }
 
 async function writeBackupContent(
@@ -87,14 +75,13 @@ async function writeBackupContent(
   node: RemoteNode,
   add: AddBackupLine,
   before: StatusView,
-  cut: BackupSnapshotSet | undefined,
+  cut: BackupSnapshotSet,
 ): Promise<BackupSummary> {
   const hasHistory = !context.flags.has('--without-history')
   const isUnsure =
-    [before, await node.status()].some(mayBeMissingWrites) ||
-    cut?.snapshots.some(each => each.isUnsure) === true
+    [before, await node.status()].some(mayBeMissingWrites) || cut.snapshots.some(each => each.isUnsure)
   let [tasks, runs] = [0, 0]
-  for await (const line of cut === undefined ? linesWithoutSnapshot(node) : linesOfSnapshot(node, cut)) {
+  for await (const line of linesOfSnapshot(node, cut)) {
     if ('history' in line && !hasHistory) continue
     if ('history' in line) runs += line.history.runs.length
     if ('task' in line) tasks++
@@ -112,7 +99,7 @@ async function writeBackupContent(
   return {
     ...{ began: before.now, at, tasks, calendars: calendars.length, runs, alerts, keys },
     ...{
-      isConsistent: cut !== undefined,
+      isConsistent: true,
       inDoubt: unacknowledgedFollowUpHandlers(cut),
       isUnsure,
       torn: [],
@@ -166,12 +153,8 @@ function mayBeMissingWrites({ mesh }: StatusView): boolean {
  * Adds the run history and returns the number of runs. Runs that finished after the snapshot are omitted, because the
  * backup still lists them as pending.
  */
-async function addHistory(
-  node: RemoteNode,
-  add: AddBackupLine,
-  cut: BackupSnapshotSet | undefined,
-): Promise<number> {
-  const cutAt = new Map(cut?.snapshots.flatMap(({ ranges, at }) => ranges.map(range => [range, at] as const)))
+async function addHistory(node: RemoteNode, add: AddBackupLine, cut: BackupSnapshotSet): Promise<number> {
+  const cutAt = new Map(cut.snapshots.flatMap(({ ranges, at }) => ranges.map(range => [range, at] as const)))
   const isBeforeCut = ([, place]: CopiedRuns['runs'][number]): boolean => {
     const { range, endedAt } = decodePosition(fromBase64(place))
     return Math.floor(endedAt) <= (cutAt.get(range) ?? endedAt)

@@ -268,7 +268,7 @@ async function restoreTasks(
     // Existing tasks get their messages too, because an earlier restore may have failed before this point.
     for (const { inbox, of: id } of inboxes) {
       await freeze.renew()
-      await restoreInbox(context, node, id, inbox)
+      await restoreInbox(node, id, inbox)
     }
     for (const { id } of dependents) {
       await freeze.renew()
@@ -281,22 +281,13 @@ async function restoreTasks(
   return refused
 }
 
-async function restoreInbox(
-  context: CommandContext,
-  node: RemoteNode,
-  id: string,
-  inbox: Inbox,
-): Promise<void> {
+async function restoreInbox(node: RemoteNode, id: string, inbox: Inbox): Promise<void> {
   try {
     await node.restoreInbox(id, inbox)
   } catch (error) {
     if (!isCarillonError(error, 'NOT_FOUND') && !isCarillonError(error, 'CONFLICT')) throw error
-    // If the task no longer exists, its messages are obsolete and the error is harmless. If the task exists, the error
-    // means that a node is too old to restore messages.
-    if ((await node.task(id)) !== null)
-      context.warn(
-        `carillon: The dependency state (\`when\`) of task ${id} was not restored, because a node runs an older version of Carillon. Upgrade all nodes and repeat the restore.`,
-      )
+    // If the task no longer exists, its messages are obsolete and the error is harmless.
+    if ((await node.task(id)) !== null) throw error
   }
 }
 

@@ -2,7 +2,6 @@
 
 import { isFollowUpId } from '../../model/task/derived-ids.ts'
 import { paginate } from '../../model/task/options/run-filter.ts'
-import { recordKind } from '../../model/task/record-kind.ts'
 import { zoneOf } from '../../model/task/schedule/zone.ts'
 import type { RunView, TaskView } from '../../model/task/views.ts'
 import { dependencyIdsOf, isDependencySchedule } from '../../model/task/when.ts'
@@ -49,12 +48,6 @@ export async function* linesOfSnapshot(node: RemoteNode, cut: BackupSnapshotSet)
   for (const { to, notice } of notices) yield { inbox: { notices: [notice] }, of: to }
   const byTask = Map.groupBy(completions, ({ to }) => to)
   for (const task of waiting) yield* completionLines(task, byTask.get(task.view.id) ?? [])
-}
-
-/** The fallback for nodes that do not support snapshots. Each task is read at a different time. */
-export async function* linesWithoutSnapshot(node: RemoteNode): AsyncGenerator<BackupLine> {
-  for await (const view of node.tasks({ whole: true }))
-    if (recordKind(view) !== 'notice') yield* linesOfTask(node, { view })
 }
 
 /**

@@ -4,14 +4,8 @@ import { REAL_TIME } from '../../adapters/system/real-time.ts'
 import { pollUntilEnded } from '../../api/contracts/bulk.ts'
 import type { BulkOptions } from '../../api/contracts/common-calls.ts'
 import { printable } from '../../lib/text.ts'
-import {
-  type BulkAction,
-  type BulkFilter,
-  type BulkView,
-  isOutdatedNodeError,
-} from '../../model/task/bulk.ts'
+import type { BulkAction, BulkFilter, BulkView } from '../../model/task/bulk.ts'
 import { EXIT, omitUndefined, pluralize } from '../arguments.ts'
-import { changeFromClient, fallbackFlagsOf } from '../bulk-fallback.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import type { RemoteNode } from '../remote.ts'
@@ -51,21 +45,11 @@ export async function changeMatching(
     const count = await node.bulk.count(action, filter, { ignoreStepChanges: change.ignoreStepChanges })
     return print(context, { count }, `would ${action} ${pluralize(count, 'task')}`)
   }
-  const started = await node.bulk
-    .start(action, filter, omitUndefined({ ...change, rate: flags.text('--rate') }))
-    .catch((error: unknown) => {
-      const hasFallback = BULK_FLAGS.every(flag => !flags.has(flag) || fallbackFlagsOf(action).includes(flag))
-      if (hasFallback && isOutdatedNodeError(error)) return undefined
-      throw error
-    })
-  if (started === undefined) {
-    let rejected = 0
-    const changed = await changeFromClient(node, { action, filter, change }, (id, message) => {
-      rejected++
-      context.warn(rejectionText(action, id, message))
-    })
-    return printCounts(context, { action, state: 'completed', changed, rejected })
-  }
+  const started = await node.bulk.start(
+    action,
+    filter,
+    omitUndefined({ ...change, rate: flags.text('--rate') }),
+  )
   const { id } = started
   if (flags.has('--detach'))
     return print(context, started, `started ${id} (follow it with \`carillon bulk wait ${id}\`)`)

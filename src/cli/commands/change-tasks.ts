@@ -141,7 +141,7 @@ export async function retry(context: CommandContext, ids: readonly string[]): Pr
     payload: flags.json('--payload'),
     merge: flags.json('--merge'),
     from: flags.text('--from'),
-    asItIs: flags.has('--ignore-step-changes') || undefined,
+    ignoreStepChanges: flags.has('--ignore-step-changes') || undefined,
   })
   if (ids.length > 0) {
     if (flags.has('--name') || flags.has('--tag'))
@@ -153,8 +153,7 @@ export async function retry(context: CommandContext, ids: readonly string[]): Pr
   }
   if (flags.has('--wait'))
     throw usageError('--wait requires task or run IDs. It cannot be combined with --all or --failure.')
-  const { asItIs, ...others } = change
-  return changeMatching(context, 'retry', { ...others, ignoreStepChanges: asItIs === true })
+  return changeMatching(context, 'retry', { ...change, ignoreStepChanges: change.ignoreStepChanges === true })
 }
 
 async function printRetryPlans(context: CommandContext, ids: readonly string[]): Promise<number> {

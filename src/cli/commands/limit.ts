@@ -42,7 +42,7 @@ export async function limit(context: CommandContext, [name, rate]: readonly stri
   return EXIT.done
 }
 
-/** Resets the concurrency only if it was changed, because a node of version 0.4.0 rejects that option. */
+/** Resets the concurrency only if it was changed, so that the output names only the values that were reset. */
 function resetOf(name: string, tenant: string | undefined, { limits = [] }: StatusView): SetLimitOptions {
   if (tenant !== undefined) return { concurrency: null }
   const isChanged = limits.some(

@@ -7,7 +7,6 @@ import { isTransientStoreError } from '../../errors.ts'
 import type { PayloadWeigher } from '../../model/task/payload-weight.ts'
 import { isBulkHandler } from '../../model/task/record-kind.ts'
 import type { CallRequest, CallResponses, TaskRequest } from '../../model/wire/calls.ts'
-import type { Capability } from '../../model/wire/capabilities.ts'
 import { Dispatcher } from '../dispatch/dispatcher.ts'
 import type { ForwardedRun } from '../dispatch/forwarded-run.ts'
 import { ForwardedRuns } from '../dispatch/forwarded-runs.ts'
@@ -129,10 +128,6 @@ export class Execution implements LifecycleHost {
 
   get results(): ResultCalls {
     return this.#engine.requests.services.results
-  }
-
-  hasMemberWithout(capability: Capability): boolean {
-    return this.#engine.mesh?.hasMemberWithout(capability) === true
   }
 
   diverts(run: LiveRun, event: AttemptEvent, fence?: number): boolean {

@@ -96,7 +96,6 @@ export class Requests {
       order: this.#order,
       refusal: () => this.#engine.writeRefusal,
       queueRefusal: ({ name, tenant }) => limits.rejectionOf(name, tenant, waitingOf),
-      hasMemberWithout: capability => this.#engine.mesh?.hasMemberWithout(capability) === true,
       stampOf: definition => orderedTasks.stampOf(definition),
     })
   }

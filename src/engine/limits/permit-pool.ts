@@ -36,8 +36,8 @@ interface PermitHolder {
   unrecorded: number
   recording: number
   /**
-   * The number of unused rate-limit tokens that the node last reported. Older releases do not report it, so their
-   * tokens count as used as soon as they are granted.
+   * The number of unused rate-limit tokens that the node last reported. A node that knows no rate for the limit omits it,
+   * so its tokens count as used as soon as they are granted.
    */
   pending: number | undefined
   incarnation: number | undefined

@@ -81,7 +81,7 @@ export class Drain {
     const { ranges, membership, running, pause, renew, isKeptOnce, storedRanges, copies } = this.#parts
     const unreplicatedRanges = isKeptOnce() ? storedRanges() : []
     await this.#waitUntil(() => {
-      // Only announce the drain here, because a leader of an older version moves the vote after the withdrawal.
+      // Announce the drain early, so that the leader can move the vote while the ranges are handed over.
       ranges.voters.announce('leaving')
       return isKeptOnce() || this.#handOverRanges()
     }, limitMs)

@@ -8,7 +8,6 @@ import { hexOf } from '../../lib/bytes.ts'
 import { FREEZE_UNKNOWN_CODE, freezeUnknownText } from '../../model/task/freeze.ts'
 import type { MeshView } from '../../model/task/views.ts'
 import type { CallResponses, KnownVoters, MeshCalls, MeshRequest } from '../../model/wire/calls.ts'
-import type { Capability } from '../../model/wire/capabilities.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { type Random, streamOf } from '../../ports/random.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
@@ -37,7 +36,6 @@ import { routeNetworkEvents } from './network-events.ts'
 import { NodeNames } from './node-names.ts'
 import { ownershipMismatchError, ownershipModeOf, rangeCountMismatchError } from './ownership-mode.ts'
 import { MeshBulkScan } from './peers/bulk-scan.ts'
-import { PeerCapabilities } from './peers/capabilities.ts'
 import { PeerChannels, type SessionKind } from './peers/channels.ts'
 import { type ClockSkews, WRONG_CLOCK, wrongClockMessage } from './peers/clock-skew.ts'
 import { OtherNodes, RangeFanOut } from './peers/fan-out.ts'
@@ -51,6 +49,7 @@ import { PeerStatus, type PeerStatusOptions } from './peers/peer-status.ts'
 import { QueueListing } from './peers/queue-listing.ts'
 import { MeshSearch } from './peers/search.ts'
 import { MeshTaskListing } from './peers/task-listing.ts'
+import { VersionGate } from './peers/version-gate.ts'
 import { missingMajority } from './ranges/majority.ts'
 import type { Placement } from './ranges/placement/placement.ts'
 import { Ranges, type RangesOptions } from './ranges/ranges.ts'
@@ -118,7 +117,7 @@ export class Mesh implements MeshCalls {
   readonly strictRuns: StrictRuns
   readonly channels: PeerChannels
   readonly links: PeerLinks
-  readonly capabilities: PeerCapabilities
+  readonly versionGate: VersionGate
   readonly #peerStatus: PeerStatus
   readonly clockSkews: ClockSkews
   readonly forwarder: Forwarder
@@ -190,19 +189,16 @@ export class Mesh implements MeshCalls {
         failed,
       },
     )
-    this.capabilities = new PeerCapabilities({
-      link: node => this.links.get(node),
-      rejected: (node, line) => {
-        this.membership.reject(node, line)
-        events.record({ type: 'refused', code: 'OTHER_VERSION', line })
-        if (this.#meshRejection.exclusionReason !== undefined) this.ranges.replication?.revalidateOwnership()
-      },
+    this.versionGate = new VersionGate((node, line) => {
+      this.membership.reject(node, line)
+      events.record({ type: 'refused', code: 'OTHER_VERSION', line })
+      if (this.#meshRejection.exclusionReason !== undefined) this.ranges.replication?.revalidateOwnership()
     })
     this.#meshRejection = new MeshRejection({
       clock,
       self: network.self,
       membership: this.membership,
-      unsupported: this.capabilities.rejections,
+      unsupported: this.versionGate.rejections,
     })
     this.channels = new PeerChannels(network, { opened: host.attach })
     this.strictRuns = new StrictRuns(host.strictParts)
@@ -224,7 +220,6 @@ export class Mesh implements MeshCalls {
         markAlive: node => this.membership.markAlive(node),
         exchangeViews: id => this.membership.exchangeViews(id as StoreId),
         askForVoters: () => this.#peerStatus.pollWhileMissing(),
-        lacks: (node, capability) => this.capabilities.lacks(node, capability),
         detectClockJump: () => this.clockSkews.detectJump(),
         mayBegin: () => this.clockSkews.isCompared() && this.#meshRejection.exclusionReason === undefined,
         isRemoved: id => this.membership.isRemoved(id as StoreId),
@@ -265,7 +260,6 @@ export class Mesh implements MeshCalls {
       replicas: (range: number) => this.#replicas.nodesOf(range),
       away: (range: number) => this.#replicas.unreachableText(range, this.names),
       link: (node: string) => this.links.get(node),
-      capabilities: this.capabilities,
       missingData: this.missingData,
     }
     this.links = new PeerLinks(
@@ -290,9 +284,9 @@ export class Mesh implements MeshCalls {
         statusChanged: wrongByMs => this.#onClockStatusChanged(wrongByMs),
         answered: (node, { group, name, freeze, capabilities, queueControls = [] }) => {
           this.names.learn(node, name)
+          if (!this.versionGate.admit(node, capabilities)) return
           this.ranges.voters.learn(node, group)
-          this.capabilities.announced(node, capabilities)
-          this.ranges.transport.announced(node, capabilities)
+          this.ranges.transport.versionAccepted(node)
           // The freeze state lets a new member start runs, so the pauses must come first.
           host.queueControls.merge(queueControls)
           host.freeze.receiveState(freeze)
@@ -324,8 +318,7 @@ export class Mesh implements MeshCalls {
       here: ranges => services.queueCounter.of(ranges),
     })
     this.search = new MeshSearch({ ...peers, here: services }, requests)
-    const hasOutdatedNode = (): boolean => this.hasMemberWithout('bulk')
-    this.bulkScan = new MeshBulkScan({ ...peers, here: services, hasOutdatedNode }, requests)
+    this.bulkScan = new MeshBulkScan({ ...peers, here: services }, requests)
     this.historyListing = new HistoryListing({
       ...peers,
       all: new RangeFanOut(peers, requests),
@@ -440,9 +433,7 @@ export class Mesh implements MeshCalls {
       readiness: this.#readiness,
       meshRejection: this.#meshRejection,
     }
-    await this.#ports.network.start(
-      this.capabilities.filter(routeNetworkEvents(receivers, this.#host.failed)),
-    )
+    await this.#ports.network.start(this.versionGate.filter(routeNetworkEvents(receivers, this.#host.failed)))
     await this.membership.start()
     this.#awaitsAdmission = !this.membership.isAdmitted
   }
@@ -488,11 +479,6 @@ export class Mesh implements MeshCalls {
     return isAdmitted ? [...new Set(view.stores.map(({ node }) => node))] : []
   }
 
-  /** Whether a member has announced its capabilities without this one, because it runs an older version. */
-  hasMemberWithout(capability: Capability): boolean {
-    return this.nodes.some(node => this.capabilities.lacks(node, capability))
-  }
-
   holdDeliveries(except: ReadonlySet<string>): (() => void) | undefined {
     return this.ranges.replication?.holdDeliveries(except)
   }
@@ -512,8 +498,7 @@ export class Mesh implements MeshCalls {
 
   #missingMajority(reachable: readonly string[]): string | undefined {
     const nodes = [...new Set(this.membership.view.stores.map(({ node }) => node))]
-    const hasOlderMember = this.hasMemberWithout('voter-majority')
-    return missingMajority({ nodes, voterSets: this.ranges.voters.nodeSets, hasOlderMember }, reachable)
+    return missingMajority({ nodes, voterSets: this.ranges.voters.nodeSets }, reachable)
   }
 
   /**
@@ -577,7 +562,7 @@ export class Mesh implements MeshCalls {
   status(): MeshView {
     const { membership, ranges } = this
     const refusals = [...this.#rejections].map(([code, line]) => ({ code, line }))
-    for (const line of this.capabilities.rejections.values()) refusals.push({ code: 'OTHER_VERSION', line })
+    for (const line of this.versionGate.rejections.values()) refusals.push({ code: 'OTHER_VERSION', line })
     const wrongClock =
       this.#wrongClockWarning === undefined ? [] : [{ code: WRONG_CLOCK, line: this.#wrongClockWarning }]
     const unknownFreezeState = this.#host.freeze.waitsForWord

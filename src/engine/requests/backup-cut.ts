@@ -16,7 +16,6 @@
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { sleep } from '../../lib/try-again.ts'
-import { nodesText } from '../../model/task/freeze.ts'
 import type { BackupPage, BackupSnapshotSet, BackupStep, NodeSnapshot } from '../../model/wire/backup.ts'
 import type { CallRequest, CallResponses, PeerRequest } from '../../model/wire/calls.ts'
 import { snapshotLostError } from '../store/snapshots.ts'
@@ -74,12 +73,6 @@ export class BackupCoordinator {
 
   async #takeSnapshots(id: string): Promise<BackupSnapshotSet> {
     const nodes = this.#nodes
-    const outdated = nodes.filter(node => this.#parts.mesh()?.capabilities.lacks(node, 'backup-snapshot'))
-    if (outdated.length > 0)
-      throw new CarillonError(
-        'CONFLICT',
-        `The Carillon version of ${nodesText(outdated)} does not support consistent backups. Upgrade all nodes first.`,
-      )
     const round = (step: BackupStep) => Promise.all(nodes.map(node => this.#step(node, id, step)))
     await round('hold')
     const snapshots = (await round('snapshot')).flatMap(({ snapshot }, i): NodeSnapshot[] =>

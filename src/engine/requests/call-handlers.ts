@@ -160,7 +160,6 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
     token: ({ ttlMs }) => ({ token: createJoinToken(parts, ttlMs) }),
     ring: request => delegateToMesh(parts, request),
     'forget-stores': request => delegateToMesh(parts, request),
-    older: () => ({ nodes: [] }),
     drain: request => delegateToMesh(parts, request),
     recover: request => delegateToMesh(parts, request),
     clock: () => ({

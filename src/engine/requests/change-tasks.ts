@@ -14,7 +14,7 @@ import { checkRequestedTransition, isRunEnd } from '../../model/task/states.ts'
 import { isCleanUp, mismatchBeingRechecked, replayMismatchOf } from '../../model/task/steps/notes.ts'
 import { planStepRetry, recheckHeldRun, type StepRetryOptions } from '../../model/task/steps/retry.ts'
 import { addManualRun, isExhaustedTombstone, retryManually, setPaused } from '../../model/task/transitions.ts'
-import type { CallRequest, MeshCalls, MethodOf } from '../../model/wire/calls.ts'
+import type { CallRequest, MethodOf } from '../../model/wire/calls.ts'
 import { isPoison } from '../runs/crash-marks.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import { isPostponed, type LiveRecord, LiveRun } from '../runs/live-run.ts'
@@ -36,8 +36,6 @@ export interface CommandParts {
   readonly store: TaskStore<LiveRun>
   /** The call's request ID, which is journaled with the change. */
   readonly request: { readonly caller: string; readonly n: number }
-  /** Returns undefined on a standalone node. */
-  readonly mesh: () => Pick<MeshCalls, 'nodes' | 'capabilities'> | undefined
   readonly rearm: (record: LiveRecord) => void
 }
 
@@ -142,13 +140,6 @@ function pause(parts: CommandParts, record: LiveRecord): object {
       throw new CarillonError(
         'CONFLICT',
         `Cannot pause task "${record.id}": the task has already ${record.hasOpenRun ? 'started. To stop it, cancel it' : 'finished'}.`,
-      )
-    const mesh = parts.mesh()
-    // An older node would run the task after a takeover.
-    if (mesh?.nodes.some(node => mesh.capabilities.lacks(node, 'queue-controls')))
-      throw new CarillonError(
-        'CONFLICT',
-        `Cannot pause task "${record.id}": the task is queued or retrying, and a node runs Carillon 0.4.0 or earlier. Upgrade all nodes first, or cancel the task.`,
       )
   }
   const hlc = parts.lifecycle.actions.command(record, 'pause', parts.request)

@@ -190,7 +190,6 @@ export class Commands {
       hlc,
       rearm,
       store,
-      mesh: this.#parts.mesh,
       request: { caller, n },
     }
     try {

@@ -16,7 +16,6 @@ import {
   type QueueControl,
 } from '../../model/task/queue-controls.ts'
 import type { CallResponses, MeshCalls } from '../../model/wire/calls.ts'
-import { queueControlsError } from '../../model/wire/capabilities.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import { QUEUE_CONTROLS_KEY } from '../store/keys.ts'
 import { ValueWriter, type ValueWriterParts } from '../store/value-writer.ts'
@@ -24,7 +23,7 @@ import { ValueWriter, type ValueWriterParts } from '../store/value-writer.ts'
 interface QueueControlsParts extends ValueWriterParts {
   readonly clock: Pick<Clock, 'now' | 'setTimer'>
   /** Returns undefined on a standalone node. */
-  readonly mesh: () => Pick<MeshCalls, 'nodes' | 'others' | 'capabilities'> | undefined
+  readonly mesh: () => Pick<MeshCalls, 'nodes' | 'others'> | undefined
   /** Called with all controls after one has changed or expired. */
   readonly apply: (controls: readonly QueueControl[], now: number) => void
   /** Ends the pauses that rate limit errors or a circuit breaker have caused. Returns false if there were none. */
@@ -122,7 +121,6 @@ export class QueueControls {
         'This node has not joined a mesh yet. Try again, or use another node.',
       )
     if (isEnded) return
-    if (mesh?.nodes.some(node => mesh.capabilities.lacks(node, 'queue-controls'))) throw queueControlsError()
     const now = this.#parts.clock.now()
     if (!wasActive && [...this.#controls.values()].filter(each => isActive(each, now)).length >= CONTROLS_MAX)
       throw new CarillonError(
@@ -161,9 +159,7 @@ export class QueueControls {
 
   get #peers(): string[] {
     const mesh = this.#parts.mesh()
-    return [...new Set(mesh?.nodes)].filter(
-      node => node !== mesh?.others.self && !mesh?.capabilities.lacks(node, 'queue-controls'),
-    )
+    return [...new Set(mesh?.nodes)].filter(node => node !== mesh?.others.self)
   }
 
   /** Returns the nodes that have stored the controls. */

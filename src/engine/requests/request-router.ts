@@ -4,7 +4,6 @@
  */
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
-import { isQueueFilter, outdatedNodeError } from '../../model/task/bulk.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import { isBuiltInQueue } from '../../model/task/record-kind.ts'
 import {
@@ -52,7 +51,6 @@ interface Peers {
     runs(request: CallRequest<'search-runs'>): Promise<object>
   }
   readonly bulkScan: { page(request: CallRequest<'scan-tasks'>): Promise<object> }
-  hasMemberWithout(capability: 'bulk'): boolean
   readonly historyListing: {
     page(filter: RunFilter, after: string | undefined, limit: number): Promise<object>
     counts(filter: RunFilter): Promise<readonly object[]>
@@ -224,9 +222,6 @@ export class RequestRouter implements SessionHost {
 function startMeshListing(peers: Peers, request: CallRequest): Promise<object> | undefined {
   const { taskListing, historyListing, search, bulkScan } = peers
   if ('ranges' in request && request.ranges !== undefined) return undefined
-  const isTaskList = request.method === 'tasks' || request.method === 'search-tasks'
-  if (isTaskList && isQueueFilter(request.filter) && peers.hasMemberWithout('bulk'))
-    return Promise.reject(outdatedNodeError('list tasks by queue state or failure group'))
   if (request.method === 'scan-tasks') return bulkScan.page(request)
   if (request.method === 'tasks') return taskListing.page(request.filter, request.after, request.limit)
   if (request.method === 'history') return historyListing.page(request.filter, request.after, request.limit)

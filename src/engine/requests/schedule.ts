@@ -20,9 +20,7 @@ import type { Recurring } from '../../model/task/schedule/schedule.ts'
 import { toSortableKeyPart } from '../../model/task/staged.ts'
 import { distinctGeneration } from '../../model/task/strict-precedence.ts'
 import { carriedOccurrenceCount, isTaskFinished, maxOccurrencesOf } from '../../model/task/transitions.ts'
-import { type Capability, usesTaskConditions } from '../../model/wire/capabilities.ts'
 import type { ScheduleStatus } from '../../model/wire/frame.ts'
-import { unsupportedOptionError, usesNewOptions } from '../../model/wire/task-capabilities.ts'
 import { FOLLOW_UPS_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
 import { isCoalesced, withDebounce } from '../runs/coalescing.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
@@ -47,8 +45,6 @@ interface ScheduleCallsParts extends EngineContext {
   readonly refusal: () => CarillonError | undefined
   /** Returns an error if the handler's queue limit rejects another task that is due now. */
   readonly queueRefusal: (definition: Definition) => CarillonError | undefined
-  /** Returns true if a member of the mesh is known to lack the capability. */
-  readonly hasMemberWithout: (capability: Capability) => boolean
   /** Returns the highest timestamp in an `inOrder` task's queue. */
   readonly stampOf: (definition: Definition) => number
 }
@@ -348,8 +344,7 @@ export class ScheduleCalls {
       return this.#createRecord(definition, source, 0, true)
     }
     if (this.#wasCreated(definition.id)) return this.#requestChildOutcome(definition, source)
-    const { isProposing, isConsensusBypassed: isBypassed } = store.mesh.drafts
-    if (isProposing || isBypassed || !isStrict(definition.policy)) this.#create(definition)
+    if (store.mesh.drafts.isProposing || !isStrict(definition.policy)) this.#create(definition)
     else {
       // The follow-up needs a Raft commit, but its at-least-once parent run does not wait for one. Store the definition
       // now, and let the range's owner create the task later.
@@ -473,11 +468,11 @@ export class ScheduleCalls {
     const record = this.#parts.store.inMemory(given.id)
     if (record !== undefined && isBulkHandler(record.definition.name) && !given.ifAbsent)
       throw operationIdError(given.id)
-    if (usesNewOptions(given) && !(record && (given.ifAbsent || sameDefinition(record.definition, given)))) {
-      const rejection = unsupportedOptionError(given, this.#parts.hasMemberWithout)
-      if (rejection !== undefined) throw rejection
-      if (usesTaskConditions(given)) checkNewSchedule(this.#parts.lifecycle.exceptions, given)
-    }
+    if (
+      usesTaskConditions(given) &&
+      !(record && (given.ifAbsent || sameDefinition(record.definition, given)))
+    )
+      checkNewSchedule(this.#parts.lifecycle.exceptions, given)
     if (!given.recurring && record?.definition.recurring !== true)
       return this.#upsert(given, record, position)
     const definition = record === undefined ? given : withExistingJitter(record.definition, given)
@@ -767,4 +762,10 @@ function samePolicy({ policy: a }: Definition, { policy: b, recurring, at, madeA
 
 function isStored(result: ScheduleResult | undefined): boolean {
   return result === undefined || result === REPLACED
+}
+
+/** Returns true for a task with `when.per` or `when.any`, and for a one-off task with calendars. */
+function usesTaskConditions(definition: Definition): boolean {
+  if (!definition.recurring) return definition.policy.calendars !== undefined
+  return definition.runsByPeriod || definition.when?.any !== undefined
 }

@@ -102,7 +102,7 @@ export function skip(
   const hlc = parts.lifecycle.actions.command(record, undo === true ? 'unskip' : 'skip', { caller, n }, [
     requested,
   ])
-  // An older release ignores the action log, so a repeated skip needs a new version to override a concurrent undo.
+  // A repeated skip gets a new version, so that the merge itself overrides a concurrent undo.
   const mayBeUndone =
     undo !== true && record.actions !== undefined && parts.ownership.mayLackChanges(record.range)
   if (mayBeUndone || JSON.stringify(skips) !== JSON.stringify(before))

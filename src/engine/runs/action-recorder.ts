@@ -158,11 +158,10 @@ export class ActionRecorder {
 
   /**
    * With the time as the revision, the merge itself picks the later request, so a losing definition starts no run before
-   * its correction. Returns 0 for a skip, which must not outrank a replacement. Also returns 0 while a member still counts
-   * its edits, because that member's later requests would always lose.
+   * its correction. Returns 0 for a skip, which must not outrank a replacement.
    */
   #revisionByTime({ hlc, spans }: Action): number {
-    return spans.length > 0 || this.#context.host.hasMemberWithout('action-log') ? 0 : Math.floor(hlc / 1000)
+    return spans.length > 0 ? 0 : Math.floor(hlc / 1000)
   }
 
   #certaintyOf({ range }: LiveRecord, { actions }: ActionLog, { request, hlc }: Action): number {

@@ -42,8 +42,6 @@ export interface Ownership {
   isReplicaOf(range: number): boolean
   /** Returns true if this node has applied the named actor's changes up to number `n`. */
   hasApplied(range: number, actor: string, n: number): boolean
-  /** Returns true if the range's owner runs an older version, which applies strict changes before they commit. */
-  hasOlderOwner(range: number): boolean
   /** Asks the other nodes to confirm that this node still owns the task. */
   confirm(task: OwnedTask, done: (isOwner: boolean) => void): void
   /** True while this node is in contact with a majority. Always true if both sides of a partition may decide. */
@@ -88,7 +86,6 @@ export const STANDALONE_OWNERSHIP: Ownership = {
   noticeFence: () => undefined,
   isReplicaOf: () => true,
   hasApplied: () => true,
-  hasOlderOwner: () => false,
   confirm: (_, done) => done(true),
   isPrimary: true,
   isInMinority: false,

@@ -80,8 +80,7 @@ export class RemoteStepUpdates {
           for (const entry of decodeStepUpdate(Buffer.from(update, 'base64')).entries) steps.take(entry)
           this.#deliver(run, steps)
         },
-        // Ignore errors: the next poll retries if the run is still open. An owner on an older version does not support
-        // this request.
+        // Ignore errors: the next poll retries if the run is still open.
         () => undefined,
       )
       .finally(() => this.#polling.delete(run))

@@ -137,7 +137,6 @@ export class Drafts<R extends Run> {
   readonly #uncommittedRequests = new LastLookupCachingMap<string, Map<number, KnownRequest>>()
   #failureCallbacks: Array<() => void> = []
   #transaction: RangeDrafts<R> | undefined
-  #isBypassed = false
   readonly #scratch = new ByteWriter(4096)
 
   constructor(memory: Memtable<R>, actors: Actors, host: DraftsHost<R>) {
@@ -270,27 +269,13 @@ export class Drafts<R extends Run> {
     }
   }
 
-  /** Lets `write` change strict records directly, as older versions do. Only for a range whose owner runs such a version. */
-  writeWithoutConsensus(write: () => void): void {
-    this.#isBypassed = true
-    try {
-      write()
-    } finally {
-      this.#isBypassed = false
-    }
-  }
-
-  get isConsensusBypassed(): boolean {
-    return this.#isBypassed
-  }
-
   /**
    * Returns the drafts in which the task's next change must be proposed, or undefined if the change needs no consensus
    * and is journaled directly.
    */
   for({ range, definition, id }: ChangeTarget & { readonly id?: string }): RangeDrafts<R> | undefined {
     if (this.#transaction?.range === range) return this.#transaction
-    if (!isStrict(definition.policy) || this.#isBypassed) return undefined
+    if (!isStrict(definition.policy)) return undefined
     if (id !== undefined && this.#memory.isOutbox(range, id)) return undefined
     const drafts = this.#ranges.get(range)
     if (drafts === undefined)

@@ -1,6 +1,5 @@
 /** The public types of bulk operations, which apply one action to every task that matches a filter. */
 
-import { CarillonError, isCarillonError } from '../../errors.ts'
 import type { QueueState } from './queues.ts'
 import type { ContentFilter } from './search.ts'
 import type { TaskState } from './states.ts'
@@ -69,22 +68,7 @@ export interface BulkView {
   readonly error?: string
 }
 
-/** True if the filter has a field that a task's view cannot answer, and that version 0.4.0 ignores. */
+/** True if the filter has a field that a task's view cannot answer. */
 export function isQueueFilter({ queueState, failure }: BulkFilter): boolean {
   return queueState !== undefined || failure !== undefined
-}
-
-const OUTDATED_NODE_TEXT = 'while a node runs Carillon 0.4.0 or earlier'
-
-/** Also recognizes the error after it has crossed the network. */
-export function isOutdatedNodeError(error: unknown): boolean {
-  return isCarillonError(error, 'CONFLICT') && error.message.includes(OUTDATED_NODE_TEXT)
-}
-
-export function outdatedNodeError(operation: string, cause?: unknown): CarillonError {
-  return new CarillonError(
-    'CONFLICT',
-    `Cannot ${operation} ${OUTDATED_NODE_TEXT}. Upgrade all nodes first.`,
-    { cause },
-  )
 }

@@ -45,7 +45,7 @@ export function decodeHandlerName(name: string): string {
 
 export const POISON_FENCE = 2
 
-// --- The `retry` call has three names on the wire. Version 0.3.0 ignores the call's options under the name `retry`.
+// --- The `retry` call has three names on the wire.
 
 /** The name of a call on the wire. Request ids are derived from this name, so a call repeated after an upgrade is still deduplicated. */
 export function wireMethod(method: string, fields: object): string {

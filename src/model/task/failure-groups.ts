@@ -1,14 +1,12 @@
 /** Adds up failed runs by error, because thousands of failures usually have only a few causes. Browsers load this file too. */
 
-import { isCarillonError } from '../../errors.ts'
-
 /** The runs of one handler that failed with the same error. */
 export interface FailureGroup {
   readonly id: string
   readonly name: string
   /** The error, with a pattern as its message. */
   readonly error: { readonly name: string; readonly message: string; readonly code?: string | undefined }
-  /** The original message of the latest failure. Older nodes omit it. */
+  /** The original message of the latest failure. */
   readonly message?: string | undefined
   readonly count: number
   readonly firstAt: number
@@ -53,14 +51,10 @@ export class FailureGroups {
   }
 }
 
-/** Requests all parts of the failures, and adds them up. An older node rejects cursors, and returns one part. */
+/** Requests all parts of the failures, and adds them up. */
 export async function allFailures(readPart: (after?: string) => Promise<Failures>): Promise<Failures> {
   const groups = new FailureGroups()
-  const first = await readPart(FIRST_PART).catch((error: unknown) => {
-    if (isCarillonError(error, 'INVALID')) return readPart()
-    throw error
-  })
-  for (let part = first; ; part = await readPart(part.after)) {
+  for (let part = await readPart(FIRST_PART); ; part = await readPart(part.after)) {
     for (const group of part.failures) groups.add(group)
     if (part.after === undefined) return { failures: groups.sorted(), isWhole: part.isWhole }
   }

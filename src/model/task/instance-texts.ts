@@ -12,7 +12,6 @@ export function instancesOf({ stores }: MeshView): Member[] {
   return stores.filter(({ told }) => told?.isStandIn !== true)
 }
 
-/** Versions before 0.5.0 report no role, and have only schedulers. */
 export function roleText({ role = 'scheduler', state }: Member): string {
   return state === 'live' ? role : `${role}, unreachable`
 }

@@ -51,7 +51,7 @@ export interface LimitValues {
   readonly concurrency?: number | undefined
   /** The rate with the lowest long-term average. */
   readonly rate?: Rate | undefined
-  /** Further rates that `rate` does not imply. Older versions ignore them. */
+  /** Further rates that `rate` does not imply. */
   readonly otherRates?: readonly Rate[] | undefined
   readonly waiting?: number | undefined
 }
@@ -65,7 +65,7 @@ export interface HandlerLimit {
    * version without shared limits applies to each handler separately.
    */
   readonly uses?: readonly LimitUse[] | undefined
-  /** The handler has a circuit breaker. Older versions ignore this. */
+  /** The handler has a circuit breaker. */
   readonly breaker?: true | undefined
 }
 

@@ -50,7 +50,6 @@ import {
   type NodeSnapshot,
 } from './backup.ts'
 import { type Precondition, SCAN_OUTPUTS, type ScanOutput, type ScanPage, type Selection } from './bulk.ts'
-import type { Capability } from './capabilities.ts'
 import { WATCHED_TOPICS_MAX } from './events.ts'
 import type { WireError } from './frame.ts'
 import type { CopiedRuns, EncodedNotes, RunFilter, RunNotesReport } from './history.ts'
@@ -447,8 +446,6 @@ export const CALLS = {
   thaw: defineNodeCall({}, answer<Thawed>()),
   /** Collects the progress of the freeze from all nodes. */
   frozen: defineNodeCall({}, answer<FreezeProgress>()),
-  /** Clients of version 0.3.0 ask for the members older than that version. The list is empty, because such members are rejected. */
-  older: defineNodeCall({}, answer<{ nodes: readonly string[] }>()),
   /** Begins to leave the mesh, or reports the progress. */
   drain: defineNodeCall({}, answer<{ drain: DrainView }>(), { isLocal: true }),
   /** Restarts the Raft group from this member after a majority of the voters was lost. */
@@ -466,10 +463,10 @@ export const CALLS = {
     {},
     answer<{
       now: number
-      /** True if a majority of the measured clocks agree with this node's clock. Older versions omit it. */
+      /** True if a majority of the measured clocks agree with this node's clock. */
       isConfirmed?: boolean
       group?: KnownVoters | null
-      /** Version 0.3.0 omits the list. Later versions may add names. */
+      /** Optional so that a node without the list gets a version error, instead of counting as unreachable. */
       capabilities?: readonly string[]
       name?: string | undefined
       freeze?: FreezeState | 'unheard'
@@ -555,7 +552,6 @@ export interface TaskFilter extends Pick<BulkFilter, 'queueState' | 'failure'> {
   readonly state?: TaskView['state'] | undefined
   readonly name?: string | undefined
   readonly tag?: string | undefined
-  /** Older nodes ignore this filter. */
   readonly tenant?: string | undefined
   /** The idempotency key. */
   readonly key?: string | undefined
@@ -644,7 +640,7 @@ export type EngineEvent =
       readonly from: number
       /** The last missed occurrence, in epoch milliseconds. */
       readonly to: number
-      /** A human-readable reason. Older nodes omit it. */
+      /** A human-readable reason. */
       readonly why?: string
     }
   /** The system clock jumped by `byMs` milliseconds. */
@@ -923,7 +919,7 @@ export interface KnownVoters {
   readonly generation: number
   readonly index: number
   readonly voters: readonly string[]
-  /** The term of the entry at `index`. Older versions omit it. */
+  /** The term of the entry at `index`. */
   readonly term?: number | undefined
   /**
    * A later configuration that may be uncommitted. Nodes that have it use it for elections, so it needs a live majority
@@ -1000,7 +996,6 @@ export interface PeerCalls {
 /** Handles the calls that need a mesh. */
 export interface MeshCalls {
   readonly isClockConfirmed: boolean
-  readonly capabilities: { lacks(node: string, capability: Capability): boolean }
   /** The Raft voters known to this node, or undefined if it has not joined a mesh. */
   readonly voters: KnownVoters | undefined
   /** This node's display name. */

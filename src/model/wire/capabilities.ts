@@ -1,10 +1,7 @@
 /**
- * Capabilities name the protocol features added since version 0.3.0, the oldest version that can share a mesh with this one. Each member
- * announces its capabilities in its response to the `clock` call. Version 0.3.0 announces none.
+ * Capabilities name protocol features. Each node announces its capabilities in its response to the `clock` call. Version 0.5.0, the oldest
+ * version that can share a mesh with this one, disables a feature unless its peers announce that feature.
  */
-
-import { CarillonError, isCarillonError } from '../../errors.ts'
-import type { Definition } from '../task/definition.ts'
 
 export const CAPABILITIES = [
   // The node commits strict changes before it applies them, and processes staged records.
@@ -43,34 +40,13 @@ export const CAPABILITIES = [
   'urgent-copies',
 ] as const
 
-export type Capability = (typeof CAPABILITIES)[number]
+/** The last capability that version 0.5.0 added. No earlier release announces it. */
+const REQUIRED_CAPABILITY: (typeof CAPABILITIES)[number] = 'urgent-copies'
 
-/** Returns true if a node without the capability `task-conditions` would ignore some of the task's options. */
-export function usesTaskConditions(definition: Definition): boolean {
-  if (!definition.recurring) return definition.policy.calendars !== undefined
-  return definition.runsByPeriod || definition.when?.any !== undefined
-}
-
-/** Returns true for the error with which an older node rejects a call that it does not know. */
-export function isUnknownCallError(error: unknown): boolean {
-  return isCarillonError(error, 'INVALID') && error.field === 'method'
-}
-
-export function taskConditionsError({ recurring }: Definition): CarillonError {
-  const feature = recurring ? 'when.per or when.any' : 'calendars on a one-off task'
-  return new CarillonError(
-    'CONFLICT',
-    `Cannot use ${feature} while a node runs Carillon 0.3.0. Upgrade all nodes first.`,
-  )
-}
-
-export function queueControlsError(): CarillonError {
-  return new CarillonError(
-    'CONFLICT',
-    'Cannot pause a queue or change its concurrency while a node runs Carillon 0.4.0 or earlier. Upgrade all nodes first, or stop all runs with `carillon freeze`.',
-  )
+export function isSupportedPeer(capabilities: readonly string[] | undefined): boolean {
+  return capabilities?.includes(REQUIRED_CAPABILITY) === true
 }
 
 export function unsupportedVersionText(subject: string): string {
-  return `${subject} runs a Carillon version older than 0.3.0. Upgrade every node to 0.3.0 first, or stop all nodes and upgrade them together`
+  return `${subject} runs a Carillon version older than 0.5.0. Upgrade every node to 0.5.0 first, or stop all nodes and upgrade them together`
 }

@@ -141,7 +141,7 @@ export type MeshEvent = EventBase &
         readonly from: number
         /** The last missed occurrence, in epoch milliseconds. */
         readonly to: number
-        /** A human-readable reason. Older nodes omit it. */
+        /** A human-readable reason. */
         readonly why?: string
       })
     /**
@@ -310,7 +310,7 @@ export interface EventBatch {
   readonly at: number
   /** The sequence number of the first event. A jump from the previous batch means that events were lost. */
   readonly first: number
-  /** How long the node has been running, ms. Older releases omit this field and send no heartbeats. */
+  /** How long the node has been running, ms. */
   readonly uptimeMs?: number | undefined
   readonly events: readonly MeshEvent[]
 }

@@ -12,15 +12,15 @@ export interface RunFilter {
   /** The handler name. */
   readonly name?: string | undefined
   readonly tag?: string | undefined
-  /** A case-insensitive substring of the task ID. Older nodes ignore this filter. */
+  /** A case-insensitive substring of the task ID. */
   readonly task?: string | undefined
   /** The task's idempotency key. */
   readonly key?: string | undefined
   /** The node that executed the run: its name, a suffix of its name, or a prefix of its store ID. */
   readonly node?: string | undefined
-  /** Whether the run was later retried manually. Older nodes ignore this filter. */
+  /** Whether the run was later retried manually. */
   readonly retried?: boolean | undefined
-  /** Omits the last runs of dead tasks, which can leave a page empty. Older nodes ignore this filter. */
+  /** Omits the last runs of dead tasks, which can leave a page empty. */
   readonly omitsDeadLetters?: boolean | undefined
 }
 

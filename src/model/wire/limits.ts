@@ -32,7 +32,7 @@ export interface QuotaRequest extends LimitKey {
   readonly back: number
   /**
    * The number of rate limit permits that were granted to the sender but have not led to a handler call yet. It
-   * includes runs on their way to a worker. Older versions omit it.
+   * includes runs on their way to a worker.
    */
   readonly pending?: number | undefined
   /** The sender's incarnation, which distinguishes its process from earlier ones. */
@@ -69,7 +69,6 @@ export interface PermitGrant extends LimitKey {
 export interface SharedStarts extends LimitKey {
   readonly periodMs: number
   readonly starts: ReadonlyArray<readonly [process: string, ages: ReadonlyArray<readonly [number, number]>]>
-  /** Older versions omit and ignore this. */
   readonly granted?: readonly GrantedTokens[] | undefined
 }
 
@@ -117,7 +116,6 @@ export interface PermitsRequest {
   /** The ranges whose limits the sender claims to coordinate. Any other owner of these ranges pauses its grants. */
   readonly keeps?: readonly number[] | undefined
   readonly copies?: readonly SharedStarts[] | undefined
-  /** Older versions ignore this. */
   readonly pauses?: readonly SharedPause[] | undefined
   /** The sender's incarnation. When it changes, a receiver on an older version sends its copies of the recent starts. */
   readonly life?: number | undefined

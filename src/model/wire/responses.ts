@@ -10,7 +10,6 @@ import { type FreezeState, isFreezeState } from '../task/freeze.ts'
 import { isProcessIncident } from '../task/process-incident.ts'
 import { areQueueControls, type QueueControl } from '../task/queue-controls.ts'
 import { isAuditPosition, isStoredAuditEntry } from './audit.ts'
-import type { Capability } from './capabilities.ts'
 import {
   anything,
   boolean,
@@ -276,18 +275,3 @@ export const RESPONSES = {
 }
 
 export type PeerMethod = keyof typeof RESPONSES
-
-/** The calls that only nodes with a capability can answer. */
-export const REQUIRED_CAPABILITIES: { readonly [M in PeerMethod]?: Capability } = {
-  'search-tasks': 'search',
-  'search-runs': 'search',
-  'scan-tasks': 'bulk',
-  'backup-step': 'backup-snapshot',
-  'backup-read': 'backup-snapshot',
-  'audit-read': 'audit-log',
-  'audit-offer': 'audit-log',
-  'audit-copy': 'audit-log',
-  'queue-counts': 'queue-counts',
-  'queue-load': 'queue-load',
-  quarantine: 'quarantine',
-}

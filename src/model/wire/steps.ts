@@ -113,7 +113,7 @@ export function encodeStepUpdate({ committed, entries, fetched }: StepUpdateMess
   return takeEncodedBytes()
 }
 
-/** Asks a worker to hand the run over before its next step. Earlier releases ignore the note. */
+/** Asks a worker to hand the run over before its next step. */
 export function encodeHandOverRequest(): Uint8Array {
   return encodeStepUpdate({ committed: 0, entries: [noteEntry(new Steps(), NOTE.handOver, true)] })
 }

@@ -26,13 +26,12 @@ export interface Hello {
   /** Attempts of an earlier connection that this worker still runs. */
   readonly running: readonly number[]
   /**
-   * The attempts (by `attemptName`) that the worker still runs for a previous or departing engine. Older versions
-   * ignore this.
+   * The attempts (by `attemptName`) that the worker still runs for a previous or departing engine.
    */
   readonly left?: readonly string[] | undefined
   /**
    * Registers the clients whose attempts keep running if their engine is lost. A client lists itself, and a node lists
-   * the clients that connect through it. Older versions ignore this.
+   * the clients that connect through it.
    */
   readonly seats?: readonly ClientRegistration[] | undefined
   /** The worker wants `run` and `retry` events. */
@@ -65,9 +64,9 @@ export interface HelloHandler {
   readonly window: number
   /** The worker no longer runs this handler: waiting runs need another worker. It may come back. */
   readonly gone?: boolean | undefined
-  /** The mesh-wide limit that applies while this worker is connected. Older versions ignore this. */
+  /** The mesh-wide limit that applies while this worker is connected. */
   readonly limit?: HandlerLimit | undefined
-  /** The default `retry` and `timeout` of the handler's tasks. Older versions ignore this. */
+  /** The default `retry` and `timeout` of the handler's tasks. */
   readonly defaults?: HandlerDefaults | undefined
   /**
    * The handler's `version`. `number` counts the worker's registrations of this name, and defaults to 1. Older versions
@@ -111,10 +110,10 @@ export interface RunMessage {
   readonly isLast?: boolean
   /**
    * Asks a node that forwards this run to report which worker executes it, in a `carrier` message. No report is needed
-   * for the worker named in that node's latest hello. Older versions ignore this.
+   * for the worker named in that node's latest hello.
    */
   readonly wantsCarrier?: boolean
-  /** True for an at-most-once task, of which no part may be repeated. Older versions ignore this. */
+  /** True for an at-most-once task, of which no part may be repeated. */
   readonly isOnce?: boolean
   /** The tenant, which arrives in a separate message before the run. */
   readonly tenant?: string | undefined
@@ -342,7 +341,7 @@ export function readOutcome(reader: ByteReader): OutcomeMessage {
 
 /**
  * A handle that no attempt has. Aborting it announces that the engine is about to be replaced. A worker responds with a
- * hello that lists the attempts it keeps, and a client switches to another gateway. Older versions ignore it.
+ * hello that lists the attempts it keeps, and a client switches to another gateway.
  */
 export const SHUTDOWN_HANDLE = 0
 

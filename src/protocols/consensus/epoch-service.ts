@@ -83,7 +83,7 @@ export const EPOCH_MESSAGE = union('kind', {
   ask: { number: varuint, steps: withLength(EPOCH_STEPS_LAYOUT) },
   told: { number: varuint, answers: withLength(EPOCH_RESULTS) },
   elsewhere: { number: varuint, leader: optional(hex(16), PRESENT_IF_BYTES_REMAIN) },
-  /** The sender wants to give up its vote. Versions before 0.5.0 ignore this message and the next. */
+  /** The sender wants to give up its vote. */
   retiring: { boot: varuint, isLeaving: bool },
   /** The voters have changed. Members outside the group have no log from which to learn this. */
   voters: { generation: varuint, ...VOTERS_AT_ENTRY, proposed: optional(struct(VOTERS_AT_ENTRY)) },

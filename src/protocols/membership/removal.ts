@@ -14,7 +14,7 @@ import type { MemberRecord, StoreId } from './view.ts'
 const LEAVE_MS_MAX = 5000
 /** Number of peers that are sent the removal marker in each attempt. */
 const LEAVE_FANOUT = 3
-/** How long `forget` waits for confirmations. Versions before 0.5.0 accept the marker, but do not confirm it. */
+/** How long `forget` waits for confirmations. */
 const FORGET_MS_MAX = 1000
 const FORGET_RETRY_MS = 100
 

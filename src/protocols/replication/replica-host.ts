@@ -142,8 +142,8 @@ export interface ReplicaHost {
      * connection or the member may drop a chunk.
      */
     connectionTo(store: string): number | undefined
-    /** Returns whether the member's version knows `records-query`, or undefined if that is not known yet. */
-    answersRecordsQueries(store: string): boolean | undefined
+    /** Returns false until the member's version has been accepted. */
+    answersRecordsQueries(store: string): boolean
     /** Sends a message on a best-effort basis. The protocol retransmits lost messages. */
     send(store: string, message: ReplicationMessage): void
   }

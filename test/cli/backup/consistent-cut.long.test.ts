@@ -7,7 +7,6 @@ import type { LocalNode } from '../../../src/api/local-node.ts'
 import type { Handlers } from '../../../src/api/types.ts'
 import type { RemoteNode } from '../../../src/cli/remote.ts'
 import { BackupParticipant } from '../../../src/engine/requests/backup-participant.ts'
-import { CarillonError } from '../../../src/errors.ts'
 import type { Inbox } from '../../../src/model/wire/backup.ts'
 import { FollowUpDelivery } from '../../../src/protocols/replication/follow-up-delivery.ts'
 import type { TestMesh } from '../../../testing/index.ts'
@@ -261,15 +260,6 @@ test('strict follow-ups that wait for a commit in the range of their run are inc
   expect((await cli(target, ['restore', file])).code).toBe(0)
   await target.advance('2h')
   expect(target.ran('job')).toHaveLength(100)
-})
-
-test('a mesh with an older node gets a backup with a warning', async () => {
-  const mesh = await meshWithTasks()
-  const step = vi.spyOn(BackupParticipant.prototype, 'step').mockResolvedValueOnce({})
-  step.mockRejectedValueOnce(new CarillonError('INVALID', 'unknown method', { field: 'method' }))
-  const { out, err } = await cli(mesh, ['backup', fileOf('')])
-  expect(out).toContain('contains 12 tasks')
-  expect(err).toContain('not a consistent snapshot')
 })
 
 test('a damaged inbox is rejected or ignored, and never stops the engine', async () => {

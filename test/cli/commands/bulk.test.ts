@@ -1,7 +1,5 @@
-import { expect, test, vi } from 'vitest'
-import { CarillonError } from '../../../src/errors.ts'
+import { expect, test } from 'vitest'
 import { HttpClient } from '../../../src/http/client.ts'
-import { outdatedNodeError } from '../../../src/model/task/bulk.ts'
 import { listed } from '../../node/fixture.ts'
 import { realNode } from './real-node.ts'
 
@@ -66,18 +64,9 @@ test('an operation can be listed and stopped, with roles and audit entries', asy
   expect((await node.audit({ call: 'stopBulk' })).entries).toMatchObject([{ by: 'token', id }])
 })
 
-test.each([
-  ['a current node', undefined],
-  ['an older node', new CarillonError('NOT_FOUND', 'Unknown route.')],
-  ['a mixed mesh', outdatedNodeError('change tasks in bulk')],
-])('the flags of 0.4.0 print the same JSON with %s', async (_, error) => {
-  const { node, cli, out } = await nodeWithTasks()
+test('the flags of 0.4.0 print the same JSON', async () => {
+  const { node, out } = await nodeWithTasks()
   const json = async (...argv: string[]) => JSON.parse(await out(...argv, '--json'))
-  if (error !== undefined) {
-    vi.spyOn(node.bulk, 'start').mockRejectedValue(error)
-    expect((await cli('cancel', '--all', '--queue-state', 'queued')).err).toContain('Upgrade all nodes')
-    expect((await cli('retry', '--all', '--tenant', 'acme')).err).toContain('Upgrade all nodes')
-  }
   await node.pause('ill')
   expect(await json('resume', '--all')).toEqual({ resumed: 1, refused: 0 })
   await node.pause('ill')

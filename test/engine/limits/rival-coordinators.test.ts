@@ -22,8 +22,7 @@ function bridgedMesh(limit) {
     const mesh = createLimitsMesh({
       clock,
       self,
-      missingMajority: reachable =>
-        missingMajority({ nodes: names, voterSets: [names], hasOlderMember: false }, reachable),
+      missingMajority: reachable => missingMajority({ nodes: names, voterSets: [names] }, reachable),
       rangeOf: () => 0,
       nodeFor: () => self,
       view: () => ({ id: 'bridged', stores }) as never,

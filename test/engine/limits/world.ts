@@ -197,10 +197,7 @@ export class LimitWorld {
           isLive: isUp && part === node.part,
         })),
       missingMajority: reachable =>
-        missingMajority(
-          { nodes: this.nodes.map(({ name }) => name), voterSets: [], hasOlderMember: false },
-          reachable,
-        ),
+        missingMajority({ nodes: this.nodes.map(({ name }) => name), voterSets: [] }, reachable),
       get reunitedAt() {
         return node.reunitedAt
       },

@@ -104,7 +104,7 @@ test('records that no version vector covers are copied before the range is delet
 
 /** Starts a drain, and cancels tasks on the new owner before the check begins. */
 async function drainAndCancel(sender, receiver, ids) {
-  const delay = vi.spyOn(Transport.prototype, 'answersRecordsQueries').mockReturnValue(undefined)
+  const delay = vi.spyOn(Transport.prototype, 'answersRecordsQueries').mockReturnValue(false)
   await mesh.done(sender.api.drain())
   await mesh.advance(3000)
   for (const id of ids) await mesh.done(receiver.api.cancel(id))
@@ -144,20 +144,4 @@ test('neither later changes nor a restart hide a loss that was found', async () 
   await mesh.done(sender.api.drain())
   await mesh.advance(70_000)
   expect([mismatched(sender), sender.engine.mesh.ranges.storedRangeCount]).toEqual([1, 1])
-})
-
-test('a replica of an older version receives no query, and its version vector must cover every record', async () => {
-  const { sender, receiver } = await pair()
-  vi.spyOn(Transport.prototype, 'answersRecordsQueries').mockReturnValue(false)
-  const send = vi.spyOn(Transport.prototype, 'send')
-  const replica = sender.engine.mesh.ranges.replica(0)
-  const { applied } = replica
-  Object.assign(replica, { applied: VersionVector.EMPTY, synced: VersionVector.EMPTY, hasRecords: true })
-  await mesh.done(sender.api.drain())
-  await mesh.advance(10_000)
-  expect([mismatched(sender), await taskCount(sender)]).toEqual([1, IDS.length])
-  Object.assign(replica, { applied, synced: applied })
-  await expectDrained(sender)
-  expect(await taskCount(receiver)).toBe(IDS.length)
-  expect(send.mock.calls.filter(([, { type }]) => type === 'records-query')).toEqual([])
 })

@@ -1,6 +1,6 @@
 /** `queues()` counts each task of a mesh once, and reports when it cannot. */
 
-import { expect, test, vi } from 'vitest'
+import { expect, test } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
 import { NO_TASKS, totalCounts } from '../../../src/model/task/queues.ts'
 import { EXACTLY_ONCE, StrictFixture } from './strict-fixture.ts'
@@ -70,15 +70,4 @@ test('the tasks without a reachable replica are reported as omitted', async () =
   const { queued, reasons } = await summaryOf(bed)
   expect(queued).toBeLessThan(TOTALS.queued)
   expect(reasons).toEqual(['Node n2 is unreachable.', expect.stringMatching(/^The counts omit \d+ of/)])
-})
-
-test('replicas count the tasks of a node with an older version', async () => {
-  const bed = await filled()
-  vi.spyOn(bed.nodes[0].engine.mesh!.capabilities, 'lacks').mockImplementation(
-    (node, capability) => node === 'n1' && capability === 'queue-counts',
-  )
-  expect(await summaryOf(bed)).toEqual({
-    ...TOTALS,
-    reasons: [expect.stringMatching(/^Node n1 runs an older/)],
-  })
 })

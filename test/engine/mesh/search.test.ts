@@ -1,5 +1,4 @@
 import { afterAll, afterEach, beforeAll, expect, test, vi } from 'vitest'
-import { PeerCapabilities } from '../../../src/engine/mesh/peers/capabilities.ts'
 import { SearchBudget } from '../../../src/engine/requests/search/budget.ts'
 import type { Handlers } from '../../../src/index.ts'
 import { searchPages } from '../../../src/model/task/search.ts'
@@ -70,13 +69,6 @@ test('no match is lost if the nodes run out of time at different positions', asy
   let checks = 0
   vi.spyOn(SearchBudget.prototype, 'isSpent', 'get').mockImplementation(() => ++checks % 13 === 0)
   await expectAllMatches(100)
-})
-
-test('a search fails while another node cannot search', async () => {
-  vi.spyOn(PeerCapabilities.prototype, 'lacks').mockImplementation((_, capability) => capability === 'search')
-  const error = { code: 'CONFLICT', message: expect.stringContaining('Upgrade all nodes') }
-  await expect(listed(mesh.node.tasks({ where }))).rejects.toMatchObject(error)
-  await expect(listed(mesh.node.runs({ where }))).rejects.toMatchObject(error)
 })
 
 test('a search right after a crash finds the tasks and runs of the lost node', async () => {

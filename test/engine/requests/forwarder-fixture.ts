@@ -173,7 +173,6 @@ export class ForwarderFixture {
             )
           },
         },
-        capabilities: { supports: () => true },
         rejection: () => this.rejection,
         databaseOutage,
         forgetHere: () => {

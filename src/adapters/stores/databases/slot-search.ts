@@ -18,7 +18,13 @@ import { sleep } from '../../../lib/try-again.ts'
 import { hasProcessExited, holderText, thisProcess } from '../../system/process-identity.ts'
 import { REAL_TIME } from '../../system/real-time.ts'
 import { Lease } from './lease.ts'
-import type { DatabaseSlots, HeldSlot, KnownSlot } from './slots.ts'
+import {
+  type DatabaseSlots,
+  type HeldSlot,
+  isUnsupportedHolder,
+  type KnownSlot,
+  unsupportedHolderError,
+} from './slots.ts'
 
 const RETRY_MS = 100
 /** Poll faster during a handover, because calls for the slot's tasks wait while it has no engine. */
@@ -65,7 +71,7 @@ export const LEASE_OPTIONS: LeaseOptions = {
   tell: () => undefined,
 }
 
-/** Takes the first free slot. Rejects with STORE_LOCKED if all are held. */
+/** Takes the first free slot. Rejects with STORE_LOCKED if all are held, or with OTHER_VERSION beside an unsupported node. */
 export async function takeSlot(databaseSlots: DatabaseSlots, options: LeaseOptions): Promise<Lease> {
   const { asMesh, mayFound, waitMs, renewMs, tell, deadSlot, vacantSlot, instance, name } = options
   const token = randomUUID()
@@ -79,9 +85,20 @@ export async function takeSlot(databaseSlots: DatabaseSlots, options: LeaseOptio
   let isBootstrapping = asMesh
   let first: ReadonlyMap<number, HeldSlot> | undefined
   for (;;) {
+    const queriedAt = performance.now()
     const all = await databaseSlots.held(options.slots)
     const held = new Map(all.filter(({ isOver }) => !isOver).map(each => [each.slot, each]))
     first ??= held
+    const unsupported = [...held.values()].find(
+      each => isUnsupportedHolder(each) && !hasProcessExited(each.holder),
+    )
+    if (instance !== undefined && unsupported !== undefined) {
+      // The holder may be stopping or dead. Only a renewal after the wait proves that it is still running.
+      if (queriedAt - unsupported.silentMs - from >= waitMs)
+        throw unsupportedHolderError(databaseSlots.name, unsupported)
+      await sleep(REAL_TIME, RETRY_MS)
+      continue
+    }
     isBootstrapping &&= !(await databaseSlots.isBootstrapped('all'))
     const count = isBootstrapping ? 1 : options.slots
     let mayBeDead = false

@@ -6,8 +6,10 @@
  * is current. Acquiring a slot raises the epoch.
  */
 
+import { CarillonError } from '../../../errors.ts'
+import { unsupportedVersionText } from '../../../model/wire/capabilities.ts'
 import type { Mailbox } from '../../network/database/messages.ts'
-import { hasProcessExited, type SlotHolder } from '../../system/process-identity.ts'
+import { hasProcessExited, holderText, type SlotHolder } from '../../system/process-identity.ts'
 
 /**
  * The lease duration. A longer lease delays recovery on another machine. With a shorter one, a brief server pause could
@@ -129,4 +131,16 @@ export interface DatabaseSlots {
  */
 export function hasHolderExited({ holder, silentMs }: HeldSlot): boolean {
   return hasProcessExited(silentMs < RENEWAL_LATE_MS ? { ...holder, start: undefined } : holder)
+}
+
+/** Returns true for a mesh member older than version 0.5.0, which stores no instance ID. */
+export function isUnsupportedHolder({ holder, addresses }: HeldSlot): boolean {
+  return holder.instance === undefined && addresses !== undefined
+}
+
+export function unsupportedHolderError(database: string, { holder }: HeldSlot): CarillonError {
+  return new CarillonError(
+    'OTHER_VERSION',
+    `${database} is in use by ${holderText(holder)}. ${unsupportedVersionText('That node')}.`,
+  )
 }

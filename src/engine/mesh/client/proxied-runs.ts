@@ -132,8 +132,7 @@ export class ProxiedRuns {
   readonly #costQueries = new Map<number, number>()
   readonly #resumes = new Map<number, AttemptReattachment>()
   /**
-   * Whether the gateway reconciles attempts. Older versions do not, and their attempts are retried as soon as the
-   * gateway is lost.
+   * Whether the gateway has asked for this client's attempts. Until then, the attempts are aborted if the gateway is lost.
    */
   #gatewayReconciles = false
   /** Whether the detached attempts have changed since the last `hello` message. */

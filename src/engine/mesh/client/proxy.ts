@@ -1,7 +1,9 @@
 /** Connects a client to a mesh over the network. It finds and probes the gateways for the client's relay (relay.ts). */
 
 import { CarillonError, type ErrorCode } from '../../../errors.ts'
+import { waitUntil } from '../../../lib/try-again.ts'
 import type { CallResponses } from '../../../model/wire/calls.ts'
+import { isSupportedPeer, unsupportedVersionText } from '../../../model/wire/capabilities.ts'
 import type { Clock, Timer } from '../../../ports/clock.ts'
 import type { Network, NetworkEvents } from '../../../ports/network.ts'
 import type { Random } from '../../../ports/random.ts'
@@ -32,6 +34,8 @@ export interface ClientPorts {
   /** Receives a line when the client has no gateway, and when it has one again. */
   readonly log?: ((line: string) => void) | undefined
 }
+
+const VERSION_POLL_MS = 5
 
 export class ClientProxy {
   readonly #clock: Clock
@@ -102,6 +106,31 @@ export class ClientProxy {
       timer.cancel()
       this.#firstConnection = undefined
     }
+  }
+
+  /**
+   * Stops the proxy and rejects with OTHER_VERSION if the gateway is too old. Call this before `attach`, so that such a gateway gets no
+   * request. Resolves anyway if no gateway reports its version within `waitMs`.
+   */
+  async checkGatewayVersion(waitMs: number): Promise<void> {
+    let asked: GatewaySession | undefined
+    let isTooOld: boolean | undefined
+    const hasResponse = (): boolean => {
+      const { session } = this.#relay
+      if (session !== asked) {
+        asked = session
+        session?.sendInternalCall({ method: 'clock' }, undefined, answer => {
+          const status = answer as CallResponses['clock'] | undefined
+          isTooOld = status !== undefined && !isSupportedPeer(status.capabilities)
+        })
+        this.#relay.flush()
+      }
+      return isTooOld !== undefined
+    }
+    await waitUntil(this.#clock, hasResponse, { pauseMs: VERSION_POLL_MS, forMs: waitMs })
+    if (isTooOld !== true) return
+    await this.stop()
+    throw new CarillonError('OTHER_VERSION', `${unsupportedVersionText('The connected node')}.`)
   }
 
   /** Connects the application thread. */

@@ -40,7 +40,7 @@ export interface RelayOptions {
   readonly farewellMs: number
   /** An older call is rejected instead of resent, because the call itself may be what ends each session. */
   readonly resendMsMax?: number
-  /** Whether permits outlive their session. Nodes of version 0.4.0 do not support that. */
+  /** Whether permits outlive their session. Nodes support that only for sessions through a database. */
   readonly keepsPermits?: boolean
 }
 

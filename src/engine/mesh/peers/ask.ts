@@ -4,16 +4,14 @@ import { CarillonError, isCarillonError } from '../../../errors.ts'
 import { tryDecode } from '../../../lib/bytes.ts'
 import type { CallRequest, CallResponses, PeerRequest, PeerResponses } from '../../../model/wire/calls.ts'
 import { parseJson } from '../../../model/wire/frame.ts'
-import { type PeerMethod, REQUIRED_CAPABILITIES, RESPONSES } from '../../../model/wire/responses.ts'
+import { type PeerMethod, RESPONSES } from '../../../model/wire/responses.ts'
 import type { Shape } from '../../../model/wire/shapes.ts'
 import type { Clock } from '../../../ports/clock.ts'
-import type { PeerCapabilities } from './capabilities.ts'
 import type { PeerLink } from './links.ts'
 
 export interface Peers {
   readonly clock: Clock
   readonly link: (node: string) => PeerLink | undefined
-  readonly capabilities: Pick<PeerCapabilities, 'lacks'>
 }
 
 /**
@@ -21,7 +19,6 @@ export interface Peers {
  *
  * - UNREACHABLE if the node is disconnected, is too slow or sends a malformed response.
  * - TOO_MANY if the link to the node is full.
- * - CONFLICT if the node's version does not support the call.
  */
 export async function ask<M extends PeerMethod>(
   peers: Peers,
@@ -34,18 +31,12 @@ export async function ask<M extends PeerMethod>(
 
 /** Like `ask`, but also returns the length of the response's JSON. */
 export async function askWithSize<M extends PeerMethod>(
-  { clock, link, capabilities }: Peers,
+  { clock, link }: Peers,
   node: string,
   request: PeerRequest<M>,
   withinMs: number,
 ): Promise<{ readonly response: CallResponses[M]; readonly size: number }> {
   const method: M = request.method
-  const capability = REQUIRED_CAPABILITIES[method]
-  if (capability !== undefined && capabilities.lacks(node, capability))
-    throw new CarillonError(
-      'CONFLICT',
-      `The Carillon version of node ${node} does not support the "${method}" call. Upgrade all nodes first.`,
-    )
   const json = await callWithTimeout(clock, node, link(node), request as CallRequest, withinMs)
   const response = decodeResponse(node, method, json)
   if (response instanceof CarillonError) throw response

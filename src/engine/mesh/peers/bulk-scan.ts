@@ -1,7 +1,6 @@
 /** Scans the tasks of the whole mesh for a bulk operation. The owners scan their ranges in parallel. */
 
 import { isCarillonError } from '../../../errors.ts'
-import { outdatedNodeError } from '../../../model/task/bulk.ts'
 import type { ScanPage } from '../../../model/wire/bulk.ts'
 import { type CallRequest, encodeRangeSet } from '../../../model/wire/calls.ts'
 import { formatScanCursor, parseScanCursor } from '../../requests/bulk/scan-cursor.ts'
@@ -11,7 +10,6 @@ import { type OwnerLookupParts, reachableOwner } from './owner-lookup.ts'
 
 interface MeshBulkScanParts extends RangeFanOutParts, OwnerLookupParts {
   readonly here: Pick<CallServices, 'scanTasks'>
-  readonly hasOutdatedNode: () => boolean
 }
 
 export class MeshBulkScan {
@@ -26,9 +24,7 @@ export class MeshBulkScan {
   }
 
   async page(request: CallRequest<'scan-tasks'>): Promise<ScanPage> {
-    const { here, hasOutdatedNode, ranges: rangeCount } = this.#parts
-    // An older member could take over a range at any time, and would ignore the preconditions of changes.
-    if (hasOutdatedNode()) throw outdatedNodeError('change tasks in bulk')
+    const { here, ranges: rangeCount } = this.#parts
     const pages = await this.#owners.query<'scan-tasks'>({
       request: ranges => ({ ...request, ranges }),
       here: ranges =>

@@ -16,11 +16,6 @@
 import { CarillonError, isCarillonError, isTransientStoreError } from '../../../errors.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import type { TaskRequest } from '../../../model/wire/calls.ts'
-import {
-  LATEST_TASK_CAPABILITY,
-  unsupportedOptionError,
-  usesNewOptions,
-} from '../../../model/wire/task-capabilities.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import { isRetryableRejection, RejectedRounds } from '../../requests/call-order.ts'
 import { isMissingDataError } from '../../requests/merge-responses.ts'
@@ -28,7 +23,6 @@ import type { Client, RequestRouter } from '../../requests/request-router.ts'
 import type { Responder } from '../../requests/results.ts'
 import type { ScheduleResults } from '../../requests/schedule.ts'
 import { isUndecided } from '../../runs/commit-log.ts'
-import type { PeerCapabilities } from './capabilities.ts'
 import {
   CallLimits,
   type CallLimitsOptions,
@@ -52,7 +46,6 @@ export interface ForwarderOptions extends CallLimitsOptions, RetryBackoffOptions
 interface ForwarderParts extends OwnerLookupParts {
   readonly clock: Clock
   readonly rangeOf: (id: string) => number
-  readonly capabilities: Pick<PeerCapabilities, 'supports'>
   readonly router: Pick<RequestRouter, 'scheduleHere' | 'callHere'>
   /** Returns why the mesh rejects this node, or undefined if no rejection is known. */
   readonly rejection: () => string | undefined
@@ -187,7 +180,7 @@ export class Forwarder {
   }
 
   #send(node: string, parts: readonly CallPart[]): void {
-    const { self, link, router, capabilities, forgetHere } = this.#parts
+    const { self, link, router, forgetHere } = this.#parts
     const { call } = parts[0] as CallPart
     const { request } = call
     const peer = node === self ? undefined : (link(node) as PeerLink)
@@ -210,22 +203,8 @@ export class Forwarder {
       for (const { indexes } of parts)
         for (let i = 0; i < indexes.length; i++)
           definitions.push(request.definitions[indexes[i] as number] as Definition)
-      const isCurrent = capabilities.supports(node, LATEST_TASK_CAPABILITY)
       if (peer === undefined) router.scheduleHere(definitions, request.mark, responder, round)
-      else if (isCurrent === true || !definitions.some(usesNewOptions))
-        peer.schedule(definitions, request.mark, responder, at.round)
-      else if (isCurrent === false) {
-        const rejections = definitions.map(each =>
-          unsupportedOptionError(each, wanted => capabilities.supports(node, wanted) === false),
-        )
-        scheduleOnOlderNode(peer, definitions, rejections, request.mark, responder, at.round)
-      } else {
-        const error = new CarillonError('NOT_OWNER', 'The node has not announced its capabilities yet.')
-        responder.scheduled(
-          definitions.map(() => error),
-          0,
-        )
-      }
+      else peer.schedule(definitions, request.mark, responder, at.round)
     } else if (peer === undefined) {
       at.forget = () => forgetHere(responder)
       router.callHere(responder, 0, request, round)
@@ -408,27 +387,6 @@ export class Forwarder {
     if (call.pendingParts === 0) this.#limits.remove(call)
     this.#routeFollowers(part)
   }
-}
-
-/** Rejects the tasks whose options an older node does not support, and forwards the other tasks of the batch. */
-function scheduleOnOlderNode(
-  peer: PeerLink,
-  definitions: readonly Definition[],
-  rejections: ReadonlyArray<CarillonError | undefined>,
-  mark: number,
-  responder: Required<LinkResponder>,
-  round: number,
-): void {
-  const scheduled = (results: ScheduleResults, copies: number): void => {
-    let next = 0
-    responder.scheduled(
-      rejections.map(rejection => rejection ?? results[next++]),
-      copies,
-    )
-  }
-  const supported = definitions.filter((_, i) => rejections[i] === undefined)
-  if (supported.length === 0) scheduled([], 0)
-  else peer.schedule(supported, mark, { ...responder, scheduled }, round)
 }
 
 /** Whether a transient rejection leaves the outcome unknown, because an earlier unanswered try may have succeeded. */

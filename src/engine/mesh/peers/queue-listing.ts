@@ -79,7 +79,7 @@ export class QueueListing {
 
   /** Returns a description of the problem if the node provides no figures. */
   async #ask(node: string, ranges: readonly number[]): Promise<NodeQueues | string> {
-    const { self, here, capabilities } = this.#parts
+    const { self, here } = this.#parts
     if (node === self) return here(new Set(ranges))
     try {
       return await ask(
@@ -90,9 +90,7 @@ export class QueueListing {
       )
     } catch (error) {
       if (!isCarillonError(error)) throw error
-      return capabilities.lacks(node, 'queue-counts')
-        ? 'runs an older Carillon version, which cannot count its tasks'
-        : 'is unreachable'
+      return 'is unreachable'
     }
   }
 }

@@ -1,11 +1,10 @@
 /**
  * Searches the whole mesh by contents. The nodes scan their own ranges in parallel, and the merged page ends where the
- * slowest node stopped. A search has its own calls, because an older node would ignore a new filter in a listing.
+ * slowest node stopped.
  */
 
-import { CarillonError, isCarillonError } from '../../../errors.ts'
+import { isCarillonError } from '../../../errors.ts'
 import { CorruptBytes } from '../../../lib/bytes.ts'
-import { shortNode } from '../../../lib/text.ts'
 import { mergeGaps, type RunSearchPage, type TaskSearchPage } from '../../../model/task/search.ts'
 import { type CallRequest, type CallResponses, encodeRangeSet } from '../../../model/wire/calls.ts'
 import type { CallServices } from '../../requests/call-services.ts'
@@ -28,10 +27,9 @@ export class MeshSearch {
   constructor(parts: MeshSearchParts, options: RangeFanOutOptions) {
     this.#parts = parts
     const owner = (range: number): readonly string[] =>
-      this.#requireSupport([reachableOwner(parts, range)].filter(node => node !== undefined))
-    const replicas = (range: number): readonly string[] => this.#requireSupport(parts.replicas(range))
+      [reachableOwner(parts, range)].filter(node => node !== undefined)
     this.#owners = new RangeFanOut({ ...parts, replicas: owner, subject: 'the task list' }, options)
-    this.#replicas = new RangeFanOut({ ...parts, replicas }, options)
+    this.#replicas = new RangeFanOut(parts, options)
   }
 
   async tasks(request: CallRequest<'search-tasks'>): Promise<TaskSearchPage> {
@@ -82,16 +80,6 @@ export class MeshSearch {
       searchedTo: endTimeOf(after),
       ...mergeGaps(pages),
     }
-  }
-
-  /** Throws CONFLICT if the node that would be asked first cannot search. */
-  #requireSupport(nodes: readonly string[]): readonly string[] {
-    const [first] = nodes
-    if (first === undefined || !this.#parts.capabilities.lacks(first, 'search')) return nodes
-    throw new CarillonError(
-      'CONFLICT',
-      `Cannot search by contents while node ${shortNode(first)} runs an older Carillon version. Upgrade all nodes first.`,
-    )
   }
 }
 

@@ -12,13 +12,11 @@ export interface MajorityBasis {
   readonly nodes: readonly string[]
   /** The current voters, and any proposed voters. Empty if most voters have been removed from the mesh. */
   readonly voterSets: ReadonlyArray<readonly string[]>
-  /** True if a member runs a version before 0.5.0, which counts nodes instead of voters. */
-  readonly hasOlderMember: boolean
 }
 
 /** Describes what the reachable nodes lack, or returns undefined if they may act. */
 export function missingMajority(
-  { nodes, voterSets, hasOlderMember }: MajorityBasis,
+  { nodes, voterSets }: MajorityBasis,
   reachable: readonly string[],
 ): string | undefined {
   // Either node of a pair must survive the loss of the other.
@@ -27,7 +25,7 @@ export function missingMajority(
     const count = voters.filter(node => reachable.includes(node)).length
     if (2 * count <= voters.length) return `only ${count} of ${voters.length} voting nodes are reachable`
   }
-  if ((voterSets.length > 0 && !hasOlderMember) || 2 * reachable.length > nodes.length) return undefined
+  if (voterSets.length > 0 || 2 * reachable.length > nodes.length) return undefined
   // Of two equal halves, only the half with the smallest node ID may act.
   const hasSmallest = reachable.some(node => nodes.every(other => node <= other))
   if (2 * reachable.length === nodes.length && hasSmallest) return undefined

@@ -33,11 +33,6 @@ export interface OwnersParts {
   readonly strict: () => EpochHolder | undefined
   readonly nodeOf: (store: string) => string | undefined
   readonly detectClockJump: () => void
-  /**
-   * Whether the node runs an older release, which applies changes to at-most-once and exactly-once tasks before Raft
-   * commits them.
-   */
-  readonly isOlder: (node: string) => boolean
   readonly changed: (range: number, owns: boolean) => void
 }
 
@@ -189,11 +184,6 @@ export class Owners implements Ownership {
     return (
       n === 0 || applied?.actors.some(each => actors.nameOf(each) === actor && applied.of(each) >= n) === true
     )
-  }
-
-  hasOlderOwner(range: number): boolean {
-    const node = this.nodeFor(range)
-    return node !== undefined && this.#parts.isOlder(node)
   }
 
   confirm(task: OwnedTask, done: (isOwner: boolean) => void): void {

@@ -150,7 +150,7 @@ export class Primacy {
     const heard = this.#members.filter(
       ({ node, state }) => node === self || (state === 'live' && wasHeard(node)),
     )
-    const basis = { nodes: [...this.#heardAt.keys()], voterSets: this.#voterSets, hasOlderMember: false }
+    const basis = { nodes: [...this.#heardAt.keys()], voterSets: this.#voterSets }
     return missingMajority(basis, [...new Set(heard.map(({ node }) => node))])
   }
 

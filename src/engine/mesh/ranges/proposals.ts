@@ -44,8 +44,6 @@ interface ProposalsParts {
   readonly commits: CommitLog
   readonly strict: () => EpochHolder
   readonly host: TenureHost
-  /** Whether any member runs an older release that cannot apply a previous owner's stored proposals. */
-  readonly hasOlderMember: () => boolean
 }
 
 interface OpenTenure {
@@ -78,11 +76,6 @@ export class Proposals implements EpochLifecycle {
   readonly #tenuresToPublish = new Set<OpenTenure>()
   /** The ranges to check for stored proposals that other owners left behind. */
   readonly #rangesToSweep = new Set<number>()
-  /**
-   * For each range, how far Raft had committed when this node lost ownership. The next owner normally applies those
-   * changes, but an older release cannot, so this node does it during an upgrade.
-   */
-  readonly #commitsToApplyForLegacyOwner = new Map<number, CommitWatermarks>()
   readonly #timer: EarliestTimer
 
   /** `stallTimeoutMs` is how long a proposal may wait before its range counts as stalled. */
@@ -95,7 +88,7 @@ export class Proposals implements EpochLifecycle {
 
   /** Whether any proposal is still waiting to be published or discarded. */
   get isBusy(): boolean {
-    if (this.#commitsToApplyForLegacyOwner.size > 0 || this.#parts.store.mesh.drafts.hasFailures) return true
+    if (this.#parts.store.mesh.drafts.hasFailures) return true
     return [...this.#tenures.values()].some(({ drafts }) => drafts.hasPending)
   }
 
@@ -175,15 +168,10 @@ export class Proposals implements EpochLifecycle {
 
   /** Publishes committed proposals. Runs first at the end of a turn, so that the later steps see the result. */
   settle(): void {
-    const { store, replication, hasOlderMember } = this.#parts
+    const { store } = this.#parts
     for (const tenure of this.#tenuresToPublish) {
       this.#tenuresToPublish.delete(tenure)
       this.#publish(tenure)
-    }
-    for (const [range, marks] of this.#commitsToApplyForLegacyOwner) {
-      const replica = replication.replica(range)
-      if (replica?.hasData !== true || !hasOlderMember() || this.#intents.catchUp(replica, marks))
-        this.#commitsToApplyForLegacyOwner.delete(range)
     }
     store.mesh.drafts.reportFailures()
   }
@@ -279,13 +267,7 @@ export class Proposals implements EpochLifecycle {
     const { store, replication, strict, host } = this.#parts
     const { drafts, committedBelow } = tenure
     const { range, sealedProposals: sealed, writer } = drafts
-    if (!drafts.isOpen) {
-      this.#commitsToApplyForLegacyOwner.set(
-        range,
-        new Map([[store.actors.nameOf(writer.actor), committedBelow - 1]]),
-      )
-      return
-    }
+    if (!drafts.isOpen) return
     const replica = replication.writerOf(range)
     while (drafts.isOpen && drafts.firstPendingChange < committedBelow) {
       const proposal = sealed[0] ?? drafts.current

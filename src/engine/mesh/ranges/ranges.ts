@@ -6,7 +6,6 @@
 
 import { EarliestTimer, wholeSecondWithin } from '../../../lib/earliest-timer.ts'
 import { waitUntil } from '../../../lib/try-again.ts'
-import type { Capability } from '../../../model/wire/capabilities.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { Network } from '../../../ports/network.ts'
 import type { Random } from '../../../ports/random.ts'
@@ -69,7 +68,6 @@ interface RangesParts {
   /** Records that a node is alive, and returns its member ID. */
   readonly markAlive: (node: string) => string | undefined
   readonly exchangeViews: (store: string) => void
-  readonly lacks: (node: string, capability: Capability) => boolean
   readonly detectClockJump: () => void
   readonly askForVoters: () => void
   /** Whether runs may start. The clock must have been compared, and the live members must not reject this node. */
@@ -144,7 +142,6 @@ export class Ranges {
         strict: () => this.#strict,
         nodeOf,
         detectClockJump: detectClockJump,
-        isOlder: node => this.#parts.lacks(node, 'strict-commit'),
         changed: (range, owns) => {
           this.#hasOwnedRanges = true
           events.record({ type: 'ownership', range, owns })
@@ -188,15 +185,8 @@ export class Ranges {
     return this.#commits
   }
 
-  /** A member older than 0.5.0 decides on either side anyway, and does not hand over its vote when it stops. */
   get #mayBothSidesDecide(): boolean {
-    const { prefersAvailability, lacks } = this.#parts
-    const { stores = [], isKeptOnce = false } = this.#view ?? {}
-    return (
-      prefersAvailability ||
-      isKeptOnce ||
-      stores.some(({ node, state }) => state !== 'gone' && lacks(node, 'voter-majority'))
-    )
+    return this.#parts.prefersAvailability || this.#view?.isKeptOnce === true
   }
 
   // --- the mesh
@@ -289,8 +279,6 @@ export class Ranges {
         commits,
         strict: () => strict,
         host: this.#parts.strictRuns,
-        hasOlderMember: () =>
-          [...this.#nodes.values()].some(node => this.#parts.lacks(node, 'strict-commit')),
       },
       this.#options.patienceMs,
     )

@@ -5,7 +5,6 @@
  */
 
 import { CorruptBytes, tryDecode } from '../../../lib/bytes.ts'
-import type { Capability } from '../../../model/wire/capabilities.ts'
 import type { Network } from '../../../ports/network.ts'
 import { FrameReader, FrameWriter, isBulk } from '../../../protocols/replication/frames.ts'
 import type { ReplicationMessage } from '../../../protocols/replication/messages.ts'
@@ -60,8 +59,11 @@ export class Transport {
   /** The queues of each node. They are created on first use and dropped with the connection. */
   readonly #peers = new Map<string, PeerQueues>()
   readonly #connected = new Set<string>()
-  /** The capabilities that each node has announced on its current connection. It may reconnect with an older version. */
-  readonly #capabilities = new Map<string, readonly unknown[]>()
+  /**
+   * The nodes whose version was accepted on their current connection. Other nodes get only messages that every release can decode. An
+   * unsupported node would otherwise disconnect before it is told to upgrade.
+   */
+  readonly #accepted = new Set<string>()
   readonly #queuesToFlush = new Map<ChannelQueue, string>()
   #lastConnection = 0
   /** The number of messages dropped because a send buffer was full. */
@@ -80,21 +82,16 @@ export class Transport {
 
   disconnected(node: string): void {
     this.#connected.delete(node)
-    this.#capabilities.delete(node)
+    this.#accepted.delete(node)
     this.#peers.delete(node)
   }
 
-  announced(node: string, capabilities: unknown): void {
-    if (this.#connected.has(node))
-      this.#capabilities.set(node, Array.isArray(capabilities) ? capabilities : [])
+  versionAccepted(node: string): void {
+    if (this.#connected.has(node)) this.#accepted.add(node)
   }
 
-  answersRecordsQueries(store: string): boolean | undefined {
-    return this.#supports(this.#host.nodeOf(store) ?? '', 'content-check')
-  }
-
-  #supports(node: string, capability: Capability): boolean | undefined {
-    return this.#capabilities.get(node)?.includes(capability)
+  answersRecordsQueries(store: string): boolean {
+    return this.#accepted.has(this.#host.nodeOf(store) ?? '')
   }
 
   isConnected(store: string): boolean {
@@ -103,9 +100,7 @@ export class Transport {
   }
 
   connectionTo(store: string): number | undefined {
-    const node = this.#host.nodeOf(store) ?? ''
-    // An earlier version drops chunks while its inbox is full, and relies on their retransmission.
-    return this.#supports(node, 'urgent-copies') === false ? undefined : this.#peer(node)?.connection
+    return this.#peer(this.#host.nodeOf(store) ?? '')?.connection
   }
 
   send(store: string, message: ReplicationMessage): void {
@@ -118,9 +113,10 @@ export class Transport {
       peer.connection = ++this.#lastConnection
       return
     }
-    const isUnknown = message.type === 'urgent-copy-offer' && this.#supports(node, 'urgent-copies') !== true
+    const isAccepted = this.#accepted.has(node)
+    const isUnknown = message.type === 'urgent-copy-offer' && !isAccepted
     const known: ReplicationMessage = isUnknown ? { type: 'copy-offer', range: message.range } : message
-    queue.writer.add(known, peer.hasJoined && this.#supports(node, 'vector-deltas'))
+    queue.writer.add(known, peer.hasJoined && isAccepted)
     this.#queuesToFlush.set(queue, node)
   }
 

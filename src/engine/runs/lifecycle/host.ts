@@ -5,7 +5,6 @@ import type { Definition } from '../../../model/task/definition.ts'
 import type { FreezeView } from '../../../model/task/freeze.ts'
 import type { RunView } from '../../../model/task/views.ts'
 import type { CallRequest, CallResponses, TaskRequest } from '../../../model/wire/calls.ts'
-import type { Capability } from '../../../model/wire/capabilities.ts'
 import type { RunDispatcher } from '../../dispatch/dispatcher.ts'
 import type { Limits } from '../../limits/limits.ts'
 import type { EngineContext } from '../context.ts'
@@ -34,7 +33,6 @@ export interface LifecycleHost {
   readonly recovery: CrashRecovery
   readonly followUps: FollowUpScheduler
   readonly results: RunObserver
-  hasMemberWithout(capability: Capability): boolean
   /**
    * Passes an event of an at-most-once or exactly-once attempt to strict/attempt-handover.ts. Returns true if the
    * caller must not apply the event, because ownership has moved or the run is being cancelled.

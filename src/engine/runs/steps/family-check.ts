@@ -21,7 +21,6 @@ import {
 } from '../../../model/task/family.ts'
 import { encodeRepeatedInquiry } from '../../../model/task/notices.ts'
 import { NEVER } from '../../../model/task/record.ts'
-import { isUnknownCallError } from '../../../model/wire/capabilities.ts'
 import type { Timer } from '../../../ports/clock.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import type { RecordKey } from '../../store/index-reader.ts'
@@ -173,7 +172,6 @@ export class FamilyCheck {
         key,
         isAttached,
       }),
-      'unsure',
     )
     if (state === 'unsure' || !this.#owns(range)) return false
     if (state === 'open' || (state === 'absent' && hlc / 1000 < this.#outageAt)) return true
@@ -190,11 +188,7 @@ export class FamilyCheck {
     const { store, host, ownership, now, requestTurnEnd } = this.#parts
     const { id: task, life, range, hlc } = run.record
     const [id, again] = childTaskIdsOf(group, n)
-    // An older owner cannot respond to the call, but it executes the inquiry.
-    const state = await responseOf(
-      host.askOwner<'child-state'>({ method: 'child-state', id, again, key }),
-      'ended',
-    )
+    const state = await responseOf(host.askOwner<'child-state'>({ method: 'child-state', id, again, key }))
     if (state === 'open') return true
     if (state === 'unsure' || !this.#owns(range)) return false
     // The inquiry reports an absent child as lost, so give an import time to bring the child.
@@ -222,12 +216,11 @@ function take(questions: Generator<Question>): Question[] {
   return batch
 }
 
-/** `ifOlder` stands for the response of an owner whose release lacks the call. */
-async function responseOf(call: Promise<{ state: FamilyState }>, ifOlder: FamilyState): Promise<FamilyState> {
+async function responseOf(call: Promise<{ state: FamilyState }>): Promise<FamilyState> {
   try {
     return (await call).state
   } catch (error) {
     if (!isCarillonError(error)) throw error
-    return isUnknownCallError(error) ? ifOlder : 'unsure'
+    return 'unsure'
   }
 }

@@ -108,7 +108,7 @@ export class LateSteps {
     this.#scheduleReports()
   }
 
-  /** Resolves to false if the report must be repeated. That includes an owner that has not been upgraded yet. */
+  /** Resolves to false if the report must be repeated. */
   async #report(run: LiveRun): Promise<boolean> {
     const { host, now } = this.#parts
     const steps = this.#stepsOf(run)
@@ -138,8 +138,6 @@ export class LateSteps {
   /** A run lacks the note if the node that ended it knew no steps, or if that node ran a release before 0.5.0. */
   #knowsCoverage({ endedAt, record }: LiveRun, steps: Steps): boolean {
     const at = endedAt || (record.cancelVersion?.hlc ?? 0) / 1000
-    return (
-      hasCoverageNote(steps) || (at > this.#startedAt && !this.#parts.host.hasMemberWithout('late-steps'))
-    )
+    return hasCoverageNote(steps) || at > this.#startedAt
   }
 }

@@ -90,8 +90,7 @@ export class RemoteSteps {
     while (!this.#isStopped && clock.monotonic() < until) {
       const state = await host.askOwner<'remote-steps'>(request).then(
         response => response.state,
-        // An owner of an earlier release rejects the method as invalid.
-        (error: unknown): State => (isCarillonError(error, 'INVALID') ? 'over' : 'pending'),
+        (): State => 'pending',
       )
       if (this.#isStopped) return
       if (state === 'cancelled' && run.place === 'sent') {

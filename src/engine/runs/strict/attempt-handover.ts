@@ -204,8 +204,7 @@ export class AttemptHandover {
   #tick(): void {
     const { clock, store } = this.#parts
     const now = clock.monotonic()
-    // Recheck unprocessed reports. If an older release has become the owner, it ignores them, and this node must apply
-    // them itself.
+    // Recheck unprocessed reports, because this node may have become the owner again.
     for (const range of this.#rangesWithReports)
       if (findStagedItems(store, range, 'report').length === 0) this.#rangesWithReports.delete(range)
       else this.#inbox.scheduleProcessing(range)
@@ -248,8 +247,7 @@ export class AttemptHandover {
   }
 
   async #queryOwner({ run, dot }: DetachedAttempt): Promise<CallResponses['attempt']> {
-    const { store, lifecycle, ownership, commitLog, ask } = this.#parts
-    const { range, id } = run.record
+    const { store, lifecycle, ask } = this.#parts
     const actor = dot.n === 0 ? '' : store.actors.nameOf(dot.actor)
     const request = {
       method: 'attempt',
@@ -258,15 +256,7 @@ export class AttemptHandover {
       actor,
       n: dot.n,
     } as const
-    if (!ownership().hasOlderOwner(range)) return ask<'attempt'>(request)
-    // The owner runs an older release, so this node has written the steps itself (inbox.ts). Confirm them once they are
-    // replicated.
-    const response = await this.#inbox.stateOf(request)
-    const position = commitLog().position()
-    position.addAll(range, store.stored(range, id)?.dots ?? [])
-    return new Promise((resolve, reject) =>
-      commitLog().committed(position, error => (error === undefined ? resolve(response) : reject(error))),
-    )
+    return ask<'attempt'>(request)
   }
 
   #acknowledgeSteps(entry: DetachedAttempt, news: string | null): void {

@@ -12,7 +12,6 @@ import { definitionIdOf } from '../../../model/task/definition.ts'
 import { cleanUpIdOf } from '../../../model/task/derived-ids.ts'
 import { parseRunId } from '../../../model/task/ids.ts'
 import { type StagedItem, stagedBytes, stagedItems, toSortableKeyPart } from '../../../model/task/staged.ts'
-import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
 import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
 import { decodeSteps, encodeStepUpdate } from '../../../model/wire/steps.ts'
 import { findStagedItems, removeStagedItem } from '../../store/staged-records.ts'
@@ -51,11 +50,7 @@ export class StrictInbox {
    */
   scheduleProcessing(range: number): void {
     const isActive = this.#rangesInProgress.has(range)
-    if (
-      !isActive &&
-      (this.#parts.store.stagedRecordsIn(range).size === 0 || this.#roleIn(range) === undefined)
-    )
-      return
+    if (!isActive && (this.#parts.store.stagedRecordsIn(range).size === 0 || !this.#holdsEpoch(range))) return
     this.#rangesInProgress.set(range, isActive)
     if (!isActive) this.#parts.clock.defer(() => this.#process(range))
   }
@@ -74,7 +69,7 @@ export class StrictInbox {
     await store.loadStored([taskId])
     // Respond `pending` until this node is the confirmed owner and has the caller's latest change. Before that, it may
     // not have loaded the attempt's reports.
-    const isInformed = this.#roleIn(range) !== undefined && ownership().hasApplied(range, actor, n)
+    const isInformed = this.#holdsEpoch(range) && ownership().hasApplied(range, actor, n)
     if (!isInformed || this.hasReport(range, fence)) return { state: 'pending', news: null }
     const run = store.stored(range, taskId)?.findRun(instant)
     if (run === undefined || !isRunningWithFence(run, fence)) {
@@ -91,14 +86,10 @@ export class StrictInbox {
     return { state: 'running', news }
   }
 
-  /**
-   * Returns how this node may apply the range's pending input. `holder` means that it is the Raft-confirmed owner.
-   * `direct` means that the owner runs an older release, which expects each node to write its own changes.
-   */
-  #roleIn(range: number): 'holder' | 'direct' | undefined {
+  /** Only the owner that Raft has confirmed may apply the range's pending input. */
+  #holdsEpoch(range: number): boolean {
     const { store, ownership } = this.#parts
-    if (ownership().ownsTask(store.changeTargetIn(range, true))) return 'holder'
-    return ownership().isReplicaOf(range) && ownership().hasOlderOwner(range) ? 'direct' : undefined
+    return ownership().ownsTask(store.changeTargetIn(range, true))
   }
 
   #process(range: number): void {
@@ -107,9 +98,6 @@ export class StrictInbox {
     const accept = (): void => {
       for (const input of inputs) {
         if (!this.#isWaiting(input.item)) continue
-        // When writing without Raft, apply only this process's own items. Otherwise, two replicas could apply the same
-        // item.
-        if (store.mesh.drafts.isConsensusBypassed && !this.#wasStagedByThisProcess(input.item)) continue
         input.accept()
         removeStagedItem(store, input.item.parts)
       }
@@ -117,24 +105,16 @@ export class StrictInbox {
     this.#rangesInProgress.set(range, false)
     const tasks = inputs.flatMap(input => input.tasks)
     const onLoaded = (): void => {
-      const role = this.#roleIn(range)
-      const reads = role === 'holder' ? inputs.flatMap(input => input.prepare?.() ?? []) : []
+      const holdsEpoch = this.#holdsEpoch(range)
+      const reads = holdsEpoch ? inputs.flatMap(input => input.prepare?.() ?? []) : []
       if (reads.length > 0)
         return store.mesh.afterRead(Promise.all(reads), () => store.mesh.load(range, tasks, onLoaded))
-      if (role === 'holder') commitLog().atomically(store.changeTargetIn(range, true), accept)
-      else if (role === 'direct') store.mesh.drafts.writeWithoutConsensus(accept)
+      if (holdsEpoch) commitLog().atomically(store.changeTargetIn(range, true), accept)
       const hasMore = this.#rangesInProgress.get(range) === true
       this.#rangesInProgress.delete(range)
       if (hasMore) this.scheduleProcessing(range)
     }
     store.mesh.load(range, tasks, onLoaded)
-  }
-
-  /** True if this process has staged the item. */
-  #wasStagedByThisProcess({ parts }: StagedItem<LiveRecord>): boolean {
-    const { actors, identity } = this.#parts.store
-    const prefix = actors.nameOf(identity.actor.index).slice(0, 2 * START_PREFIX_BYTES)
-    return parts.every(({ actor }) => actors.nameOf(actor).startsWith(prefix))
   }
 
   #isWaiting({ isComplete, parts }: StagedItem<LiveRecord>): boolean {

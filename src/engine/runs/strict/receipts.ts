@@ -68,14 +68,9 @@ export class DeliveryReceipts {
 
   /** Whether the source still has the follow-up that it delivers. Undefined if the delivery needs no check. */
   verify(bytes: Uint8Array, source: number): Promise<boolean> | undefined {
-    const { clock, ownership } = this.#parts
+    const { clock } = this.#parts
     const { id, policy, madeAt } = new Definition(new ByteReader(bytes), bytes.length)
-    if (
-      !isStrict(policy) ||
-      Math.abs(clock.now() - madeAt) < CHECK_INTERVAL_MS ||
-      ownership().hasOlderOwner(source)
-    )
-      return undefined
+    if (!isStrict(policy) || Math.abs(clock.now() - madeAt) < CHECK_INTERVAL_MS) return undefined
     return this.#queryOutbox(source, [id]).then(
       ({ ids }) => ids.length > 0,
       () => false,

@@ -249,7 +249,7 @@ export interface DecodedHistoryPage {
 
 /** Validates and decodes a page received from another node. Throws CorruptBytes. */
 export function decodeHistoryPage(response: unknown): DecodedHistoryPage {
-  // Older versions do not send last successes.
+  // A page from a backup may have no last successes.
   const { runs, starts, counts, successes = [], after } = (response ?? {}) as Partial<CopiedRuns>
   const isWellFormed =
     [runs, counts, successes].every(Array.isArray) && typeof starts === 'object' && starts !== null

@@ -129,22 +129,14 @@ export class ContentCheck {
   }
 
   #sendQueries(pass: Pass): void {
-    const { page, round } = pass
+    const { page } = pass
     if (page === undefined) return
     const { host, options } = this.#replica.parts
     const now = host.clock.monotonic()
     for (const [store, queriedAt] of page.queriedAt) {
-      const isSupported = host.transport.answersRecordsQueries(store)
-      if (isSupported === true && now - queriedAt >= options.resendMs) {
+      if (host.transport.answersRecordsQueries(store) && now - queriedAt >= options.resendMs) {
         page.queriedAt.set(store, now)
         host.transport.send(store, page.query)
-      } else if (isSupported === false) {
-        // The version vector is the only evidence that an older version provides.
-        const vector = round.responses.get(store)?.vector as VersionVector
-        const digests = page.heads.map(head =>
-          coversDefinition(vector, head) ? this.#digestOf(head) : NO_RECORD,
-        )
-        this.onResponse(store, { number: page.query.number, vector, digests })
       }
     }
   }

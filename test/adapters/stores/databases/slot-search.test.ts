@@ -86,3 +86,32 @@ test('the search fails if every slot has a live holder', async () => {
   await vi.advanceTimersByTimeAsync(6000)
   await refused
 })
+
+/** Starts an instance's search. Slot 1 is free, and a node without an instance ID holds slot 2. */
+function searchBesideOlderNode(leaseAfter: (ms: number) => Partial<HeldSlot>) {
+  const slots = new PlayedSlots()
+  slots.tokens.set(2, 'older')
+  const held = slots.held.bind(slots)
+  const from = performance.now()
+  slots.held = async () => (await held()).map(each => ({ ...each, ...leaseAfter(performance.now() - from) }))
+  const options = { ...LEASE_OPTIONS, slots: 3, asMesh: true, instance: 'new' }
+  return { slots, outcome: takeSlot(slots as unknown as DatabaseSlots, options).catch(error => error) }
+}
+
+test('an instance takes no slot beside a running node older than 0.5.0', async () => {
+  const { slots, outcome } = searchBesideOlderNode(() => ({}))
+  await vi.advanceTimersByTimeAsync(6000)
+  expect(await outcome).toMatchObject({
+    code: 'OTHER_VERSION',
+    message: expect.stringContaining('Upgrade every node to 0.5.0 first, or stop all nodes'),
+  })
+  expect([...slots.tokens.keys()]).toEqual([2])
+})
+
+test('an instance waits until the lease of a killed node older than 0.5.0 has expired', async () => {
+  const { slots, outcome } = searchBesideOlderNode(ms => ({ silentMs: ms, isOver: ms > 8000 }))
+  await vi.advanceTimersByTimeAsync(7000)
+  expect([...slots.tokens.keys()]).toEqual([2])
+  await vi.advanceTimersByTimeAsync(2000)
+  expect(await outcome).toMatchObject({ slot: 1 })
+})

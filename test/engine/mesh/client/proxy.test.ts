@@ -81,7 +81,7 @@ describe('a client', () => {
   })
 })
 
-describe('older nodes', () => {
+describe('failed discovery', () => {
   test('a client uses its configured addresses if nodes do not list their peers', async () => {
     bed.told = undefined
     await bed.open({ join: [bed.node(0).address, bed.node(1).address] })

@@ -105,18 +105,13 @@ test.each(['SIGTERM', 'SIGKILL'] as const)(
   },
 )
 
-test('runs of a version 0.1.0 client are aborted by a rolling restart, then complete', async () => {
-  await restartAll(
-    await start(NEW, releasedPackage(dir, 'released/data/package-0.1.0.tgz')),
-    'SIGTERM',
-    5000,
-    ['at-least-once'],
-  )
-  expect(happened('aborted')).not.toEqual([])
-})
-
-test('a run of a new client restarts only after an abort while nodes of version 0.3.0 are replaced', async () => {
-  const client = await start(releasedPackage(dir, 'released-3/data/package.tgz'), NEW)
-  const ids = await restartAll(client, 'SIGKILL', 10_000, ['at-least-once'])
-  expect(happened('began')).toEqual([...ids, ...happened('aborted')].sort())
+test.each([
+  ['client', 'SIGTERM'],
+  ['mesh', 'SIGKILL'],
+] as const)('with a %s of version 0.5.0, a rolling restart by %s repeats no run', async (side, signal) => {
+  const released = releasedPackage(dir, 'released-5/data/package.tgz')
+  const client = await (side === 'client' ? start(NEW, released) : start(released, NEW))
+  const ids = await restartAll(client, signal, 5000, GUARANTEES)
+  expect(happened('began')).toEqual(ids)
+  expect(happened('aborted')).toEqual([])
 })

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../../sim/virtual-clock.ts'
-import { ask, askAll } from '../../../../src/engine/mesh/peers/ask.ts'
+import { askAll } from '../../../../src/engine/mesh/peers/ask.ts'
 import { OtherNodes } from '../../../../src/engine/mesh/peers/fan-out.ts'
 import { InternalCalls } from '../../../../src/engine/mesh/peers/internal-calls.ts'
 import type { LinkResponder } from '../../../../src/engine/mesh/peers/links.ts'
@@ -8,7 +8,6 @@ import { CarillonError } from '../../../../src/errors.ts'
 
 const BEHAVIOURS: Record<string, (responder: LinkResponder) => void> = {
   healthy: ({ answered }) => answered('{"missing":[],"task":null,"runs":[]}'),
-  outdated: ({ answered }) => answered('{"missing":[]}'),
   malformed: ({ answered }) => answered('{"missing":7}'),
   failing: ({ refused }) => refused(new CarillonError('STORE_FAILED', 'The disk failed.')),
   lost: ({ lost }) => lost(),
@@ -25,7 +24,7 @@ function createPeers() {
       forget: () => undefined,
       call: (_: unknown, responder: LinkResponder) => clock.defer(() => BEHAVIOURS[node](responder)),
     }
-  return { clock, link, capabilities: { lacks: (node: string) => node === 'outdated' } }
+  return { clock, link }
 }
 
 test('askAll accounts for every node', async () => {
@@ -35,14 +34,7 @@ test('askAll accounts for every node', async () => {
   expect(await asking).toEqual({
     responses: new Map([['healthy', expect.objectContaining({ missing: [] })]]),
     unreachable: ['malformed', 'lost', 'slow', 'full', 'disconnected'],
-    rejected: ['outdated', 'failing'],
-  })
-})
-
-test('a call to an outdated node asks for an upgrade', async () => {
-  await expect(ask(createPeers(), 'outdated', REQUEST, 100)).rejects.toMatchObject({
-    code: 'CONFLICT',
-    message: expect.stringContaining('Upgrade all nodes'),
+    rejected: ['failing'],
   })
 })
 

@@ -108,7 +108,7 @@ describe('the replication transport', () => {
     there.transport.flush()
     const receiveFrame = () => here.transport.frame('n2', 'replication', there.network.sent[0].frame)
     here.transport.connected('n2')
-    here.transport.announced('n2', ['vector-deltas'])
+    here.transport.versionAccepted('n2')
     expect(sendsDeltas()).toBe(false)
     receiveFrame()
     expect(sendsDeltas()).toBe(true)
@@ -163,13 +163,6 @@ describe('the replication transport', () => {
     expect(transport.dropped).toBeLessThan(40)
   })
 
-  test('has no connection number for an earlier version, which needs its chunks resent', () => {
-    const { transport } = bed()
-    transport.connected('n2')
-    transport.announced('n2', ['strict-commit'])
-    expect(transport.connectionTo(STORES.n2)).toBeUndefined()
-  })
-
   test('changes the connection number whenever a message may have been lost', () => {
     const { network, transport } = bed()
     expect(transport.connectionTo(STORES.n2)).toBeUndefined()
@@ -189,12 +182,12 @@ describe('the replication transport', () => {
   })
 
   test.each([
-    [[], 'copy-offer'],
-    [['urgent-copies'], 'urgent-copy-offer'],
-  ])('sends an urgent offer to a peer with the capabilities %j as %s', (capabilities, type) => {
+    ['before', 'copy-offer'],
+    ['after', 'urgent-copy-offer'],
+  ])('sends an urgent offer %s the version check as %s', (moment, type) => {
     const [here, there] = [bed(), bed()]
     here.transport.connected('n2')
-    here.transport.announced('n2', capabilities)
+    if (moment === 'after') here.transport.versionAccepted('n2')
     there.transport.connected('n1')
     here.transport.send(STORES.n2, { type: 'urgent-copy-offer', range: 2 })
     here.transport.flush()
