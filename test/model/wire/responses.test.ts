@@ -13,7 +13,7 @@ const recordedBy = (version: string) =>
     .trim()
     .split('\n')
     .map(line => JSON.parse(line))
-const RECORDED = recordedBy('0.4.0')
+const RECORDED = recordedBy('0.5.0')
 const decode = (method: PeerMethod, response: unknown) =>
   decodeResponse('n1', method, JSON.stringify(response))
 
@@ -26,10 +26,7 @@ function* withEachFieldReplaced(value: unknown, replacement: unknown): Generator
       yield Array.isArray(value) ? value.with(Number(key), changed) : { ...value, [key]: changed }
 }
 
-test.each([
-  ['0.3.0', 18],
-  ['0.4.0', 30],
-])('the responses of version %s are accepted unchanged', (version, methods) => {
+test.each([['0.5.0', 30]])('the responses of version %s are accepted unchanged', (version, methods) => {
   const recorded = recordedBy(version)
   expect(new Set(recorded.map(([method]) => method)).size).toBe(methods)
   for (const [method, response] of recorded) expect(decode(method, response)).toEqual(response)

@@ -74,7 +74,7 @@ const backup = await node.openBackup?.()
 for (const snapshot of backup?.snapshots ?? []) await node.readBackup(backup.id, { node: snapshot.node })
 
 // The remaining calls are sent directly. A release rejects those that it does not know.
-const ranges = Buffer.alloc(32, 255).toString('base64')
+const ranges = Buffer.alloc((await node.status()).mesh.ranges.of / 8, 255).toString('base64')
 const requests = [
   { method: 'clock' },
   { method: 'history', filter: {}, limit: 5, ranges },
