@@ -89,6 +89,14 @@ group('a client and an empty node cannot use a released mesh', async () => {
   await Promise.all([old.close(), empty.close()])
 
   const nodes = await Promise.all([first, second].map(options => current.createNode(options)))
+  // Either node of a pair answers alone, so the empty node's lists are complete only after it has copied the tasks.
+  const isWhole = ({ mesh: { stores, ranges } }) =>
+    stores.every(({ state }) => state === 'live') &&
+    ranges.belowReplicas + ranges.unsure + ranges.copying === 0
+  await until(
+    async () => (await Promise.all(nodes.map(node => node.status()))).every(isWhole),
+    'both nodes have all tasks',
+  )
   await expectTasksRun(nodes[1], [...before, ...beside])
   await Promise.all(nodes.map(node => node.close()))
 })
