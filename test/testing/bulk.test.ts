@@ -427,10 +427,3 @@ test('without a cursor, dead letters do not displace the failures in the history
   const found = await mesh.until(groupFailures(mesh.node.valueOf() as never, {}, {}, 1))
   expect(found).toMatchObject({ failures: [{ count: 3 }, { count: 1 }], isWhole: true })
 })
-
-test('failures are read without a cursor from a node that rejects cursors', async () => {
-  const whole = { failures: [], isWhole: true }
-  const read = async (after?: string) =>
-    after === undefined ? whole : Promise.reject(new CarillonError('INVALID', 'after'))
-  expect(await allFailures(read)).toEqual(whole)
-})

@@ -179,6 +179,8 @@ export class BulkLoop {
     const { progress, targets, inDoubt } = checkpoint
     const isRepeated = inDoubt !== undefined
     const batch = targets.slice(0, inDoubt ?? this.#batchSize)
+    // This scan rejects while an owner is unreachable. Sending the batch then would leave its outcome in doubt.
+    await this.#scan('clock', checkpoint)
     const results = await Promise.allSettled(
       batch.map(target => changeTarget(this.#parts, this.#plan, target)),
     )
