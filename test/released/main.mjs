@@ -18,6 +18,7 @@ const CHECKS = [
   'released-5/data',
   'released-4/data',
   'released-2/api',
+  'released-5/surface',
   'released-5/upgrade',
   'released-4/upgrade',
   'released-4/rejection',
@@ -28,7 +29,6 @@ const CHECKS = [
   'released-2/data',
   'released-2/cli',
   'released/cli',
-  'released-5/surface',
   'released-4/surface',
   'released-3/surface',
   'released-2/http',
@@ -68,6 +68,7 @@ symlinkSync(join(project, 'node_modules'), join(root, 'node_modules'))
 
 // The checks must pass with the default settings that users have.
 const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('CARILLON_')))
+env.OUTPUT_CACHE = scratch
 const waiting = CHECKS.filter(check => chosen.length === 0 || chosen.some(given => isMeant(check, given)))
 const failed = []
 

@@ -14,7 +14,7 @@
 import { spawn } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
-import { appendFileSync, readFileSync } from 'node:fs'
+import { appendFileSync, readFileSync, statSync } from 'node:fs'
 import { mkdir, symlink } from 'node:fs/promises'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
@@ -60,7 +60,8 @@ const CALLS = {
   task: (node, id) => node.task(id),
   pause: (node, id) => node.pause(id),
   cancel: (node, id) => node.cancel(id),
-  status: node => node.status(),
+  // The groups poll the status, which would otherwise keep the nodes busy.
+  status: node => sleep(200).then(() => node.status()),
 }
 const packageAt = folder => {
   const require = createRequire(join(folder, 'package.json'))
@@ -272,14 +273,20 @@ async function strictUser(guarantee) {
 
 let work
 let began
-const lines = () =>
-  readFileSync(log, 'utf8')
-    .split('\n')
-    .filter(line => line !== '')
-    .map(line => {
-      const [kind, task, scheduledAt, key, by] = line.split(' ')
-      return { kind, task, scheduledAt: Number(scheduledAt), key, by }
-    })
+const parsedLines = []
+let parsedBytes = 0
+/** Parses only the new lines, because the groups poll the log. */
+function lines() {
+  if (statSync(log).size === parsedBytes) return parsedLines
+  const bytes = readFileSync(log)
+  const end = bytes.lastIndexOf('\n') + 1
+  for (const line of bytes.toString('utf8', parsedBytes, end).split('\n').slice(0, -1)) {
+    const [kind, task, scheduledAt, key, by] = line.split(' ')
+    parsedLines.push({ kind, task, scheduledAt: Number(scheduledAt), key, by })
+  }
+  parsedBytes = end
+  return parsedLines
+}
 
 const ticksOf = guarantee => Array.from({ length: 6 }, (_, i) => `tick-${guarantee}-${i}`)
 

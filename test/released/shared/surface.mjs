@@ -5,7 +5,7 @@
  */
 
 import { execFileSync } from 'node:child_process'
-import { readdir, readFile, writeFile } from 'node:fs/promises'
+import { readdir, readFile, rename, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import {
   carillon,
@@ -71,15 +71,25 @@ const outputLines = (program, args, cwd) =>
 
 // ---------------------------------------------------------------------------------------------------------- command line
 
+/** Runs a command whose output depends only on the package. Checks with the same OUTPUT_CACHE folder run it only once. */
+async function staticOutput(words) {
+  const file = join(process.env.OUTPUT_CACHE ?? scratch, `output-${encodeURIComponent(words.join(' '))}`)
+  const cached = await readFile(file, 'utf8').catch(() => undefined)
+  if (cached !== undefined) return cached
+  const output = await carillon(words)
+  await writeFile(`${file}.${process.pid}`, output)
+  await rename(`${file}.${process.pid}`, file)
+  return output
+}
+
 const completions = async (...words) =>
-  matches(await carillon(['complete', '--', ...words, '']), /^(\S+)\t/gm)
-const helpOf = name => carillon([...name.split(' '), '--help']).catch(() => '')
+  matches(await staticOutput(['complete', '--', ...words, '']), /^(\S+)\t/gm)
+const helpOf = name => staticOutput([...name.split(' '), '--help']).catch(() => '')
 /** The command that a help text is for: the words between `carillon` and the first argument. */
 const subjectOf = help => /\bcarillon((?: [a-z][\w-]*)*)/.exec(help)?.[1].trim()
 
 /** Help prose is read only to write the snapshot. The check reads just the usage line, the column of flags, and the completion. */
-async function commandLine() {
-  const old = snapshot?.['command line']
+async function commandLine(old) {
   const names = []
   const commands = ['', ...(await completions()).filter(name => !['help', 'version'].includes(name))]
   for (const command of commands) {
