@@ -125,7 +125,8 @@ export class Engine {
     dispatcher.reconciler.expect(store.identity.registrations)
     // Nothing may be journaled before this point, because peers compare the journal's position at boot.
     await this.#joinMesh(started)
-    this.state = 'running'
+    // The engine may have failed while it joined.
+    if (this.state === 'new') this.state = 'running'
     await space.check()
     await recordCache.start()
     this.requests.services.queueCounter.sampleRates()

@@ -144,7 +144,8 @@ export class Shutdown {
     execution.recordTimers.stop()
     await this.#waitUntil(() => this.#awaitedAttempts(from) === 0 && isAnswered(), until)
     if (!hasSuccessor) await this.#serveLastCalls(until)
-    this.#engine.state = 'closing'
+    // The engine may have failed during the waits.
+    if (this.#engine.state === 'leaving') this.#engine.state = 'closing'
     dispatcher.interrupt()
     const isAnyLeft = dispatcher.runningAtClients() > 0
     if (isAnyLeft) execution.takeover.prepareShutdown()

@@ -153,6 +153,19 @@ test('inOrder tasks count as queued when their sleep ends, even if they leave me
   expect(await rowOf(bed)).toMatchObject(NO_TASKS)
 })
 
+test.each([
+  [{ inOrder: true }, 'job', 'sleeping'],
+  [{ after: '5s' }, 'unhandled', 'queued'],
+])('reading tasks of %o that have left memory changes no count', async (options, name, state) => {
+  const bed = new NodeFixture(TINY)
+  bed.handle('job', run => run.sleep('1h'))
+  await bed.start()
+  const tasks = await bed.done(bed.node.schedule(times(50, i => ({ name, tenant: `t${i}`, ...options }))))
+  await bed.clock.advanceBy(20_000)
+  for (const { id } of tasks) await bed.done(bed.node.explain(id).then(() => bed.node.runs(id)))
+  expect(await rowOf(bed, name)).toMatchObject({ ...NO_TASKS, [state]: 50 })
+})
+
 test('a run that is requeued after a flush stored its start is queued, and loses no attempt', async () => {
   const lifecycle = { ...DEFAULT_OPTIONS.lifecycle, lazyStartMs: 60_000, lazyStartMsMax: 60_000 }
   const bed = new NodeFixture({ ...TINY, lifecycle })
