@@ -3,15 +3,13 @@
  * may be lost. upgrade.mjs covers a member that restarts with the new version.
  */
 
-import { execFileSync } from 'node:child_process'
-import { symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import {
   fits,
   freeAddress,
   group,
   load,
-  root,
+  loadReleased,
   runGroups,
   same,
   scratch,
@@ -23,9 +21,7 @@ const STEP = 'Upgrade every node to 0.5.0 first, or stop all nodes and upgrade t
 const mesh = { secret: 'the secret of the rejection check' }
 const common = { log: false, handlers: { echo: run => run.taskId } }
 
-execFileSync('tar', ['-xzf', join(import.meta.dirname, 'data', 'package.tgz'), '-C', scratch])
-symlinkSync(join(root, 'node_modules'), join(scratch, 'package', 'node_modules'))
-const released = await load(join(scratch, 'package', 'dist', 'index.js'))
+const released = await loadReleased(import.meta.dirname)
 const current = await load()
 const postgres = await startPostgres()
 
@@ -74,23 +70,17 @@ group('a client and an empty node cannot use a released mesh', async () => {
 
   const logged = []
   const empty = await current.createNode({ ...second, log: line => logged.push(line) })
-  await Promise.all([old, empty].map(reportsStep))
+  await reportsStep(empty)
   await until(() => logged.some(line => line.includes(STEP)), 'the log names the step')
-  fits(
-    (await empty.status()).mesh,
-    { ready: false, id: (await old.status()).mesh.id },
-    'the mesh of the empty node',
-  )
-  await until(
-    async () => (await old.status()).mesh.stores.some(({ state }) => state !== 'live'),
-    'the released node continues alone',
-  )
+  fits((await empty.status()).mesh, { ready: false }, 'the mesh of the empty node')
+  same((await old.status()).mesh.stores.length, 1, 'the number of members')
   const beside = await addTasks(old, 'beside')
   await Promise.all([old.close(), empty.close()])
 
   const nodes = await Promise.all([first, second].map(options => current.createNode(options)))
   // Either node of a pair answers alone, so the empty node's lists are complete only after it has copied the tasks.
   const isWhole = ({ mesh: { stores, ranges } }) =>
+    stores.length === 2 &&
     stores.every(({ state }) => state === 'live') &&
     ranges.belowReplicas + ranges.unsure + ranges.copying === 0
   await until(
@@ -127,9 +117,10 @@ group('a scheduler rejects a released instance that starts later', async () => {
   const node = await current.createNode(options)
   const ids = await addTasks(node, 'before')
   const old = await released.createNode(options)
-  await Promise.all([node, old].map(reportsStep))
-  await old.close()
+  await reportsStep(old)
+  same((await node.status()).mesh.stores.length, 1, 'the number of members')
   await expectTasksRun(node, ids)
+  await old.close()
   await node.close()
 })
 

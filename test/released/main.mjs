@@ -34,6 +34,7 @@ const CHECKS = [
   'released-2/http',
   'released/http',
   'released/schedules/data',
+  'released-5/join',
   'released/testing',
   'released/types',
 ]

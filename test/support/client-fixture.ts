@@ -20,6 +20,7 @@ import { type ClientOptions, ClientProxy } from '../../src/engine/mesh/client/pr
 import { PeerChannels } from '../../src/engine/mesh/peers/channels.ts'
 import { ByteReader } from '../../src/lib/bytes.ts'
 import type { CallRequest } from '../../src/model/wire/calls.ts'
+import { CAPABILITIES } from '../../src/model/wire/capabilities.ts'
 import { JSON_BYTES_MAX, MESSAGE, readScheduled } from '../../src/model/wire/frame.ts'
 import { readRun } from '../../src/model/wire/worker-protocol.ts'
 import type { WorkerChannel } from '../../src/ports/worker-channel.ts'
@@ -38,6 +39,7 @@ export class StubNode {
   readonly sessions: StubSession[] = []
   process!: SimulatedProcess
   isUp = false
+  capabilities: readonly string[] = CAPABILITIES
   network!: SimulatedNetwork
 
   constructor(bed: ClientFixture, host: SimulatedHost) {
@@ -81,6 +83,7 @@ export class StubNode {
     engine.onSchedule = message => this.#bed.onSchedule(session, message)
     engine.onCall = (call, request) => {
       if (request.method === 'forget') engine.answer(call, true, {})
+      else if (request.method === 'clock') engine.answer(call, true, { capabilities: this.capabilities })
       else if (request.method === 'peers') this.#answerPeers(engine, call)
       else if (request.method === 'ready') this.#bed.onReady(session, call)
       else this.#bed.onCall(session, call, request)

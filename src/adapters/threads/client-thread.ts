@@ -52,7 +52,6 @@ async function run({ port, mesh, waitMs, secretDir }: ClientThreadData): Promise
     relay = new ClientProxy(ports, DEFAULT_CLIENT_OPTIONS, network.join)
     await relay.start(waitMs)
     await credentials?.saved
-    await relay.checkGatewayVersion(waitMs)
     hasStarted = true
   } catch (error) {
     await network?.network.stop().catch(() => undefined)

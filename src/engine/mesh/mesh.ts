@@ -162,7 +162,13 @@ export class Mesh implements MeshCalls {
     if (options.ownership !== undefined && options.ownership !== ownershipModeOf(meta.ranges))
       throw ownershipMismatchError(ownershipModeOf(meta.ranges))
     this.membership = new Membership(
-      { clock, random: streamOf(random, 'membership'), network, store: store.shared },
+      {
+        clock,
+        random: streamOf(random, 'membership'),
+        network,
+        store: store.shared,
+        checkVersion: (node, done) => this.versionGate.checkBeforeJoin(node, this.links, done),
+      },
       { ...options, ranges: meta.ranges },
       {
         node: network.self,
@@ -265,7 +271,7 @@ export class Mesh implements MeshCalls {
     this.links = new PeerLinks(
       {
         ...peers,
-        open: node => this.channels.open(node, 'node'),
+        open: (node, kind) => this.channels.open(node, kind),
         workerFor: node => host.forwardedRuns.link(node),
         opened: link => {
           this.#peerStatus.opened(link)

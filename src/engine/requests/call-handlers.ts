@@ -8,7 +8,7 @@ import {
   type MeshRequest,
   type Method,
 } from '../../model/wire/calls.ts'
-import { CAPABILITIES } from '../../model/wire/capabilities.ts'
+import { CAPABILITIES, unsupportedVersionText } from '../../model/wire/capabilities.ts'
 import { childStateOf, parentStateOf } from '../runs/steps/family-states.ts'
 import { backfill } from './backfill.ts'
 import type { RetryRound } from './call-order.ts'
@@ -160,6 +160,9 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
     token: ({ ttlMs }) => ({ token: createJoinToken(parts, ttlMs) }),
     ring: request => delegateToMesh(parts, request),
     'forget-stores': request => delegateToMesh(parts, request),
+    older: () => {
+      throw new CarillonError('OTHER_VERSION', `${unsupportedVersionText('This client')}.`)
+    },
     drain: request => delegateToMesh(parts, request),
     recover: request => delegateToMesh(parts, request),
     clock: () => ({

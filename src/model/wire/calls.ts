@@ -446,6 +446,8 @@ export const CALLS = {
   thaw: defineNodeCall({}, answer<Thawed>()),
   /** Collects the progress of the freeze from all nodes. */
   frozen: defineNodeCall({}, answer<FreezeProgress>()),
+  /** Only clients of version 0.3.0 make this call. The response names the upgrade step. */
+  older: defineNodeCall({}, answer<never>()),
   /** Begins to leave the mesh, or reports the progress. */
   drain: defineNodeCall({}, answer<{ drain: DrainView }>(), { isLocal: true }),
   /** Restarts the Raft group from this member after a majority of the voters was lost. */

@@ -13,6 +13,8 @@
  *   for a majority and claim other members' ranges.
  * - H6 A member whose store does not support failover cannot join an unreplicated mesh. If it failed, its ranges would
  *   be unavailable forever.
+ * - H7 Both sides check the other's version before a join. A member that is rejected after its admission would still
+ *   count towards the quorum.
  */
 
 import type { BootstrapDecision } from './bootstrap-paxos.ts'
@@ -51,6 +53,8 @@ export interface HandshakeContext {
   mayEnter(): boolean
   viewId(): string
   send(node: string, message: OutgoingMessage): void
+  /** See `MembershipPorts.checkVersion`. */
+  checkVersion(peer: ConnectedPeer, done: (rejection: string | undefined, now: number) => void): void
   /** Syncs the pending writes, then calls `after`. */
   commit(after: () => void): void
   /** Sends the full state. If `want` is true, also requests the peer's state. */
@@ -168,6 +172,14 @@ export class Handshake {
 
   /** Handles a request for admission. */
   onJoin(peer: ConnectedPeer, store: StoreId, now: number): void {
+    if (this.#members.roster.has(store)) return this.#admit(peer, store, now)
+    this.#context.checkVersion(peer, (rejection, checkedAt) => {
+      if (rejection === undefined) this.#admit(peer, store, checkedAt)
+      else if (peer.hello !== undefined) this.reject(peer.node, peer.hello.record, 'NOT_ADMITTED', rejection)
+    })
+  }
+
+  #admit(peer: ConnectedPeer, store: StoreId, now: number): void {
     const { options, self } = this.#context
     const { hello } = peer
     const mesh = this.#context.mesh()
@@ -247,7 +259,11 @@ export class Handshake {
     if (mesh !== undefined && mesh.meshId !== peer.meshId) return
     if (peer.hello.isKeptOnce === true && this.#context.options.isAdoptable !== true)
       return this.#context.onRejected('NOT_ADMITTED', unreplicatedMeshReason(peer.node))
-    this.#context.send(peer.node, { type: 'join', store: self.store })
+    this.#context.checkVersion(peer, rejection => {
+      if (this.#context.isAdmitted() || !this.#context.mayEnter()) return
+      if (rejection === undefined) this.#context.send(peer.node, { type: 'join', store: self.store })
+      else this.#context.onRejected('NOT_ADMITTED', rejection)
+    })
   }
 
   #onMemberHello(peer: ConnectedPeer, hello: MemberHello, now: number): void {

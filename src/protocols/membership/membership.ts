@@ -25,7 +25,7 @@ import {
   type MembershipSelf,
   ownRecord,
 } from './options.ts'
-import { Peers } from './peers.ts'
+import { type ConnectedPeer, Peers } from './peers.ts'
 import { appendStart, MembershipDisk } from './persistence.ts'
 import { forgetStore, leaveMesh, type RemovalContext } from './removal.ts'
 import { MAINTENANCE_INTERVALS, quorumOf, scaleByHealth, TIMINGS, Ticker, type Timings } from './timings.ts'
@@ -406,10 +406,20 @@ export class Membership {
       viewId: () => this.viewId,
       send: (node, message) => this.#gossip.send(node, message),
       sendState: (peer, want, now) => this.#gossip.sendState(peer, want, now),
+      checkVersion: (peer, done) => this.#checkVersion(peer, done),
       commit: after => this.#disk.commit(after),
       adopt: (mesh, records) => this.#joinMesh(mesh, records),
       onRejected: (code, reason) => this.#onRejection(code, reason),
     }
+  }
+
+  #checkVersion(peer: ConnectedPeer, done: (rejection: string | undefined, now: number) => void): void {
+    const { checkVersion } = this.#ports
+    if (checkVersion === undefined) return done(undefined, this.#now())
+    checkVersion(peer.node, rejection => {
+      if (this.#state === 'running' && this.#peers.get(peer.node) === peer)
+        this.#runOrFail(() => done(rejection, this.#now()))
+    })
   }
 
   /**

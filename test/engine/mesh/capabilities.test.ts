@@ -40,6 +40,7 @@ function imitate({ engine }: FixtureNode, version: string): void {
   const { calls } = engine.requests
   const answer = calls.handle.bind(calls)
   mesh!.versionGate.admit = () => true
+  mesh!.versionGate.checkBeforeJoin = (_node, _links, done) => done(undefined)
   const capabilities = version === '0.4.0' ? CAPABILITIES_OF_0_4_0 : undefined
   calls.handle = async (asker, call, request, round) => {
     if (request.method === 'clock')
@@ -80,6 +81,22 @@ test.each(['0.3.0', '0.4.0'] as const)(
     expect(recentRunsOn(0)).not.toEqual([])
   },
 )
+
+test.each([
+  ['the mesh', 0],
+  ['the empty node', 1],
+])('an empty node does not become a member if %s runs version 0.4.0', async (_which, older) => {
+  bed = new MeshFixture(2, { routed: true })
+  const [member, empty] = bed.nodes
+  await bed.done(member.start({}))
+  await bed.settled()
+  await bed.done(empty.start({ join: [member.host.address] }))
+  imitate(bed.nodes[older], '0.4.0')
+  await bed.advance(30_000)
+  expect(refusalsOf(1)).toEqual([{ code: 'NOT_ADMITTED', line: UPGRADE_STEP }])
+  expect(empty.engine.mesh?.membership.meshId).toBeUndefined()
+  expect(member.engine.mesh?.status()).toMatchObject({ ready: true, stores: [{ state: 'live' }] })
+})
 
 test('a stopped member of version 0.4.0 does not restrict the other members', async () => {
   const { api } = await meshWith('current', '0.4.0')

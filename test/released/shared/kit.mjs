@@ -1,7 +1,7 @@
 /** Shared by the checks: the package under test, groups of assertions, the command line, and free ports. */
 
-import { execFile } from 'node:child_process'
-import { mkdirSync } from 'node:fs'
+import { execFile, execFileSync } from 'node:child_process'
+import { mkdirSync, symlinkSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { createServer } from 'node:net'
 import { join, resolve } from 'node:path'
@@ -118,4 +118,11 @@ export async function freeAddress() {
     })
     if (isFree) return `127.0.0.1:${port}`
   }
+}
+
+/** Unpacks and imports the package of the release whose checks are in `folder`. */
+export function loadReleased(folder) {
+  execFileSync('tar', ['-xzf', join(folder, 'data', 'package.tgz'), '-C', scratch])
+  symlinkSync(join(root, 'node_modules'), join(scratch, 'package', 'node_modules'))
+  return load(join(scratch, 'package', 'dist', 'index.js'))
 }

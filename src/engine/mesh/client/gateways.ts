@@ -85,11 +85,11 @@ export class Gateways {
     this.dial()
   }
 
-  /** Excludes a node from gateway selection for `returnMs` after its session failed. */
-  failed(node: string, why: string): void {
+  /** Excludes a node from gateway selection after its session failed. */
+  failed(node: string, why: string, forMs = this.#options.returnMs): void {
     const known = this.#nodes.get(node)
     if (known === undefined) return
-    known.notBefore = this.#clock.monotonic() + this.#options.returnMs
+    known.notBefore = this.#clock.monotonic() + forMs
     if (known.address !== undefined) this.#addressBook.failed(known.address, why)
   }
 

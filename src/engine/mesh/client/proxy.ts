@@ -1,7 +1,6 @@
 /** Connects a client to a mesh over the network. It finds and probes the gateways for the client's relay (relay.ts). */
 
 import { CarillonError, type ErrorCode } from '../../../errors.ts'
-import { waitUntil } from '../../../lib/try-again.ts'
 import type { CallResponses } from '../../../model/wire/calls.ts'
 import { isSupportedPeer, unsupportedVersionText } from '../../../model/wire/capabilities.ts'
 import type { Clock, Timer } from '../../../ports/clock.ts'
@@ -35,8 +34,6 @@ export interface ClientPorts {
   readonly log?: ((line: string) => void) | undefined
 }
 
-const VERSION_POLL_MS = 5
-
 export class ClientProxy {
   readonly #clock: Clock
   readonly #network: Network
@@ -67,7 +64,10 @@ export class ClientProxy {
     this.#gateways = new Gateways(ports, options, join)
     this.#relay = new Relay(ports.clock, options, {
       open: () => this.#openGateway(),
-      greet: session => this.#refreshPeers(session),
+      greet: session => {
+        this.#checkVersion(session)
+        this.#refreshPeers(session)
+      },
       failed: (node, why, isBroken) =>
         isBroken ? this.#gateways.drop(node, why) : this.#gateways.failed(node, why),
       hasOther: node => this.#gateways.hasOther(node),
@@ -106,31 +106,6 @@ export class ClientProxy {
       timer.cancel()
       this.#firstConnection = undefined
     }
-  }
-
-  /**
-   * Stops the proxy and rejects with OTHER_VERSION if the gateway is too old. Call this before `attach`, so that such a gateway gets no
-   * request. Resolves anyway if no gateway reports its version within `waitMs`.
-   */
-  async checkGatewayVersion(waitMs: number): Promise<void> {
-    let asked: GatewaySession | undefined
-    let isTooOld: boolean | undefined
-    const hasResponse = (): boolean => {
-      const { session } = this.#relay
-      if (session !== asked) {
-        asked = session
-        session?.sendInternalCall({ method: 'clock' }, undefined, answer => {
-          const status = answer as CallResponses['clock'] | undefined
-          isTooOld = status !== undefined && !isSupportedPeer(status.capabilities)
-        })
-        this.#relay.flush()
-      }
-      return isTooOld !== undefined
-    }
-    await waitUntil(this.#clock, hasResponse, { pauseMs: VERSION_POLL_MS, forMs: waitMs })
-    if (isTooOld !== true) return
-    await this.stop()
-    throw new CarillonError('OTHER_VERSION', `${unsupportedVersionText('The connected node')}.`)
   }
 
   /** Connects the application thread. */
@@ -214,6 +189,21 @@ export class ClientProxy {
       this.#gateways.failed(node, 'connection lost')
     }
     return undefined
+  }
+
+  /** This must be the session's first call, because an old gateway ignores newer filters and would give wrong responses. */
+  #checkVersion(session: GatewaySession): void {
+    session.sendInternalCall({ method: 'clock' }, undefined, answer => {
+      if (answer === undefined || isSupportedPeer((answer as CallResponses['clock'] | null)?.capabilities))
+        return
+      const reason = unsupportedVersionText('The connected node')
+      session.isRejected = true
+      this.refused('OTHER_VERSION', `${reason}.`)
+      this.#firstConnection?.reject(this.#rejection as CarillonError)
+      this.#relay.failOver(session, reason)
+      // The node is tried again when it reconnects after its upgrade.
+      this.#gateways.failed(session.node, reason, Number.POSITIVE_INFINITY)
+    })
   }
 
   #refreshPeers(session: GatewaySession): void {

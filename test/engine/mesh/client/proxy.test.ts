@@ -31,6 +31,26 @@ function refusal(promise: Promise<unknown>, limitMs?: number): Promise<{ code: s
 }
 
 describe('a client', () => {
+  test('does not start if its first gateway is older than 0.5.0', async () => {
+    for (const node of bed.nodes) node.capabilities = ['search']
+    await expect(bed.open()).rejects.toMatchObject({ code: 'OTHER_VERSION' })
+  })
+
+  test('takes no response from an older gateway after a failover, until that gateway is upgraded', async () => {
+    bed.onCall = ({ engine }, call) => engine.answer(call, true, { cancelled: true })
+    await bed.open()
+    const first = bed.nodes.find(({ sessions }) => sessions.length > 0)!
+    const others = bed.nodes.filter(node => node !== first)
+    for (const node of others) node.capabilities = ['search']
+    first.die()
+    expect((await refusal(bed.client.cancel('a'), 60_000)).message).toContain('Upgrade every node to 0.5.0')
+    expect(others.map(({ sessions }) => sessions.length)).toEqual([1, 1])
+    others[0].die()
+    others[0].capabilities = first.capabilities
+    await bed.done(others[0].start())
+    expect(await bed.done(bed.client.cancel('a'), 60_000)).toBe(true)
+  })
+
   test('schedules, queries and awaits results through one gateway', async () => {
     bed.onCall = ({ engine }, call, request) => {
       if (request.method === 'result') engine.answer(call, true, ended(request.id, 42))
