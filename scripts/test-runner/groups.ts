@@ -33,6 +33,7 @@ export const GROUPS: readonly Group[] = [
   { name: 'frameworks', short: ['test/integrations/frameworks/**'], rest: [] },
   { name: 'containers', short: ['test/containers/chart.*'], rest: ['test/containers/**'] },
   { name: 'browser', short: ['browser:{nodes,incident,queues}'], rest: ['browser:*'] },
+  { name: 'older-apis', short: ['released:core'], rest: ['released:*'] },
   { name: 'workflow-deploys', short: ['test/testing/steps-deploys.*'], rest: [] },
   { name: 'combinations', short: ['test/testing/combinations.*'], rest: [] },
 ]

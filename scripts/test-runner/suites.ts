@@ -45,6 +45,9 @@ const TEST_FILES = globSync('{test,examples}/**/*.test.ts', { cwd: ROOT, exclude
 const QUICK_MUTANTS =
   'replay-stops-early,credit-leak,recurrence-from-now,follow-ups-dropped,follow-up not relayed,requestId forgotten'
 
+/** The data of every release, all checks of the latest release, and the short checks of the older APIs. */
+const CORE_RELEASED_CHECKS = 'data released-5 rejection http types testing'
+
 const ZOOKEEPER_JAR = '/usr/share/java/zookeeper.jar'
 
 /** Returns the steps of the given parts, in the order of execution. */
@@ -71,7 +74,8 @@ export function stepsOf(parts: readonly string[]): Step[] {
     // These tests rebuild `dist`, so they cannot run beside the real-time tests.
     ...testFiles('pack', '--maxWorkers=2'),
     ...long(
-      { ...script('released', 'test/released/main.mjs'), timeoutMinutes: 40 },
+      released('released:core', CORE_RELEASED_CHECKS),
+      released('released:older-apis', `--except ${CORE_RELEASED_CHECKS}`),
       script('terminal', 'test/terminal/main.ts', ['tmux']),
       script('browser:viewer', 'test/sim/viewer/browser.ts', ['chromium']),
       script('browser:nodes', 'test/dashboard/nodes.ts', ['chromium']),
@@ -152,6 +156,10 @@ function stepOf(file: string): string {
   if (file.startsWith('test/pack/')) return 'pack'
   if (EXCLUSIVE_FILES.includes(file)) return 'exclusive'
   return CPU_BOUND.test(file) && !WITH_REAL_NODES.has(file) ? 'cpu-bound' : 'real-time'
+}
+
+function released(name: string, checks: string): Step {
+  return { ...script(name, `test/released/main.mjs ${checks}`), timeoutMinutes: 40 }
 }
 
 function script(name: string, command: string, needs: readonly string[] = []): Step {

@@ -1,7 +1,7 @@
 /**
  * Runs the compatibility checks on the packed package. README.md describes the checks.
  *
- *     node test/released/main.mjs [NAME...]
+ *     node test/released/main.mjs [--except] [NAME...]
  */
 
 import { execFileSync, spawn } from 'node:child_process'
@@ -47,7 +47,8 @@ const LANES = Number(process.env.LANES ?? 3)
 const firstPortOf = lane => 27_000 + 900 * lane
 const project = join(import.meta.dirname, '..', '..')
 const isMeant = (check, given) => [check, basename(check), dirname(check)].includes(given)
-const chosen = process.argv.slice(2)
+const isInverted = process.argv[2] === '--except'
+const chosen = process.argv.slice(isInverted ? 3 : 2)
 const unknown = chosen.filter(given => !CHECKS.some(check => isMeant(check, given)))
 if (unknown.length > 0) {
   console.error(`Unknown check: ${unknown.join(', ')}. Expected one of ${CHECKS.join(', ')}.`)
@@ -70,7 +71,9 @@ symlinkSync(join(project, 'node_modules'), join(root, 'node_modules'))
 // The checks must pass with the default settings that users have.
 const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('CARILLON_')))
 env.OUTPUT_CACHE = scratch
-const waiting = CHECKS.filter(check => chosen.length === 0 || chosen.some(given => isMeant(check, given)))
+const waiting = CHECKS.filter(
+  check => chosen.length === 0 || chosen.some(given => isMeant(check, given)) !== isInverted,
+)
 const failed = []
 
 async function run(check, lane) {

@@ -56,7 +56,7 @@ describe('the suites and groups', () => {
       /mutant/i.test(readFileSync(join(ROOT, file), 'utf8'))
     expect(filesOf('core')).toEqual(expect.arrayContaining(filesOf(...NAMES).filter(isEssential)))
     const always = stepsOf(['quick', 'core'])
-    for (const step of stepsNamed(['sim', 'crash:level', 'crash:postgres', 'crash:redis', 'released']))
+    for (const step of stepsNamed(['sim', 'crash:level', 'crash:postgres', 'crash:redis', 'released:core']))
       expect(always).toContainEqual(step)
   })
 
