@@ -74,7 +74,7 @@ export class Owners implements Ownership {
   }
 
   owns(range: number): boolean {
-    return !Number.isNaN(this.#ownedSince[range] as number)
+    return !Number.isNaN(this.#ownedSince[range] ?? Number.NaN)
   }
 
   ownsTask(task: OwnedTask): boolean {

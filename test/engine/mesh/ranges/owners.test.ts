@@ -63,3 +63,9 @@ test('an attempt of an unknown node is awaited for a limited time after the rang
   at.now += ORPHAN_MS
   expect(mayRun()).toEqual([false, true, false, false])
 })
+
+test('a node does not own a range that does not exist, even if a peer names it', () => {
+  const { owners } = bed()
+  owners.acquire(3)
+  expect([3, 4].map(range => owners.owns(range))).toEqual([true, false])
+})
