@@ -388,13 +388,23 @@ describe.concurrent('up', () => {
   test('shuts down gracefully when its output pipe closes', async () => {
     const path = await handlers(
       'pipe.mjs',
-      'export const tick = () => 1\nexport const tasks = [{ id: "t", name: "tick", every: "100ms" }]\n',
+      `import { existsSync } from 'node:fs'
+      import { setTimeout } from 'node:timers/promises'
+      export async function patient({ signal }) {
+        console.log('in handler')
+        while (!existsSync('pipe-closed')) await setTimeout(10)
+        process.stdout.write('This write fails.')
+        await setTimeout(1000, undefined, { signal })
+        process.stderr.write('handler ended')
+      }
+      export const tasks = [{ id: 't', name: 'patient' }]`,
     )
     const cli = new Cli(['up', '--memory', '--http', 'off', '--handlers', path])
-    await cli.says('tick completed')
+    await cli.says('in handler')
     cli.process.stdout?.destroy()
+    await writeFile(join(folder, 'pipe-closed'), '')
     expect(await cli.code()).toBe(0)
-    expect(cli.err).toBe('')
+    expect(cli.err).toBe('handler ended')
   })
 })
 
