@@ -1,5 +1,6 @@
 /** Parses and validates the simulator's command-line options. */
 
+import { randomInt } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { parseArgs } from 'node:util'
@@ -24,9 +25,12 @@ import { MIXES } from './world.ts'
 export const USAGE = `npm run sim -- [options]
   --seed N              first seed (default 1)
   --seeds COUNT         number of seeds to run (default 1)
+  --search MINUTES      runs fresh seeds of all kinds of simulation for this much real time; accepts only --jobs,
+                        --timeout (default 600) and --seed (default: random)
   --jobs COUNT          number of parallel processes (default 1); the output stays in seed order
   --timeout SECONDS     abandons a seed after this much real time and continues with the next (default: no limit)
-  --minutes M           virtual minutes of fault injection per seed (default 3, or 2 with --mutants)
+  --minutes M           virtual minutes of fault injection per seed (default 3, or 2 with --mutants); a seed takes
+                        longer if the faults of its mix need more time
   --mix NAME            fault mix: ${Object.keys(MIXES).join(', ')} (default all);
                         ${LIFECYCLE_MIX}: months of restarts, deploys and scaling, starting from one node;
                         ${INSTANCES_MIX}: deploys, scaling and faults on a shared database;
@@ -35,7 +39,7 @@ export const USAGE = `npm run sim -- [options]
                         ${BACKLOG_MIX}: each seed picks a mesh mix with tasks, and tiny queues and journal segments;
                         ${DECISIONS_MIX}: conflicting calls and sagas on 2 to 7 nodes, mostly during partitions
                         ${MISSING_LINK_MIX}: the same calls on 3 to 7 nodes, while only one node reaches all others
-  --mesh                simulates a mesh instead of a standalone node; each seed picks the size (3 to 20 nodes),
+  --mesh                simulates a mesh instead of a standalone node; each seed picks the size (mostly 3 to 5 nodes),
                         the number of replicas, the network latency and the workload
   --nodes COUNT         simulates a mesh with this many nodes
   --partitions MODE     the nodes' mesh.partitions option: majority (default) or available
@@ -56,6 +60,8 @@ export const USAGE = `npm run sim -- [options]
 export interface Options {
   readonly seed: number
   readonly seeds: number
+  /** Real minutes for `--search`. */
+  readonly searchMinutes: number | undefined
   /** Number of processes that run seeds. */
   readonly jobs: number
   readonly timeoutMs: number | undefined
@@ -87,6 +93,7 @@ export function readOptions(args: string[]): Options {
     options: {
       seed: { type: 'string' },
       seeds: { type: 'string' },
+      search: { type: 'string' },
       jobs: { type: 'string' },
       timeout: { type: 'string' },
       minutes: { type: 'string' },
@@ -109,6 +116,11 @@ export function readOptions(args: string[]): Options {
       help: { type: 'boolean', default: false },
     },
   })
+  const searchMinutes = values.search === undefined ? undefined : parseMinutes('search', values.search)
+  for (const [option, value] of searchMinutes === undefined ? [] : Object.entries(values)) {
+    if (value !== false && !['search', 'seed', 'jobs', 'timeout', 'help'].includes(option))
+      throw new Error(`--${option} is not allowed with --search, which chooses the simulations itself`)
+  }
   const isMesh = values.mesh || values.nodes !== undefined || values.scenario !== undefined
   const meshMixes = [ANY_MIX, ...Object.keys(MESH_MIXES), ...SPECIAL_MIXES]
   const mixes = isMesh ? meshMixes : [...Object.keys(MIXES), LIFECYCLE_MIX, INSTANCES_MIX]
@@ -140,13 +152,16 @@ export function readOptions(args: string[]): Options {
     if (file !== undefined && !existsSync(dirname(file)))
       throw new Error(`--${option} is "${file}": the directory ${dirname(file)} does not exist`)
   }
+  const defaultSeed = searchMinutes === undefined ? (scenario?.content.seed ?? 1) : randomInt(1e6, 1e9)
   return {
-    seed: parseIntegerOption('seed', values.seed, scenario?.content.seed ?? 1, 0),
+    seed: parseIntegerOption('seed', values.seed, defaultSeed, 0),
+    searchMinutes,
     seeds: parseIntegerOption('seeds', values.seeds, values.mutants ? 2000 : 1, 1),
     jobs,
     timeoutMs:
       values.timeout === undefined ? undefined : 1000 * parseIntegerOption('timeout', values.timeout, 0, 1),
-    minutes: scenario?.content.minutes ?? parseMinutes(values.minutes ?? (values.mutants ? '2' : '3')),
+    minutes:
+      scenario?.content.minutes ?? parseMinutes('minutes', values.minutes ?? (values.mutants ? '2' : '3')),
     mix,
     isMesh,
     scenario,
@@ -214,10 +229,10 @@ function parseIntegerOption(name: string, text: string | undefined, fallback: nu
   return value
 }
 
-/** Parses `--minutes`, which may be a fraction such as 0.5. */
-function parseMinutes(text: string): number {
+/** Parses a number of minutes, which may be a fraction such as 0.5. */
+function parseMinutes(name: string, text: string): number {
   const minutes = Number(text)
   if (text.trim() === '' || !Number.isFinite(minutes) || minutes <= 0)
-    throw new Error(`--minutes is "${text}"; expected a number above 0`)
+    throw new Error(`--${name} is "${text}"; expected a number above 0`)
   return minutes
 }

@@ -6,6 +6,7 @@
 import { type Options, readOptions, USAGE } from './command-line.ts'
 import { huntAllMutants } from './hunts.ts'
 import { runnerOf } from './runners.ts'
+import { search } from './search.ts'
 import { runSeeds } from './seeds.ts'
 import { saveScenario, shrinkTo } from './shrinking.ts'
 
@@ -26,6 +27,7 @@ async function main(args: string[]): Promise<number> {
   const bug = options.scenario?.content.mutant
   if (bug !== undefined && options.mutant === undefined)
     console.log(`running without the scenario's known bug; pass --mutant ${bug} to inject it`)
+  if (options.searchMinutes !== undefined) return (await search(options, options.searchMinutes)) ? 0 : 1
   if (options.mutants) return (await huntAllMutants(options)) ? 0 : 1
   if (options.saveScenario !== undefined) return saveScenario(options, options.saveScenario)
   if (options.shrink !== undefined) return shrinkTo(options, options.shrink)

@@ -45,7 +45,7 @@ export async function runSeeds(
       const hasFailedBefore = sums.failed.length > 0
       sums.add(result, faults.length > 0)
       for (const failure of failures) sums.failures.push({ ...failure, seed, mix: runner.mixOf(seed) })
-      const replay = `npm run sim -- --seed ${seed}${runner.options}`
+      const replay = replayCommand(seed, runner)
       if (!hasFailedBefore && result.recording !== undefined)
         shown = { result, recording: result.recording, faults, replay }
       if (faults.length > 0) printSeedFailure(result, faults, replay, runner.canShrink)
@@ -176,7 +176,11 @@ function formatSummary({
   ].join('\n')
 }
 
-function printSeedFailure(
+export function replayCommand(seed: number, runner: SeedRunner): string {
+  return `npm run sim -- --seed ${seed}${runner.options}`
+}
+
+export function printSeedFailure(
   result: SeedResult,
   faults: readonly string[],
   replay: string,
