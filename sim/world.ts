@@ -59,6 +59,8 @@ const START_TIMES = [
   '2025-12-31T23:57:00Z',
 ]
 
+/** The fault phase continues for at most this long, until every enabled fault has taken effect. */
+const EXTENSION_MS_MAX = 600_000
 const RECOVERY_PHASE_MS = 90_000
 const DRAIN_TIMEOUT_MS = 900_000
 /** A simulation with fewer attempts per virtual minute is inconclusive. */
@@ -154,6 +156,8 @@ class StandaloneWorld implements World {
   }
 
   tooLittleWork(): string | undefined {
+    const [missing] = this.#faults.missing
+    if (missing !== undefined) return `the fault ${missing} did not take effect`
     const { attempts = 0 } = this.#history.counters
     const { minutes } = this.#options
     return attempts < minutes * ATTEMPTS_A_MINUTE_MIN
@@ -168,15 +172,18 @@ class StandaloneWorld implements World {
   async run(): Promise<void> {
     const { minutes, mix } = this.#options
     const names = MIXES[mix] ?? []
-    const enabled = FAULTS.filter(
-      fault => names.includes(fault.name) && (mix !== 'all' || this.#setupRandom.float() < 0.5),
-    )
+    const ofMix = FAULTS.filter(fault => names.includes(fault.name))
+    const drawn = ofMix.filter(() => mix !== 'all' || this.#setupRandom.float() < 0.5)
+    const enabled = drawn.length > 0 ? drawn : ofMix
     this.#trace.note(`faults: ${enabled.map(fault => fault.name).join(' ')}`)
     this.#node.start()
     await this.#runUntilOrThrow('the first start', () => this.#node.isReady, 60_000)
     this.#workload.start()
-    this.#faults.start(enabled, 0.5 + this.#setupRandom.float() * 2)
+    this.#faults.start(enabled, 0.5 + this.#setupRandom.float() * 2, minutes * 60_000)
     if (await this.#clock.runUntil(() => this.#node.hasDiedUnexpectedly, minutes * 60_000)) return
+    const isOver = (): boolean => this.#node.hasDiedUnexpectedly || this.#faults.missing.size === 0
+    await this.#clock.runUntil(isOver, EXTENSION_MS_MAX)
+    if (this.#node.hasDiedUnexpectedly) return
     await this.#heal()
     if (this.#node.hasDiedUnexpectedly) return
     await this.#recordFinalTasksAndStatus()

@@ -13,7 +13,8 @@ const FLUSH_WAIT_MS_MAX = 4000
 export const crashInFlush: Fault = {
   name: 'crash-in-spill',
   meanMs: 12_000,
-  inject({ disk, node, random, clock }) {
+  hitCounter: 'flushes interrupted',
+  inject({ history, disk, node, random, clock }) {
     if (Object.hasOwn(disk, 'carryOut')) return undefined // The previous hook is still installed.
     const { carryOut } = disk
     const end = (): void => {
@@ -23,6 +24,7 @@ export const crashInFlush: Fault = {
       const failed = carryOut.apply(disk, args)
       if (failed === undefined && isIndexFlush(...args)) {
         end()
+        history.count('flushes interrupted')
         const powerCut = random.float() < 0.5
         clock.defer(() => node.crash({ powerCut }))
       }

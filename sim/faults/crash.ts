@@ -7,8 +7,9 @@ export const crash: Fault = {
   name: 'crash',
   meanMs: 25_000,
   inject({ node, random }) {
+    if (!node.isUp) return undefined
     const powerCut = random.float() < 0.7
     node.crash({ powerCut, tear: random.float() < 0.3 ? SimulatedNode.allowsTornWrite : false })
-    return undefined
+    return { lastsMs: 0, end: () => {} }
   },
 }

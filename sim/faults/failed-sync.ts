@@ -5,6 +5,7 @@ import type { Fault } from './fault.ts'
 export const failedSync: Fault = {
   name: 'failed-sync',
   meanMs: 90_000,
+  hitCounter: 'died: fsync failed',
   inject({ disk, node, history, trace, random }) {
     if (!node.isUp || disk.isFull) return undefined
     const over = history.beginFault('failed-sync')

@@ -24,6 +24,8 @@ export interface Fault {
   readonly name: string
   /** Mean time between two injections of the fault. */
   readonly meanMs: number
-  /** Injects the fault. A lasting fault returns its maximum duration and a function that ends it. */
+  /** For a fault that can miss a running node, the name of the counter that proves a hit. */
+  readonly hitCounter?: string
+  /** Injects the fault. Returns its duration and a function that ends it, or undefined if it is not possible now. */
   inject(context: FaultContext): { readonly lastsMs: number; readonly end: () => void } | undefined
 }

@@ -150,6 +150,11 @@ export class EngineNode implements MeshNode, TaskNode {
     return this.#engine?.mesh?.membership
   }
 
+  /** The engine's task store, once it has been replayed. */
+  get taskStore(): Engine['storage']['store'] | undefined {
+    return this.#engine?.mesh === undefined ? undefined : this.#engine.storage.store
+  }
+
   get hasQuarantinedRuns(): boolean {
     return this.isUp && this.#engine?.execution.recovery.quarantine.isEmpty === false
   }
@@ -495,6 +500,7 @@ export class EngineNode implements MeshNode, TaskNode {
     const { clock, history } = this.#ports
     if (this.#mayFailSync && isCarillonError(error, 'STORE_FAILED')) {
       this.#mayFailSync = false
+      history.count('syncs failed')
       return this.#terminateProcess('died of a failed sync', false)
     }
     if (this.#bitFlipState !== 'no' && isCarillonError(error, 'STORE_CORRUPT'))

@@ -88,6 +88,8 @@ export class MeshHistory extends SimulationHistory {
   }[] = []
   /** The differences between a node's task counts and a full scan. */
   readonly wrongCounts: { readonly at: number; readonly node: number; readonly text: string }[] = []
+  /** The strict changes that a node published without a Raft commit. */
+  readonly uncommittedChanges: { readonly at: number; readonly node: number; readonly text: string }[] = []
   readonly rejections: RejectionReport[] = []
   /** Every time that a node's failure detector suspected a member of being dead, or learned of such a suspicion. */
   readonly suspicions: { readonly at: number; readonly node: number; readonly about: StoreId }[] = []

@@ -16,7 +16,7 @@ export const SPECIAL_MIXES: readonly string[] = [BACKLOG_MIX, DECISIONS_MIX, MIS
 
 export interface Mix {
   readonly faults: readonly string[]
-  /** Whether each seed enables only a random subset of the faults. */
+  /** Whether each seed enables only a random subset of the faults. Such a mix must include `halves` or `isolate`. */
   readonly usesRandomSubset?: boolean
   /** Whether to omit faults that would justify declaring a running node dead. */
   readonly isGentle?: boolean

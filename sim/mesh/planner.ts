@@ -1,20 +1,16 @@
 /**
  * Plans a mesh simulation before it starts: the mix, mesh size, replica count, bootstrap mode, latencies and fault
  * schedule. The plan is plain data that depends only on the seed, mix, minutes and nodes.
- *
- * The faults stay within what the design tolerates. A node has one disabling fault at a time. A majority of the
- * original members keep their disks. In a gentle mix, no node is partitioned from a majority. With tasks, a further
- * member is removed only after acknowledged changes have had time to reach all replicas, so no data loss is acceptable.
  */
 
 import type { MeshOptions } from '../../src/engine/mesh/mesh.ts'
 import type { Random } from '../../src/ports/random.ts'
 import { quorumOf, type TimingProfile } from '../../src/protocols/membership/timings.ts'
-import { LAN, type LinkConditions, WAN } from '../network/link.ts'
+import { IDLE_TIMEOUT_MS, LAN, type LinkConditions, WAN } from '../network/link.ts'
 import { below, SeededRandom } from '../seeded-random.ts'
 import { type Capacities, drawCapacities } from './capacities.ts'
-import { type MeshFault, type PlannedFault, randomPermutation } from './faults/fault.ts'
-import { getMeshFault } from './faults/index.ts'
+import { drawFaults, effectiveMsMin, SOAK_MINUTES, scheduleFaults } from './fault-schedule.ts'
+import { type PlannedFault, randomPermutation } from './faults/fault.ts'
 import {
   ANY_MIX,
   BACKLOG_MIX,
@@ -33,7 +29,7 @@ interface PlanOptions {
   readonly seed: number
   /** The name of a mix, or {@link ANY_MIX} or {@link BACKLOG_MIX} to let the seed choose. */
   readonly mix: string
-  /** Virtual minutes with faults. */
+  /** Virtual minutes with faults. The plan takes longer if its promised faults need more time. */
   readonly minutes: number
   /** The mesh size. By default, the seed chooses 3 to 20. */
   readonly nodes?: number | undefined
@@ -63,6 +59,10 @@ export interface MeshPlan {
   readonly profile: TimingProfile
   readonly conditions: LinkConditions
   readonly faults: readonly string[]
+  /** The faults that must take effect. Otherwise, the simulation is inconclusive. */
+  readonly promisedFaults?: readonly string[] | undefined
+  /** The length of the fault phase, if the promised faults need more than the requested minutes. */
+  readonly extendedMinutes?: number | undefined
   /** Whether faults must leave every running node connected to a majority. */
   readonly isGentle: boolean
   /** The planned faults, sorted by start time. */
@@ -87,18 +87,6 @@ export interface MeshPlan {
 const SPARE_NODES_MAX = 6
 /** A chunk size that fits only a few members, to test chunking in small meshes. A real frame fits hundreds. */
 const SMALL_CHUNK_BYTES = 400
-/** Faults that block some links. Two of them together may leave a node without a majority. */
-const LINK_BLOCKING_FAULTS = ['one-way', 'flip-flop', 'clog']
-/**
- * From this mesh size, two disconnected nodes can check each other's liveness through three relays, which is enough
- * even at maximum packet loss. In smaller meshes, plans that must keep all nodes healthy never combine blocked links
- * with packet loss.
- */
-const RELAY_SAFE_MESH_SIZE = 6
-/** Minimum gap between two disabling faults of one node. Without it, the node would rarely be up. */
-const FAULT_COOLDOWN_MS = 10_000
-/** Time after a fault within which every change reaches all replicas. */
-const REPLICATION_MS_MAX = 40_000
 /**
  * Maximum number of recurring tasks in daylight saving simulations. It is high, because each task has only a few
  * occurrences near the transition.
@@ -114,24 +102,11 @@ const LONG_RUN_CALL_GAPS_MS = [600, 2000, 4000]
 const HIGH_LOAD_CALL_GAPS_MS = [40, 60]
 const DECISION_CALL_GAPS_MS = [600]
 export const LONG_SIMULATION_MINUTES = 3
-/** Simulations of at least this length multiply the fault rate by `SOAK_FAULT_RATE`. */
-const SOAK_MINUTES = 60
-const SOAK_FAULT_RATE = 0.05
 const SOAK_CALL_GAPS_MS = [4000]
-/** Nodes that stay up in multi-hour simulations, because only a long-lived process can reveal a leak. */
-const LONG_LIVED_NODES = [0, 1]
-/**
- * With tasks, an unreachable member is declared gone after this time, so that ranges move even in short simulations.
- */
-export const GONE_AFTER_MS = 12_000
-/** Time within which a lost member is declared gone and its ranges are replicated elsewhere. */
-const REREPLICATION_MS = GONE_AFTER_MS + 15_000
-/** Faults that neither remove a member nor prevent replication. */
-const HARMLESS_FAULTS = [
-  ...['join', 'worker-loss', 'slow-disk', 'restart'],
-  ...['clock-step', 'clock-skew', 'clock-drift', 'old-zones'],
-]
 
+const SMALL_MESH_FRACTION = 0.9
+/** A relay takes over only after the direct connection has timed out. The `progress` checker then needs some calls. */
+const MISSING_LINK_MS_MIN = IDLE_TIMEOUT_MS + 15_000
 /** Fraction of the seeds with tasks that also run workflows. */
 const WORKFLOW_SEED_FRACTION = 0.5
 /**
@@ -153,13 +128,11 @@ export function planMesh(options: PlanOptions): MeshPlan {
   const mix = MESH_MIXES[name]
   if (mix === undefined) throw new Error(`there is no mix ${name}`)
   const random = new SeededRandom(`mesh plan ${options.seed}`)
-  const { nodesMin: least = 3, nodesMax: most = 20 } = mix
-  // Favour small meshes.
-  const bias = mix.hasTasks === true ? 6 : 2
-  const size = options.nodes ?? least + Math.floor(random.float() ** bias * (most - least + 1))
+  const size = options.nodes ?? drawSize(random, mix)
   const founding = mix.founding ?? (random.float() < 0.5 ? 'alone' : 'expect')
   const isWan = random.float() < 0.2
-  const faults = mix.faults.filter(() => !mix.usesRandomSubset || random.float() < 0.4)
+  const requestedMs = options.minutes * 60_000
+  const faults = drawFaults(random, mix, requestedMs)
   const own = new SeededRandom(`mesh tasks ${options.seed}`)
   // Each part of the plan has its own random generator, so that adding a random choice to one part does not change the
   // others.
@@ -171,13 +144,19 @@ export function planMesh(options: PlanOptions): MeshPlan {
     { length: faults.includes('join') ? 1 + below(own, SPARE_NODES_MAX) : 0 },
     (_, at) => size + at,
   )
-  const strikes = planFaults(random, faults.map(getMeshFault), {
-    size,
-    mix,
-    lastsMs: options.minutes * 60_000,
-    reserves,
-  })
   const profile = isWan ? 'wan' : isLocal ? 'local' : 'lan'
+  const pace = 0.6 + 1.4 * random.float()
+  const nodes = planNodes(random, size, founding)
+  const { strikes, promisedFaults, lastsMs } = scheduleFaults(faults, {
+    ...{ random, size, mix, profile, pace, reserves },
+    lastsMs: requestedMs,
+    startTimes: mix.isEarly === true ? nodes.map(({ startAtMs }) => startAtMs) : [],
+  })
+  const gapsMs = mix.isRush ? HIGH_LOAD_CALL_GAPS_MS : callGapChoices(options.minutes)
+  // An extended fault phase spreads out the calls, because calls cost the most CPU time.
+  const spreadGapsMs = gapsMs.map(gapMs =>
+    Math.min(Math.round((gapMs * lastsMs) / requestedMs), Math.max(...gapsMs)),
+  )
   const dstRandom = new SeededRandom(`mesh night ${options.seed}`)
   const night =
     mix.hasDstTransition === true || faults.includes('old-zones')
@@ -186,13 +165,15 @@ export function planMesh(options: PlanOptions): MeshPlan {
   const beforeMs = Math.floor(20_000 + dstRandom.float() * options.minutes * 60_000)
   return {
     mix: name,
-    nodes: [...planNodes(random, size, founding), ...reserves.map(() => SPARE_NODE_PLAN)],
+    nodes: [...nodes, ...reserves.map(() => SPARE_NODE_PLAN)],
     replicas,
     ...(mix.isKeptOnce === true ? { isKeptOnce: true } : {}),
     ...(options.partitions === undefined ? {} : { partitions: options.partitions }),
     profile,
     conditions: LINK_CONDITIONS_BY_PROFILE[profile],
     faults,
+    promisedFaults,
+    extendedMinutes: lastsMs > requestedMs ? lastsMs / 60_000 : undefined,
     isGentle: mix.isGentle === true,
     strikes,
     isEarly: mix.isEarly === true,
@@ -204,12 +185,7 @@ export function planMesh(options: PlanOptions): MeshPlan {
     tasks:
       mix.hasTasks === true
         ? {
-            ...planTasks(
-              own,
-              mix.isRush ? HIGH_LOAD_CALL_GAPS_MS : callGapChoices(options.minutes),
-              night,
-              mix.hasBadHandlers,
-            ),
+            ...planTasks(own, spreadGapsMs, night, mix.hasBadHandlers),
             ...(new SeededRandom(`mesh steps ${options.seed}`).float() < WORKFLOW_SEED_FRACTION
               ? { hasSteps: true, hasSagas: true }
               : {}),
@@ -254,7 +230,7 @@ function planDecisions(options: PlanOptions): MeshPlan {
   }
   return {
     ...plan,
-    ...(hasOneSplit ? { faults: [split.fault], strikes: [split] } : {}),
+    ...(hasOneSplit && size > 1 ? onlyFault(split, effectiveMsMin(split.fault, plan.profile), minutes) : {}),
     mix: hasOneSplit ? DECISIONS_MIX : `${DECISIONS_MIX} with ${plan.mix}`,
     isRush: false,
     tasks: {
@@ -282,7 +258,32 @@ function planMissingLink(options: PlanOptions): MeshPlan {
     atMs: 0.1 * random.float() * minutes * 60_000,
     lastsMs: 0.8 * minutes * 60_000,
   }
-  return { ...plan, mix: MISSING_LINK_MIX, faults: [strike.fault], strikes: size < 3 ? [] : [strike] }
+  if (size < 3) return { ...plan, mix: MISSING_LINK_MIX, faults: [], promisedFaults: [], strikes: [] }
+  const leastMs = Math.max(MISSING_LINK_MS_MIN, effectiveMsMin(strike.fault, plan.profile))
+  return { ...plan, mix: MISSING_LINK_MIX, ...onlyFault(strike, leastMs, minutes) }
+}
+
+/** Plans a fault phase with a single fault, which lasts at least `leastMs`. */
+function onlyFault(
+  strike: PlannedFault,
+  leastMs: number,
+  minutes: number,
+): Pick<MeshPlan, 'faults' | 'promisedFaults' | 'strikes' | 'extendedMinutes'> {
+  const neededMinutes = Math.ceil((strike.atMs + leastMs) / 1000) / 60
+  return {
+    faults: [strike.fault],
+    promisedFaults: [strike.fault],
+    strikes: [{ ...strike, lastsMs: Math.max(strike.lastsMs, leastMs) }],
+    extendedMinutes: neededMinutes > minutes ? neededMinutes : undefined,
+  }
+}
+
+/** Mostly picks one of the mix's three smallest sizes. A larger mesh costs more, and a fault hits fewer of its tasks. */
+function drawSize(random: Random, { nodesMin = 3, nodesMax = 20, hasTasks }: Mix): number {
+  const largeMin = nodesMin + 3
+  if (nodesMax < largeMin || random.float() < SMALL_MESH_FRACTION)
+    return nodesMin + Math.floor(random.float() ** 2 * 3)
+  return largeMin + Math.floor(random.float() ** (hasTasks === true ? 4 : 1) * (nodesMax - largeMin + 1))
 }
 
 /** Briefly describes a plan's mix and topology. */
@@ -343,74 +344,5 @@ function planNodes(random: Random, size: number, founding: 'alone' | 'expect' | 
       isFounder,
       zone: ['', 'a', 'b', 'c'][below(random, 4)] as string,
     }
-  })
-}
-
-interface FaultPlanOptions {
-  readonly size: number
-  readonly mix: Mix
-  readonly lastsMs: number
-  readonly reserves: readonly number[]
-}
-
-function planFaults(
-  random: Random,
-  faults: readonly MeshFault[],
-  { size, mix, lastsMs, reserves }: FaultPlanOptions,
-): PlannedFault[] {
-  const isGentle = mix.isGentle === true
-  const hasTasks = mix.hasTasks === true
-  const lastsHours = lastsMs >= SOAK_MINUTES * 60_000
-  const pace = (0.6 + 1.4 * random.float()) * (lastsHours ? SOAK_FAULT_RATE : 1)
-  const instants = faults.flatMap(fault => {
-    const found: { fault: MeshFault; atMs: number }[] = []
-    const next = (): number => (-Math.log(1 - random.float()) * fault.meanMs) / pace
-    for (let atMs = next(); atMs < lastsMs; atMs += next()) found.push({ fault, atMs })
-    return found
-  })
-  instants.sort((a, b) => a.atMs - b.atMs)
-  const strikes: PlannedFault[] = []
-  let removalsLeft = Math.ceil(size / 2) - 1
-  for (const { fault, atMs } of instants) {
-    if (fault.removesMember === true && removalsLeft === 0) continue
-    const shape = fault.plan({ random, size, isGentle, hasTasks, reserves })
-    if (shape === undefined) continue
-    if (lastsHours && fault.disablesNodes && LONG_LIVED_NODES.some(node => shape.nodes.includes(node)))
-      continue
-    const strike = { fault: fault.name, atMs, ...shape }
-    if (strikes.some(other => faultsConflict(strike, other, isGentle, size))) continue
-    if (hasTasks && risksDataLoss(strike, strikes)) continue
-    if (fault.removesMember === true) removalsLeft--
-    strikes.push(strike)
-  }
-  return strikes
-}
-
-/** Whether the later fault conflicts with the earlier one and must be dropped. */
-function faultsConflict(
-  later: PlannedFault,
-  earlier: PlannedFault,
-  isGentle: boolean,
-  size: number,
-): boolean {
-  const overlaps = later.atMs < earlier.atMs + earlier.lastsMs
-  if (overlaps && later.fault === earlier.fault && !getMeshFault(later.fault).disablesNodes) return true
-  const worst = size < RELAY_SAFE_MESH_SIZE ? [...LINK_BLOCKING_FAULTS, 'loss'] : LINK_BLOCKING_FAULTS
-  if (overlaps && isGentle && worst.includes(later.fault) && worst.includes(earlier.fault)) return true
-  if (!getMeshFault(later.fault).disablesNodes || !getMeshFault(earlier.fault).disablesNodes) return false
-  const isClose = later.atMs < earlier.atMs + earlier.lastsMs + FAULT_COOLDOWN_MS
-  return isClose && later.nodes.some(node => earlier.nodes.includes(node))
-}
-
-/**
- * Whether the fault would remove another member before replication has recovered. The first removal is always safe,
- * because acknowledged changes have at least two replicas.
- */
-function risksDataLoss(later: PlannedFault, earlier: readonly PlannedFault[]): boolean {
-  const renews = ({ fault }: PlannedFault): boolean => getMeshFault(fault).removesMember === true
-  if (!renews(later) || !earlier.some(renews)) return false
-  return earlier.some(other => {
-    if (HARMLESS_FAULTS.includes(other.fault)) return false
-    return later.atMs < other.atMs + other.lastsMs + (renews(other) ? REREPLICATION_MS : REPLICATION_MS_MAX)
   })
 }

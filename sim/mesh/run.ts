@@ -34,7 +34,7 @@ export async function runPlan(
   options: Omit<MeshRunOptions, 'mix' | 'nodes' | 'partitions'>,
 ): Promise<MeshResult> {
   const random = new RandomStreams(`mesh ${options.seed}`)
-  const { wallMs } = plan
+  const { wallMs, extendedMinutes: minutes = options.minutes } = plan
   const clock = new VirtualClock({
     monotonicMs: Math.floor(random.float() * 1e6),
     loopEvery: EVENTS_PER_YIELD,
@@ -46,14 +46,14 @@ export async function runPlan(
     const world = new MeshWorld(plan, { clock, trace, history, random, storeHook })
     return {
       run: () =>
-        world.run(options.minutes * 60_000).finally(() => {
+        world.run(minutes * 60_000).finally(() => {
           if (options.keepsCalls === true) calls = world.calls
         }),
       runCheckers: fail => {
         for (const { name, check } of meshCheckers(world.falseAlarmWindowMs))
           check(history, plan, (text, kind) => fail(name, text, kind))
       },
-      tooLittleWork: () => tooLittleWork(plan, history, options.minutes),
+      tooLittleWork: () => tooLittleWork(plan, history, minutes),
       recording: () => recordMesh(history, plan, trace.notes),
     }
   })

@@ -199,7 +199,7 @@ export function scenarioOf(
   return {
     about,
     seed,
-    minutes,
+    minutes: plan.extendedMinutes ?? minutes,
     nodes: nodes.map(({ startAtMs, expect, isFounder, zone, isReserve }) => ({
       ...(isReserve === true ? { isReserve } : {}),
       ...(Number.isFinite(startAtMs) && startAtMs > 0 ? { startAtMs } : {}),

@@ -3,8 +3,11 @@
  * would count as a pass.
  */
 
+import { wasNodeRunning } from './checkers/fault-queries.ts'
 import { HOURLY_SAMPLES_MIN, longLivedProcesses } from './checkers/hourly-growth.ts'
-import type { MeshHistory } from './history.ts'
+import { effectiveMsMin } from './fault-schedule.ts'
+import { getMeshFault } from './faults/index.ts'
+import type { InjectedFault, MeshHistory } from './history.ts'
 import { LONG_SIMULATION_MINUTES, type MeshPlan } from './planner.ts'
 
 /**
@@ -28,6 +31,10 @@ export function tooLittleWork(plan: MeshPlan, history: MeshHistory, minutes: num
   const started = new Set(history.starts.map(({ node }) => node)).size
   const wanted = plan.nodes.filter(({ isReserve }) => isReserve !== true).length
   if (started < wanted) return `${started} of ${wanted} nodes started`
+  const missing = plan.promisedFaults?.find(
+    name => !history.injectedFaults.some(each => each.fault === name && tookEffect(each, plan, history)),
+  )
+  if (missing !== undefined) return `the fault ${missing} did not take effect`
   if (plan.tasks === undefined) return undefined
   const calls = counters['acknowledged calls'] ?? 0
   // The minimum rates do not apply to an explicit list of calls.
@@ -40,6 +47,21 @@ export function tooLittleWork(plan: MeshPlan, history: MeshHistory, minutes: num
   if (minutes >= HOURLY_SAMPLES_MIN * 60 && longLivedProcesses(history.tasks?.hours ?? []).size === 0)
     return `no process lived for ${HOURLY_SAMPLES_MIN} hours`
   return undefined
+}
+
+/** Whether the fault lasted long enough, and acted on a running node on each of its sides. */
+function tookEffect(
+  { fault, nodes, others, from, to }: InjectedFault,
+  plan: MeshPlan,
+  history: MeshHistory,
+): boolean {
+  const { hitCounter } = getMeshFault(fault)
+  if (hitCounter !== undefined) return history.counters[hitCounter] !== undefined
+  if (fault === 'join') return nodes.some(node => wasNodeRunning(history, node, from, to))
+  const until = from + effectiveMsMin(fault, plan.profile)
+  const wasRunning = (node: number): boolean =>
+    [from, until].every(at => wasNodeRunning(history, node, at, at))
+  return to >= Math.floor(until) && [nodes, others].every(side => side.length === 0 || side.some(wasRunning))
 }
 
 function minimumWorkFactor(minutes: number): number {

@@ -13,14 +13,16 @@ import type { StoreHook } from '../process.ts'
 import type { SeededRandom } from '../seeded-random.ts'
 import type { Trace } from '../trace.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
+import { watchCommits } from './commit-watch.ts'
 import { EngineNode } from './engine-node.ts'
+import { GONE_AFTER_MS } from './fault-schedule.ts'
 import type { MeshFaultContext, PlannedFault } from './faults/fault.ts'
 import { getMeshFault } from './faults/index.ts'
 import type { MeshHistory } from './history.ts'
 import { runHours } from './hours.ts'
 import type { MeshNode } from './node.ts'
 import { NodeStates } from './node-states.ts'
-import { describeTopology, GONE_AFTER_MS, type MeshPlan, type NodePlan } from './planner.ts'
+import { describeTopology, type MeshPlan, type NodePlan } from './planner.ts'
 import { MeshWorkloads } from './tasks/mesh-tasks.ts'
 import type { PlannedCall } from './tasks/planned-calls.ts'
 import { TaskHistory } from './tasks/task-history.ts'
@@ -149,7 +151,12 @@ export class MeshWorld {
     return this.#workloads?.calls ?? []
   }
 
-  async run(faultsMs: number): Promise<void> {
+  run(faultsMs: number): Promise<void> {
+    const stopWatching = watchCommits(this.#nodes, this.#ports.history)
+    return this.#runPhases(faultsMs).finally(stopWatching)
+  }
+
+  async #runPhases(faultsMs: number): Promise<void> {
     const { clock, trace, history } = this.#ports
     const { nodes, strikes, isEarly } = this.#plan
     const startedAt = clock.monotonic()

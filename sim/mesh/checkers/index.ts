@@ -7,6 +7,7 @@ import { bootCounterChecker } from './boots.ts'
 import { singleBootstrapChecker } from './bootstrap.ts'
 import { cancelChecker } from './cancel.ts'
 import type { MeshChecker } from './checker.ts'
+import { commitsChecker } from './commits.ts'
 import { convergenceChecker } from './convergence.ts'
 import { countsChecker } from './counts.ts'
 import { coalescingChecker, deadlineChecker, existenceChecker, finalStateChecker } from './decisions.ts'
@@ -62,6 +63,7 @@ export const TASK_CHECKERS: readonly MeshChecker[] = [
   backfill,
   dependencyChecker,
   periodChecker,
+  commitsChecker,
   countsChecker,
   resourceLeakChecker,
 ]

@@ -12,6 +12,7 @@ export const bitFlip: MeshFault = {
   meanMs: 60_000,
   disablesNodes: true,
   removesMember: true,
+  hitCounter: 'bits flipped',
   plan: ({ random, size }) => ({
     nodes: [below(random, size)],
     lastsMs: randomDuration(random, 500, 20_000),

@@ -7,6 +7,7 @@ export const failedSync: MeshFault = {
   name: 'failed-sync',
   meanMs: 60_000,
   disablesNodes: true,
+  hitCounter: 'syncs failed',
   plan: ({ random, size }) => ({
     nodes: [below(random, size)],
     lastsMs: randomDuration(random, 2000, 20_000),

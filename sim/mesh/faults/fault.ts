@@ -70,6 +70,8 @@ export interface MeshFault {
    * Whether the fault permanently removes a member's data or identity. The planner limits the number of such faults.
    */
   readonly removesMember?: boolean
+  /** For a fault that can miss a running node, the name of the counter that proves a hit. */
+  readonly hitCounter?: string
   /** Plans one injection. Returns undefined if the fault does not apply to this mesh. */
   plan(context: PlanContext): FaultParameters | undefined
   /** Injects the fault. Returns a function that ends it. */

@@ -1,8 +1,9 @@
 import { describe, expect, test } from 'vitest'
 import { offsetOf } from '../../../sim/checkers/calendar.ts'
+import { FULL_PARTITIONS, GONE_AFTER_MS } from '../../../sim/mesh/fault-schedule.ts'
 import { getMeshFault } from '../../../sim/mesh/faults/index.ts'
-import { ANY_MIX, drawMix, MESH_MIXES, TASK_MIXES } from '../../../sim/mesh/mixes.ts'
-import { GONE_AFTER_MS, type MeshPlan, planMesh } from '../../../sim/mesh/planner.ts'
+import { ANY_MIX, drawMix, MESH_MIXES, SPECIAL_MIXES, TASK_MIXES } from '../../../sim/mesh/mixes.ts'
+import { type MeshPlan, planMesh } from '../../../sim/mesh/planner.ts'
 import { DST_TRANSITIONS } from '../../../sim/mesh/tasks/dst-schedules.ts'
 
 const MIXES = Object.keys(MESH_MIXES)
@@ -26,8 +27,12 @@ test('plans are deterministic and differ between seeds', () => {
   expect(new Set(plans('all').map(plan => JSON.stringify(plan))).size).toBe(SEEDS.length)
 })
 
-test('the mesh size is random from 3 to 20 unless specified', () => {
-  const sizes = SEEDS.map(seed => planMesh({ seed, mix: 'all', minutes: 1 }).nodes.length)
+test('the mesh size is mostly 3 to 5, and at most 20, unless specified', () => {
+  const sizes = Array.from(
+    { length: 300 },
+    (_, seed) => planMesh({ seed, mix: 'calm', minutes: 1 }).nodes.length,
+  )
+  expect(sizes.filter(size => size <= 5).length).toBeGreaterThan(0.85 * sizes.length)
   expect(Math.min(...sizes)).toBe(3)
   expect(Math.max(...sizes)).toBeGreaterThan(15)
   expect(Math.max(...sizes)).toBeLessThanOrEqual(20)
@@ -60,15 +65,46 @@ test('each plan uses a subset of the faults, and every fault occurs in some plan
   expect(drawn.every(faults => faults.length < 13)).toBe(true)
 })
 
+test.each([...MIXES, ...SPECIAL_MIXES])(
+  'even a short plan of the mix %s has the faults of that mix',
+  name => {
+    for (const minutes of [0.05, 1]) {
+      for (const plan of plans(name, minutes, FEW)) {
+        const { faults, promisedFaults = [], strikes, extendedMinutes = minutes } = plan
+        const mix = MESH_MIXES[plan.mix]
+        if (mix !== undefined && !mix.usesRandomSubset) expect(faults).toEqual(mix.faults)
+        else expect(promisedFaults).not.toEqual([])
+        const size = plan.nodes.filter(({ isReserve }) => isReserve !== true).length
+        const possible = faults.filter(fault => size >= sizeNeededBy(fault))
+        const isRemoval = (fault: string): boolean => getMeshFault(fault).removesMember === true
+        expect(possible.filter(fault => !isRemoval(fault) && !promisedFaults.includes(fault))).toEqual([])
+        expect(promisedFaults.some(isRemoval)).toBe(possible.some(isRemoval))
+        const isPartition = (fault: string): boolean => FULL_PARTITIONS.includes(fault)
+        expect(promisedFaults.some(isPartition)).toBe((mix?.faults ?? faults).some(isPartition))
+        const complete = strikes.filter(({ fault, atMs, lastsMs }) => {
+          const leastMs = isPartition(fault) ? (plan.profile === 'wan' ? 30_000 : 10_000) : 1
+          return Math.min(lastsMs, extendedMinutes * 60_000 - atMs) >= leastMs
+        })
+        expect(promisedFaults.filter(each => !complete.some(({ fault }) => fault === each))).toEqual([])
+      }
+    }
+  },
+)
+
+function sizeNeededBy(fault: string): number {
+  const sizes: Record<string, number> = { leave: 6, replace: 4, 'mass-crash': 4, bridge: 3, swizzle: 3 }
+  return sizes[fault] ?? (getMeshFault(fault).removesMember === true ? 3 : 2)
+}
+
 describe.each(MIXES)('in plans for the mix %s', mix => {
   test('injected faults are sorted and use valid kinds, nodes and times', () => {
     let count = 0
-    for (const { nodes, faults, strikes } of plans(mix, 5, FEW)) {
+    for (const { nodes, faults, strikes, extendedMinutes = 5 } of plans(mix, 5, FEW)) {
       count += strikes.length
       expect(strikes).toEqual(strikes.toSorted((a, b) => a.atMs - b.atMs))
       for (const strike of strikes) {
         expect(faults).toContain(strike.fault)
-        expect(strike.atMs >= 0 && strike.atMs < 5 * 60_000 && strike.lastsMs > 0).toBe(true)
+        expect(strike.atMs >= 0 && strike.atMs < extendedMinutes * 60_000 && strike.lastsMs > 0).toBe(true)
         const struck = [...strike.nodes, ...(strike.others ?? [])]
         expect(new Set(struck).size).toBe(struck.length)
         expect(struck.every(node => node >= 0 && node < nodes.length)).toBe(true)

@@ -38,7 +38,9 @@ describe('a saved and reloaded plan', () => {
     for (let seed = 0; seed < 3; seed++) {
       const plan = planMesh({ seed, mix, minutes: 2 })
       const faults = [...new Set(plan.strikes.map(({ fault }) => fault))]
-      const expected = { ...plan, mix: 'scenario', isGentle: false, faults }
+      const { promisedFaults: _, extendedMinutes = 2, ...saved } = plan
+      expect(scenarioOf(plan, { about: '', seed, minutes: 2 }).minutes).toBe(extendedMinutes)
+      const expected = { ...saved, mix: 'scenario', isGentle: false, faults }
       expect(through(plan, seed, 2)).toEqual(expected)
     }
   })
@@ -47,7 +49,8 @@ describe('a saved and reloaded plan', () => {
     const run = { seed: 3, minutes: 0.2 }
     const plan = planMesh({ ...run, mix: 'task-crash', nodes: 3 })
     const { hash } = await runMesh({ ...run, mix: 'task-crash', nodes: 3 })
-    expect((await runPlan(through(plan, run.seed, run.minutes), run)).hash).toBe(hash)
+    const { minutes } = scenarioOf(plan, { ...run, about: '' })
+    expect((await runPlan(through(plan, run.seed, run.minutes), { ...run, minutes })).hash).toBe(hash)
   })
 
   test('has one line per node, fault and call', () => {

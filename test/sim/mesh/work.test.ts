@@ -50,6 +50,27 @@ describe('a simulation', () => {
     expect(tooLittleWork(PLAN, history, 0.9)).toBeUndefined()
   })
 
+  test('fails if a promised partition was missing, was too short, or cut off only a dead node', () => {
+    const plan: MeshPlan = { ...PLAN, profile: 'lan', promisedFaults: ['crash', 'halves'] }
+    const report = 'the fault halves did not take effect'
+    expect(tooLittleWork(plan, history, 1)).toBe(report)
+    const partition = { fault: 'halves', from: 1000, to: 10_000, nodes: [0], others: [1, 2] }
+    history.injectedFaults.push(partition)
+    expect(tooLittleWork(plan, history, 1)).toBe(report)
+    partition.to = 11_000
+    expect(tooLittleWork(plan, history, 1)).toBeUndefined()
+    history.ends.push({ at: 2000, node: 0 })
+    expect(tooLittleWork(plan, history, 1)).toBe(report)
+  })
+
+  test('fails if a promised sync failure hit no sync', () => {
+    const plan = { ...PLAN, promisedFaults: ['failed-sync'] }
+    history.injectedFaults.push({ fault: 'failed-sync', from: 1, to: 5000, nodes: [0], others: [] })
+    expect(tooLittleWork(plan, history, 1)).toBe('the fault failed-sync did not take effect')
+    history.count('syncs failed')
+    expect(tooLittleWork(plan, history, 1)).toBeUndefined()
+  })
+
   test('fails if a non-reserve node never started', () => {
     history.starts.pop()
     expect(tooLittleWork(PLAN, history, 1)).toBe('2 of 3 nodes started')

@@ -117,7 +117,7 @@ test('a disk rollback is detected', async () => {
 test('four nodes bootstrap two meshes only if each partitioned pair has the expected size', async () => {
   const crowd = planMesh({ seed: 1, mix: 'crowd', minutes: 2, nodes: 4 })
   const cut = { fault: 'halves', atMs: 0, lastsMs: 60_000, nodes: [0, 1], others: [2, 3] }
-  const plan = { ...crowd, profile: 'lan' as const, faults: ['halves'], strikes: [cut] }
+  const plan = { ...crowd, profile: 'lan' as const, promisedFaults: [], strikes: [cut] }
   const nodes = plan.nodes.map(node => ({ ...node, expect: 2 }))
   const { faults } = await runPlan({ ...plan, nodes }, { seed: 1, minutes: 2 })
   expect(faults.some(fault => fault.startsWith('founding: '))).toBe(true)
