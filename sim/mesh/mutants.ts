@@ -46,11 +46,6 @@ import {
   UNCONFIRMED_FREEZE_MUTANT,
 } from './timing/timing-mutants.ts'
 
-interface MeshMutant extends Mutant {
-  /** Whether a one-node mesh is enough to expose the bug. */
-  readonly isLocal: boolean
-}
-
 /** Reuses a standalone mutant with a mesh mix, optionally under another name. */
 function fromStandalone(name: string, mix: string, as = name): Mutant {
   const mutant = [...STORAGE_MUTANTS, ...ENGINE_MUTANTS].find(each => each.name === name)
@@ -319,15 +314,15 @@ const MULTI_NODE_MUTANTS: readonly Mutant[] = [
   ),
 ]
 
-export const MESH_MUTANTS: readonly MeshMutant[] = [
-  ...SINGLE_NODE_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
-  ...WORKFLOW_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
-  ...FLOW_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
-  ...TIMING_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
-  ...PERIOD_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
-  { ...UNCOMMITTED_COMPLETION_MUTANT, isLocal: false },
-  { ...UNCONFIRMED_FREEZE_MUTANT, isLocal: false },
-  ...AUDIT_MUTANTS.map(mutant => ({ ...mutant, partitions: 'available' as const, isLocal: false })),
-  ...DECISION_MUTANTS.map(mutant => ({ ...mutant, isLocal: false })),
-  ...MULTI_NODE_MUTANTS.map(mutant => ({ ...mutant, isLocal: false })),
+export const MESH_MUTANTS: readonly Mutant[] = [
+  ...SINGLE_NODE_MUTANTS,
+  ...WORKFLOW_MUTANTS,
+  ...FLOW_MUTANTS,
+  ...TIMING_MUTANTS,
+  ...PERIOD_MUTANTS,
+  UNCOMMITTED_COMPLETION_MUTANT,
+  UNCONFIRMED_FREEZE_MUTANT,
+  ...AUDIT_MUTANTS.map(mutant => ({ ...mutant, partitions: 'available' as const })),
+  ...DECISION_MUTANTS,
+  ...MULTI_NODE_MUTANTS,
 ]

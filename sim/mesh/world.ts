@@ -198,8 +198,10 @@ export class MeshWorld {
   async #runFaults(lastsMs: number): Promise<void> {
     const { clock, history } = this.#ports
     const run = (ms: number): Promise<boolean> => clock.runUntil(() => history.faults.length > 0, ms)
-    // Skip hourly sampling for explicit calls, because they would continue during the idle periods.
-    const users = this.#plan.tasks?.calls === undefined ? this.#workloads : undefined
+    // Hourly sampling needs idle periods. Explicit calls leave them idle only if they all come at the start.
+    const calls = this.#plan.tasks?.calls
+    const canIdle = calls === undefined || (calls.length > 0 && calls.every(({ atMs }) => atMs < 60_000))
+    const users = canIdle ? this.#workloads : undefined
     const doneMs = users === undefined ? 0 : await runHours(lastsMs, run, users, this.#nodes, history)
     await run(lastsMs - doneMs)
   }

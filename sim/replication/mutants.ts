@@ -322,14 +322,18 @@ interface MutantResult {
 /** Runs seeds until a checker finds the bug. A seed that fails without it does not count. */
 export function hunt(mutant: ReplicationMutant, first: number, seeds: number): MutantResult {
   for (let i = 0; i < seeds; i++) {
-    const undo = mutant.apply?.()
-    let by: string | undefined
-    try {
-      by = runSeed(first + i, mutant.mix, mutant.flaws)[0]
-    } finally {
-      undo?.()
-    }
+    const [by] = runWithMutant(mutant, first + i)
     if (by !== undefined && runSeed(first + i, mutant.mix).length === 0) return { mutant, seeds: i + 1, by }
   }
   return { mutant, seeds, by: undefined }
+}
+
+/** Runs one seed of the mutant's mix with the bug, and returns the violations. */
+export function runWithMutant(mutant: ReplicationMutant, seed: number): string[] {
+  const undo = mutant.apply?.()
+  try {
+    return runSeed(seed, mutant.mix, mutant.flaws)
+  } finally {
+    undo?.()
+  }
 }

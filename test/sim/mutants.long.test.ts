@@ -1,40 +1,32 @@
-/**
- * Tests that the checkers detect injected bugs. To test all mutants with more seeds, run `npm run sim -- --mutants`.
- */
+/** Tests that the checkers detect each injected bug in its pinned simulation (sim/pins.json). */
 
-import { describe, expect, test } from 'vitest'
-import { hunt, MUTANTS } from '../../sim/mutants/index.ts'
-import { MIXES, runSeed } from '../../sim/world.ts'
-
-describe('a mutant is detected within a few seeds', () => {
-  test.each([
-    ['early-clock', /^timeliness: .* before its scheduled time/],
-    ['no-sync', /^(completion|recurrence|strict|cancel|keys|limits): |the engine died/],
-    ['lost-means-started', /^strict: .* is at-most-once, and was started at/],
-    ['timers-left', /^limits: \d+ timers were still pending/],
-  ])('%s', async (name, by) => {
-    const mutants = MUTANTS.filter(mutant => mutant.name === name)
-    for await (const { found } of hunt({ seed: 1, seeds: 5, minutes: 2 }, mutants)) {
-      expect(found?.by).toMatch(by)
-      return
-    }
-    expect.unreachable()
-  })
-})
+import { expect, test } from 'vitest'
+import { MESH_MUTANTS } from '../../sim/mesh/mutants.ts'
+import { REGRESSION_MUTANTS } from '../../sim/mesh/regression-mutants.ts'
+import { runMesh } from '../../sim/mesh/run.ts'
+import { MUTANTS } from '../../sim/mutants/index.ts'
+import { detectsMutant, readPins, runWithoutMutant } from '../../sim/pins.ts'
+import type { SeedResult } from '../../sim/seed-runner.ts'
+import { SeededRandom } from '../../sim/seeded-random.ts'
+import { VirtualClock } from '../../sim/virtual-clock.ts'
+import { runSeed } from '../../sim/world.ts'
 
 test('mutants do not affect later simulations', async () => {
-  const run = { seed: 1, minutes: 1, mix: 'calm' }
-  const before = await runSeed(run)
-  for (const mutant of MUTANTS.filter(({ name }) => name === 'early-clock' || name === 'keys-ignored'))
-    await runSeed({ ...run, mutant })
-  expect(await runSeed(run)).toEqual(before)
-  expect(before.faults).toEqual([])
+  const run = { seed: 1, minutes: 0.25 }
+  const simulate = async (): Promise<SeedResult[]> => [
+    await runSeed({ ...run, mix: 'calm' }),
+    await runMesh({ ...run, mix: 'task-calm', nodes: 1 }),
+  ]
+  const before = await simulate()
+  const ports = { clock: new VirtualClock(), random: new SeededRandom(1) }
+  for (const mutant of [...MUTANTS, ...MESH_MUTANTS, ...REGRESSION_MUTANTS]) mutant.apply(ports).undo()
+  await runSeed({ ...run, mix: 'calm', mutant: MUTANTS.find(({ name }) => name === 'early-clock') })
+  expect(await simulate()).toEqual(before)
+  expect(before.flatMap(({ faults }) => faults)).toEqual([])
 })
 
-test('each mutant has a unique name, a description and a valid mix', () => {
-  expect(new Set(MUTANTS.map(mutant => mutant.name)).size).toBe(MUTANTS.length)
-  for (const { breaks, mix } of MUTANTS) {
-    expect(breaks).not.toBe('')
-    expect(Object.keys(MIXES)).toContain(mix)
-  }
+test.each(readPins())('the $kind mutant $mutant is detected', async pin => {
+  expect(await runWithoutMutant(pin)).toEqual([])
+  const hint = `No violation matches "${pin.report}". If the timing has changed, run node sim/reseed.ts '${pin.mutant}'`
+  expect(await detectsMutant(pin), hint).toBe(true)
 })

@@ -2,8 +2,9 @@
 
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
-import { describe, expect, test } from 'vitest'
-import { runSeed } from '../../sim/world.ts'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
+import { crash } from '../../sim/faults/crash.ts'
+import { MIXES, runSeed } from '../../sim/world.ts'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 
@@ -55,6 +56,19 @@ describe('a seed', () => {
       hashes.add((await runSeed({ seed: 5, minutes, mix })).hash)
     expect(hashes.size).toBe(3)
   })
+})
+
+test.each(['crash', 'disk', 'clock', 'stall', 'spill'])('a short seed injects every fault of the mix %s', async mix => {
+  const { faults, counters } = await runSeed({ seed: 1, minutes: 0.05, mix })
+  expect(faults).toEqual([])
+  for (const name of MIXES[mix] ?? []) expect(counters[`fault ${name}`], name).toBeGreaterThan(0)
+})
+
+test('a seed is inconclusive if a fault of its mix never takes effect', async () => {
+  const inject = vi.spyOn(crash, 'inject').mockReturnValue(undefined)
+  onTestFinished(() => inject.mockRestore())
+  const { faults } = await runSeed({ seed: 1, minutes: 0.05, mix: 'crash' })
+  expect(faults).toEqual(['too little work: the fault crash did not take effect'])
 })
 
 describe('the command line', () => {

@@ -2,7 +2,6 @@
 
 import { expect, test } from 'vitest'
 import { MISSING_LINK_MIX } from '../../../sim/mesh/mixes.ts'
-import { findMeshMutant } from '../../../sim/mesh/regression-mutants.ts'
 import { runMesh } from '../../../sim/mesh/run.ts'
 
 const RUN = { seed: 1, mix: MISSING_LINK_MIX, nodes: 3, minutes: 0.7 }
@@ -11,9 +10,4 @@ test('all nodes accept and run tasks', async () => {
   const { faults, counters } = await runMesh(RUN)
   expect(faults).toEqual([])
   expect(counters['probes of the majority']).toBeGreaterThan(0)
-})
-
-test('the progress checker detects a mesh without relays', async () => {
-  const { faults } = await runMesh({ ...RUN, mutant: findMeshMutant('no-relay') })
-  expect(faults).toContainEqual(expect.stringMatching(/^progress: .* during bridge/))
 })

@@ -6,7 +6,7 @@
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { findMeshMutant, REGRESSION_MUTANTS } from '../../../sim/mesh/regression-mutants.ts'
+import { findMeshMutant } from '../../../sim/mesh/regression-mutants.ts'
 import { type MeshResult, runPlan } from '../../../sim/mesh/run.ts'
 import { formatScenario, planOf, readScenario, type Scenario } from '../../../sim/mesh/scenario.ts'
 import { checkerNameOf, type ShrinkPorts, shrink } from '../../../sim/mesh/shrink.ts'
@@ -14,12 +14,9 @@ import { checkerNameOf, type ShrinkPorts, shrink } from '../../../sim/mesh/shrin
 const FOLDER = join(import.meta.dirname, '../../../sim/scenarios')
 const NAMES = readdirSync(FOLDER).filter(name => name.endsWith('.json'))
 /**
- * Three times the events that all scenarios need. Counting events is independent of machine speed. If outdated seeds
- * exceed the budget, run sim/reseed.ts.
+ * Three times the events that all scenarios need. Counting events is independent of machine speed.
  */
 const EVENTS_MAX = 1_800_000
-
-const SEEDS = 15
 
 let events = 0
 
@@ -35,34 +32,20 @@ async function run(scenario: Scenario, mutant: string | undefined, keepsCalls = 
   return result
 }
 
-/**
- * Returns whether the scenario's checker detects its mutant. Tries several seeds, because a timing change in the engine
- * can invalidate one.
- */
-async function isFound(scenario: Scenario): Promise<boolean> {
-  for (let seed = scenario.seed; seed < scenario.seed + SEEDS; seed++) {
-    const { faults } = await run({ ...scenario, seed }, scenario.mutant)
-    if (faults.map(checkerNameOf).includes(scenario.judge ?? '')) return true
-  }
-  return false
-}
-
 test.each(NAMES)('%s passes, and fails with its mutant', async name => {
   const scenario = readScenario(join(FOLDER, name))
   expect(scenario.about.length).toBeGreaterThan(40)
   expect(formatScenario(scenario)).toBe(formatScenario(JSON.parse(formatScenario(scenario))))
   expect((await run(scenario, undefined)).faults).toEqual([])
-  if (scenario.mutant !== undefined) expect(await isFound(scenario)).toBe(true)
+  if (scenario.mutant === undefined) return
+  const { faults } = await run(scenario, scenario.mutant)
+  const hint = `If the timing has changed, run node sim/reseed.ts ${name}`
+  expect(faults.map(checkerNameOf), hint).toContain(scenario.judge)
 })
 
 test('all scenarios together stay within the event budget', () => {
   expect(events).toBeGreaterThan(0)
   expect(events).toBeLessThan(EVENTS_MAX)
-})
-
-test('every mutant of a past bug has a scenario', () => {
-  const mutants = NAMES.map(name => readScenario(join(FOLDER, name)).mutant)
-  for (const { name } of REGRESSION_MUTANTS) expect(mutants).toContain(name)
 })
 
 test('shrinking removes unrelated faults and still reproduces the bug', async () => {

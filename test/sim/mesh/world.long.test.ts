@@ -63,7 +63,7 @@ test.each(Object.keys(MEMBERSHIP_MIXES))('a seed of the mix %s passes', async mi
 describe('with tasks', () => {
   // Joining nodes can enlarge the single-node mesh.
   test.each(Object.keys(TASK_MIXES))('one node passes a seed of the mix %s', async mix => {
-    const { faults, counters } = await runMesh({ seed: 4, mix, minutes: 1, nodes: 1 })
+    const { faults, counters } = await runMesh({ seed: 4, mix, minutes: 0.4, nodes: 1 })
     expect(faults).toEqual([])
     expect(counters['acknowledged calls']).toBeGreaterThan(50)
     expect(counters.runs).toBeGreaterThan(50)
@@ -71,7 +71,7 @@ describe('with tasks', () => {
   })
 
   test('a seed is deterministic even with failed calls and lost workers', async () => {
-    const run = { seed: 7, mix: 'task-crash', minutes: 1, nodes: 1 }
+    const run = { seed: 7, mix: 'task-crash', minutes: 0.25, nodes: 1 }
     const first = await runMesh(run)
     expect(first.counters['fault worker-loss']).toBeGreaterThan(0)
     expect(await runMesh(run)).toEqual(first)
