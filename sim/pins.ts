@@ -20,8 +20,10 @@ export interface Pin {
   readonly mutant: string
   /** For a mesh mutant, the name of a scenario in scenarios/shared. The other kinds run the mutant's mix. */
   readonly scenario?: string
+  /** For a standalone mutant, the virtual minutes with faults. Default: 0.5. */
+  readonly minutes?: number
   readonly seed: number
-  /** A regular expression that one violation must match. It starts with the name of the checker. */
+  /** A regular expression for the start of one violation, which names the checker or the engine's own error. */
   readonly report: string
 }
 
@@ -61,7 +63,13 @@ export async function runWithoutMutant(pin: Pin): Promise<Violations> {
   return violations
 }
 
-function simulationOf({ kind, mutant: name, scenario: file, seed }: Pin): PinnedSimulation {
+function simulationOf({
+  kind,
+  mutant: name,
+  scenario: file,
+  minutes = STANDALONE_MINUTES,
+  seed,
+}: Pin): PinnedSimulation {
   if (kind === 'replication') {
     const mutant = mutantNamed(name, REPLICATION_MUTANTS)
     return {
@@ -71,9 +79,9 @@ function simulationOf({ kind, mutant: name, scenario: file, seed }: Pin): Pinned
   }
   if (kind === 'node') {
     const mutant = mutantNamed(name, MUTANTS)
-    const options = { seed, mix: mutant.mix, minutes: mutant.minutes ?? STANDALONE_MINUTES }
+    const options = { seed, mix: mutant.mix, minutes }
     return {
-      name: `${options.mix} ${options.minutes}`,
+      name: `${mutant.mix} ${minutes}`,
       run: async hasMutant => (await runSeed(hasMutant ? { ...options, mutant } : options)).faults,
     }
   }

@@ -2,6 +2,7 @@
 
 import type { DueRun } from '../../src/engine/dispatch/due-run.ts'
 import { WorkerConnection } from '../../src/engine/dispatch/worker-connection.ts'
+import { LocalLog } from '../../src/engine/runs/commit-log.ts'
 import { ClaimGate } from '../../src/engine/runs/lifecycle/claims.ts'
 import { Lifecycle } from '../../src/engine/runs/lifecycle.ts'
 import type { LiveRecord } from '../../src/engine/runs/live-run.ts'
@@ -83,7 +84,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
         record.runs = record.runs.filter(({ state }) => state !== 'retrying')
       }
     },
-    'all',
+    'calm',
   ),
   patchMutant(
     'claim-not-awaited',
@@ -92,9 +93,13 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
     'enter',
     claim => {
       return function (this: unknown, ...args) {
-        const [run, done] = args as [unknown, (go: boolean) => void]
-        claim.call(this, run, () => {})
-        done(true)
+        const { committed } = LocalLog.prototype
+        LocalLog.prototype.committed = (_, done): void => done(undefined, 1)
+        try {
+          claim.apply(this, args)
+        } finally {
+          LocalLog.prototype.committed = committed
+        }
       }
     },
     'stall',

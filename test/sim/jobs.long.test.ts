@@ -44,7 +44,7 @@ function isThere(pid: number): boolean {
 describe('with several jobs', () => {
   test.each([
     [['--mix', 'calm', '--minutes', '0.3', '--mutant', 'early-clock']],
-    [['--nodes', '3', '--minutes', '0.1']],
+    [['--nodes', '3', '--mix', 'crash', '--minutes', '0.1']],
   ])('%s prints the same output as with one job, including failures', async options => {
     const seeds = ['--seed', '3', '--seeds', '3', ...options]
     const [one, two] = await Promise.all([simulate(...seeds), simulate(...seeds, '--jobs', '2')])
@@ -108,8 +108,8 @@ test.each([
   ['--jobs', '0'],
   ['--jobs', '2', '--verbose'],
   ['--jobs', '2', '--mutants'],
-])('%s %s is rejected', async (...args) => {
-  expect(await simulate(...args)).toEqual({ code: 2, output: '' })
+])('%s %s is rejected', (...args) => {
+  expect(() => readOptions(args)).toThrow('--jobs is ')
 })
 
 function childrenOf(pid: number): number[] {

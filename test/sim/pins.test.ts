@@ -16,7 +16,10 @@ test('every mutant has a pin or a regression scenario', () => {
   const ofScenarios = readdirSync(SCENARIOS_FOLDER)
     .filter(file => file.endsWith('.json'))
     .flatMap(file => readScenario(join(SCENARIOS_FOLDER, file)).mutant ?? [])
-  const pinned = [...readPins().map(({ kind, mutant }) => `${kind} ${mutant}`), ...ofScenarios.map(name => `mesh ${name}`)]
+  const pinned = [
+    ...readPins().map(({ kind, mutant }) => `${kind} ${mutant}`),
+    ...ofScenarios.map(name => `mesh ${name}`),
+  ]
   const all = [
     ...MUTANTS.map(({ name }) => `node ${name}`),
     ...meshMutantNames().map(name => `mesh ${name}`),

@@ -3,6 +3,7 @@
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
+import { readOptions } from '../../sim/command-line.ts'
 import { crash } from '../../sim/faults/crash.ts'
 import { MIXES, runSeed } from '../../sim/world.ts'
 
@@ -58,11 +59,14 @@ describe('a seed', () => {
   })
 })
 
-test.each(['crash', 'disk', 'clock', 'stall', 'spill'])('a short seed injects every fault of the mix %s', async mix => {
-  const { faults, counters } = await runSeed({ seed: 1, minutes: 0.05, mix })
-  expect(faults).toEqual([])
-  for (const name of MIXES[mix] ?? []) expect(counters[`fault ${name}`], name).toBeGreaterThan(0)
-})
+test.each(['crash', 'disk', 'clock', 'stall', 'spill'])(
+  'a short seed injects every fault of the mix %s',
+  async mix => {
+    const { faults, counters } = await runSeed({ seed: 1, minutes: 0.05, mix })
+    expect(faults).toEqual([])
+    for (const name of MIXES[mix] ?? []) expect(counters[`fault ${name}`], name).toBeGreaterThan(0)
+  },
+)
 
 test('a seed is inconclusive if a fault of its mix never takes effect', async () => {
   const inject = vi.spyOn(crash, 'inject').mockReturnValue(undefined)
@@ -90,9 +94,7 @@ describe('the command line', () => {
     ['--mix', 'none'],
     ['--mutant', 'none'],
     ['--sead', '1'],
-  ])('rejects %s %s', async (...args) => {
-    const { code, output } = await simulate(...args)
-    expect(code).toBe(2)
-    expect(output).toBe('')
+  ])('rejects %s %s', (...args) => {
+    expect(() => readOptions(args)).toThrow(args[0])
   })
 })

@@ -3,6 +3,7 @@
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, test } from 'vitest'
+import { readOptions } from '../../../sim/command-line.ts'
 import { MEMBERSHIP_MIXES, TASK_MIXES } from '../../../sim/mesh/mixes.ts'
 import { type MeshPlan, planMesh } from '../../../sim/mesh/planner.ts'
 import { runMesh, runPlan } from '../../../sim/mesh/run.ts'
@@ -48,8 +49,8 @@ describe('a seed', () => {
     ['--nodes', '0'],
     ['--mesh', '--mix', 'disk'],
     ['--mix', 'loss'],
-  ])('is rejected with %s %s', async (...args) => {
-    expect(await simulate(...args)).toEqual({ code: 2, output: '' })
+  ])('is rejected with %s %s', (...args) => {
+    expect(() => readOptions(args)).toThrow(/^--(nodes|mix) /)
   })
 })
 
