@@ -14,7 +14,8 @@ export const clockDrift: MeshFault = {
   plan: ({ random, size }) => ({
     nodes: [below(random, size)],
     lastsMs: randomDuration(random, 10_000, 90_000),
-    amount: Math.round((random.float() * 2 - 1) * DRIFT_MS_MAX),
+    // A drift of zero would be no fault.
+    amount: Math.round((random.float() * 2 - 1) * DRIFT_MS_MAX) || 1,
   }),
   strike({ nodesOf, clock, trace }, { nodes, amount = 0 }) {
     const [node] = nodesOf(nodes)

@@ -87,7 +87,11 @@ test.each(['task-calm', 'task-night'])(
       run.seed,
       run.minutes,
     )
-    const again = await runPlan(planned, { ...run, keepsCalls: true })
+    const again = await runPlan(planned, {
+      ...run,
+      minutes: drawn.extendedMinutes ?? run.minutes,
+      keepsCalls: true,
+    })
     expect(again.faults).toEqual([])
     expect(again.calls).toEqual(calls)
     // Calls may now run before other events with the same timestamp.
