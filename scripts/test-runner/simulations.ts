@@ -4,14 +4,13 @@
  */
 
 export const QUICK_SIMULATIONS: Readonly<Record<string, string>> = {
-  'sim:node': '--seed 1 --seeds 3 --minutes 0.3',
   'sim:partition': '--nodes 3 --mix strict-partition --seed 1 --seeds 2 --minutes 0.25',
   'sim:crash': '--nodes 3 --mix flow-crash --seed 3 --minutes 0.25',
 }
 
 /** CI runs these seeds in addition to the quick ones. */
 export const CI_SIMULATIONS: Readonly<Record<string, string>> = {
-  'sim:more-nodes': '--seed 4 --seeds 40 --minutes 0.3',
+  'sim:node': '--seed 1 --seeds 43 --minutes 0.3',
   'sim:lifecycle': '--mix lifecycle --seed 2 --seeds 5',
   'sim:mesh': '--nodes 3 --seed 3 --seeds 26 --minutes 0.25',
   'sim:five-nodes': '--nodes 5 --seed 31 --seeds 4 --minutes 0.25',
