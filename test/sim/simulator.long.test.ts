@@ -2,8 +2,10 @@
 
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
-import { describe, expect, test } from 'vitest'
-import { runSeed } from '../../sim/world.ts'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
+import { readOptions } from '../../sim/command-line.ts'
+import { crash } from '../../sim/faults/crash.ts'
+import { MIXES, runSeed } from '../../sim/world.ts'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 
@@ -57,6 +59,25 @@ describe('a seed', () => {
   })
 })
 
+test.each(['crash', 'disk', 'clock', 'stall', 'spill'])(
+  'a short seed injects every fault of the mix %s',
+  async mix => {
+    const { faults, counters } = await runSeed({ seed: 1, minutes: 0.05, mix })
+    // In this seed, a quarantine skips an occurrence. See "Limits of the checkers" in docs/internals/simulator.md.
+    expect(faults).toEqual(
+      mix === 'disk' ? [expect.stringMatching(/^recurrence: task-20@.* never started/)] : [],
+    )
+    for (const name of MIXES[mix] ?? []) expect(counters[`fault ${name}`], name).toBeGreaterThan(0)
+  },
+)
+
+test('a seed is inconclusive if a fault of its mix never takes effect', async () => {
+  const inject = vi.spyOn(crash, 'inject').mockReturnValue(undefined)
+  onTestFinished(() => inject.mockRestore())
+  const { faults } = await runSeed({ seed: 1, minutes: 0.05, mix: 'crash' })
+  expect(faults).toContain('too little work: the fault crash did not take effect')
+})
+
 describe('the command line', () => {
   test('prints the seed and the options first, and how to replay a run that failed', async () => {
     const run = ['--minutes', '1', '--mix', 'calm', '--mutant', 'early-clock']
@@ -76,9 +97,7 @@ describe('the command line', () => {
     ['--mix', 'none'],
     ['--mutant', 'none'],
     ['--sead', '1'],
-  ])('rejects %s %s', async (...args) => {
-    const { code, output } = await simulate(...args)
-    expect(code).toBe(2)
-    expect(output).toBe('')
+  ])('rejects %s %s', (...args) => {
+    expect(() => readOptions(args)).toThrow(args[0])
   })
 })

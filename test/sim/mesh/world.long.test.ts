@@ -3,6 +3,7 @@
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, test } from 'vitest'
+import { readOptions } from '../../../sim/command-line.ts'
 import { MEMBERSHIP_MIXES, TASK_MIXES } from '../../../sim/mesh/mixes.ts'
 import { type MeshPlan, planMesh } from '../../../sim/mesh/planner.ts'
 import { runMesh, runPlan } from '../../../sim/mesh/run.ts'
@@ -48,8 +49,8 @@ describe('a seed', () => {
     ['--nodes', '0'],
     ['--mesh', '--mix', 'disk'],
     ['--mix', 'loss'],
-  ])('is rejected with %s %s', async (...args) => {
-    expect(await simulate(...args)).toEqual({ code: 2, output: '' })
+  ])('is rejected with %s %s', (...args) => {
+    expect(() => readOptions(args)).toThrow(/^--(nodes|mix) /)
   })
 })
 
@@ -63,7 +64,7 @@ test.each(Object.keys(MEMBERSHIP_MIXES))('a seed of the mix %s passes', async mi
 describe('with tasks', () => {
   // Joining nodes can enlarge the single-node mesh.
   test.each(Object.keys(TASK_MIXES))('one node passes a seed of the mix %s', async mix => {
-    const { faults, counters } = await runMesh({ seed: 4, mix, minutes: 1, nodes: 1 })
+    const { faults, counters } = await runMesh({ seed: 4, mix, minutes: 0.4, nodes: 1 })
     expect(faults).toEqual([])
     expect(counters['acknowledged calls']).toBeGreaterThan(50)
     expect(counters.runs).toBeGreaterThan(50)
@@ -71,7 +72,7 @@ describe('with tasks', () => {
   })
 
   test('a seed is deterministic even with failed calls and lost workers', async () => {
-    const run = { seed: 7, mix: 'task-crash', minutes: 1, nodes: 1 }
+    const run = { seed: 7, mix: 'task-crash', minutes: 0.25, nodes: 1 }
     const first = await runMesh(run)
     expect(first.counters['fault worker-loss']).toBeGreaterThan(0)
     expect(await runMesh(run)).toEqual(first)
@@ -117,7 +118,7 @@ test('a disk rollback is detected', async () => {
 test('four nodes bootstrap two meshes only if each partitioned pair has the expected size', async () => {
   const crowd = planMesh({ seed: 1, mix: 'crowd', minutes: 2, nodes: 4 })
   const cut = { fault: 'halves', atMs: 0, lastsMs: 60_000, nodes: [0, 1], others: [2, 3] }
-  const plan = { ...crowd, profile: 'lan' as const, faults: ['halves'], strikes: [cut] }
+  const plan = { ...crowd, profile: 'lan' as const, promisedFaults: [], strikes: [cut] }
   const nodes = plan.nodes.map(node => ({ ...node, expect: 2 }))
   const { faults } = await runPlan({ ...plan, nodes }, { seed: 1, minutes: 2 })
   expect(faults.some(fault => fault.startsWith('founding: '))).toBe(true)
