@@ -12,6 +12,7 @@ export const QUICK_SIMULATIONS: Readonly<Record<string, string>> = {
 export const CI_SIMULATIONS: Readonly<Record<string, string>> = {
   'sim:node': '--seed 1 --seeds 43 --minutes 0.3',
   'sim:lifecycle': '--mix lifecycle --seed 2 --seeds 5',
+  'sim:instances': '--mix instances --seed 1 --seeds 15',
   'sim:mesh': '--nodes 3 --seed 3 --seeds 26 --minutes 0.25',
   'sim:five-nodes': '--nodes 5 --seed 31 --seeds 4 --minutes 0.25',
   // These plans include outdated time zone data, and a departure, which needs six nodes.

@@ -6,7 +6,7 @@
 import { globSync } from 'node:fs'
 import { posix, sep } from 'node:path'
 import { GROUPS } from './groups.ts'
-import { SLOW_FILES } from './slow-files.ts'
+import { CI_SIMULATIONS, QUICK_SIMULATIONS } from './simulations.ts'
 import { ROOT, type Step } from './step.ts'
 
 export const PARTS: readonly string[] = ['quick', 'core', ...GROUPS.map(({ name }) => name)]
@@ -40,10 +40,6 @@ const EXCLUSIVE_FILES: readonly string[] = [
 const TEST_FILES = globSync('{test,examples}/**/*.test.ts', { cwd: ROOT, exclude: ['**/node_modules'] })
   .map(file => file.replaceAll(sep, '/'))
   .map(file => ({ file, step: stepOf(file), parts: stepOf(file) === 'unit' ? ['quick'] : partsOf(file) }))
-
-/** Mutants of each kind that the first seeds detect. `npm run sim -- --mutants` runs all mutants. */
-const QUICK_MUTANTS =
-  'replay-stops-early,credit-leak,recurrence-from-now,follow-ups-dropped,follow-up not relayed,requestId forgotten'
 
 /** The data of every release, all checks of the latest release, and the short checks of the older APIs. */
 const CORE_RELEASED_CHECKS = 'data released-5 rejection http types testing'
@@ -103,26 +99,10 @@ export function stepsOf(parts: readonly string[]): Step[] {
     ...testFiles('real-time'),
   ]
   const background = [
-    ...quick(simulation('sim:mesh', '--mesh --seed 1 --seeds 12 --minutes 0.15')),
-    ...quick(simulation('sim:lifecycle', '--mix lifecycle --seed 2 --seeds 2')),
+    ...quick(...simulations(QUICK_SIMULATIONS)),
     // A background test may get almost no CPU time, so only the step has a timeout.
     ...testFiles('cpu-bound', '--maxWorkers=2', '--testTimeout=0', '--hookTimeout=0'),
-    ...long(
-      {
-        name: 'mutants',
-        args: ['sim/main.ts', '--mutants', '--mutant', QUICK_MUTANTS, '--seeds', '20', '--minutes', '1'],
-      },
-      script('docs', 'scripts/docs.mjs check'),
-      simulation('sim:node', '--seed 1 --seeds 160 --minutes 0.3'),
-      simulation('sim:more-meshes', '--mesh --seed 13 --seeds 128 --minutes 0.15'),
-      simulation('sim:more-lifecycles', '--mix lifecycle --seed 4 --seeds 24'),
-      simulation('sim:strict', '--mesh --mix strict-storm --seed 32 --seeds 40 --minutes 0.15'),
-      simulation('sim:flow', '--mesh --mix flow-storm --seed 1 --seeds 20 --minutes 0.2'),
-      simulation('sim:backlog', '--mesh --mix backlog --seed 1 --seeds 8 --minutes 0.15'),
-      simulation('sim:timing', '--mesh --mix timing-storm --seed 1 --seeds 10 --minutes 1 --nodes 4'),
-      simulation('sim:periods', '--mesh --mix period-storm --seed 1 --seeds 3 --minutes 1 --nodes 3'),
-      simulation('sim:one-member', '--mesh --mix timing-crash --seed 1 --seeds 40 --minutes 1 --nodes 1'),
-    ),
+    ...long(script('docs', 'scripts/docs.mjs check'), ...simulations(CI_SIMULATIONS)),
   ]
   return [...foreground, ...background.map(step => ({ ...step, isBackground: true }))]
 }
@@ -151,7 +131,7 @@ function partsOf(test: string): string[] {
 }
 
 function stepOf(file: string): string {
-  if (SLOW_FILES.includes(file)) return 'slow'
+  if (file.endsWith('.slow.test.ts')) return 'slow'
   if (!file.endsWith('.long.test.ts')) return 'unit'
   if (file.startsWith('test/pack/')) return 'pack'
   if (EXCLUSIVE_FILES.includes(file)) return 'exclusive'
@@ -179,8 +159,8 @@ function vitest(name: string, args: readonly string[]): Step {
   }
 }
 
-function simulation(name: string, flags: string): Step {
-  return script(name, `sim/main.ts ${flags} --jobs 2`)
+function simulations(flagsByName: Readonly<Record<string, string>>): Step[] {
+  return Object.entries(flagsByName).map(([name, flags]) => script(name, `sim/main.ts ${flags} --jobs 2`))
 }
 
 function crash(name: string, flags: string, needs?: readonly string[]): Step {
