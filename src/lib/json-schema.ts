@@ -1,6 +1,6 @@
 /**
  * Builds JSON Schemas and validates values against them. It supports only the keywords that Carillon uses, because a
- * complete validator would add 50% to the code that the application thread loads. test/lib/json-schema.test.ts compares
+ * complete validator would add 50% to the code that the application thread loads. test/lib/json-schema.slow.test.ts compares
  * it with a complete validator.
  */
 

@@ -3,7 +3,7 @@
  * the children of hosts that stay disconnected, and reports the outcomes.
  *
  * Invariant: a run creates exactly one child for each planned host. The plan is a committed step and the children are
- * one `run.all()` group, so the replay after a failover finds both. Tested by test/testing/every-host.test.ts.
+ * one `run.all()` group, so the replay after a failover finds both. Tested by test/testing/every-host.slow.test.ts.
  */
 
 import { isCarillonError } from '../../errors.ts'

@@ -8,7 +8,7 @@
  * last, so each round waits for only one commit.
  *
  * Invariant: the handler receives outcomes in the order in which they are recorded. Tested by
- * test/api/steps/turns.test.ts.
+ * test/api/steps/turns.slow.test.ts.
  */
 
 import type { Clock } from '../../ports/clock.ts'

@@ -4,7 +4,7 @@
  *
  * Invariant: a rate token is used only after a snapshot that counts it is on the coordinator's disk, and has reached
  * half of the other live nodes. Otherwise, a crash just after a burst would allow the same burst again. Tested by
- * test/testing/limit-restarts.test.ts.
+ * test/testing/limit-restarts.slow.test.ts.
  */
 
 import type { SharedStarts } from '../../model/wire/limits.ts'

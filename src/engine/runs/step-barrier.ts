@@ -2,7 +2,7 @@
  * Keeps an at-least-once workflow from advancing on outdated state (docs/internals/replication.md, rule 21). A replica
  * confirms that it has stored a step, even if it also holds a cancellation that this node has not applied yet.
  *
- * Invariants, tested by test/testing/one-side-decides.test.ts:
+ * Invariants, tested by test/testing/one-side-decides.slow.test.ts:
  * - A handler continues after a step only if this node may decide, and has applied everything that the replicas had
  *   when they confirmed the step.
  * - A node that may not decide records only completed steps. A failure or a new child task would affect the run on the

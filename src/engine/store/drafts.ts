@@ -8,7 +8,7 @@
  * the request log. If the node loses the epoch, it discards the drafts and has nothing to roll back.
  *
  * Invariant: in a mesh, the engine never changes a stored strict record directly. Tested by:
- * test/engine/mesh/commit-before-apply.test.ts.
+ * test/engine/mesh/commit-before-apply.slow.test.ts.
  */
 
 import { InvariantError } from '../../errors.ts'

@@ -6,7 +6,7 @@
  * `generation` increases with each restart of the run. A higher generation replaces all entries except messages. A
  * message is retired only when a restart records that it was consumed. If an attempt consumed a message without that
  * restart knowing, the message becomes pending again on every replica, regardless of merge order. Tested by:
- * test/model/task/steps.test.ts.
+ * test/model/task/steps.slow.test.ts.
  *
  * Layout: varuint generation, entries.
  */

@@ -6,7 +6,7 @@
  *
  * Invariant: a cleanup does not start while the cancelled attempt is still executing a step on this node, and it
  * includes that step. Otherwise, a payment that completed just after the cancellation would not be refunded. Tested by
- * test/testing/steps-cancelled.test.ts.
+ * test/testing/steps-cancelled.slow.test.ts.
  *
  * A run that fails without finishing its rollback gets a cleanup task too, which retries the rollback with backoff.
  *

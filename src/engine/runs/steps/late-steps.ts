@@ -4,7 +4,7 @@
  * complete such a step.
  *
  * Every node that sees a late step reports it, because the owner may never receive the step through replication.
- * Tested by test/engine/mesh/late-steps.test.ts.
+ * Tested by test/engine/mesh/late-steps.slow.test.ts.
  */
 
 import { isCarillonError } from '../../../errors.ts'
