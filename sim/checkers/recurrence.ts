@@ -16,6 +16,7 @@ import {
   RECOVERY_MS,
   runsOfOccurrence,
 } from './completion.ts'
+import { quarantineEndFor } from './quarantine.ts'
 import {
   formatTime,
   manualRuns,
@@ -251,6 +252,9 @@ function checkOccurrenceBatch(
     const attempts = runsOfOccurrence(taskLog, each.instant).flat()
     const why = exemptionFor(history, taskLog, attempts, version, each.due)
     if (why !== undefined || isExemptByOverlap(history, taskLog, version, each, attempts)) continue
+    // A quarantine skips the occurrence, or delays it until the misfire policy applies.
+    const mayBeSkipped = attempts.length === 0 && (policy.overlap !== 'allow' || taskLog.missed > 0)
+    if (mayBeSkipped && quarantineEndFor(history, taskLog, each.instant, each.due) !== undefined) continue
     fail(
       `${taskLog.id}@${each.instant} was due at ${formatTime(each.due)}, and has not completed: ${describeAttempts(attempts)}; its schedule is ${JSON.stringify(version.spec.schedule)}`,
     )

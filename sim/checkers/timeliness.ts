@@ -5,6 +5,7 @@
 
 import type { Attempt, History } from '../history.ts'
 import type { Checker } from './checker.ts'
+import { quarantineEndFor } from './quarantine.ts'
 import { formatTime, runsOf, specOf } from './task-log.ts'
 
 /** Maximum start delay after all faults have ended. */
@@ -86,7 +87,7 @@ function checkStartDelay(history: History, attempt: Attempt, fail: (text: string
   const madeAt = attempt.story.parent?.attempts.find(each => each.end === 'completed')?.endedAt ?? 0
   const due = Math.max(madeAt, history.whenWallClockReached(attempt.instant, history.healedAt))
   if (due < history.healedAt + SETTLE_MS || due > history.endedAt || attempt.startedAt < due) return
-  const late = attempt.startedAt - due
+  const late = attempt.startedAt - (quarantineEndFor(history, attempt.story, attempt.instant, due) ?? due)
   history.recordMax('lateness max', Math.ceil(late))
   if (late > LATE_MS_MAX)
     fail(`${attempt.runId} started ${late.toFixed(0)} ms late, long after all faults ended`)

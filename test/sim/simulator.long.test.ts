@@ -63,10 +63,7 @@ test.each(['crash', 'disk', 'clock', 'stall', 'spill'])(
   'a short seed injects every fault of the mix %s',
   async mix => {
     const { faults, counters } = await runSeed({ seed: 1, minutes: 0.05, mix })
-    // In this seed, a quarantine skips an occurrence. See "Limits of the checkers" in docs/internals/simulator.md.
-    expect(faults).toEqual(
-      mix === 'disk' ? [expect.stringMatching(/^recurrence: task-20@.* never started/)] : [],
-    )
+    expect(faults).toEqual([])
     for (const name of MIXES[mix] ?? []) expect(counters[`fault ${name}`], name).toBeGreaterThan(0)
   },
 )
