@@ -2,7 +2,7 @@
 
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test } from 'vitest'
 import { MESH_MIXES, SPECIAL_MIXES } from '../../sim/mesh/mixes.ts'
 import { MESH_MUTANTS } from '../../sim/mesh/mutants.ts'
 import { meshMutantNames } from '../../sim/mesh/regression-mutants.ts'
@@ -11,13 +11,14 @@ import { MUTANTS } from '../../sim/mutants/index.ts'
 import { readPins, SCENARIOS_FOLDER } from '../../sim/pins.ts'
 import { REPLICATION_MUTANTS } from '../../sim/replication/mutants.ts'
 import { MIXES } from '../../sim/world.ts'
+import { SCRIPTED_SCENARIOS } from './scripted-scenarios.ts'
 
-test('every mutant has a pin or a regression scenario', () => {
+test('every mutant has a pin or a scenario', () => {
   const ofScenarios = readdirSync(SCENARIOS_FOLDER)
     .filter(file => file.endsWith('.json'))
     .flatMap(file => readScenario(join(SCENARIOS_FOLDER, file)).mutant ?? [])
   const pinned = [
-    ...readPins().map(({ kind, mutant }) => `${kind} ${mutant}`),
+    ...[...readPins(), ...SCRIPTED_SCENARIOS].map(({ kind, mutant }) => `${kind} ${mutant}`),
     ...ofScenarios.map(name => `mesh ${name}`),
   ]
   const all = [
@@ -27,6 +28,17 @@ test('every mutant has a pin or a regression scenario', () => {
   ]
   expect(new Set(pinned)).toEqual(new Set(all))
 })
+
+test.each(SCRIPTED_SCENARIOS)(
+  'a scripted scenario detects the mutant $mutant',
+  async ({ mutant: name, run }) => {
+    await run()
+    const mutant = [...MUTANTS, ...REPLICATION_MUTANTS].find(each => each.name === name)
+    const applied = mutant.apply?.()
+    if (applied !== undefined) onTestFinished(() => (applied.undo ?? applied)())
+    await expect(async () => run(mutant.flaws)).rejects.toMatchObject({ name: 'AssertionError' })
+  },
+)
 
 test('every shared scenario has a pin', () => {
   const used = readPins().flatMap(({ scenario }) => (scenario === undefined ? [] : `${scenario}.json`))

@@ -1,19 +1,28 @@
 /** A small simulated mesh without random faults, for scripted scenarios. The default is three members and one range. */
 
 import type { WorldOptions } from '../../../sim/replication/environment.ts'
+import type { InjectedBugs } from '../../../sim/replication/flaws.ts'
 import type { Op } from '../../../sim/replication/history.ts'
 import type { SimulatedMember } from '../../../sim/replication/process.ts'
 import { World } from '../../../sim/replication/world.ts'
 import type { ReplicationOptions } from '../../../src/protocols/replication/options.ts'
+import type { RangeReplica } from '../../../src/protocols/replication/range/range-replica.ts'
 
 export class ReplicationFixture {
   readonly world: World
 
-  constructor(options: Partial<WorldOptions> = {}, protocol: Partial<ReplicationOptions> = {}) {
-    this.world = new World({
-      ...{ seed: 1, stores: 3, replicas: 3, ranges: 1, mix: 'calm', stormMs: 0, healMs: 0 },
-      ...options,
-    })
+  constructor(
+    options: Partial<WorldOptions> = {},
+    protocol: Partial<ReplicationOptions> = {},
+    flaws: InjectedBugs = {},
+  ) {
+    this.world = new World(
+      {
+        ...{ seed: 1, stores: 3, replicas: 3, ranges: 1, mix: 'calm', stormMs: 0, healMs: 0 },
+        ...options,
+      },
+      flaws,
+    )
     Object.assign(this.world.protocol, protocol)
     this.world.clients.responseLossRate = 0
     this.world.begin()
@@ -92,4 +101,15 @@ export class ReplicationFixture {
   role(store: string, range = 0): string | undefined {
     return this.site(store).process?.replication.replica(range)?.role
   }
+}
+
+export function replicaOf(bed: ReplicationFixture, store: string): RangeReplica {
+  const replica = bed.site(store).process?.replication.replica(0)
+  if (replica === undefined) throw new Error(`${store} does not hold the range`)
+  return replica
+}
+
+export function spareOf(bed: ReplicationFixture): string {
+  const list = bed.list()
+  return bed.world.runningMembers().find(({ disk }) => !list.includes(disk.store))?.disk.store as string
 }

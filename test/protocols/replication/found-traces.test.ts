@@ -10,19 +10,7 @@ import {
   singleChangeBatch,
 } from '../../../src/protocols/replication/change-batch.ts'
 import type { AppendMessage, ReplicationMessage } from '../../../src/protocols/replication/messages.ts'
-import type { RangeReplica } from '../../../src/protocols/replication/range/range-replica.ts'
-import { ReplicationFixture } from './fixture.ts'
-
-function replicaOf(bed: ReplicationFixture, store: string): RangeReplica {
-  const replica = bed.site(store).process?.replication.replica(0)
-  if (replica === undefined) throw new Error(`${store} does not hold the range`)
-  return replica
-}
-
-function spareOf(bed: ReplicationFixture): string {
-  const list = bed.list()
-  return bed.world.runningMembers().find(({ disk }) => !list.includes(disk.store))?.disk.store as string
-}
+import { ReplicationFixture, replicaOf, spareOf } from './fixture.ts'
 
 // Trace 33 (rule 4). A task with a generated ID is created, completed and dropped, but the response is lost. The caller
 // retries at an activating member. If that member accepted the retry immediately, the task would run again.
@@ -131,35 +119,6 @@ test('trace 39: a view change during range deletion does not persist the version
 })
 
 // Trace 40. The range is deleted while the records for a chunk are being read.
-test('trace 40: a chunk is discarded if its copy ends during the read', () => {
-  const bed = new ReplicationFixture({ stores: 4 })
-  const [a, , c] = [...bed.list()] as [string, string, string]
-  const spare = spareOf(bed)
-  for (let i = 0; i < 6; i++) bed.world.clients.call('create', `t${i}`, a, { at: bed.inMs(60_000) })
-  // Wait until the send logs are trimmed, so that only a copy can deliver the changes.
-  bed.pass(2500)
-  const { process } = bed.site(spare)
-  if (process === undefined) throw new Error('it is up')
-  const late: Array<() => void> = []
-  const load = process.load.bind(process)
-  process.load = (range, ids, done) => void late.push(() => load(range, ids, done))
-  bed.crash(c)
-  for (let i = 0; i < 300 && late.length === 0; i++) bed.pass(20)
-  const replica = replicaOf(bed, spare)
-  expect([replica.activeCopies.incoming?.chunk, replica.inbox.isBusy]).toEqual([0, true])
-  replica.deleteRange()
-  expect(replica.inbox.isBusy).toBe(false)
-  for (const read of late.splice(0)) read()
-  bed.pass(600)
-  expect(process.records.of(0).size).toBe(0)
-  expect(replica.applied.isEmpty).toBe(true)
-  // The member is in the replica set, so it copies the range again.
-  process.load = load
-  for (const read of late.splice(0)) read()
-  bed.pass(3000)
-  expect(bed.holders('t3')).toContain(spare)
-})
-
 // Trace 41. A member outside the replica set has stored a chunk's records when the copy is aborted. It must still track
 // the range, or the records would never be deleted.
 test('trace 41: records from an aborted copy are eventually deleted', () => {

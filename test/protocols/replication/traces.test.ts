@@ -209,21 +209,6 @@ test('trace 9: an occurrence still runs when replicas each consider another the 
   expect(bed.starts('task').length).toBeGreaterThan(0)
 })
 
-test('trace 10: reusing a completed ID creates a higher generation, even after the record is dropped', () => {
-  const bed = new ReplicationFixture()
-  const [a] = stores(bed)
-  bed.answered(bed.world.clients.call('create', 'task', a, { madeAt: bed.inMs(5000) }))
-  bed.pass(2500)
-  expect(bed.site(a).process?.records.get(0, 'task')).toBeUndefined()
-  // The clock of its second caller is behind that of the first.
-  const again = bed.answered(bed.world.clients.call('create', 'task', a, { madeAt: bed.inMs(-5000) }))
-  bed.pass(2500)
-  const lives = bed.world.history.starts.filter(({ id }) => id === 'task').map(({ life }) => life)
-  expect(lives).toHaveLength(2)
-  expect(lives[1]).toBeGreaterThan(lives[0] as number)
-  expect(again.outcome).toBe('done')
-})
-
 test('trace 11: a retried request is deduplicated after its task has finished and been dropped', () => {
   const bed = new ReplicationFixture()
   const [a, b] = stores(bed)
