@@ -98,7 +98,7 @@ class Totals {
     if (hasFailed) this.failed.push(seed)
     for (const [name, count] of Object.entries(counters)) {
       const sum = this.#totals[name] ?? 0
-      this.#totals[name] = / max\b/.test(name) ? Math.max(sum, count) : sum + count
+      this.#totals[name] = /\bmax\b/.test(name) ? Math.max(sum, count) : sum + count
     }
     this.addWork(result)
   }
