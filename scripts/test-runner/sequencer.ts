@@ -8,7 +8,8 @@ import { BaseSequencer, type TestSpecification } from 'vitest/node'
  */
 export const SLOWEST_FILES = [
   'testing/steps-deploys',
-  'sim/mesh/mutants',
+  'sim/mesh/scenarios',
+  'sim/mutants',
   'engine/mesh/client/worlds',
   'sim/mesh/world',
   'engine/mesh/client/rolling-restart',

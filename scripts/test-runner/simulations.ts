@@ -5,11 +5,11 @@
 
 export const QUICK_SIMULATIONS: Readonly<Record<string, string>> = {
   'sim:partition': '--nodes 3 --mix strict-partition --seed 1 --seeds 2 --minutes 0.25',
-  'sim:crash': '--nodes 3 --mix flow-crash --seed 3 --minutes 0.25',
 }
 
 /** CI runs these seeds in addition to the quick ones. */
 export const CI_SIMULATIONS: Readonly<Record<string, string>> = {
+  'sim:crash': '--nodes 3 --mix flow-crash --seed 3 --minutes 0.25',
   'sim:node': '--seed 1 --seeds 43 --minutes 0.3',
   'sim:lifecycle': '--mix lifecycle --seed 2 --seeds 5',
   'sim:instances': '--mix instances --seed 1 --seeds 15',

@@ -65,7 +65,8 @@ export function stepsOf(parts: readonly string[]): Step[] {
       script('lint', 'node_modules/@biomejs/biome/bin/biome check --error-on-warnings .'),
     ),
     script('bundle', 'scripts/test-runner/bundle-threads.ts'),
-    ...testFiles('unit'),
+    // Each worker compiles the engine again, and these tests rarely wait.
+    ...testFiles('unit', '--maxWorkers=2'),
     ...testFiles('slow'),
     // These tests rebuild `dist`, so they cannot run beside the real-time tests.
     ...testFiles('pack', '--maxWorkers=2'),
@@ -99,10 +100,10 @@ export function stepsOf(parts: readonly string[]): Step[] {
     ...testFiles('real-time'),
   ]
   const background = [
-    ...quick(...simulations(QUICK_SIMULATIONS)),
+    ...quick(...simulations(QUICK_SIMULATIONS, 1)),
     // A background test may get almost no CPU time, so only the step has a timeout.
     ...testFiles('cpu-bound', '--maxWorkers=2', '--testTimeout=0', '--hookTimeout=0'),
-    ...long(script('docs', 'scripts/docs.mjs check'), ...simulations(CI_SIMULATIONS)),
+    ...long(script('docs', 'scripts/docs.mjs check'), ...simulations(CI_SIMULATIONS, 2)),
   ]
   return [...foreground, ...background.map(step => ({ ...step, isBackground: true }))]
 }
@@ -159,8 +160,10 @@ function vitest(name: string, args: readonly string[]): Step {
   }
 }
 
-function simulations(flagsByName: Readonly<Record<string, string>>): Step[] {
-  return Object.entries(flagsByName).map(([name, flags]) => script(name, `sim/main.ts ${flags} --jobs 2`))
+function simulations(flagsByName: Readonly<Record<string, string>>, jobs: number): Step[] {
+  return Object.entries(flagsByName).map(([name, flags]) =>
+    script(name, `sim/main.ts ${flags} --jobs ${jobs}`),
+  )
 }
 
 function crash(name: string, flags: string, needs?: readonly string[]): Step {

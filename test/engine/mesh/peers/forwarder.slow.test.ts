@@ -1,5 +1,5 @@
 /**
- * Covers cases that forwarder-model.test.ts does not reach: large call volumes, full links and disconnecting clients.
+ * Covers cases that forwarder-model.slow.test.ts does not reach: large call volumes, full links and disconnecting clients.
  */
 
 import { expect, test } from 'vitest'
