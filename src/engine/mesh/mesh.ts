@@ -398,6 +398,7 @@ export class Mesh implements MeshCalls {
     if (this.#awaitsAdmission && this.membership.isAdmitted) {
       this.#awaitsAdmission = false
       this.#rejections.delete('TOO_MANY_FRESH')
+      this.#rejections.delete('NOT_ADMITTED')
       if (!isFounder) {
         freeze.joined()
         this.#host.queueControls.joined()

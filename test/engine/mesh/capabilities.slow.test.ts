@@ -96,6 +96,11 @@ test.each([
   expect(refusalsOf(1)).toEqual([{ code: 'NOT_ADMITTED', line: UPGRADE_STEP }])
   expect(empty.engine.mesh?.membership.meshId).toBeUndefined()
   expect(member.engine.mesh?.status()).toMatchObject({ ready: true, stores: [{ state: 'live' }] })
+
+  await bed.nodes[older].stop()
+  await bed.restart(bed.nodes[older])
+  await bed.advance(30_000)
+  expect(empty.engine.mesh?.status()).toMatchObject({ ready: true, refusals: [] })
 })
 
 test('a stopped member of version 0.4.0 does not restrict the other members', async () => {
