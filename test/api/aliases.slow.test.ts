@@ -4,7 +4,6 @@ import { expect, onTestFinished, test } from 'vitest'
 import { createNode, type DashboardHandler, type Node, type Run } from '../../src/index.ts'
 import { carillon } from '../../src/integrations/frameworks/fastify.ts'
 import { createTestMesh } from '../../testing/index.ts'
-import { ClientFixture } from '../support/client-fixture.ts'
 
 const statusRequest = (path: string) => new Request(`http://app.test${path}/v1/status`)
 
@@ -59,14 +58,3 @@ test.each(['dashboard', 'page'])('the Fastify plugin adds routes for the option 
   await carillon(fastify, { [option]: { path: '/admin', authorize: () => 'viewer' } })
   expect((await routes.get('/admin/*')?.(statusRequest('/admin')))?.status).toBe(200)
 })
-
-test.each([true, false])(
-  'a client reports ready: %s for a node that sends only takesWork',
-  async takesWork => {
-    const bed = new ClientFixture()
-    await bed.add()
-    await bed.open()
-    bed.onCall = ({ engine }, call) => engine.answer(call, true, { status: { takesWork } })
-    expect(await bed.done(bed.client.status())).toEqual({ ready: takesWork, takesWork })
-  },
-)

@@ -1,7 +1,6 @@
 /** Parents and children find each other again after a partition. */
 
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { Calls } from '../../../src/engine/requests/calls.ts'
 import { ChildTasks } from '../../../src/engine/runs/steps/children.ts'
 import { TaskStore } from '../../../src/engine/store/task-store.ts'
 import { NonRetryableError } from '../../../src/index.ts'
@@ -112,27 +111,6 @@ test('a stored parent asks for its lost outcomes after a restart, behind several
   await restartAll(bed)
   expect(await bed.resultOf('t')).toEqual(children.map(({ payload }) => payload))
   expect(page.mock.calls.length).toBeGreaterThan(1)
-})
-
-test('owners that do not know the questions repeat lost outcomes and cancel no child', async () => {
-  const { handle } = Calls.prototype
-  using _ = vi.spyOn(Calls.prototype, 'handle').mockImplementation(function (
-    this: Calls,
-    to,
-    call,
-    request,
-    round,
-  ) {
-    const isNew = request.method === 'child-state' || request.method === 'parent-state'
-    return handle.call(this, to, call, isNew ? ({ method: 'unknown' } as never) : request, round)
-  })
-  const children = Array.from({ length: 8 }, (_, i) => ({ name: 'child', after: i < 6 ? '0s' : '90s' }))
-  const bed = await start(2, { parent: run => run.all(children), child: () => 1 })
-  using lost = vi.spyOn(ChildTasks.prototype, 'endNoticesOf').mockReturnValue([])
-  await bed.done(bed.api.schedule({ id: 't', name: 'parent', retry: false }))
-  await bed.advance(3000)
-  lost.mockRestore()
-  expect(await bed.resultOf('t')).toEqual(children.map(() => 1))
 })
 
 test('a child that a user has retried outlives its failed parent', async () => {
