@@ -64,7 +64,9 @@ test.each(Object.keys(MEMBERSHIP_MIXES))('a seed of the mix %s passes', async mi
 describe('with tasks', () => {
   // Joining nodes can enlarge the single-node mesh.
   test.each(Object.keys(TASK_MIXES))('one node passes a seed of the mix %s', async mix => {
-    const { faults, counters } = await runMesh({ seed: 4, mix, minutes: 0.4, nodes: 1 })
+    // A restart on a busy machine takes most of the shorter phase.
+    const minutes = mix === 'task-busy' ? 1 : 0.4
+    const { faults, counters } = await runMesh({ seed: 4, mix, minutes, nodes: 1 })
     expect(faults).toEqual([])
     expect(counters['acknowledged calls']).toBeGreaterThan(50)
     expect(counters.runs).toBeGreaterThan(50)
