@@ -32,8 +32,20 @@ export const GROUPS: readonly Group[] = [
   },
   { name: 'frameworks', short: ['test/integrations/frameworks/**'], rest: [] },
   { name: 'containers', short: ['test/containers/chart.*'], rest: ['test/containers/**'] },
-  { name: 'browser', short: ['browser:{nodes,incident,queues}'], rest: ['browser:*'] },
+  {
+    name: 'shared-databases',
+    short: ['test/node/{database-mesh,failover}.*', 'test/soak/deploy.*'],
+    rest: [],
+  },
+  { name: 'cli', short: ['test/cli/{process,remote}.*'], rest: ['test/cli/{check,join}.*'] },
+  { name: 'python', short: ['test/pack/python.*'], rest: ['test/python/**'] },
+  { name: 'manual', short: ['terminal', 'test/readme/cluster.*'], rest: ['test/readme/**'] },
+  { name: 'browser', short: ['browser:{nodes,queues}'], rest: ['browser:*'] },
   { name: 'older-apis', short: ['released:core'], rest: ['released:*'] },
-  { name: 'workflow-deploys', short: ['test/testing/steps-deploys.*'], rest: [] },
+  {
+    name: 'workflow-deploys',
+    short: ['test/testing/steps-deploys.*'],
+    rest: ['test/testing/steps-capacity.*'],
+  },
   { name: 'combinations', short: ['test/testing/combinations.*'], rest: [] },
 ]

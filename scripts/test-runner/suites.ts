@@ -65,8 +65,7 @@ export function stepsOf(parts: readonly string[]): Step[] {
       script('lint', 'node_modules/@biomejs/biome/bin/biome check --error-on-warnings .'),
     ),
     script('bundle', 'scripts/test-runner/bundle-threads.ts'),
-    // Each worker compiles the engine again, and these tests rarely wait.
-    ...testFiles('unit', '--maxWorkers=2'),
+    ...testFiles('unit'),
     ...testFiles('slow'),
     // These tests rebuild `dist`, so they cannot run beside the real-time tests.
     ...testFiles('pack', '--maxWorkers=2'),

@@ -5,6 +5,7 @@ import { createNode } from '../../src/api/create-node.ts'
 import type { Node } from '../../src/api/types.ts'
 import { freePort } from '../support/free-port.ts'
 import { eventually } from '../support/loopback-nodes.ts'
+import { matrix } from '../support/matrix.ts'
 import { NodeProcess } from '../support/node-process.ts'
 import { hasPostgres, PostgresServer } from '../support/postgres-server.ts'
 import { hasRedis, RedisServer } from '../support/redis-server.ts'
@@ -108,10 +109,12 @@ const test = plainTest.extend<{ start: Start }>({
   },
 })
 
-describe.concurrent.each([
-  ['PostgreSQL', hasPostgres, postgres],
-  ['Redis', hasRedis, redis],
-])('nodes that share a %s database', { timeout: 400_000 }, (_, isInstalled, makeBed) => {
+describe.concurrent.each(
+  matrix([
+    ['PostgreSQL', hasPostgres, postgres],
+    ['Redis', hasRedis, redis],
+  ]),
+)('nodes that share a %s database', { timeout: 400_000 }, (_, isInstalled, makeBed) => {
   let bed: Bed
 
   beforeAll(async () => {

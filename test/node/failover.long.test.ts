@@ -7,6 +7,7 @@ import { once } from 'node:events'
 import { afterAll, beforeAll, describe, expect, type TestContext, test } from 'vitest'
 import { createNode } from '../../src/api/create-node.ts'
 import { eventually } from '../support/loopback-nodes.ts'
+import { matrix } from '../support/matrix.ts'
 import { hasMongo, MongoServer } from '../support/mongo-server.ts'
 import { NodeProcess } from '../support/node-process.ts'
 import { hasPostgres, PostgresServer } from '../support/postgres-server.ts'
@@ -16,11 +17,13 @@ const OPTIONS = { listen: '127.0.0.1:0', mesh: { replicas: 1, schedulers: 3 } }
 const TASKS = 120
 
 // The databases take turns, because the leases of 18 starting nodes can expire on two cores.
-describe.each([
-  ['PostgreSQL', hasPostgres, PostgresServer],
-  ['Redis', hasRedis, RedisServer],
-  ['MongoDB', hasMongo, MongoServer],
-] as const)('nodes with replicas: 1 in %s', { timeout: 400_000 }, (_, isInstalled, Server) => {
+describe.each(
+  matrix([
+    ['PostgreSQL', hasPostgres, PostgresServer],
+    ['Redis', hasRedis, RedisServer],
+    ['MongoDB', hasMongo, MongoServer],
+  ] as const),
+)('nodes with replicas: 1 in %s', { timeout: 400_000 }, (_, isInstalled, Server) => {
   let server: PostgresServer | RedisServer | MongoServer
 
   beforeAll(async () => {

@@ -3,6 +3,7 @@
 import { describe, type TestContext, test } from 'vitest'
 import { createClient, createNode, type Run } from '../../src/index.ts'
 import { eventually } from '../support/loopback-nodes.ts'
+import { matrix } from '../support/matrix.ts'
 import { hasSentinel, SentinelSet } from '../support/redis-sentinels.ts'
 import type { RedisServer } from '../support/redis-server.ts'
 
@@ -143,19 +144,23 @@ async function survives(
 
 describe.runIf(hasSentinel)('a failover to a lagging replica loses no acknowledged task', () => {
   describe('of one node', () => {
-    test.for([
-      ['the primary and a sentinel are killed', killWithSentinel],
-      ['the primary is suspended and returns', pause],
-      ['an operator starts the failover', failOverManually],
-    ] as const)('when %s', ([, failure], context) => survives(context, failure, false))
+    test.for(
+      matrix([
+        ['the primary and a sentinel are killed', killWithSentinel],
+        ['the primary is suspended and returns', pause],
+        ['an operator starts the failover', failOverManually],
+      ] as const),
+    )('when %s', ([, failure], context) => survives(context, failure, false))
   })
 
   describe('of a scheduler, a standby and a client', () => {
-    test.for([
-      ['the primary is killed', kill],
-      ['the primary is suspended and returns', pause],
-      ['an operator starts the failover', failOverManually],
-    ] as const)('when %s', ([, failure], context) => survives(context, failure, true))
+    test.for(
+      matrix([
+        ['the primary is killed', kill],
+        ['the primary is suspended and returns', pause],
+        ['an operator starts the failover', failOverManually],
+      ] as const),
+    )('when %s', ([, failure], context) => survives(context, failure, true))
   })
 
   test('of a client that stored it while no node was running', async ({ expect, onTestFinished }) => {

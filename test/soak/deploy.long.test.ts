@@ -1,6 +1,7 @@
 /** Runs the scenarios of deploy.ts without latency bounds. `npm run soak -- deploy` checks those bounds. */
 
 import { describe, expect, test } from 'vitest'
+import { matrix } from '../support/matrix.ts'
 import { hasPgBouncer } from '../support/pgbouncer.ts'
 import { hasPostgres } from '../support/postgres-server.ts'
 import { hasRedis } from '../support/redis-server.ts'
@@ -10,10 +11,12 @@ const slowestMs = Number.POSITIVE_INFINITY
 
 const inTurn = { concurrent: false }
 
-describe.concurrent.each([
-  ['postgres', hasPostgres, 'replica'],
-  ['redis', hasRedis, 'rolling'],
-] as const)('three instances over %s', (store, isInstalled, severalSchedulers) => {
+describe.concurrent.each(
+  matrix([
+    ['postgres', hasPostgres, 'replica'],
+    ['redis', hasRedis, 'rolling'],
+  ] as const),
+)('three instances over %s', (store, isInstalled, severalSchedulers) => {
   test.runIf(isInstalled).for([
     ['reject no calls during deploys, after kill -9, or when only one restarts', 'rolling'],
     ['recover after a database restart', 'restart'],

@@ -2,3 +2,8 @@
 
 /** The test runner sets the variable unless it runs a complete group. */
 export const isShortRun = process.env.TEST_SHORT === '1'
+
+/** Returns only the first case in a short run. */
+export function matrix<T>(cases: readonly T[]): readonly T[] {
+  return isShortRun ? cases.slice(0, 1) : cases
+}
