@@ -17,7 +17,7 @@ export const GROUPS: readonly Group[] = [
   { name: 'cassandra', short: ['test/released/databases.*'], rest: ['test/**/cassandra*'] },
   {
     name: 'zookeeper',
-    short: ['test/**/zookeeper-{format,store}.*'],
+    short: ['test/**/zookeeper-format.*'],
     rest: ['test/**/zookeeper*', 'crash:zookeeper*'],
   },
   {
@@ -40,6 +40,11 @@ export const GROUPS: readonly Group[] = [
   { name: 'cli', short: ['test/cli/{process,remote}.*'], rest: ['test/cli/{check,join}.*'] },
   { name: 'python', short: ['test/pack/python.*'], rest: ['test/python/**'] },
   { name: 'manual', short: ['terminal', 'test/readme/cluster.*'], rest: ['test/readme/**'] },
+  {
+    name: 'calendars',
+    short: ['test/model/task/schedule/recurrence-zones.*'],
+    rest: ['test/model/task/schedule/**/*.long.test.ts'],
+  },
   { name: 'browser', short: ['browser:{nodes,queues}'], rest: ['browser:*'] },
   { name: 'older-apis', short: ['released:core'], rest: ['released:*'] },
   {

@@ -1,6 +1,5 @@
 import { afterAll, beforeAll, describe } from 'vitest'
 import { connect } from '../../src/adapters/stores/databases/zookeeper/driver.ts'
-import { isShortRun } from '../support/matrix.ts'
 import { hasZooKeeper, ZooKeeperServer } from '../support/zookeeper-server.ts'
 import { recordDriverConformance } from './record-driver.ts'
 
@@ -19,6 +18,6 @@ describe.runIf(hasZooKeeper)('on a server', () => {
       const url = server.database()
       return { connect: () => connect(url) }
     },
-    { runs: isShortRun ? 2 : 15 },
+    { runs: 15 },
   )
 })
