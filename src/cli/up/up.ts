@@ -54,7 +54,8 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
     },
   })
   context.world.onBrokenPipe = () => void daemon.close({ graceMs }).catch(() => undefined)
-  const started = daemon.start()
+  // The daemon starts after the handler is installed, because a user may send SIGHUP as soon as the first line appears.
+  const started = Promise.resolve().then(() => daemon.start())
   const rereading = installSighupHandler(context, started, settings, () => stop('SIGHUP'))
   const timer =
     settings.forMs === undefined
