@@ -125,8 +125,9 @@ export class Engine {
     dispatcher.reconciler.expect(store.identity.registrations)
     // Nothing may be journaled before this point, because peers compare the journal's position at boot.
     await this.#joinMesh(started)
-    // The engine may have failed while it joined.
-    if (this.state === 'new') this.state = 'running'
+    // If the engine has failed while it joined, startup rejects with that failure.
+    if (this.state === 'stopped') return this.stopped
+    this.state = 'running'
     await space.check()
     await recordCache.start()
     this.requests.services.queueCounter.sampleRates()

@@ -184,7 +184,7 @@ export class Memtable<R extends Run> {
 
   /** Whether this exact object is in the memtable, as a live or finished record. */
   has(record: TaskRecord<R>): boolean {
-    if (!this.options.replicated) return !record.gone
+    if (!this.options.replicated) return !record.gone && this.live.get(record.id) === record
     const records = this.#ranges.get(record.range)
     return records !== undefined && (records.live.has(record) || records.ended.has(record))
   }

@@ -575,8 +575,6 @@ export class TaskStore<R extends Run> {
     if (draft !== undefined && (draft.pins > 0 || drafts?.isPending(draft) === true)) return
     if (memory.mustRetain(record) || (!record.gone && this.#host.holds(draft ?? record))) return
     if (Number.isNaN(record.indexedDue) || this.#flusher.isWriting(record)) return
-    // A caller may release a record that was evicted while the caller waited. On a standalone node, `has` cannot tell.
-    if (!memory.replicated && memory.live.get(record.id) !== record) return
     memory.remove(record)
     this.#counts.overdue.evicted(record)
     if (!record.gone) this.#host.evicted(record)

@@ -13,13 +13,13 @@ import { createHttpClient } from '../../../src/index.ts'
 import { ROOT } from '../../architecture/source.ts'
 import { tarball } from '../../pack/project.ts'
 import { freePort } from '../../support/free-port.ts'
-import { isShortRun } from '../../support/matrix.ts'
+import { matrix } from '../../support/matrix.ts'
 
 /** Maps each example to the file that contains its handler. */
 const EXAMPLES = {
+  nest: 'src/reminders.ts',
   express: 'app.ts',
   fastify: 'app.ts',
-  nest: 'src/reminders.ts',
   next: 'node.ts',
   sveltekit: 'src/node.server.ts',
 }
@@ -93,70 +93,66 @@ test('the Nest decorator and the Fastify plugin timeout work with the real frame
   expect(stdout).toBe('ok\n')
 })
 
-describe.each(Object.entries(isShortRun ? { nest: EXAMPLES.nest } : EXAMPLES))(
-  '%s',
-  { timeout: LONG_MS },
-  (name, handlerFile) => {
-    test('runs tasks, requires a login for the dashboard, and finishes a run on SIGTERM with the dashboard open', async () => {
-      const folder = join(examples, name)
-      await npm(folder, 'run', 'build', '--if-present')
-      await expect(rm(join(folder, 'data'), { recursive: true }), 'a build starts no node').rejects.toThrow(
-        'ENOENT',
-      )
-      const app = await start(folder, 'start')
-      expect(await app.jobs.task('daily')).toMatchObject({ state: 'scheduled' })
-      expect(await app.resultFor('ann')).toBe('reminded ann')
+describe.each(matrix(Object.entries(EXAMPLES)))('%s', { timeout: LONG_MS }, (name, handlerFile) => {
+  test('runs tasks, requires a login for the dashboard, and finishes a run on SIGTERM with the dashboard open', async () => {
+    const folder = join(examples, name)
+    await npm(folder, 'run', 'build', '--if-present')
+    await expect(rm(join(folder, 'data'), { recursive: true }), 'a build starts no node').rejects.toThrow(
+      'ENOENT',
+    )
+    const app = await start(folder, 'start')
+    expect(await app.jobs.task('daily')).toMatchObject({ state: 'scheduled' })
+    expect(await app.resultFor('ann')).toBe('reminded ann')
 
-      const status = async (path: string, init?: RequestInit) => (await app.ask(path, init)).status
-      for (const path of ['/jobs', '/jobs/v1/tasks']) {
-        expect(await status(path)).toBe(401)
-        expect(await status(path, { headers: { authorization: `Basic ${btoa('admin:')}` } })).toBe(401)
-      }
-      expect(await (await app.ask('/jobs', { headers: LOGIN })).text()).toContain('data-sign-in="app"')
-      const elsewhere = { method: 'DELETE', headers: { ...LOGIN, 'sec-fetch-site': 'cross-site' } }
-      expect(await status('/jobs/v1/tasks/daily', elsewhere)).toBe(403)
-      const later = await app.jobs.schedule({ name: 'remind', payload: { to: 'cy' }, after: '1h' })
-      await app.jobs.pause(later.id)
-      await app.jobs.calendars.set('closed', { hours: 'sun' })
-      expect(await app.jobs.cancel(later.id)).toBe(true)
+    const status = async (path: string, init?: RequestInit) => (await app.ask(path, init)).status
+    for (const path of ['/jobs', '/jobs/v1/tasks']) {
+      expect(await status(path)).toBe(401)
+      expect(await status(path, { headers: { authorization: `Basic ${btoa('admin:')}` } })).toBe(401)
+    }
+    expect(await (await app.ask('/jobs', { headers: LOGIN })).text()).toContain('data-sign-in="app"')
+    const elsewhere = { method: 'DELETE', headers: { ...LOGIN, 'sec-fetch-site': 'cross-site' } }
+    expect(await status('/jobs/v1/tasks/daily', elsewhere)).toBe(403)
+    const later = await app.jobs.schedule({ name: 'remind', payload: { to: 'cy' }, after: '1h' })
+    await app.jobs.pause(later.id)
+    await app.jobs.calendars.set('closed', { hours: 'sun' })
+    expect(await app.jobs.cancel(later.id)).toBe(true)
 
-      const stream = await app.ask('/jobs/v1/events', { headers: LOGIN })
-      expect(stream.headers.get('content-type')).toBe('text/event-stream')
-      const streamed = stream.text()
-      const id = await app.remind('bob')
-      await expect.poll(app.output, PATIENT).toContain('reminding bob')
-      await app.stop()
-      await streamed
-      const again = await start(folder, 'start')
-      expect(await again.jobs.runs(id)).toMatchObject([
-        { state: 'completed', attempt: 1, result: 'reminded bob' },
-      ])
-      expect(again.output()).not.toContain('reminding bob')
-      await again.stop()
-      expect(app.output() + again.output()).not.toContain('Error')
-    })
+    const stream = await app.ask('/jobs/v1/events', { headers: LOGIN })
+    expect(stream.headers.get('content-type')).toBe('text/event-stream')
+    const streamed = stream.text()
+    const id = await app.remind('bob')
+    await expect.poll(app.output, PATIENT).toContain('reminding bob')
+    await app.stop()
+    await streamed
+    const again = await start(folder, 'start')
+    expect(await again.jobs.runs(id)).toMatchObject([
+      { state: 'completed', attempt: 1, result: 'reminded bob' },
+    ])
+    expect(again.output()).not.toContain('reminding bob')
+    await again.stop()
+    expect(app.output() + again.output()).not.toContain('Error')
+  })
 
-    test('reloads an edited handler in development without starting a second node', async () => {
-      const folder = join(examples, name)
-      const app = await start(folder, 'dev')
-      // A watcher can miss an edit while it restarts the process, so the test saves the file repeatedly.
-      await expect.poll(() => app.resultFor('ann'), PATIENT).toBe('reminded ann')
-      const path = join(folder, handlerFile)
-      const edited = (await readFile(path, 'utf8')).replace('`reminded ', '`told ')
-      const results = () => Promise.all(['bob', 'cy', 'di'].map(app.resultFor))
-      let asked = 0
-      const afterEdit = async () => {
-        if (asked % 30 === 0) await writeFile(path, edited + '\n'.repeat(asked++))
-        const found = await results()
-        asked++
-        return found
-      }
-      await expect.poll(afterEdit, PATIENT).toEqual(['told bob', 'told cy', 'told di'])
-      // A second node would find the data directory locked.
-      expect(app.output()).not.toMatch(/STORE_LOCKED|with different options|carillon: undefined/)
-    })
-  },
-)
+  test('reloads an edited handler in development without starting a second node', async () => {
+    const folder = join(examples, name)
+    const app = await start(folder, 'dev')
+    // A watcher can miss an edit while it restarts the process, so the test saves the file repeatedly.
+    await expect.poll(() => app.resultFor('ann'), PATIENT).toBe('reminded ann')
+    const path = join(folder, handlerFile)
+    const edited = (await readFile(path, 'utf8')).replace('`reminded ', '`told ')
+    const results = () => Promise.all(['bob', 'cy', 'di'].map(app.resultFor))
+    let asked = 0
+    const afterEdit = async () => {
+      if (asked % 30 === 0) await writeFile(path, edited + '\n'.repeat(asked++))
+      const found = await results()
+      asked++
+      return found
+    }
+    await expect.poll(afterEdit, PATIENT).toEqual(['told bob', 'told cy', 'told di'])
+    // A second node would find the data directory locked.
+    expect(app.output()).not.toMatch(/STORE_LOCKED|with different options|carillon: undefined/)
+  })
+})
 
 /** Runs an example's script and waits until its server responds. Bypasses npm so that signals reach the process. */
 async function start(folder: string, script: string) {
