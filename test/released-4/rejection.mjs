@@ -124,4 +124,26 @@ group('a scheduler rejects a released instance that starts later', async () => {
   await node.close()
 })
 
+group('a standby replaces its scheduler while a released instance waits for admission', async () => {
+  const options = { ...common, listen: 'database', store: postgres.create('handover') }
+  const [scheduler, standby] = [await current.createNode(options), await current.createNode(options)]
+  const ids = await addTasks(standby, 'before')
+  const old = await released.createNode(options)
+  await reportsStep(old)
+  await scheduler.close()
+  await expectTasksRun(standby, ids)
+  await old.close()
+  await standby.close()
+})
+
+// A node cannot tell this client from a client of 0.5.0, because both send the same messages.
+group('a released client makes calls and runs handlers on a current node', async () => {
+  const listen = await freeAddress()
+  const node = await current.createNode({ log: false, mesh, listen, dataDir: join(scratch, 'gateway') })
+  const client = await released.createClient({ ...common, mesh, join: [listen] })
+  await expectTasksRun(client, await addTasks(client, 'client'))
+  await client.close()
+  await node.close()
+})
+
 await runGroups()

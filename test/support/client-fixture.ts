@@ -36,6 +36,7 @@ export interface StubSession {
 export class StubNode {
   readonly #bed: ClientFixture
   readonly host: SimulatedHost
+  /** The sessions in which the client has used this stub as its gateway. */
   readonly sessions: StubSession[] = []
   process!: SimulatedProcess
   isUp = false
@@ -79,15 +80,19 @@ export class StubNode {
   #take(channel: WorkerChannel): void {
     const engine = new FakeEngine(channel)
     const session = { engine, node: this }
-    this.sessions.push(session)
     engine.onSchedule = message => this.#bed.onSchedule(session, message)
     engine.onCall = (call, request) => {
+      if (request.method !== 'clock' && !this.sessions.includes(session)) this.sessions.push(session)
       if (request.method === 'forget') engine.answer(call, true, {})
-      else if (request.method === 'clock') engine.answer(call, true, { capabilities: this.capabilities })
+      else if (request.method === 'clock') this.answerClock(engine, call)
       else if (request.method === 'peers') this.#answerPeers(engine, call)
       else if (request.method === 'ready') this.#bed.onReady(session, call)
       else this.#bed.onCall(session, call, request)
     }
+  }
+
+  answerClock(engine: FakeEngine, call: number): void {
+    engine.answer(call, true, { capabilities: this.capabilities })
   }
 
   #answerPeers(engine: FakeEngine, call: number): void {

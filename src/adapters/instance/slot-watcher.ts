@@ -178,14 +178,17 @@ export class SlotWatcher implements SlotDirectory {
   #findVacancy(free: readonly KnownSlot[], live: readonly HeldSlot[]): Vacancy | undefined {
     if (this.#schedulers === 0) return undefined
     if (this.#schedulers === Number.POSITIVE_INFINITY) return 'any'
-    // The search for a slot rejects an unsupported version or a wrong configuration.
-    const isForeign = ({ holder, addresses: [address] = [] }: HeldSlot): boolean =>
-      holder.instance === undefined || address?.startsWith(`${DATABASE}:`) === this.#options.usesTcp
-    if (live.some(isForeign) && (!this.#hasHadScheduler || this.holders.length === 0)) return 'any'
     const preferred = free.find(
       ({ slot, epoch }) => slot === this.#preferred?.slot && epoch === this.#preferred.epoch,
     )
-    return preferred ?? free.find(({ slot, isAwaited }) => slot <= this.#schedulers || isAwaited === true)
+    const vacancy =
+      preferred ?? free.find(({ slot, isAwaited }) => slot <= this.#schedulers || isAwaited === true)
+    // A standby replaces its scheduler even beside a foreign node, because the new engine rejects that node.
+    if (this.#hasHadScheduler && (vacancy !== undefined || this.holders.length > 0)) return vacancy
+    // The search for a slot rejects an unsupported version or a wrong configuration.
+    const isForeign = ({ holder, addresses: [address] = [] }: HeldSlot): boolean =>
+      holder.instance === undefined || address?.startsWith(`${DATABASE}:`) === this.#options.usesTcp
+    return live.some(isForeign) ? 'any' : vacancy
   }
 
   /** A failover engine shares a process with another engine, so an idle standby relieves it. Returns true if it has asked. */

@@ -167,7 +167,7 @@ export class Mesh implements MeshCalls {
         random: streamOf(random, 'membership'),
         network,
         store: store.shared,
-        checkVersion: (node, done) => this.versionGate.checkBeforeJoin(node, this.links, done),
+        checkVersion: (node, done) => this.versionGate.checkBeforeJoin(node, this.channels, done),
       },
       { ...options, ranges: meta.ranges },
       {
@@ -271,7 +271,7 @@ export class Mesh implements MeshCalls {
     this.links = new PeerLinks(
       {
         ...peers,
-        open: (node, kind) => this.channels.open(node, kind),
+        open: node => this.channels.open(node, 'node'),
         workerFor: node => host.forwardedRuns.link(node),
         opened: link => {
           this.#peerStatus.opened(link)

@@ -13,7 +13,7 @@
  *   for a majority and claim other members' ranges.
  * - H6 A member whose store does not support failover cannot join an unreplicated mesh. If it failed, its ranges would
  *   be unavailable forever.
- * - H7 Both sides check the other's version before a join. A member that is rejected after its admission would still
+ * - H7 Both sides check the other's version before a join or a bootstrap. A member that is rejected after its admission would still
  *   count towards the quorum.
  */
 
@@ -118,6 +118,18 @@ export class Handshake {
   }
 
   onHello(peer: ConnectedPeer, envelope: Envelope, hello: MemberHello, now: number): void {
+    const mayBootstrapTogether = this.#context.bootstrapper() !== undefined && envelope.meshId === undefined
+    if (!mayBootstrapTogether || peer.hello !== undefined)
+      return this.#acceptHello(peer, envelope, hello, now)
+    this.#context.checkVersion(peer, (rejection, checkedAt) => {
+      if (peer.hello !== undefined) return
+      if (rejection === undefined) return this.#acceptHello(peer, envelope, hello, checkedAt)
+      this.reject(peer.node, hello.record, 'NOT_ADMITTED', rejection)
+      this.#context.onRejected('NOT_ADMITTED', rejection)
+    })
+  }
+
+  #acceptHello(peer: ConnectedPeer, envelope: Envelope, hello: MemberHello, now: number): void {
     const { self, peers } = this.#context
     const { record } = hello
     if (record.node !== peer.node) return

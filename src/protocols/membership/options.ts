@@ -108,7 +108,7 @@ export const DEFAULT_MEMBERSHIP_OPTIONS: MembershipOptions = {
 
 export interface MembershipPorts {
   /**
-   * Asks a connected node for its version before a join. Calls `done` with the reason if that version is unsupported. Does not
+   * Asks a connected node for its version before a join or a bootstrap. Calls `done` with the reason if that version is unsupported. Does not
    * call `done` if the node does not respond. Without this port, all versions are supported.
    */
   readonly checkVersion?: (node: string, done: (rejection: string | undefined) => void) => void

@@ -141,6 +141,13 @@ test.for<[string, SlotRow[]]>([
   expect(sawVacancy()).toBe(true)
 })
 
+test('a standby replaces its stopped scheduler while a node of an older version holds another slot', async () => {
+  const { watcher, database } = await watching([A])
+  database.rows = [{}, OLDER_VERSION]
+  await pass(1000)
+  expect(watcher.vacancy).toMatchObject({ slot: 1 })
+})
+
 test('during a rollback, a standby takes a slot only when no scheduler of its version remains', async () => {
   const { watcher, database } = await watching([A])
   database.rows = [A, OLDER_VERSION]

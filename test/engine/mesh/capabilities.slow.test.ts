@@ -40,7 +40,7 @@ function imitate({ engine }: FixtureNode, version: string): void {
   const { calls } = engine.requests
   const answer = calls.handle.bind(calls)
   mesh!.versionGate.admit = () => true
-  mesh!.versionGate.checkBeforeJoin = (_node, _links, done) => done(undefined)
+  mesh!.versionGate.checkBeforeJoin = (_node, _channels, done) => done(undefined)
   const capabilities = version === '0.4.0' ? CAPABILITIES_OF_0_4_0 : undefined
   calls.handle = async (asker, call, request, round) => {
     if (request.method === 'clock')
@@ -101,6 +101,24 @@ test.each([
   await bed.restart(bed.nodes[older])
   await bed.advance(30_000)
   expect(empty.engine.mesh?.status()).toMatchObject({ ready: true, refusals: [] })
+})
+
+test('empty nodes of both versions bootstrap no mesh together, until the older node is upgraded', async () => {
+  bed = new MeshFixture(2, { routed: true })
+  const [current, older] = bed.nodes
+  await bed.done(older.start({ expect: 2 }))
+  imitate(older, '0.4.0')
+  await bed.done(current.start({ expect: 2, join: [older.host.address] }))
+  await bed.advance(30_000)
+  for (const [i, { engine }] of bed.nodes.entries()) {
+    expect(engine.mesh?.membership.meshId).toBeUndefined()
+    expect(refusalsOf(i)).toEqual([{ code: 'NOT_ADMITTED', line: UPGRADE_STEP }])
+  }
+
+  await older.stop()
+  await bed.done(older.start({ expect: 2 }))
+  await bed.advance(30_000)
+  expect(current.engine.mesh?.status()).toMatchObject({ ready: true, refusals: [] })
 })
 
 test('a stopped member of version 0.4.0 does not restrict the other members', async () => {

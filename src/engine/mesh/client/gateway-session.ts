@@ -42,8 +42,6 @@ export class GatewaySession {
   readonly out = new ByteWriter(16 * 1024)
   /** Whether the gateway has responded at least once. */
   hasResponded = false
-  /** Set this to ignore all further messages, including the rest of the current frame. */
-  isRejected = false
   /** When data last arrived from the gateway, in monotonic ms. */
   lastReceivedAt: number
   /** When the session was opened, in monotonic ms. */
@@ -120,7 +118,7 @@ export class GatewaySession {
   #onFrame(bytes: Uint8Array): void {
     try {
       const reader = new ByteReader(bytes)
-      while (reader.remaining > 0 && !this.isRejected) this.#readMessage(reader)
+      while (reader.remaining > 0) this.#readMessage(reader)
     } catch (error) {
       if (!(error instanceof CorruptBytes) && !(error instanceof SyntaxError)) throw error
       this.#host.ended(this, true)
@@ -141,7 +139,7 @@ export class GatewaySession {
       : type === MESSAGE.scheduled
         ? readStatuses(reader, codes)
         : readBody(reader, codes)
-    if (!this.hasResponded && !this.isRejected) {
+    if (!this.hasResponded) {
       this.hasResponded = true
       this.#host.proven(this)
     }

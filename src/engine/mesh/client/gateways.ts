@@ -80,16 +80,22 @@ export class Gateways {
     this.#addressBook.failed(address, DIAL_FAILURE_TEXT[why])
   }
 
+  /** Records why a connected node cannot be a gateway. Its connection does not count as a spare. */
+  unusable(address: string | undefined, why: string): void {
+    if (address !== undefined) this.#addressBook.failed(address, why)
+    this.dial()
+  }
+
   setDiscovered(addresses: readonly string[]): void {
     this.#addressBook.setDiscovered(addresses)
     this.dial()
   }
 
-  /** Excludes a node from gateway selection after its session failed. */
-  failed(node: string, why: string, forMs = this.#options.returnMs): void {
+  /** Excludes a node from gateway selection for `returnMs` after its session failed. */
+  failed(node: string, why: string): void {
     const known = this.#nodes.get(node)
     if (known === undefined) return
-    known.notBefore = this.#clock.monotonic() + forMs
+    known.notBefore = this.#clock.monotonic() + this.#options.returnMs
     if (known.address !== undefined) this.#addressBook.failed(known.address, why)
   }
 

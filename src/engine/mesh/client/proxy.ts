@@ -2,12 +2,13 @@
 
 import { CarillonError, type ErrorCode } from '../../../errors.ts'
 import type { CallResponses } from '../../../model/wire/calls.ts'
-import { isSupportedPeer, unsupportedVersionText } from '../../../model/wire/capabilities.ts'
+import { unsupportedVersionText } from '../../../model/wire/capabilities.ts'
 import type { Clock, Timer } from '../../../ports/clock.ts'
 import type { Network, NetworkEvents } from '../../../ports/network.ts'
 import type { Random } from '../../../ports/random.ts'
 import type { WorkerChannel } from '../../../ports/worker-channel.ts'
 import { PeerChannels } from '../peers/channels.ts'
+import { queryVersion } from '../peers/version-query.ts'
 import type { GatewaySession } from './gateway-session.ts'
 import { Gateways, type GatewaysOptions } from './gateways.ts'
 import { type Gateway, Relay, type RelayOptions } from './relay.ts'
@@ -41,6 +42,8 @@ export class ClientProxy {
   readonly #channels: PeerChannels
   readonly #gateways: Gateways
   readonly #relay: Relay
+  /** The addresses of the connected nodes whose version query has failed, by node. Each probe repeats the query. */
+  readonly #uncheckedNodes = new Map<string, string | undefined>()
   #peersRefreshedAt = Number.NEGATIVE_INFINITY
   #checkedAt = 0
   #isStopped = false
@@ -64,10 +67,7 @@ export class ClientProxy {
     this.#gateways = new Gateways(ports, options, join)
     this.#relay = new Relay(ports.clock, options, {
       open: () => this.#openGateway(),
-      greet: session => {
-        this.#checkVersion(session)
-        this.#refreshPeers(session)
-      },
+      greet: session => this.#refreshPeers(session),
       failed: (node, why, isBroken) =>
         isBroken ? this.#gateways.drop(node, why) : this.#gateways.failed(node, why),
       hasOther: node => this.#gateways.hasOther(node),
@@ -154,10 +154,8 @@ export class ClientProxy {
 
   readonly #events: NetworkEvents = {
     connected: (node, address) => {
-      if (!this.#gateways.connected(node, address)) return
       this.#channels.connected(node)
-      this.#relay.chooseGateway()
-      this.#relay.flush()
+      this.#checkVersion(node, address)
     },
     disconnected: (node, why) => {
       // Remove the node before its session closes, so that failover cannot choose it again.
@@ -191,19 +189,29 @@ export class ClientProxy {
     return undefined
   }
 
-  /** This must be the session's first call, because an old gateway ignores newer filters and would give wrong responses. */
-  #checkVersion(session: GatewaySession): void {
-    session.sendInternalCall({ method: 'clock' }, undefined, answer => {
-      if (answer === undefined || isSupportedPeer((answer as CallResponses['clock'] | null)?.capabilities))
-        return
-      const reason = unsupportedVersionText('The connected node')
-      session.isRejected = true
-      this.refused('OTHER_VERSION', `${reason}.`)
-      this.#firstConnection?.reject(this.#rejection as CarillonError)
-      this.#relay.failOver(session, reason)
-      // The node is tried again when it reconnects after its upgrade.
-      this.#gateways.failed(session.node, reason, Number.POSITIVE_INFINITY)
+  /**
+   * A node can become the gateway only after it has reported a supported version. The connection to an older node stays open,
+   * so that the client notices the node's restart.
+   */
+  #checkVersion(node: string, address: string | undefined): void {
+    this.#uncheckedNodes.delete(node)
+    const channel = this.#channels.open(node, 'client')
+    if (channel === undefined) return
+    queryVersion(channel, support => {
+      if (support === 'unknown') this.#uncheckedNodes.set(node, address)
+      else if (support === 'unsupported') this.#rejectVersion(address)
+      else if (this.#gateways.connected(node, address)) {
+        this.#relay.chooseGateway()
+        this.#relay.flush()
+      } else this.#channels.disconnected(node)
     })
+  }
+
+  #rejectVersion(address: string | undefined): void {
+    const reason = unsupportedVersionText('The connected node')
+    this.#gateways.unusable(address, reason)
+    this.refused('OTHER_VERSION', `${reason}.`)
+    this.#firstConnection?.reject(this.#rejection as CarillonError)
   }
 
   #refreshPeers(session: GatewaySession): void {
@@ -224,6 +232,7 @@ export class ClientProxy {
     const wasSuspended = now - this.#checkedAt > 2 * probeMs
     this.#checkedAt = now
     this.#gateways.dial()
+    for (const [node, address] of [...this.#uncheckedNodes]) this.#checkVersion(node, address)
     const session = this.#relay.session
     if (session === undefined) this.#relay.chooseGateway()
     else if (wasSuspended) session.lastReceivedAt = now

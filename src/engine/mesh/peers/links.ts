@@ -11,14 +11,7 @@ import { ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
 import { encodeCall } from '../../../model/task/compatibility-codec.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import type { CallRequest } from '../../../model/wire/calls.ts'
-import {
-  JSON_BYTES_MAX,
-  MESSAGE,
-  parseJson,
-  readError,
-  readOwnedRanges,
-  readScheduled,
-} from '../../../model/wire/frame.ts'
+import { JSON_BYTES_MAX, MESSAGE, parseJson, readError, readScheduled } from '../../../model/wire/frame.ts'
 import { typeText } from '../../../model/wire/shapes.ts'
 import type { Clock, Timer } from '../../../ports/clock.ts'
 import type { WorkerChannel } from '../../../ports/worker-channel.ts'
@@ -217,9 +210,8 @@ export class PeerLink {
   #readMessage(type: number, reader: ByteReader): void {
     if (type === MESSAGE.scheduled) this.#readBatchResponse(reader)
     else if (type === MESSAGE.answer) this.#readResponse(reader)
-    // Skip the peer's events and owned ranges, which are meant for its own clients.
+    // Skip the peer's events, which are meant for its own clients.
     else if (type === MESSAGE.event) reader.utf8(JSON_BYTES_MAX)
-    else if (type === MESSAGE.near) readOwnedRanges(reader)
     else if (this.#worker?.handleMessage(type, reader) !== true)
       throw new CorruptBytes(`unknown message type ${type}`)
   }
@@ -288,7 +280,7 @@ interface PeerLinksParts {
   readonly clock: Clock
   readonly self: string
   /** Opens a session, or returns undefined if the node is not connected. */
-  readonly open: (node: string, kind: 'node' | 'client') => WorkerChannel | undefined
+  readonly open: (node: string) => WorkerChannel | undefined
   /** Creates the worker that executes the runs forwarded by a node. */
   readonly workerFor?: ((node: string) => LinkWorker) | undefined
   /** Called when a new link opens. */
@@ -322,22 +314,6 @@ export class PeerLinks {
     return this.#links.values()
   }
 
-  /** Opens a link to a node that is no member. The caller flushes and closes the link. */
-  openTemporary(node: string): PeerLink | undefined {
-    const { open, requestTurnEnd, failed } = this.#parts
-    const channel = this.#isStopped ? undefined : open(node, 'client')
-    if (channel === undefined) return undefined
-    const link = new PeerLink(
-      node,
-      channel,
-      this.#limits,
-      { requestTurnEnd, failed, closed: () => undefined },
-      undefined,
-    )
-    link.start()
-    return link
-  }
-
   connected(node: string): void {
     this.#connected.add(node)
     this.#ensureLink(node)
@@ -368,7 +344,7 @@ export class PeerLinks {
 
   #ensureLink(node: string): void {
     if (this.#isStopped || !this.#members.has(node) || this.#links.has(node)) return
-    const channel = this.#parts.open(node, 'node')
+    const channel = this.#parts.open(node)
     if (channel === undefined) return
     const { workerFor, opened, requestTurnEnd, failed } = this.#parts
     const host = { requestTurnEnd, failed, closed: (link: PeerLink) => this.#onClosed(link) }

@@ -8,8 +8,8 @@
 import { shortNode } from '../../../lib/text.ts'
 import { isSupportedPeer, unsupportedVersionText } from '../../../model/wire/capabilities.ts'
 import type { NetworkEvents } from '../../../ports/network.ts'
-import { askOnLink } from './ask.ts'
-import type { PeerLinks } from './links.ts'
+import type { PeerChannels } from './channels.ts'
+import { queryVersion } from './version-query.ts'
 
 export class VersionGate {
   readonly #onRejected: (node: string, reason: string) => void
@@ -40,18 +40,16 @@ export class VersionGate {
   /** Implements `MembershipPorts.checkVersion`. */
   checkBeforeJoin(
     node: string,
-    links: Pick<PeerLinks, 'openTemporary'>,
+    channels: Pick<PeerChannels, 'open'>,
     done: (rejection: string | undefined) => void,
   ): void {
-    const link = this.#asked.has(node) ? undefined : links.openTemporary(node)
-    if (link === undefined) return
+    const channel = this.#asked.has(node) ? undefined : channels.open(node, 'client')
+    if (channel === undefined) return
     this.#asked.add(node)
-    askOnLink(link, { method: 'clock' }, status => {
+    queryVersion(channel, support => {
       this.#asked.delete(node)
-      link.close()
-      if (status !== undefined) done(isSupportedPeer(status.capabilities) ? undefined : rejectionOf(node))
+      if (support !== 'unknown') done(support === 'supported' ? undefined : rejectionOf(node))
     })
-    link.flush()
   }
 
   /** Returns false if the node is rejected. */

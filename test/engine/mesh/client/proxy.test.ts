@@ -36,19 +36,43 @@ describe('a client', () => {
     await expect(bed.open()).rejects.toMatchObject({ code: 'OTHER_VERSION' })
   })
 
-  test('takes no response from an older gateway after a failover, until that gateway is upgraded', async () => {
+  test('sends no call to an older node after a failover, until that node is upgraded', async () => {
     bed.onCall = ({ engine }, call) => engine.answer(call, true, { cancelled: true })
-    await bed.open()
-    const first = bed.nodes.find(({ sessions }) => sessions.length > 0)!
-    const others = bed.nodes.filter(node => node !== first)
+    const [first, ...others] = bed.nodes
     for (const node of others) node.capabilities = ['search']
+    bed.told = bed.nodes.map(({ address }) => address)
+    await bed.open({ join: [first.address] })
+    await bed.advance(1000)
     first.die()
     expect((await refusal(bed.client.cancel('a'), 60_000)).message).toContain('Upgrade every node to 0.5.0')
-    expect(others.map(({ sessions }) => sessions.length)).toEqual([1, 1])
+    expect(others.map(({ sessions }) => sessions.length)).toEqual([0, 0])
     others[0].die()
     others[0].capabilities = first.capabilities
     await bed.done(others[0].start())
     expect(await bed.done(bed.client.cancel('a'), 60_000)).toBe(true)
+  })
+
+  test('finds the only upgraded node among more old nodes than it dials at a time', async () => {
+    await bed.add(22)
+    const [first, upgraded] = [bed.node(0), bed.node(24)]
+    for (const node of bed.nodes.slice(1, -1)) node.capabilities = ['search']
+    bed.told = bed.nodes.map(({ address }) => address)
+    await bed.open({ join: [first.address] })
+    await bed.advance(5000)
+    first.die()
+    expect(await bed.done(bed.client.schedule({ name: 'x' }))).toMatchObject({ status: 'created' })
+    expect(bed.gateway).toBe(upgraded)
+  })
+
+  test('asks a node for its version again if the node rejects the first query', async () => {
+    const node = bed.node(0)
+    const { answerClock } = node
+    node.answerClock = (engine, call) => {
+      node.answerClock = answerClock
+      engine.answer(call, false, { name: 'CarillonError', code: 'CLOSED', message: 'not now' })
+    }
+    await bed.open({ join: [node.address] })
+    expect(bed.gateway).toBe(node)
   })
 
   test('schedules, queries and awaits results through one gateway', async () => {
