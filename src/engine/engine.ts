@@ -112,7 +112,7 @@ export class Engine {
   /** Replays the store, joins the mesh, and starts the timers. */
   async start(): Promise<void> {
     const { store, space } = this.storage
-    const { recordCache, recovery, takeover, dispatcher, clockRewind } = this.execution
+    const { recordCache, recovery, dispatcher, clockRewind } = this.execution
     const from = this.clock.monotonic()
     this.#startedAt = this.clock.now()
     const started = await store.start()
@@ -121,7 +121,6 @@ export class Engine {
     recordCache.prepare(store.identity.meta.ranges)
     await this.execution.loadDispatchState()
     if (store.identity.wasUncleanShutdown) recovery.possibleStarts.recordUncleanShutdown(this.#startedAt)
-    else if (this.options.mesh.isAdoptable === true) takeover.awaitDetachedAttempts()
     dispatcher.reconciler.expect(store.identity.registrations)
     // Nothing may be journaled before this point, because peers compare the journal's position at boot.
     await this.#joinMesh(started)

@@ -18,7 +18,7 @@ const HANDOVER_TIMEOUT_MS = 3000
 const JOINT_SHUTDOWN_WINDOW_MS = 500
 /** How long a stopping node keeps serving while it flushes its journal for the successor, ms. */
 const JOURNAL_FLUSH_TIMEOUT_MS = 3000
-/** How long other nodes have to report the attempts that they keep for this engine's successor, ms. */
+/** How long other nodes have to register the attempts that they keep for this engine's successor, ms. */
 const DETACH_TIMEOUT_MS = 1000
 /** How long a stopping node tries to return its unused rate tokens, ms. */
 const TOKEN_RETURN_TIMEOUT_MS = 500
@@ -142,12 +142,13 @@ export class Shutdown {
     const voteHandover = mesh?.ranges.voters.handOver('stopping', HANDOVER_TIMEOUT_MS)
     await mesh?.ranges.handOver(HANDOVER_TIMEOUT_MS)
     execution.recordTimers.stop()
-    await this.#waitUntil(() => this.#awaitedAttempts(from) === 0 && isAnswered(), until)
+    const { detached } = execution.forwardedRuns
+    await this.#waitUntil(() => this.#awaitedAttempts(from) + detached.size === 0 && isAnswered(), until)
     if (!hasSuccessor) await this.#serveLastCalls(until)
     // The engine may have failed during the waits.
     if (this.#engine.state === 'leaving') this.#engine.state = 'closing'
     dispatcher.interrupt()
-    const isAnyLeft = dispatcher.runningAtClients() > 0
+    const isAnyLeft = dispatcher.countKeptAttempts() > 0
     if (isAnyLeft) execution.takeover.prepareShutdown()
     dispatcher.reconciler.end(isAnyLeft || execution.callPermits.hasKeptPermits)
     turns.requestTurnEnd()
@@ -187,7 +188,6 @@ export class Shutdown {
     dispatcher.pause()
     execution.recovery.pause()
     execution.takeover.prepareShutdown()
-    dispatcher.detachRemoteRuns()
     turns.requestTurnEnd()
     await this.#waitUntil(() => this.#awaitedAttempts(from) === 0, clock.monotonic() + DETACH_TIMEOUT_MS)
   }
@@ -251,13 +251,24 @@ export class Shutdown {
     )
   }
 
-  /** Counts the attempts that a shutdown begun at `from` waits for. Attempts at clients are excluded once their gateways are known to stay up. */
+  /**
+   * Counts the attempts that a shutdown begun at `from` waits for. Attempts at clients are excluded once their gateways are known to
+   * stay up. Attempts at other nodes are excluded only if calls wait for a successor, because no owner may remain to resume them.
+   */
   #awaitedAttempts(from: number): number {
-    const { clock, ports, execution } = this.#engine
+    const { clock, ports, execution, mesh } = this.#engine
     const { dispatcher } = execution
-    if (this.#hasStandby) return dispatcher.counts().running - dispatcher.runningAtClients()
-    const areOthersKnown = ports.isStandIn === true || clock.monotonic() >= from + JOINT_SHUTDOWN_WINDOW_MS
-    return dispatcher.counts().running - (areOthersKnown ? dispatcher.runningAtClients(true) : 0)
+    const { running } = dispatcher.counts()
+    if (this.#hasStandby) return running - dispatcher.countKeptAttempts()
+    if (ports.isStandIn !== true && clock.monotonic() < from + JOINT_SHUTDOWN_WINDOW_MS) return running
+    const hasSuccessor = mesh?.hasFailoverNode === true
+    return (
+      running -
+      dispatcher.countKeptAttempts(
+        ({ isLeaving, node }, via) =>
+          via.isRemote && via.isOpen && isLeaving !== true && (node === undefined || hasSuccessor),
+      )
+    )
   }
 
   /** Gives up if storage fails, because the write is then retried indefinitely. */

@@ -292,6 +292,13 @@ export class Execution implements LifecycleHost {
     return new ForwardedRuns(this.#engine.options.forwardedRuns, {
       ...context,
       dispatcher: () => this.dispatcher,
+      node: () => this.#engine.ports.network?.self ?? '',
+      askOwner: (request, then) => {
+        context.requestTurnEnd()
+        // The engine's clock runs no callback after the engine has stopped.
+        const respond = (response: unknown): void => context.clock.defer(() => then(response))
+        this.#engine.requests.internalCalls.ask(request).then(respond, () => respond(undefined))
+      },
       worker: () => {
         const { store, boot } = context.store.identity.meta
         return this.dispatcher.workers.localWorker ?? `${store}/${boot}`
@@ -315,7 +322,11 @@ export class Execution implements LifecycleHost {
         onAttemptsReported: () => this.takeover.restartLost(),
         relayAttemptList: (question, attempts) => forwardedRuns.relayAttemptList(question, attempts),
         onRegistrationsChanged: registrations => {
-          this.registrationsWritten = writeRegistrations(store.shared, registrations).catch(
+          // This node's own attempts end with its process, so its next engine must not wait for them.
+          const others = registrations.filter(
+            ({ node }) => node === undefined || node !== this.#engine.ports.network?.self,
+          )
+          this.registrationsWritten = writeRegistrations(store.shared, others).catch(
             error => isTransientStoreError(error) || failed(error),
           )
         },

@@ -1,13 +1,13 @@
 /**
  * Attempt reconciliation lets a task's owner find attempts that are still running, although they were dispatched by
- * another engine or over a lost connection. Other nodes list such attempts in their hello (detached-runs.ts). Registered
- * clients are queried whenever an engine or a connection may have failed.
+ * another engine or over a lost connection. Registered clients are queried whenever an engine or a connection may
+ * have failed. A node that executes forwarded runs registers like a client (detached-runs.ts).
  *
  * Invariant: after a failure, every client with the handler must respond to a new query or time out. Until then, no
  * attempt of that handler is declared lost, and no run that may already have started is started. Tested by
  * test/engine/mesh/client/outliving.long.test.ts.
  *
- * Without clients, there are no queries and no delays.
+ * Without registrations, there are no queries and no delays.
  */
 
 import { handlerOf } from '../../model/task/policy-text.ts'
@@ -19,8 +19,8 @@ import type {
 } from '../../model/wire/attempt-reconciliation.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { StoredRegistration } from '../store/meta.ts'
-import { DETACHED_RETENTION_MS } from './detached-runs.ts'
 import type { DueRun } from './due-run.ts'
+import { DETACHED_RETENTION_MS } from './kept-attempts.ts'
 import type { WorkerConnection } from './worker-connection.ts'
 
 /**
@@ -43,8 +43,7 @@ const PERMIT_RECOUNT_MS = 1000
 export interface ReportedAttempt<R extends DueRun> {
   readonly via: WorkerConnection<R>
   readonly state: ClientAttemptState
-  /** Undefined if the attempt is on a node's own worker instead of a client. */
-  readonly client?: { readonly worker: string; readonly number: number }
+  readonly client: { readonly worker: string; readonly number: number }
 }
 
 interface TrackedClient<R extends DueRun> {
@@ -61,6 +60,8 @@ interface TrackedClient<R extends DueRun> {
 
 interface AttemptReconcilerParts {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
+  /** Returns false if a registered node is known to have no attempts to report. */
+  readonly mayKeepAttempts: (node: string) => boolean
   /** Called when clients register, unregister or change their handlers. */
   readonly onRegistrationsChanged: (registrations: readonly StoredRegistration[]) => void
 }
@@ -95,7 +96,7 @@ export class AttemptReconciler<R extends DueRun> {
     const until = this.#parts.clock.monotonic() + RECONNECT_TIMEOUT_MS
     this.#storedRegistrationsJson = JSON.stringify(registrations)
     for (const stored of registrations) {
-      if (stored.isHosted === true && !this.expectsHosted) continue
+      if (stored.isHosted === true && stored.node === undefined && !this.expectsHosted) continue
       this.#clients.set(stored.worker, {
         registration: { ...stored, session: 0 },
         via: undefined,
@@ -126,12 +127,14 @@ export class AttemptReconciler<R extends DueRun> {
     const latest = new Map<string, readonly [ClientRegistration, WorkerConnection<R>]>()
     for (const via of connections)
       for (const seat of via.registrations) {
+        if (this.#hasLapsed(seat)) continue
         const session = latest.get(seat.worker)?.[0].session ?? -1
         if (seat.session > session || (seat.session === session && via.isOpen))
           latest.set(seat.worker, [seat, via])
       }
-    for (const [worker, { via }] of this.#clients)
-      if (via !== undefined && !latest.has(worker)) this.#clients.delete(worker)
+    for (const [worker, { via, registration }] of this.#clients)
+      if ((via !== undefined || this.#hasLapsed(registration)) && !latest.has(worker))
+        this.#clients.delete(worker)
     for (const [worker, [seat, via]] of latest) {
       const known = this.#clients.get(worker)
       if (known?.registration.left !== undefined) this.#lastUnclaimedAt = this.#parts.clock.monotonic()
@@ -167,7 +170,7 @@ export class AttemptReconciler<R extends DueRun> {
       asked.add(worker)
     }
     for (const [name, { client }] of this.#reportedAttempts)
-      if (asked.has(client?.worker ?? '')) this.#reportedAttempts.delete(name)
+      if (asked.has(client.worker)) this.#reportedAttempts.delete(name)
   }
 
   /**
@@ -189,12 +192,6 @@ export class AttemptReconciler<R extends DueRun> {
     }
     if (attempts.length > 0) this.#scheduleExpiry()
     return true
-  }
-
-  /** Records attempts that another node's workers are running. */
-  recordNodeAttempts(via: WorkerConnection<R>, names: Iterable<string>): void {
-    for (const name of names) this.#reportedAttempts.set(name, { via, state: 'left' })
-    this.#scheduleExpiry()
   }
 
   /**
@@ -224,7 +221,13 @@ export class AttemptReconciler<R extends DueRun> {
   }
 
   haveResponded(registrations: readonly ClientRegistration[]): boolean {
-    return registrations.every(({ worker }) => this.#clients.get(worker)?.respondedAt !== undefined)
+    return registrations.every(
+      each => this.#hasLapsed(each) || this.#clients.get(each.worker)?.respondedAt !== undefined,
+    )
+  }
+
+  #hasLapsed({ node }: ClientRegistration): boolean {
+    return node !== undefined && !this.#parts.mayKeepAttempts(node)
   }
 
   /** Returns true if a client may be running attempts of the handler for which no engine holds a permit. */
@@ -288,10 +291,11 @@ export class AttemptReconciler<R extends DueRun> {
 
   #saveRegistrations(): void {
     const registrations = [...this.#clients.values()].map(
-      ({ registration: { worker, handlers, isHosted, processIdentity, limits } }) => ({
+      ({ registration: { worker, handlers, isHosted, node, processIdentity, limits } }) => ({
         worker,
         handlers,
         isHosted,
+        node,
         processIdentity,
         limits,
       }),

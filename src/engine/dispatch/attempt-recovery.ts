@@ -24,7 +24,7 @@ interface RecoveryParts<R extends DueRun> {
   readonly clock: Clock
   readonly workers: Workers<R>
   readonly reconciler: AttemptReconciler<R>
-  readonly attempts: Pick<InFlightAttempts<R>, 'lose' | 'transfer' | 'untrack' | 'releasePermit'>
+  readonly attempts: Pick<InFlightAttempts<R>, 'lose' | 'transfer'>
   readonly host: RecoveryHost<R> | undefined
   /** Called when the worker's handlers are no longer available. */
   onWorkerGone(connection: WorkerConnection<R>): void
@@ -43,27 +43,6 @@ export class AttemptRecovery<R extends DueRun> {
     this.#parts = parts
   }
 
-  /**
-   * Handles another node's list of the attempts that it keeps running without an owner. If this engine is shutting down
-   * (`isLeaving`), it stops tracking those attempts and leaves them to the next engine. Otherwise, the previous engine
-   * started them, and this engine may adopt them.
-   */
-  onDetachedAttempts(connection: WorkerConnection<R>, names: ReadonlySet<string>, isLeaving: boolean): void {
-    const { host } = this.#parts
-    if (host === undefined) return
-    if (!isLeaving) {
-      this.#parts.reconciler.recordNodeAttempts(connection, names)
-      return host.onAttemptsReported()
-    }
-    for (const attempt of [...connection.attempts.values()]) {
-      const { run, endedLabel, handle } = attempt
-      if (endedLabel !== undefined || run.isForwarded || !names.has(host.nameOf(run))) continue
-      connection.detach(attempt)
-      this.#parts.attempts.releasePermit(handle, true)
-      this.#parts.attempts.untrack(attempt)
-    }
-  }
-
   /** Handles a client's list of the attempts that it still holds. */
   onAttemptList(via: WorkerConnection<R>, query: AttemptQuery, attempts: string): void {
     const { host } = this.#parts
@@ -80,7 +59,7 @@ export class AttemptRecovery<R extends DueRun> {
     this.#parts.reconciler.requery(isRemote ? undefined : registrations)
     const mayReconnect =
       connection.contact?.state !== 'dead' &&
-      registrations.some(({ isHosted }) => isHosted !== true || !isRemote)
+      registrations.some(({ isHosted, node }) => isHosted !== true || !isRemote || node !== undefined)
     if (!mayReconnect || this.#stopped) return this.#removeConnection(connection, death)
     this.#disconnected.set(
       connection,

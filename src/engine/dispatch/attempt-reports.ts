@@ -1,7 +1,6 @@
 /**
  * Buffers what a worker has reported about an attempt, so that the reports can be replayed to an engine that takes the
- * attempt over. Nodes buffer for the next engine in a database slot (detached-runs.ts). Clients buffer for any engine that
- * asks (engine/mesh/client/proxied-runs.ts).
+ * attempt over. See kept-attempts.ts.
  *
  * Step messages stay buffered until they are acknowledged. Delivering one twice is safe, because step entries merge.
  * Log lines do not merge, so they are counted to avoid duplicates.
@@ -12,17 +11,11 @@ import { Deque } from '../../lib/deque.ts'
 import { MESSAGE } from '../../model/wire/frame.ts'
 import {
   advanceSenderClock,
-  areCleanUpSteps,
   decodeStepUpdate,
   messageNumberOf,
   requestsChunks,
 } from '../../model/wire/steps.ts'
-import {
-  attemptName,
-  type OutcomeMessage,
-  type RunMessage,
-  writeStarted,
-} from '../../model/wire/worker-protocol.ts'
+import { type OutcomeMessage, writeStarted } from '../../model/wire/worker-protocol.ts'
 import { LOG_CHARS_MAX } from '../store/history/attempt-notes.ts'
 
 interface BufferedStepMessage {
@@ -109,8 +102,4 @@ export function cloneOutcome(outcome: OutcomeMessage): OutcomeMessage {
   const { body, followUps } = outcome
   if (body.length + followUps.length === 0) return outcome
   return { ...outcome, body: new Uint8Array(body), followUps: followUps.map(each => new Uint8Array(each)) }
-}
-
-export function nameOfAttempt(message: RunMessage): string {
-  return attemptName(message, message.steps !== undefined && areCleanUpSteps(message.steps))
 }

@@ -1,129 +1,143 @@
 /**
- * Retains detached runs: forwarded runs that were still executing when their owning engine shut down or released its
- * database slot. The workers' reports are buffered until a successor takes the slot, and are then replayed in order.
- * See K5 to K7 in docs/internals/failover.md.
+ * Keeps forwarded runs executing on this node's own workers when the link to their owner is lost. Toward the other engines, the
+ * node acts like a client: it registers, lists its attempts on request, and lets an engine resume them. See "Client workers" in
+ * docs/internals/failover.md.
  *
- * A run that no engine reclaims in time is abandoned, because the task's owner will have restarted it.
+ * The node is registered only while it has such attempts or their recent outcomes. A mesh that forwards no runs therefore sends no
+ * queries.
  */
 
-import type { ByteWriter } from '../../lib/bytes.ts'
-import type { OutcomeMessage } from '../../model/wire/worker-protocol.ts'
+import type { ClientRegistration } from '../../model/wire/attempt-reconciliation.ts'
+import {
+  type AbortReason,
+  type OutcomeMessage,
+  outcomeWithoutResult,
+} from '../../model/wire/worker-protocol.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import { cloneOutcome } from './attempt-reports.ts'
-import type { ForwardedRun, RunOrigin } from './forwarded-run.ts'
+import type { ForwardedAttempt, ForwardedRun } from './forwarded-run.ts'
+import { type AskOwner, KeptAttempts, NO_REMOTE_HANDLE } from './kept-attempts.ts'
 
-/**
- * How long this node keeps a run whose owning engine has gone, waiting for a replacement engine to reclaim it. The time
- * must be longer than a failover takes.
- */
-export const DETACHED_RETENTION_MS = 20_000
-const EXPIRY_CHECK_INTERVAL_MS = 1000
+const CHECK_INTERVAL_MS = 2000
 
-interface DetachedRun {
-  readonly node: string
-  readonly run: ForwardedRun
-  outcome: OutcomeMessage | undefined
-  /** When the run is abandoned unless an engine reclaims it, in monotonic ms. */
-  until: number
+interface DetachedRunsParts {
+  readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
+  /** Returns this node's ID. */
+  readonly node: () => string
+  readonly askOwner: AskOwner
+  /** Returns the runs that have a link to their owner, except the runs on clients. */
+  readonly linkedRuns: () => readonly ForwardedRun[]
+  readonly abort: (run: ForwardedRun, reason: AbortReason) => void
+  readonly registrationChanged: () => void
 }
 
-export class DetachedRuns implements RunOrigin {
-  readonly #clock: Pick<Clock, 'monotonic' | 'setTimer'>
-  readonly #abandon: (run: ForwardedRun) => void
-  readonly #runs = new Map<ForwardedRun, DetachedRun>()
+export class DetachedRuns {
+  readonly #parts: DetachedRunsParts
+  readonly #attempts: KeptAttempts<ForwardedAttempt>
+  /** The handlers of the runs that have arrived since the node registered. */
+  readonly #handlers = new Set<string>()
   #timer: Timer | undefined
 
-  /** `abandon` is called for an expired run, which a local worker may still be executing. */
-  constructor(clock: Pick<Clock, 'monotonic' | 'setTimer'>, abandon: (run: ForwardedRun) => void) {
-    this.#clock = clock
-    this.#abandon = abandon
+  constructor(parts: DetachedRunsParts) {
+    this.#parts = parts
+    this.#attempts = new KeptAttempts(parts.clock, (attempt, reason) => this.#abandon(attempt, reason))
   }
 
+  /** The number of attempts that wait for an engine to resume them. */
   get size(): number {
-    return this.#runs.size
+    return this.#attempts.detached.size
   }
 
-  retain(node: string, run: ForwardedRun): void {
-    const detached: DetachedRun = {
-      node,
-      run,
-      outcome: undefined,
-      until: this.#clock.monotonic() + DETACHED_RETENTION_MS,
-    }
-    this.#runs.set(run, detached)
-    run.origin = this
-    this.#timer ??= this.#clock.setTimer(EXPIRY_CHECK_INTERVAL_MS, () => this.#expire())
+  /** The `worker` field of this node's registration. */
+  get worker(): string {
+    return `${this.#parts.node()}#forwarded`
   }
 
-  /** Returns the node's detached runs, to be offered to its new engine, and extends their retention. */
-  offer(node: string): readonly ForwardedRun[] {
-    const until = this.#clock.monotonic() + DETACHED_RETENTION_MS
-    const runs: ForwardedRun[] = []
-    for (const detached of this.#runs.values()) {
-      if (detached.node !== node) continue
-      detached.until = until
-      runs.push(detached.run)
+  get registration(): ClientRegistration | undefined {
+    if (this.#handlers.size === 0) return undefined
+    const left = new Set([...this.#attempts.detached].flatMap(({ run }) => run?.name ?? []))
+    return {
+      worker: this.worker,
+      node: this.#parts.node(),
+      isHosted: true,
+      session: 0,
+      handlers: [...this.#handlers],
+      left: left.size > 0 ? [...left] : undefined,
     }
-    return runs
+  }
+
+  /** Makes an incoming run outlive its link. */
+  keep(run: ForwardedRun): void {
+    run.isKept = true
+    if (this.#handlers.has(run.name)) return
+    this.#handlers.add(run.name)
+    this.#parts.registrationChanged()
+    this.#timer ??= this.#parts.clock.setTimer(CHECK_INTERVAL_MS, () => this.#check())
+  }
+
+  /** Called when the link of a running attempt is lost. */
+  detach(run: ForwardedRun): void {
+    this.#attempts.detach(run.kept)
+    this.#parts.registrationChanged()
+  }
+
+  /** Records a run's outcome, whether or not a link has sent it. */
+  ended({ kept, isKept }: ForwardedRun, outcome: OutcomeMessage): void {
+    kept.run = undefined
+    if (!isKept || kept.isAborted) return
+    const isDetached = this.#attempts.detached.has(kept)
+    if (isDetached) this.#parts.registrationChanged()
+    // An engine declares an unreported attempt lost by itself. If a client had the attempt, that client may still report it.
+    if (outcome.kind === 'lost') return void this.#attempts.removeDetached(kept)
+    kept.outcome = cloneOutcome(outcome)
+    if (!isDetached) this.#attempts.retainOutcome(kept, this.#parts.clock.monotonic())
+  }
+
+  /** Returns the response to an engine's query, as JSON. */
+  report(): string {
+    return this.#attempts.report([
+      ...this.#parts.linkedRuns().map(({ kept }) => kept),
+      ...this.#attempts.detached,
+    ])
   }
 
   /**
-   * Hands a run to the engine that reclaimed it, and writes the buffered reports to `out`. Returns false if the run has
-   * expired.
+   * Hands a reported attempt to another link, and returns the attempt. It then has either an outcome, or a run without a link.
+   * Returns undefined if the attempt is lost or was abandoned.
    */
-  resume(run: ForwardedRun, to: RunOrigin, out: ByteWriter): boolean {
-    const detached = this.#runs.get(run)
-    if (detached === undefined) return false
-    this.#runs.delete(run)
-    run.reportWorker()
-    run.reports.replay(out, run.remoteHandle, this.#clock.monotonic())
-    if (detached.outcome !== undefined) to.reportOutcome(run, detached.outcome)
-    return true
+  reclaim(number: number): ForwardedAttempt | undefined {
+    const attempt = this.#attempts.reported(number)
+    if (attempt === undefined || attempt.isAborted) return undefined
+    const { run, outcome } = attempt
+    if (this.#attempts.removeDetached(attempt)) {
+      this.#parts.registrationChanged()
+      if (outcome !== undefined) this.#attempts.retainOutcome(attempt, this.#parts.clock.monotonic())
+    }
+    if (run === undefined) return outcome === undefined ? undefined : attempt
+    // Free the slot that the previous engine still reserves.
+    if (attempt.remoteHandle !== NO_REMOTE_HANDLE)
+      run.origin?.reportOutcome(run, outcomeWithoutResult(0, 'lost'))
+    return attempt
   }
 
   stop(): void {
     this.#timer?.cancel()
+  }
+
+  #abandon(attempt: ForwardedAttempt, reason: AbortReason): void {
+    if (!this.#attempts.removeDetached(attempt)) return
+    attempt.isAborted = true
+    if (attempt.run !== undefined) this.#parts.abort(attempt.run, reason)
+    this.#parts.registrationChanged()
+  }
+
+  #check(): void {
     this.#timer = undefined
-  }
-
-  #expire(): void {
-    this.#timer = undefined
-    const now = this.#clock.monotonic()
-    for (const [run, { until }] of this.#runs) {
-      if (until > now) continue
-      this.#runs.delete(run)
-      run.origin = undefined
-      this.#abandon(run)
-    }
-    if (this.#runs.size > 0)
-      this.#timer = this.#clock.setTimer(EXPIRY_CHECK_INTERVAL_MS, () => this.#expire())
-  }
-
-  // --- RunOrigin
-
-  /** Never called, because a detached run is already with its worker. */
-  afterRoundTrip(): void {}
-
-  reportWorker(): void {}
-
-  started(run: ForwardedRun, at: number): void {
-    run.reports.startedAt = at
-  }
-
-  progress(run: ForwardedRun, json: string): void {
-    run.reports.progress = json
-  }
-
-  log(run: ForwardedRun, json: string): void {
-    run.reports.log(json)
-  }
-
-  reportSteps(run: ForwardedRun, bytes: Uint8Array): void {
-    run.reports.addStepMessage(bytes.slice(), this.#clock.monotonic())
-  }
-
-  reportOutcome(run: ForwardedRun, outcome: OutcomeMessage): void {
-    const detached = this.#runs.get(run)
-    if (detached !== undefined) detached.outcome = cloneOutcome(outcome)
+    this.#attempts.expire()
+    this.#attempts.queryOwners(this.#parts.askOwner)
+    if (this.#attempts.isEmpty && this.#parts.linkedRuns().length === 0) {
+      this.#handlers.clear()
+      this.#parts.registrationChanged()
+    } else this.#timer = this.#parts.clock.setTimer(CHECK_INTERVAL_MS, () => this.#check())
   }
 }

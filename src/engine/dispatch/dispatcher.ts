@@ -13,7 +13,7 @@ import { isHostQueue } from '../../model/task/hosts.ts'
 import { EQUAL_WEIGHTS, type PayloadWeigher } from '../../model/task/payload-weight.ts'
 import { handlerOf, processLabelIn } from '../../model/task/policy-text.ts'
 import { isBulkHandler, RESERVED_HANDLERS } from '../../model/task/record-kind.ts'
-import type { AttemptQuery } from '../../model/wire/attempt-reconciliation.ts'
+import type { AttemptQuery, ClientRegistration } from '../../model/wire/attempt-reconciliation.ts'
 import { encodeHandOverRequest } from '../../model/wire/steps.ts'
 import {
   type AbortReason,
@@ -123,6 +123,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.workers = new Workers<R>(options.inFlightBytesMax)
     this.reconciler = new AttemptReconciler({
       clock: ports.clock,
+      mayKeepAttempts: node => this.workers.mayKeepAttempts(node),
       onRegistrationsChanged: registrations => parts.recoveryHost?.onRegistrationsChanged(registrations),
     })
     const { workers, reconciler } = this
@@ -265,7 +266,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   sendStepUpdate(run: R, bytes: Uint8Array): void {
     const holder = run.place === 'sent' ? this.workers.holderOf(run.handle) : undefined
     // During shutdown, ask a handler on another node to stop before its next workflow step. That is unnecessary if the
-    // attempt can outlive this engine, either on a client or on a node that retains it for the next engine.
+    // attempt can outlive this engine, either on a client or on a registered node.
     if (this.#isHandingOverWorkflows && holder?.isRemote === true && !this.#isLeaving) {
       const attempt = holder.attempts.get(run.handle)
       if (attempt !== undefined && holder.registrationOf(attempt) === undefined)
@@ -307,34 +308,31 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#redirectClients()
   }
 
-  /**
-   * Asks other engines to retain their running attempts for this engine's successor. Retained attempts no longer count
-   * as running here.
-   */
-  detachRemoteRuns(): void {
-    for (const worker of this.workers) if (worker.isRemote) worker.announceShutdown()
-  }
-
   #redirectClients(): void {
     if (this.#isClosing) return
     this.#isClosing = true
     for (const worker of this.workers) if (worker.isClient) worker.announceShutdown()
   }
 
-  /**
-   * Counts the attempts running on clients. With `areSafe`, counts only those whose gateway stays up and can reach the
-   * next owner.
-   */
-  runningAtClients(areSafe = false): number {
+  /** Counts the attempts that outlive this engine, on clients and on other nodes. `isCounted` selects among them. */
+  countKeptAttempts(
+    isCounted: (keeper: ClientRegistration, via: WorkerConnection<R>) => boolean = () => true,
+  ): number {
     let count = 0
     for (const worker of this.workers) {
-      if (worker.registrations.length === 0 || (areSafe && !(worker.isRemote && worker.isOpen))) continue
+      if (worker.registrations.length === 0) continue
       for (const attempt of worker.attempts.values()) {
         const registration = attempt.endedLabel === undefined ? worker.registrationOf(attempt) : undefined
-        if (registration !== undefined && !(areSafe && registration.isLeaving === true)) count++
+        if (registration !== undefined && isCounted(registration, worker)) count++
       }
     }
     return count
+  }
+
+  /** Stops sending runs to these nodes, and stops waiting for their attempts. */
+  setUnreachable(nodes: readonly string[]): void {
+    this.workers.setUnreachable(nodes)
+    if (!this.reconciler.isEmpty) this.reconciler.update(this.workers)
   }
 
   /** The number of attempts that local workers hold or are about to receive. */
@@ -363,7 +361,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return this.#isFrozen && !isBulkHandler(name)
   }
 
-  /** Aborts the running attempts at shutdown, except those on clients. */
+  /** Aborts the running attempts at shutdown, except those that a client or another node keeps. */
   interrupt(): void {
     for (const run of this.runningRuns()) {
       const holder = this.workers.holderOf(run.handle)
@@ -451,7 +449,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#attempts.adopt(run)
     if (!run.isForwarded && limits !== undefined && this.#isLimited(run.name))
       this.#attempts.holdPermit(run.handle, limits.takeRunning(handler, run.tenant ?? ''))
-    via.resumeAttempt(run, credit, client && { ...client, lines })
+    via.resumeAttempt(run, credit, { ...client, lines })
     return true
   }
 
@@ -523,10 +521,6 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
       if (connection.hasHandler(name)) this.#queues.workerAdded(name)
       else this.#queues.workerRemoved(name)
     }
-  }
-
-  onDetachedAttempts(connection: WorkerConnection<R>, names: ReadonlySet<string>): void {
-    this.#recovery.onDetachedAttempts(connection, names, this.#isLeaving)
   }
 
   onAttemptList(via: WorkerConnection<R>, query: AttemptQuery, attempts: string): void {

@@ -4,11 +4,13 @@
  */
 
 import type { ByteWriter } from '../../lib/bytes.ts'
+import { extractStepUpdate } from '../../model/wire/steps.ts'
 import { type OutcomeMessage, type RunMessage, writeRun } from '../../model/wire/worker-protocol.ts'
-import { AttemptReports, nameOfAttempt } from './attempt-reports.ts'
+import { AttemptReports } from './attempt-reports.ts'
 import type { DueRun } from './due-run.ts'
+import { KeptAttempt } from './kept-attempts.ts'
 
-/** Receives the reports about a forwarded run. Normally this is the link over which the run arrived. */
+/** Receives the reports about a forwarded run. This is the link over which the run arrived or was resumed. */
 export interface RunOrigin {
   /** Calls back once the owner has responded to a new request. Never calls back if the link closes first. */
   afterRoundTrip(done: () => void): void
@@ -22,10 +24,17 @@ export interface RunOrigin {
   reportOutcome(run: ForwardedRun, outcome: OutcomeMessage): void
 }
 
+/** The part of a forwarded run that stays in memory after the run's outcome. */
+export class ForwardedAttempt extends KeptAttempt {
+  /** Undefined once the run has an outcome. */
+  run: ForwardedRun | undefined = undefined
+}
+
 export class ForwardedRun implements DueRun {
   readonly name: string
-  /** The run's handle on the owning engine. */
-  remoteHandle: number
+  readonly kept: ForwardedAttempt
+  /** True if this node keeps the attempt when its link is lost (detached-runs.ts). */
+  isKept = false
   /** Undefined after the outcome has been reported or the link to the owner is lost. */
   origin: RunOrigin | undefined
   place: DueRun['place'] = 'idle'
@@ -39,7 +48,6 @@ export class ForwardedRun implements DueRun {
   hasWaited = false
   readonly trace: string | undefined
   readonly #message: RunMessage
-  #reports: AttemptReports | undefined
   /** The payload is copied, so that it does not keep the whole incoming frame in memory. */
   readonly #payload: Uint8Array
 
@@ -47,10 +55,18 @@ export class ForwardedRun implements DueRun {
   readonly #assumedWorker: string | undefined
 
   /** `assumedWorker` is the worker name that this engine last announced to the owner. */
-  constructor(name: string, message: RunMessage, origin: RunOrigin, assumedWorker: string, trace?: string) {
+  constructor(
+    number: number,
+    name: string,
+    message: RunMessage,
+    origin: RunOrigin,
+    assumedWorker: string,
+    trace?: string,
+  ) {
     const { source, payloadStart, payloadEnd, steps } = message
     this.name = name
-    this.remoteHandle = message.handle
+    this.kept = new ForwardedAttempt(number, message)
+    this.kept.run = this
     this.origin = origin
     this.trace = trace
     this.#assumedWorker = message.wantsCarrier === true ? assumedWorker : undefined
@@ -65,8 +81,9 @@ export class ForwardedRun implements DueRun {
     }
   }
 
-  get attemptName(): string {
-    return nameOfAttempt(this.#message)
+  /** The run's handle on the owning engine. */
+  get remoteHandle(): number {
+    return this.kept.remoteHandle
   }
 
   /**
@@ -74,8 +91,14 @@ export class ForwardedRun implements DueRun {
    * owner.
    */
   get reports(): AttemptReports {
-    this.#reports ??= new AttemptReports()
-    return this.#reports
+    this.kept.reports ??= new AttemptReports()
+    return this.kept.reports
+  }
+
+  /** The workflow messages and child results in the run's message. */
+  get stepUpdate(): Uint8Array | undefined {
+    const { steps } = this.#message
+    return steps === undefined ? undefined : extractStepUpdate(steps)
   }
 
   get isForwarded(): true {

@@ -30,12 +30,14 @@ import type { Dispatcher, RunDispatcher } from './dispatcher.ts'
 import type { DispatcherHost, DueRun } from './due-run.ts'
 import type { ForwardedRun } from './forwarded-run.ts'
 import { ForwardingLink, type ForwardingLinkHost, type LinkWorker } from './forwarding-link.ts'
+import type { AskOwner } from './kept-attempts.ts'
+import { type LinkEnd, LoopbackLink } from './loopback-link.ts'
 import type { Workers } from './workers.ts'
 
 export interface ForwardedRunsOptions {
   /**
-   * Maximum runs of one handler accepted from one other engine. With a higher value, more runs restart if the link is
-   * lost. With a lower value, fast handlers receive smaller batches.
+   * Maximum runs of one handler accepted from one other engine. With a higher value, more runs restart if this node
+   * crashes. With a lower value, fast handlers receive smaller batches.
    */
   readonly windowMax: number
   /**
@@ -56,6 +58,7 @@ export type LocalDispatcher = RunDispatcher<ForwardedRun> &
     | 'resume'
     | 'leaveWithClient'
   > & {
+    attach(node: string): LinkEnd
     readonly workers: Pick<
       Workers<DueRun>,
       | 'localFreeCapacity'
@@ -63,6 +66,7 @@ export type LocalDispatcher = RunDispatcher<ForwardedRun> &
       | 'localLimits'
       | 'hasHandlerOn'
       | 'hasLocalHandler'
+      | 'hasOwnHandler'
       | 'localRegistrations'
       | 'sessionOf'
       | 'holderOf'
@@ -71,7 +75,10 @@ export type LocalDispatcher = RunDispatcher<ForwardedRun> &
   }
 
 interface ForwardedRunsParts {
-  readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
+  readonly clock: Pick<Clock, 'monotonic' | 'setTimer' | 'defer'>
+  /** Returns this node's ID. */
+  readonly node: () => string
+  readonly askOwner: AskOwner
   readonly dispatcher: () => LocalDispatcher
   /** Returns the worker name that this engine announces to peers. The name changes at every restart. */
   readonly worker: () => string
@@ -88,10 +95,11 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
    * owner that has missed the pause sends a returned run again immediately.
    */
   readonly #pausedRuns = new Set<ForwardedRun>()
-  /** Runs whose owning engine has shut down, retained for that engine's successor. */
   readonly detached: DetachedRuns
   readonly clock: ForwardedRunsParts['clock']
   isClosing = false
+  #runCount = 0
+  #loopback: LoopbackLink | undefined
   /**
    * The dispatcher's `localVersion` at the last `returnUnservedRuns` check. The check is skipped until the local
    * workers change.
@@ -109,8 +117,14 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     this.#options = options
     this.#parts = parts
     this.clock = parts.clock
-    this.detached = new DetachedRuns(parts.clock, run => {
-      if (run.place !== 'idle') this.withdrawRun(run, 'elsewhere')
+    this.detached = new DetachedRuns({
+      ...parts,
+      linkedRuns: () => this.#allRuns().filter(run => run.isKept && !this.#isAtClient(run)),
+      abort: (run, reason) => this.abortRun(run, reason),
+      registrationChanged: () => {
+        this.#mustAnnounceNow = true
+        parts.requestTurnEnd()
+      },
     })
   }
 
@@ -162,6 +176,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     if (this.#links.size === 0) return
     this.#announceIfDue()
     for (const link of this.#links) link.endTurn()
+    this.#loopback?.flush()
   }
 
   // --- ForwardingLinkHost
@@ -178,6 +193,11 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
 
   onRunReceived(run: ForwardedRun): void {
     const dispatcher = this.#parts.dispatcher()
+    if (dispatcher.workers.hasOwnHandler(run.name)) {
+      this.detached.keep(run)
+      const { node } = this.#parts
+      this.#loopback ??= new LoopbackLink(this.#parts, dispatcher.attach(node()), this.link(node()))
+    }
     if (
       !this.isClosing &&
       dispatcher.workers.hasLocalHandler(run.name) &&
@@ -190,43 +210,62 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     // This node cannot accept the run. Send its current capacity along with the rejection, or the owner would
     // immediately send the run again.
     this.#mustAnnounceNow = true
-    run.origin?.reportOutcome(run, outcomeWithoutResult(0, 'unstarted'))
+    this.#end(run, outcomeWithoutResult(0, 'unstarted'))
   }
 
-  onRunResumed(run: ForwardedRun, { lines, ...client }: AttemptReattachment): void {
+  onRunResumed(link: ForwardingLink, run: ForwardedRun, { lines, ...client }: AttemptReattachment): void {
     const dispatcher = this.#parts.dispatcher()
+    if (client.worker === this.detached.worker) {
+      const attempt = this.detached.reclaim(client.number)
+      if (attempt === undefined) return this.lost(run)
+      // A waiting run may depend on a response over its previous link.
+      if (attempt.run !== undefined && attempt.run.place !== 'sent')
+        this.#withdrawRun(attempt.run, 'elsewhere')
+      return link.resume(run, attempt, lines)
+    }
     const via = dispatcher.workers.sessionOf(client.worker)
     if (via === undefined || !dispatcher.resume(run, { via, state: 'left', client }, lines)) this.lost(run)
   }
 
   onOwnerLost(run: ForwardedRun): void {
-    if (this.isAtClient(run)) this.#parts.dispatcher().leaveWithClient(run)
-    else this.withdrawRun(run, 'elsewhere')
+    if (this.#isAtClient(run)) this.#parts.dispatcher().leaveWithClient(run)
+    else if (run.isKept && run.place === 'sent') this.detached.detach(run)
+    else this.#withdrawRun(run, 'elsewhere')
   }
 
-  isAtClient({ place, handle }: ForwardedRun): boolean {
+  #isAtClient({ place, handle }: ForwardedRun): boolean {
     return place === 'sent' && this.#parts.dispatcher().workers.holderOf(handle)?.isClient === true
   }
 
+  newRunNumber(): number {
+    return ++this.#runCount
+  }
+
   relayQuery(query: AttemptQuery): void {
-    this.#parts.dispatcher().workers.sessionOf(query.worker)?.queryAttempts(query)
+    if (query.worker === this.detached.worker) this.relayAttemptList(query, this.detached.report())
+    else this.#parts.dispatcher().workers.sessionOf(query.worker)?.queryAttempts(query)
   }
 
   relayCostQuery(query: RunCostQuery, answer: (costs: RunCostAnswer) => void): void {
     this.#parts.dispatcher().workers.askCosts(query, 'local', answer)
   }
 
-  /** Relays a client's list of attempts to the engine that requested it. */
+  /** Sends a list of attempts to the engine that requested it. */
   relayAttemptList(query: AttemptQuery, attempts: string): void {
     for (const link of this.#links) if (link.node === query.asker) link.sendAttemptList(query, attempts)
   }
 
-  withdrawRun(run: ForwardedRun, reason: AbortReason): void {
+  abortRun(run: ForwardedRun, reason: AbortReason): void {
+    run.kept.isAborted = true
+    this.#withdrawRun(run, reason)
+  }
+
+  #withdrawRun(run: ForwardedRun, reason: AbortReason): void {
     const dispatcher = this.#parts.dispatcher()
     if (isWaiting(run)) this.#returnRun(run)
     // An aborted run keeps using credit, both here and at its owner, until the worker reports the outcome.
     else if (this.#pausedRuns.delete(run) || (run.place === 'sent' && !dispatcher.abort(run, reason)))
-      run.origin?.reportOutcome(run, outcomeWithoutResult(0, 'unstarted'))
+      this.#end(run, outcomeWithoutResult(0, 'unstarted'))
   }
 
   relayStepUpdate(run: ForwardedRun, bytes: Uint8Array): void {
@@ -246,11 +285,12 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   }
 
   started(run: ForwardedRun, at: number): void {
+    run.reports.startedAt = at
     run.origin?.started(run, at)
   }
 
   outcome(run: ForwardedRun, outcome: OutcomeMessage): void {
-    run.origin?.reportOutcome(run, outcome)
+    this.#end(run, outcome)
   }
 
   timedOut(): void {
@@ -260,10 +300,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   }
 
   lost(run: ForwardedRun, death?: string): void {
-    run.origin?.reportOutcome(
-      run,
-      death === undefined ? outcomeWithoutResult(0, 'lost') : workerDeathOutcome(0, death),
-    )
+    this.#end(run, death === undefined ? outcomeWithoutResult(0, 'lost') : workerDeathOutcome(0, death))
   }
 
   /**
@@ -272,7 +309,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
    * `lost`.
    */
   interrupted(run: ForwardedRun): void {
-    run.origin?.reportOutcome(run, outcomeWithoutResult(0, run.isFenced ? 'lost' : 'unstarted'))
+    this.#end(run, outcomeWithoutResult(0, run.isFenced ? 'lost' : 'unstarted'))
   }
 
   label(run: ForwardedRun): string {
@@ -280,19 +317,27 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   }
 
   lateEnd(run: ForwardedRun, _: string, __: number, outcome: OutcomeMessage | undefined): void {
-    run.origin?.reportOutcome(run, outcome ?? outcomeWithoutResult(0, 'lost'))
+    this.#end(run, outcome ?? outcomeWithoutResult(0, 'lost'))
   }
 
   progress(run: ForwardedRun, json: string): void {
+    run.reports.progress = json
     run.origin?.progress(run, json)
   }
 
   log(run: ForwardedRun, json: string): void {
+    run.reports.log(json)
     run.origin?.log(run, json)
   }
 
   onStepMessage(run: ForwardedRun, bytes: Uint8Array): void {
+    run.reports.addStepMessage(new Uint8Array(bytes), this.clock.monotonic())
     run.origin?.reportSteps(run, bytes)
+  }
+
+  #end(run: ForwardedRun, outcome: OutcomeMessage): void {
+    run.origin?.reportOutcome(run, outcome)
+    this.detached.ended(run, outcome)
   }
 
   /** Schedules a check of the queued runs. A run that is still queued at its second check is returned to its owner. */
@@ -311,7 +356,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   }
 
   #returnPausedRuns(): void {
-    for (const run of this.#pausedRuns) this.withdrawRun(run, 'elsewhere')
+    for (const run of this.#pausedRuns) this.#withdrawRun(run, 'elsewhere')
   }
 
   #queuedRuns(): ForwardedRun[] {
@@ -332,7 +377,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
       throw new InvariantError(
         `a forwarded run of handler "${run.name}" cannot be removed from its queue (its dispatch state is "${run.place}")`,
       )
-    run.origin?.reportOutcome(run, outcomeWithoutResult(0, 'unstarted'))
+    this.#end(run, outcomeWithoutResult(0, 'unstarted'))
   }
 
   // --- Flow-control windows
@@ -365,16 +410,22 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     const loads = dispatcher.workers.localLoads()
     const limits = dispatcher.workers.localLimits()
     const room = this.isClosing ? 0 : dispatcher.workers.localFreeCapacity
-    const registrations = dispatcher.workers
-      .localRegistrations()
-      .map(registration => (this.isClosing ? { ...registration, isLeaving: true as const } : registration))
+    const { registration: own } = this.detached
+    const registrations = [...dispatcher.workers.localRegistrations(), ...(own ? [own] : [])].map(
+      registration => (this.isClosing ? { ...registration, isLeaving: true as const } : registration),
+    )
+    const self = this.#parts.node()
+    const peers = [...this.#links].filter(({ node }) => node !== self)
+    for (const link of this.#links)
+      if (link.node === self)
+        link.announce(this.#parts.worker(), new Map(), 0, undefined, undefined, own && [own])
     const workerlessPeers = new Map<string, number>()
     for (const name of loads.keys()) {
       let count = 0
-      for (const { node } of this.#links) if (!dispatcher.workers.hasHandlerOn(node, name)) count++
+      for (const { node } of peers) if (!dispatcher.workers.hasHandlerOn(node, name)) count++
       workerlessPeers.set(name, count)
     }
-    for (const link of this.#links) {
+    for (const link of peers) {
       const windows = new Map<string, number>()
       for (const [name, load] of loads) {
         const waiting = dispatcher.waiting(name)

@@ -6,10 +6,8 @@
  * - A run's progress and log lines precede its outcome.
  * - A hello precedes the outcomes of the same turn, so the owner learns that a handler is gone before it gets the runs
  *   back.
- * - When the link is lost, reporting stops and running attempts are aborted. The owner restarts them.
- * - Attempts that the owner has detached for its successor keep running, and are listed in the first hello to the
- *   successor (detached-runs.ts).
- * - Clients always keep their attempts. The queries that locate those attempts pass through this link (attempt-reconciler.ts).
+ * - When the link is lost, reporting stops. Running attempts continue until an engine resumes them (detached-runs.ts). The
+ *   queries that locate those attempts pass through this link (attempt-reconciler.ts).
  */
 
 import { InvariantError } from '../../errors.ts'
@@ -32,7 +30,7 @@ import {
   readCostQuery,
   writeCostAnswer,
 } from '../../model/wire/run-costs.ts'
-import { extractStepUpdate, STEPS_MESSAGE_BYTES_MAX } from '../../model/wire/steps.ts'
+import { STEPS_MESSAGE_BYTES_MAX } from '../../model/wire/steps.ts'
 import {
   ABORT_REASONS,
   type AbortReason,
@@ -43,14 +41,11 @@ import {
   outcomeWithoutResult,
   type RunMessage,
   readRun,
-  SHUTDOWN_HANDLE,
   writeExecutingWorker,
   writeStarted,
 } from '../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { nameOfAttempt } from './attempt-reports.ts'
-import type { DetachedRuns } from './detached-runs.ts'
-import { ForwardedRun, type RunOrigin } from './forwarded-run.ts'
+import { type ForwardedAttempt, ForwardedRun, type RunOrigin } from './forwarded-run.ts'
 
 /** Sends a request to the peer, and calls back when its response arrives. */
 export type Ping = (responded: () => void) => void
@@ -66,33 +61,28 @@ export interface LinkWorker {
   handleMessage(type: number, reader: ByteReader): boolean
   /** Appends this turn's messages for the peer: hello, starts, outcomes, progress and log lines. */
   takeOutgoing(out: ByteWriter): void
-  /**
-   * Called when the link is lost. Aborts the link's attempts with the reason 'elsewhere' and stops reporting. Safe to
-   * call twice.
-   */
+  /** Called when the link is lost. Stops reporting. Safe to call twice. */
   closed(): void
 }
 
 export interface ForwardingLinkHost {
-  readonly detached: Pick<DetachedRuns, 'retain' | 'offer' | 'resume'>
   readonly clock: Pick<Clock, 'monotonic'>
-  /** True if this engine is shutting down, and so cannot retain attempts for other engines. */
-  readonly isClosing: boolean
+  /** Returns a number that no other forwarded run of this engine has. */
+  newRunNumber(): number
   /** Called when the link needs to send a hello at the end of the turn. */
   opened(link: ForwardingLink): void
   closed(link: ForwardingLink): void
   onRunReceived(run: ForwardedRun): void
-  /** Called for an incoming run whose attempt a local client is already running. */
-  onRunResumed(run: ForwardedRun, resume: AttemptReattachment): void
+  /** Called for an incoming run whose attempt this node or a local client has reported. */
+  onRunResumed(link: ForwardingLink, run: ForwardedRun, resume: AttemptReattachment): void
   /** Called when the link to the run's owner is lost. */
   onOwnerLost(run: ForwardedRun): void
-  isAtClient(run: ForwardedRun): boolean
-  /** Relays the peer's attempt query to a local client. */
+  /** Answers the peer's attempt query, or relays it to a local client. */
   relayQuery(query: AttemptQuery): void
   /** Relays the peer's cost query to a local worker. */
   relayCostQuery(query: RunCostQuery, answer: (costs: RunCostAnswer) => void): void
   /** Dequeues or aborts a run that its owner no longer needs. */
-  withdrawRun(run: ForwardedRun, reason: AbortReason): void
+  abortRun(run: ForwardedRun, reason: AbortReason): void
   /** Relays a workflow step update from the run's owner to its handler. */
   relayStepUpdate(run: ForwardedRun, bytes: Uint8Array): void
   requestTurnEnd(): void
@@ -130,10 +120,6 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   /** The worker name in the last hello. */
   #worker = ''
   #pendingHello: string | undefined
-  /** Runs that kept executing here after their owning engine left. The next hello message lists them for the peer. */
-  #unreportedRuns: readonly ForwardedRun[] | undefined
-  /** Detached runs that the peer may reclaim, by attempt name. */
-  readonly #reclaimableRuns = new Map<string, ForwardedRun>()
   readonly #outgoing = new ByteWriter(1024)
   readonly #outcomes = new ByteWriter(1024)
   #outcomeCount = 0
@@ -154,13 +140,6 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     this.closed()
     this.#ping = ping
     this.#open = true
-    const left = this.#host.detached.offer(this.node)
-    if (left.length > 0) this.#unreportedRuns = left
-    for (const run of left) {
-      this.#reclaimableRuns.set(run.attemptName, run)
-      // The hello must list the run's handler, even if no worker has that handler any more.
-      this.#ensureHandler(run.name)
-    }
     this.#host.opened(this)
     this.#host.requestTurnEnd()
   }
@@ -182,11 +161,9 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
       this.#host.relayQuery({ ...readAttemptQuery(reader), asker: this.node })
     else if (type === MESSAGE.costQuery) this.#relayCostQuery(...readCostQuery(reader))
     else if (type === MESSAGE.abort) {
-      const handle = reader.varuint()
-      const run = this.#forwardedRuns.get(handle)
+      const run = this.#forwardedRuns.get(reader.varuint())
       const reason = ABORT_REASONS[reader.u8()] ?? 'cancelled'
-      if (handle === SHUTDOWN_HANDLE) this.#onPeerLeaving()
-      else if (run !== undefined) this.#host.withdrawRun(run, reason)
+      if (run !== undefined) this.#host.abortRun(run, reason)
     } else if (type === MESSAGE.news) {
       const run = this.#forwardedRuns.get(reader.varuint())
       const bytes = reader.lenBytes(STEPS_MESSAGE_BYTES_MAX)
@@ -222,8 +199,6 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     this.#handlersByName.clear()
     this.#lastHello = ''
     this.#pendingHello = undefined
-    this.#unreportedRuns = undefined
-    this.#reclaimableRuns.clear()
     this.#annotations.clear()
     this.#traces.clear()
     this.#resumes.clear()
@@ -279,7 +254,9 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     this.#announcedWindows = windows
     this.#announcedRoom = room
     this.#isInUse = this.held > 0
-    for (const name of [...windows.keys(), ...limits.keys()]) this.#ensureHandler(name)
+    // The peer can resume an attempt only if the hello lists its handler.
+    const registered = seats.flatMap(({ node, handlers }) => (node === undefined ? [] : handlers))
+    for (const name of [...windows.keys(), ...limits.keys(), ...registered]) this.#ensureHandler(name)
     let sum = 0
     const handlers = this.#handlers.map(({ name }): HelloHandler => {
       const window = windows.get(name)
@@ -303,18 +280,13 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
       ...(seats.length > 0 && { seats }),
     } as const
     const text = JSON.stringify({ worker, window, handlers, running: [], ...wants } satisfies Hello)
-    const left = this.#unreportedRuns
-    if (text === this.#lastHello && left === undefined) return
+    if (text === this.#lastHello) return
     this.#lastHello = text
     this.#worker = worker
-    this.#unreportedRuns = undefined
-    this.#pendingHello =
-      left === undefined
-        ? text
-        : JSON.stringify({ ...JSON.parse(text), left: left.map(run => run.attemptName) } satisfies Hello)
+    this.#pendingHello = text
   }
 
-  /** Relays a local client's list of attempts to the peer, after any outcomes that the client sent earlier. */
+  /** Sends a list of attempts to the peer, after any earlier outcomes. */
   sendAttemptList(query: AttemptQuery, attempts: string): void {
     this.#flushOutcomes()
     writeReconciliation(this.#outgoing, { ...query, asker: '' }, attempts)
@@ -338,26 +310,6 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
       this.#handlersByName.set(name, handler)
     }
     return handler
-  }
-
-  /**
-   * Handles the peer's shutdown notice. Running attempts are retained for its successor, and queued runs are returned.
-   */
-  #onPeerLeaving(): void {
-    if (this.#host.isClosing) return
-    const left: ForwardedRun[] = []
-    for (const run of [...this.#forwardedRuns.values()]) {
-      if (run.place !== 'sent') {
-        this.#host.withdrawRun(run, 'elsewhere')
-        continue
-      }
-      if (this.#host.isAtClient(run)) continue
-      this.#untrackRun(run)
-      this.#host.detached.retain(this.node, run)
-      left.push(run)
-    }
-    this.#unreportedRuns = left
-    this.#host.opened(this)
   }
 
   /** Calls `ready` if this turn produced messages for the peer. */
@@ -384,7 +336,6 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   }
 
   started(run: ForwardedRun, at: number): void {
-    run.reports.startedAt = at
     writeStarted(this.#outgoing, run.remoteHandle, at)
     this.#host.requestTurnEnd()
   }
@@ -398,7 +349,6 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   }
 
   reportSteps(run: ForwardedRun, bytes: Uint8Array): void {
-    run.reports.addStepMessage(bytes, this.#host.clock.monotonic())
     this.#outgoing.u8(MESSAGE.steps)
     this.#outgoing.varuint(run.remoteHandle)
     this.#outgoing.lenBytes(bytes)
@@ -471,10 +421,8 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
       throw new CorruptBytes(`the run with handle ${message.handle} was received twice`)
     this.#isInUse = true
     const annotated = this.#annotations.attach(message)
-    const left =
-      this.#reclaimableRuns.size === 0 ? undefined : this.#reclaimableRuns.get(nameOfAttempt(message))
-    if (left !== undefined) return this.#resume(left, message)
     const run = new ForwardedRun(
+      this.#host.newRunNumber(),
       handler.name,
       annotated,
       this,
@@ -484,26 +432,27 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     this.#forwardedRuns.set(message.handle, run)
     handler.held++
     const resume = this.#resumes.get(message.handle)
-    if (resume !== undefined) this.#host.onRunResumed(run, resume)
+    if (resume !== undefined) this.#host.onRunResumed(this, run, resume)
     else if (this.held > ITEMS_PER_MESSAGE_MAX) this.reportOutcome(run, outcomeWithoutResult(0, 'unstarted'))
     else this.#host.onRunReceived(run)
   }
 
   /**
-   * Reattaches a detached attempt that the peer has reclaimed. An expired attempt is reported as lost, so that it
-   * cannot start twice.
+   * Continues an attempt of this node's own workers under the handle of `placeholder`, which is the run that the peer has just
+   * sent. `lines` is the number of log lines that the peer already has.
    */
-  #resume(run: ForwardedRun, { handle, steps }: RunMessage): void {
-    this.#reclaimableRuns.delete(run.attemptName)
-    run.remoteHandle = handle
+  resume(placeholder: ForwardedRun, attempt: ForwardedAttempt, lines: number): void {
+    const { remoteHandle } = placeholder
+    const { run, outcome } = attempt
+    attempt.reports?.replay(this.#outgoing, remoteHandle, this.#host.clock.monotonic(), lines)
+    if (run === undefined) return this.reportOutcome(placeholder, outcome as OutcomeMessage)
+    attempt.remoteHandle = remoteHandle
     run.origin = this
-    this.#forwardedRuns.set(handle, run)
-    this.#ensureHandler(run.name).held++
-    if (!this.#host.detached.resume(run, this, this.#outgoing))
-      return this.reportOutcome(run, outcomeWithoutResult(0, 'lost'))
+    this.#forwardedRuns.set(remoteHandle, run)
+    run.reportWorker()
     // Workflow messages may have arrived for the run while it was detached.
-    const news = steps === undefined ? undefined : extractStepUpdate(steps)
-    if (news !== undefined && this.#forwardedRuns.has(handle)) this.#host.relayStepUpdate(run, news)
+    const news = placeholder.stepUpdate
+    if (news !== undefined) this.#host.relayStepUpdate(run, news)
   }
 }
 

@@ -134,7 +134,7 @@ export class InFlightAttempts<R extends DueRun> {
     if (this.#permits.size > 0) this.#permits.get(attempt.handle)?.begin()
     this.#parts.hostOf(attempt.run).started(attempt.run, at)
     // Clock skew between nodes could make the elapsed time negative.
-    const ranMs = attempt.isResumed ? Math.max(0, this.#clock.now() - at) : 0
+    const ranMs = attempt.resume === undefined ? 0 : Math.max(0, this.#clock.now() - at)
     if (attempt.timeoutMs > 0) this.#deadlines.set(attempt, Math.max(1, attempt.timeoutMs - ranMs))
   }
 

@@ -20,7 +20,6 @@ import {
   type AttemptReattachment,
   areRegistrations,
   type ClientRegistration,
-  isStringArray,
   readAttemptReport,
   writeReconciliation,
   writeResume,
@@ -103,9 +102,7 @@ export class Attempt<R extends DueRun> {
   readonly messageOffset: number
   isSent = false
   isStarted = false
-  /** True if the attempt was first dispatched by another engine or over another connection. */
-  isResumed = false
-  /** Set if the resumed attempt is running on a client. */
+  /** Set if the attempt was first dispatched by another engine or over another connection. */
   resume: AttemptReattachment | undefined = undefined
   /** The number of log lines that this engine has received for the attempt. */
   lines = 0
@@ -152,8 +149,6 @@ export interface ConnectionHost<R extends DueRun>
   onHello(connection: WorkerConnection<R>): void
   /** Called when the worker registers or replaces the named handler. */
   handlerChanged(name: string): void
-  /** Called with the attempts that the worker retains for an engine that has stopped or is stopping. */
-  onDetachedAttempts(connection: WorkerConnection<R>, names: ReadonlySet<string>): void
   /** Called when a client responds to a query for its attempts. */
   onAttemptList(connection: WorkerConnection<R>, query: AttemptQuery, attempts: string): void
   started(attempt: Attempt<R>, at: number): void
@@ -192,7 +187,7 @@ export class WorkerConnection<R extends DueRun> {
   /** True if the worker is a client, even if it has withdrawn its registration. */
   wasClient = false
   hasHello = false
-  /** True if any run dispatched in this turn resumes an attempt on a client. */
+  /** True if any run dispatched in this turn resumes an attempt. */
   #hasResumes = false
   #unknownOutcomeCount = 0
   #reportsStarts = false
@@ -229,9 +224,12 @@ export class WorkerConnection<R extends DueRun> {
     return !this.isRemote && this.#registrations.length > 0
   }
 
-  /** Returns the registration of the client that runs the attempt, if known. */
+  /** Returns the registration of the client or node that keeps the attempt if this engine is lost. */
   registrationOf({ run }: Attempt<R>): ClientRegistration | undefined {
-    return this.#registrations.find(({ worker }) => worker.split('#', 1)[0] === run.by?.worker)
+    return (
+      this.#registrations.find(({ worker }) => worker.split('#', 1)[0] === run.by?.worker) ??
+      this.#registrations.find(({ node, handlers }) => node !== undefined && handlers.includes(run.name))
+    )
   }
 
   /** How many more attempts the worker can accept. */
@@ -347,13 +345,12 @@ export class WorkerConnection<R extends DueRun> {
   }
 
   /** Reserves credit and dispatches an attempt that is already running on the other side of this connection. */
-  resumeAttempt(run: R, credit: HandlerCredit<R>, resume: AttemptReattachment | undefined): void {
+  resumeAttempt(run: R, credit: HandlerCredit<R>, resume: AttemptReattachment): void {
     this.reserve(credit, run.payloadBytes)
     const attempt = this.start(run, credit, run.payloadBytes)
-    attempt.isResumed = true
     attempt.resume = resume
-    attempt.lines = resume?.lines ?? 0
-    if (resume !== undefined) this.#hasResumes = true
+    attempt.lines = resume.lines
+    this.#hasResumes = true
   }
 
   /**
@@ -368,10 +365,7 @@ export class WorkerConnection<R extends DueRun> {
     return attempt.isSent
   }
 
-  /**
-   * Announces this engine's shutdown. A peer engine responds with the attempts that it retains, and a client switches
-   * to another gateway.
-   */
+  /** Announces this engine's shutdown. A client then switches to another gateway. */
   announceShutdown(): void {
     if (this.#open) this.#aborts.push({ handle: SHUTDOWN_HANDLE, reason: 'elsewhere' })
   }
@@ -442,8 +436,8 @@ export class WorkerConnection<R extends DueRun> {
   }
 
   /** Returns true if the worker may have invoked the attempt's handler. */
-  mayHaveBegun({ isSent, isStarted, isResumed }: Attempt<R>): boolean {
-    return isResumed || (isSent && (isStarted || !this.#reportsStarts))
+  mayHaveBegun({ isSent, isStarted, resume }: Attempt<R>): boolean {
+    return resume !== undefined || (isSent && (isStarted || !this.#reportsStarts))
   }
 
   /** Called when the channel has closed. Safe to call twice. */
@@ -569,7 +563,6 @@ export class WorkerConnection<R extends DueRun> {
     this.#registrations = hello.seats ?? []
     this.wasClient ||= this.isClient
     this.#host.onHello(this)
-    if (hello.left !== undefined) this.#host.onDetachedAttempts(this, new Set(hello.left))
   }
 
   /**
@@ -637,14 +630,13 @@ function parseHello(text: string): Hello {
   } catch (cause) {
     throw new CorruptBytes("a worker's hello message is not valid JSON", { cause })
   }
-  const { handlers, window, events, graceMs, left = [], seats = [] } = hello ?? {}
+  const { handlers, window, events, graceMs, seats = [] } = hello ?? {}
   const areHandlers = Array.isArray(handlers) && handlers.every(isHandler)
   if (!areHandlers || !isCount(window) || typeof events !== 'boolean') {
     throw new CorruptBytes("a worker's hello message has an invalid handlers, window or events field")
   }
   if (graceMs !== undefined && !isCount(graceMs))
     throw new CorruptBytes(`a worker's hello message has the invalid grace period ${graceMs}`)
-  if (!isStringArray(left)) throw new CorruptBytes("a worker's hello message has an invalid list of attempts")
   if (!areRegistrations(seats)) throw new CorruptBytes('a hello message has invalid client registrations')
   return hello as Hello
 }

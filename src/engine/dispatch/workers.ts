@@ -102,6 +102,18 @@ export class Workers<R extends DueRun> {
     return this.#local.some(worker => worker.hasHandler(name))
   }
 
+  /** Returns true if a local worker that is no client has the handler. */
+  hasOwnHandler(name: string): boolean {
+    return this.#local.some(worker => !worker.isClient && worker.hasHandler(name))
+  }
+
+  /** Returns false if the node is unreachable, or if its open link shows that it keeps no forwarded attempts. */
+  mayKeepAttempts(node: string): boolean {
+    if (this.#unreachableNodes.has(node)) return false
+    const latest = this.#remote.findLast(worker => worker.node === node && worker.isOpen && worker.hasHello)
+    return latest === undefined || latest.registrations.some(each => each.node === node)
+  }
+
   /** Returns the credit of the next local worker that can accept a run of this handler. */
   localCredit(name: string): HandlerCredit<R> | undefined {
     if (

@@ -7,7 +7,7 @@
  */
 
 import { BEFORE_ALL_TIMES } from '../../model/task/record.ts'
-import { DETACHED_RETENTION_MS } from '../dispatch/detached-runs.ts'
+import { DETACHED_RETENTION_MS } from '../dispatch/kept-attempts.ts'
 import type { RecordedEvent } from '../events/event-types.ts'
 import type { EventReader } from '../events/events.ts'
 import { SUSPICION_MS } from './crash-marks.ts'

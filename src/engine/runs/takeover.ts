@@ -6,9 +6,8 @@
  * - When a range is released, queued runs are withdrawn and unwritten starts are journaled for the next owner. Running
  *   attempts continue, and this node writes their outcomes (docs/internals/replication.md, rules 4 and 15).
  * - When a remote change arrives, local attempts of runs that ended elsewhere are aborted.
- * - Attempts that the previous engine detached during a graceful shutdown resume here once their nodes report them
- *   (docs/internals/failover.md, K5 to K7). Attempts on clients also resume after a crash, even if their start was
- *   never journaled (engine/dispatch/attempt-reconciler.ts).
+ * - Attempts that a client or another node has kept resume here once they are reported, even if their start was never
+ *   journaled (engine/dispatch/attempt-reconciler.ts).
  */
 
 import { isStrict } from '../../model/task/policy.ts'
@@ -17,10 +16,9 @@ import { returnUnstarted } from '../../model/task/transitions.ts'
 import { fenceText, START_PREFIX_BYTES } from '../../model/task/versions.ts'
 import { attemptName } from '../../model/wire/worker-protocol.ts'
 import type { MemberView } from '../../protocols/membership/view.ts'
-import { ATTEMPT_REPORT_TIMEOUT_MS, type AttemptReconciler } from '../dispatch/attempt-reconciler.ts'
+import type { AttemptReconciler } from '../dispatch/attempt-reconciler.ts'
 import type { Dispatcher, RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
-import type { Workers } from '../dispatch/workers.ts'
 import type { ApplyResult } from '../store/change-applier.ts'
 import type { EngineContext } from './context.ts'
 import type { CrashSuspectTracker } from './crash-tracker.ts'
@@ -31,8 +29,7 @@ import type { AttemptHandover } from './strict/attempt-handover.ts'
 
 export interface TakeoverParts extends EngineContext {
   readonly lifecycle: Lifecycle
-  readonly dispatcher: RunDispatcher<LiveRun> &
-    Pick<Dispatcher<LiveRun>, 'resume'> & { readonly workers: Pick<Workers<DueRun>, 'setUnreachable'> }
+  readonly dispatcher: RunDispatcher<LiveRun> & Pick<Dispatcher<LiveRun>, 'resume' | 'setUnreachable'>
   readonly reconciler: Pick<AttemptReconciler<DueRun>, 'isEmpty' | 'take' | 'awaits' | 'requery'>
   /** Returns the runs that this node has dispatched to workers. */
   readonly running: () => LiveRun[]
@@ -63,7 +60,7 @@ export class Takeover {
   readonly #remoteAttempts = new Set<LiveRun>()
   /** Runs that may have started on a client, although no start was journaled. */
   readonly #possiblyStarted = new Set<LiveRun>()
-  #awaitDetachedUntil = Number.NEGATIVE_INFINITY
+  #isShuttingDown = false
   /** For each range, a record that its presumed owner should already have started. */
   readonly #overdueRecordByRange = new Map<number, LiveRecord>()
 
@@ -76,17 +73,9 @@ export class Takeover {
     return this.#remoteAttempts.size + this.#possiblyStarted.size
   }
 
-  /**
-   * Called after the previous engine shut down gracefully. Gives other nodes time to report the attempts that it
-   * detached.
-   */
-  awaitDetachedAttempts(): void {
-    this.#awaitDetachedUntil = this.#parts.clock.monotonic() + ATTEMPT_REPORT_TIMEOUT_MS
-  }
-
   /** Called at shutdown. Journals the running attempts, and stops resuming or restarting attempts. */
   prepareShutdown(): void {
-    this.#awaitDetachedUntil = Number.POSITIVE_INFINITY
+    this.#isShuttingDown = true
     this.#parts.lifecycle.writer.writeRunning(this.#parts.running())
   }
 
@@ -96,7 +85,7 @@ export class Takeover {
     this.#parts.lifecycle.steps.family.viewChanged(view)
     // A node that has replaced its data is listed twice.
     const live = new Set(stores.flatMap(({ node, state }) => (state === 'live' ? node : [])))
-    this.#parts.dispatcher.workers.setUnreachable(
+    this.#parts.dispatcher.setUnreachable(
       stores.flatMap(({ node, state }) => (state === 'away' && !live.has(node) ? node : [])),
     )
     this.#parts.reconciler.requery()
@@ -120,8 +109,7 @@ export class Takeover {
     const { reconciler, dispatcher, lifecycle, ownership } = this.#parts
     if (reconciler.isEmpty) return false
     const isAwaited = reconciler.awaits(run.name)
-    const isEnding = this.#awaitDetachedUntil === Number.POSITIVE_INFINITY
-    if (isEnding || run.place !== 'idle' || !ownership().ownsTask(run.record)) return isAwaited
+    if (this.#isShuttingDown || run.place !== 'idle' || !ownership().ownsTask(run.record)) return isAwaited
     const reported = reconciler.take(this.attemptNameOf(run, attempt), !isAwaited)
     if (reported === undefined || !reported.via.credits.has(run.name)) return isAwaited
     lifecycle.attempts.resume(run)
@@ -298,13 +286,13 @@ export class Takeover {
   }
 
   #mayBeRunningElsewhere(run: LiveRun): boolean {
-    const { ownership, clock, reconciler } = this.#parts
+    const { ownership, reconciler } = this.#parts
     if (run.isFenced && this.#parts.handover()?.isAlive(run) === true) return true
     // A minority could not continue the workflow, and its new attempt would supersede the majority's attempt in the merge.
     if (this.#parts.lifecycle.steps.barrier.blocks(run)) return true
     const mayLive = ownership().mayRunElsewhere(run.record.range, run.actor)
     if (mayLive && (reconciler.isEmpty || !this.#wasStartedByThisMember(run))) return true
-    return this.#resumeOrAwait(run, run.attempt) || mayLive || clock.monotonic() < this.#awaitDetachedUntil
+    return this.#resumeOrAwait(run, run.attempt) || mayLive || this.#isShuttingDown
   }
 
   /**

@@ -77,6 +77,7 @@ export interface StoredRegistration {
   readonly worker: string
   readonly handlers: readonly string[]
   readonly isHosted?: true | undefined
+  readonly node?: string | undefined
   readonly processIdentity?: string | undefined
   readonly limits?: readonly string[] | undefined
 }

@@ -16,6 +16,8 @@ export interface ClientRegistration {
   readonly worker: string
   /** Set if the client shares a process with its gateway. A crash ends both, so no engine waits for such a client after a crash. */
   readonly isHosted?: true | undefined
+  /** Set if a node registers itself, for the forwarded runs on its own workers. The value is the node's ID. */
+  readonly node?: string | undefined
   /** Describes an instance's process, so that a scheduler can find out whether the process has ended. */
   readonly processIdentity?: string | undefined
   /** The limits of which the client may hold concurrency slots for single calls. */
@@ -115,8 +117,16 @@ export function readResume(reader: ByteReader): [handle: number, AttemptReattach
 
 export function areRegistrations(registrations: unknown): registrations is readonly ClientRegistration[] {
   const isRegistration = (registration: Partial<ClientRegistration> | null): boolean => {
-    const { worker, session, handlers, left = [], limits = [], processIdentity = '' } = registration ?? {}
-    return isCount(session) && [[worker, processIdentity], handlers, left, limits].every(isStringArray)
+    const {
+      worker,
+      session,
+      handlers,
+      left = [],
+      limits = [],
+      processIdentity = '',
+      node = '',
+    } = registration ?? {}
+    return isCount(session) && [[worker, processIdentity, node], handlers, left, limits].every(isStringArray)
   }
   return Array.isArray(registrations) && registrations.every(isRegistration)
 }

@@ -146,6 +146,8 @@ export const RESPONSES = {
       blockedBy: nullable(object({ code: string, text: string })),
     }),
   }),
+  owned: object({ owned: boolean }),
+  end: object({ run: nullable(RUN) }),
   news: object({ news: nullable(string) }),
   attempt: object({ state: ATTEMPT_STATE, news: nullable(string) }),
   'remote-steps': object({ state: ATTEMPT_STATE }),

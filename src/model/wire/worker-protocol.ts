@@ -26,12 +26,8 @@ export interface Hello {
   /** Attempts of an earlier connection that this worker still runs. */
   readonly running: readonly number[]
   /**
-   * The attempts (by `attemptName`) that the worker still runs for a previous or departing engine.
-   */
-  readonly left?: readonly string[] | undefined
-  /**
    * Registers the clients whose attempts keep running if their engine is lost. A client lists itself, and a node lists
-   * the clients that connect through it.
+   * the clients that connect through it. A node that executes forwarded runs also lists itself.
    */
   readonly seats?: readonly ClientRegistration[] | undefined
   /** The worker wants `run` and `retry` events. */
@@ -340,8 +336,8 @@ export function readOutcome(reader: ByteReader): OutcomeMessage {
 }
 
 /**
- * A handle that no attempt has. Aborting it announces that the engine is about to be replaced. A worker responds with a
- * hello that lists the attempts it keeps, and a client switches to another gateway.
+ * A handle that no attempt has. Aborting it announces that the engine is about to be replaced. A worker starts no
+ * further workflow steps, and a client switches to another gateway.
  */
 export const SHUTDOWN_HANDLE = 0
 

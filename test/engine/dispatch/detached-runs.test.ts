@@ -1,15 +1,18 @@
-/** Tests runs that a closing engine hands over to its successor, as seen by the engine that executes them. */
+/** Tests forwarded runs that lose their owner, as seen by the engine that executes them. */
 
 import { expect, test } from 'vitest'
 import { ByteReader, ByteWriter } from '../../../src/lib/bytes.ts'
+import {
+  readAttemptReport,
+  writeReconciliation,
+  writeResume,
+} from '../../../src/model/wire/attempt-reconciliation.ts'
 import { MESSAGE } from '../../../src/model/wire/frame.ts'
 import {
-  ABORT_REASONS,
   attemptName,
   type Hello,
   type OutcomeMessage,
   readOutcome,
-  SHUTDOWN_HANDLE,
   writeRun,
 } from '../../../src/model/wire/worker-protocol.ts'
 import type { FakeWorker } from './fixture.ts'
@@ -17,56 +20,68 @@ import { ForwardingWorld } from './forwarding-world.ts'
 
 const RUN = { taskId: 'a', life: 1, firstLife: true, scheduledAt: 5, attempt: 1, wantsStarted: false }
 const NAME = attemptName(RUN)
+const WORKER = 'helper#forwarded'
 
-/** A link that successive engines use, with a worker that accepts every run. */
+/** A link that successive engines use, with one worker. */
 class Place {
-  readonly #world = new ForwardingWorld()
-  readonly worker: FakeWorker = this.#world.helperWorker({ work: 10 })
+  readonly world = new ForwardingWorld()
+  readonly worker: FakeWorker
   hello: Hello | undefined
   readonly said: string[] = []
+  #reported: unknown[] = []
+
+  constructor(window = 10) {
+    this.world.afterTimer = () => this.turn()
+    this.worker = this.world.helperWorker({ work: window })
+  }
 
   open(): void {
-    this.#world.link.opened(responded => responded())
+    this.world.link.opened(responded => responded())
     this.turn()
   }
 
   run(handle: number): void {
-    this.#say(MESSAGE.runs, out => {
-      out.varuint(1)
-      writeRun(out, { ...RUN, handle, handler: 0, fence: undefined, priority: 0 }, new Uint8Array(0), 0, 0)
-    })
+    const out = new ByteWriter()
+    out.u8(MESSAGE.runs)
+    out.varuint(1)
+    writeRun(out, { ...RUN, handle, handler: 0, fence: undefined, priority: 0 }, new Uint8Array(0), 0, 0)
+    this.#send(out)
   }
 
-  leave(): void {
-    this.#say(MESSAGE.abort, out => {
-      out.varuint(SHUTDOWN_HANDLE)
-      out.u8(ABORT_REASONS.indexOf('elsewhere'))
-    })
+  /** Returns the attempts that the node reports. */
+  query(): unknown[] {
+    const out = new ByteWriter()
+    writeReconciliation(out, { asker: '', worker: WORKER, number: 1 })
+    this.#send(out)
+    return this.#reported
+  }
+
+  /** Resumes the node's first attempt under this handle. */
+  resume(handle: number): void {
+    const out = new ByteWriter()
+    writeResume(out, handle, { worker: WORKER, number: 1, lines: 0 })
+    this.#send(out)
+    this.run(handle)
   }
 
   close(): void {
-    this.#world.link.closed()
+    this.world.link.closed()
     this.turn()
   }
 
   pass(ms: number): void {
-    this.#world.helper.clock.advance(ms)
+    this.world.helper.clock.advance(ms)
     this.turn()
   }
 
-  closing(): void {
-    this.#world.forwardedRuns.close()
-  }
-
-  #say(type: number, write: (out: ByteWriter) => void): void {
-    const out = new ByteWriter()
-    write(out)
-    this.#world.link.handleMessage(type, new ByteReader(out.take()))
+  #send(out: ByteWriter): void {
+    const reader = new ByteReader(out.take())
+    this.world.link.handleMessage(reader.u8(), reader)
     this.turn()
   }
 
   turn(): void {
-    const { forwardedRuns, helper, link } = this.#world
+    const { forwardedRuns, helper, link } = this.world
     helper.dispatcher.flush()
     forwardedRuns.flush()
     this.worker.take()
@@ -76,6 +91,7 @@ class Place {
     while (reader.remaining > 0) {
       const type = reader.u8()
       if (type === MESSAGE.hello) this.hello = JSON.parse(reader.utf8(1e6)) as Hello
+      else if (type === MESSAGE.kept) this.#reported = JSON.parse(readAttemptReport(reader)[1])
       else if (type === MESSAGE.outcomes)
         for (let left = reader.varuint(); left > 0; left--) this.#ended(readOutcome(reader))
       else this.said.push(`${reader.varuint()} ${reader.utf8(1e6)}`)
@@ -87,52 +103,87 @@ class Place {
   }
 }
 
-function left(): Place {
+function detached(): Place {
   const place = new Place()
   place.open()
   place.run(7)
   expect(place.worker.held.size).toBe(1)
-  place.leave()
-  expect(place.hello?.left).toEqual([NAME])
   place.close()
   return place
 }
 
-test('a detached run continues, and its buffered messages reach the next engine in order', () => {
-  const place = left()
-  const [handle] = place.worker.held.keys()
-  place.worker.line(MESSAGE.log, handle as number, '"a line"')
-  place.worker.outcome(handle as number)
-  place.pass(5000)
-  expect(place.said).toEqual([])
+test('a node is registered only while it has forwarded runs or their recent outcomes', () => {
+  const place = new Place()
   place.open()
-  expect(place.hello?.left).toEqual([NAME])
-  place.run(1)
+  expect(place.hello?.seats).toBeUndefined()
+  place.run(7)
+  place.pass(60_000)
+  expect(place.hello?.seats).toMatchObject([{ node: 'helper', handlers: ['work'] }])
+  place.worker.outcome([...place.worker.held.keys()][0])
+  place.pass(15_000)
+  expect(place.query()).toEqual([[NAME, 1, 'ended']])
+  place.pass(25_000)
+  expect(place.hello?.seats).toBeUndefined()
+})
+
+test('a detached run continues, and its buffered messages reach the next engine in order', () => {
+  const place = detached()
+  const [handle] = place.worker.held.keys()
+  place.worker.line(MESSAGE.log, handle, '"a line"')
+  place.open()
+  expect(place.hello?.seats).toMatchObject([{ left: ['work'] }])
+  expect(place.query()).toEqual([[NAME, 1, 'left']])
+  place.resume(1)
+  expect(place.hello?.seats?.[0].left).toBeUndefined()
+  place.worker.outcome(handle)
+  place.turn()
   expect(place.said).toEqual(['1 "a line"', '1 completed'])
   expect(place.worker.aborts).toEqual([])
-  expect(place.worker.held.size).toBe(0)
+})
+
+test.each(['before', 'after'])('an outcome from %s the loss of the link reaches the next engine', when => {
+  const place = new Place()
+  place.open()
+  place.run(7)
+  if (when === 'after') place.close()
+  place.worker.outcome([...place.worker.held.keys()][0])
+  place.close()
+  place.said.length = 0
+  place.open()
+  expect(place.query()).toEqual([[NAME, 1, 'ended']])
+  place.resume(1)
+  expect(place.said).toEqual(['1 completed'])
+})
+
+test('a run that was still waiting when its link was lost is reported as unstarted', () => {
+  const place = new Place(0)
+  place.open()
+  place.run(7)
+  place.close()
+  place.open()
+  expect(place.query()).toEqual([[NAME, 1, 'returned']])
+  place.resume(1)
+  expect(place.said).toEqual(['1 unstarted'])
 })
 
 test('an unclaimed detached run is aborted, and a late request does not restart it', () => {
-  const place = left()
+  const place = detached()
   place.pass(15_000)
   place.open()
+  expect(place.query()).toHaveLength(1)
   expect(place.worker.aborts).toEqual([])
-  place.pass(25_000)
+  place.pass(10_000)
   expect(place.worker.aborts).toEqual(['a elsewhere'])
   const before = place.worker.held.size
-  place.run(1)
+  place.resume(1)
   expect(place.said).toEqual(['1 lost'])
   expect(place.worker.held.size).toBe(before)
 })
 
-test('a closing engine does not keep detached runs', () => {
-  const place = new Place()
-  place.open()
-  place.run(7)
-  place.closing()
-  place.leave()
-  expect(place.hello?.left).toBeUndefined()
-  place.close()
-  expect(place.worker.aborts).toEqual(['a elsewhere'])
+test('a cancellation reaches a detached run', () => {
+  const place = detached()
+  place.world.askOwner = ({ method }) =>
+    method === 'owned' ? { owned: false } : { run: { state: 'cancelled' } }
+  place.pass(2000)
+  expect(place.worker.aborts).toEqual(['a cancelled'])
 })

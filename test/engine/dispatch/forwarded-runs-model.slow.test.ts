@@ -272,6 +272,7 @@ function drain(ledger: Ledger): void {
     expect(bed.dispatcher.counts()).toEqual({ queued: 0, running: 0, withoutWorker: [] })
   }
   forwardedRuns.stop()
+  for (const bed of [owner, helper]) bed.dispatcher.reconciler.stop()
   world.owner.clock.advance(1000)
   expect([owner.clock.pending, helper.clock.pending]).toEqual([0, 0])
 }

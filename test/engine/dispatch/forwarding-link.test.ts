@@ -11,7 +11,7 @@ test.each([
 ])('$title', ({ reopens, expected }) => {
   const ignore = (): void => undefined
   const host = {
-    detached: { offer: () => [] },
+    newRunNumber: () => 1,
     opened: ignore,
     closed: ignore,
     requestTurnEnd: ignore,

@@ -14,6 +14,7 @@ import {
 import type { LinkWorker } from '../../../src/engine/dispatch/forwarding-link.ts'
 import type { WorkerConnection } from '../../../src/engine/dispatch/worker-connection.ts'
 import { ByteReader, ByteWriter } from '../../../src/lib/bytes.ts'
+import { readAttemptQuery, readAttemptReport } from '../../../src/model/wire/attempt-reconciliation.ts'
 import { MESSAGE } from '../../../src/model/wire/frame.ts'
 import {
   type Hello,
@@ -45,6 +46,9 @@ export class ForwardingWorld {
   /** The number of outcomes that the owner has received, by kind. */
   readonly answered = new Map<OutcomeKind, number>()
   stirs = 0
+  afterTimer = (): void => this.helperTurn()
+  /** Answers the helper's queries about its detached attempts. */
+  askOwner: (request: { method: string }) => unknown = () => undefined
 
   constructor(
     options: Partial<ForwardedRunsOptions> = {},
@@ -56,7 +60,13 @@ export class ForwardingWorld {
     this.forwardedRuns = new ForwardedRuns(
       { windowMax: 256, announceMs: 50, ...options },
       {
-        clock: { monotonic: () => this.helper.clock.monotonic(), setTimer: (ms, f) => this.#timer(ms, f) },
+        clock: {
+          monotonic: () => this.helper.clock.monotonic(),
+          setTimer: (ms, f) => this.#timer(ms, f),
+          defer: f => void this.#timer(0, f),
+        },
+        node: () => 'helper',
+        askOwner: (request, then) => then(this.askOwner(request)),
         dispatcher: () => this.helper.dispatcher as unknown as LocalDispatcher,
         worker: () => 'helper',
         requestTurnEnd: () => void this.stirs++,
@@ -73,7 +83,7 @@ export class ForwardingWorld {
   #timer(ms: number, callback: () => void): ReturnType<DispatcherFixture['clock']['setTimer']> {
     return this.helper.clock.setTimer(ms, () => {
       callback()
-      this.helperTurn()
+      this.afterTimer()
     })
   }
 
@@ -186,6 +196,10 @@ export class ForwardingWorld {
         reader.u8()
         continue
       }
+      if (type === MESSAGE.rollCall) {
+        readAttemptQuery(reader)
+        continue
+      }
       expect(type).toBe(MESSAGE.runs)
       for (let left = reader.varuint(); left > 0; left--) {
         const { handle } = readRun(reader)
@@ -199,6 +213,7 @@ export class ForwardingWorld {
     while (reader.remaining > 0) {
       const type = reader.u8()
       if (type === MESSAGE.hello) this.hellos.push(JSON.parse(reader.utf8(1e6)) as Hello)
+      else if (type === MESSAGE.kept) readAttemptReport(reader)
       else if (type === MESSAGE.outcomes) {
         for (let left = reader.varuint(); left > 0; left--) {
           const outcome = readOutcome(reader)

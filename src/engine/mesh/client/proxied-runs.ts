@@ -3,23 +3,18 @@
  * handle for different attempts, so the proxy gives each attempt a unique local number.
  *
  * An attempt becomes detached (`left` on the wire) when its gateway or its task's owner is lost. It keeps running, and
- * its reports are buffered for the engine that resumes it. Outcomes are not acknowledged, so they are retained for a
- * while after they are sent.
+ * its reports are buffered for the engine that resumes it. See kept-attempts.ts.
  */
 
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
-import { Deque } from '../../../lib/deque.ts'
 import { ChurnMap } from '../../../lib/fast-maps.ts'
 import {
   type AttemptReattachment,
-  type AttemptReportEntry,
-  type ClientAttemptState,
   readAttemptQuery,
   readResume,
   writeReconciliation,
 } from '../../../model/wire/attempt-reconciliation.ts'
 import { ITEMS_PER_MESSAGE_MAX, JSON_BYTES_MAX, MESSAGE } from '../../../model/wire/frame.ts'
-import { splitRetryHint } from '../../../model/wire/retry-hint.ts'
 import { RunAnnotations, writeAnnotation } from '../../../model/wire/run-annotations.ts'
 import {
   readCostAnswer,
@@ -27,12 +22,10 @@ import {
   writeCostAnswer,
   writeCostQuery,
 } from '../../../model/wire/run-costs.ts'
-import { areCleanUpSteps, extractStepUpdate, STEPS_MESSAGE_BYTES_MAX } from '../../../model/wire/steps.ts'
+import { extractStepUpdate, STEPS_MESSAGE_BYTES_MAX } from '../../../model/wire/steps.ts'
 import {
   ABORT_REASONS,
   type AbortReason,
-  type AttemptFields,
-  attemptName,
   copyOutcome,
   type OutcomeMessage,
   outcomeWithoutResult,
@@ -44,62 +37,17 @@ import {
 } from '../../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import { AttemptReports, cloneOutcome } from '../../dispatch/attempt-reports.ts'
-import { DETACHED_RETENTION_MS } from '../../dispatch/detached-runs.ts'
+import { KeptAttempt, KeptAttempts, NO_REMOTE_HANDLE } from '../../dispatch/kept-attempts.ts'
 import type { GatewayCheck } from './gateway-check.ts'
 
-/**
- * Limits on the retained outcomes. Higher limits use more memory, but fewer runs of a busy client repeat when a node
- * dies.
- */
-const RETAINED_OUTCOMES_MAX = 10_000
-const RETAINED_BYTES_MAX = 32 * 1024 * 1024
-/** The value of `remoteHandle` while no gateway tracks the attempt. */
-const NO_REMOTE_HANDLE = 0
-
-export class ClientAttempt implements AttemptFields {
-  readonly number: number
+export class ClientAttempt extends KeptAttempt {
   readonly handler: number
-  readonly taskId: string
-  readonly life: number
-  readonly firstLife: boolean
-  readonly scheduledAt: number
-  readonly attempt: number
-  readonly fence: string | undefined
-  readonly isCleanUp: boolean
-  remoteHandle: number
-  /** When the attempt was detached or its outcome was sent, in monotonic ms. */
-  since = 0
-  isAborted = false
-  /**
-   * True if the task's owner has already replied once that it does not recognize this attempt. The client abandons the
-   * attempt on the second such reply.
-   */
-  wasDenied = false
   /** The messages for the worker, while the attempt waits for the gateway check. */
   withheld: ByteWriter | undefined = undefined
-  reports: AttemptReports | undefined = undefined
-  outcome: OutcomeMessage | undefined = undefined
-  /** The size of the retained outcome and reports. */
-  bytes = 0
 
   constructor(number: number, message: RunMessage) {
-    this.number = number
-    this.remoteHandle = message.handle
+    super(number, message)
     this.handler = message.handler
-    this.taskId = message.taskId
-    this.life = message.life
-    this.firstLife = message.firstLife
-    this.scheduledAt = message.scheduledAt
-    this.attempt = message.attempt
-    this.fence = message.fence
-    this.isCleanUp = message.steps !== undefined && areCleanUpSteps(message.steps)
-  }
-
-  get state(): ClientAttemptState {
-    const { outcome, remoteHandle } = this
-    if (outcome === undefined) return remoteHandle === NO_REMOTE_HANDLE ? 'left' : 'held'
-    if (outcome.kind === 'failed' && splitRetryHint(outcome.body).pauseMs !== undefined) return 'returned'
-    return outcome.kind === 'unstarted' || outcome.kind === 'waiting' ? 'returned' : 'ended'
   }
 }
 
@@ -116,15 +64,7 @@ export class ProxiedRuns {
   /** Attempts whose outcome has not been sent to an engine, by local number. */
   readonly #openAttempts = new ChurnMap<number, ClientAttempt>()
   readonly #attemptsByRemoteHandle = new ChurnMap<number, ClientAttempt>()
-  readonly #detached = new Set<ClientAttempt>()
-  readonly #retainedOutcomes = new Deque<ClientAttempt>()
-  #retainedBytes = 0
-  /**
-   * Attempts listed in a reconciliation response, by local number. They are exempt from eviction until the engine has
-   * had time to resume them.
-   */
-  readonly #reportedAttempts = new Map<number, ClientAttempt>()
-  #reportedAt = 0
+  readonly kept: KeptAttempts<ClientAttempt>
   /** Trace contexts for the next `runs` message, by gateway handle. */
   readonly #traces = new Map<number, string>()
   readonly #annotations = new RunAnnotations()
@@ -137,8 +77,6 @@ export class ProxiedRuns {
   #gatewayReconciles = false
   /** Whether the detached attempts have changed since the last `hello` message. */
   isHelloDue = false
-  /** This relay's fraction of the process's bytes for retained outcomes. */
-  retentionShare = 1
   /** Undefined unless the session crosses a network. */
   gatewayCheck: GatewayCheck | undefined
 
@@ -150,16 +88,12 @@ export class ProxiedRuns {
     this.#onAborted = onAborted
     this.#clock = clock
     this.#toWorker = toWorker
+    this.kept = new KeptAttempts(clock, (attempt, reason) => this.abandon(attempt, reason))
   }
 
   /** The number of attempts that are running or have an unsent outcome. */
   get size(): number {
     return this.#openAttempts.size
-  }
-
-  /** The attempts that no engine tracks, oldest first. */
-  get detached(): ReadonlySet<ClientAttempt> {
-    return this.#detached
   }
 
   /** Maps local attempt numbers to gateway handles, omitting detached attempts. */
@@ -177,9 +111,10 @@ export class ProxiedRuns {
     if (type === MESSAGE.runs) this.#relayRuns(reader, toGateway)
     else if (type === MESSAGE.trace) this.#traces.set(reader.varuint(), reader.ascii())
     else if (type === MESSAGE.resume) this.#resumes.set(...readResume(reader))
-    else if (type === MESSAGE.rollCall)
-      writeReconciliation(toGateway, readAttemptQuery(reader), JSON.stringify(this.#reportAttempts()))
-    else if (type === MESSAGE.costQuery) {
+    else if (type === MESSAGE.rollCall) {
+      this.#gatewayReconciles = true
+      writeReconciliation(toGateway, readAttemptQuery(reader), this.kept.report(this.#openAttempts.values()))
+    } else if (type === MESSAGE.costQuery) {
       const [id, query] = readCostQuery(reader)
       this.#costQueries.set(this.#nextNumber, id)
       writeCostQuery(this.#toWorker, this.#nextNumber++, query)
@@ -289,13 +224,13 @@ export class ProxiedRuns {
     { handle, steps }: RunMessage,
     toGateway: ByteWriter,
   ): void {
-    const attempt = this.#openAttempts.get(number) ?? this.#reportedAttempts.get(number)
+    const attempt = this.#openAttempts.get(number) ?? this.kept.reported(number)
     if (attempt === undefined || attempt.isAborted)
       return writeSingleOutcome(toGateway, handle, outcomeWithoutResult(0, 'lost'))
     // Free the slot that the gateway still reserves under the old handle.
     if (this.#attemptsByRemoteHandle.delete(attempt.remoteHandle))
       writeSingleOutcome(toGateway, attempt.remoteHandle, outcomeWithoutResult(0, 'lost'))
-    if (this.#detached.delete(attempt)) this.isHelloDue = true
+    if (this.kept.removeDetached(attempt)) this.isHelloDue = true
     attempt.reports?.replay(toGateway, handle, this.#clock.monotonic(), lines)
     if (attempt.outcome !== undefined) {
       writeSingleOutcome(toGateway, handle, attempt.outcome)
@@ -307,23 +242,6 @@ export class ProxiedRuns {
     // Workflow messages may have arrived while the attempt was detached.
     const news = steps === undefined ? undefined : extractStepUpdate(steps)
     if (news !== undefined) this.#relayWorkflowUpdate(attempt, news)
-  }
-
-  #reportAttempts(): AttemptReportEntry[] {
-    this.#gatewayReconciles = true
-    this.#reportedAt = this.#clock.monotonic()
-    if (this.#reportedAttempts.size > 4 * RETAINED_OUTCOMES_MAX) this.#reportedAttempts.clear()
-    const attempts = [...this.#retainedOutcomes, ...this.#openAttempts.values()].filter(
-      ({ isAborted }) => !isAborted,
-    )
-    for (const attempt of attempts) this.#reportedAttempts.set(attempt.number, attempt)
-    // If two attempts have the same name, the later attempt wins.
-    const byName = new Map<string, AttemptReportEntry>()
-    for (const attempt of attempts.sort((a, b) => a.number - b.number)) {
-      const name = attemptName(attempt, attempt.isCleanUp)
-      byName.set(name, [name, attempt.number, attempt.state])
-    }
-    return [...byName.values()]
   }
 
   #relayWorkflowUpdate({ number, withheld }: ClientAttempt, bytes: Uint8Array): void {
@@ -419,22 +337,8 @@ export class ProxiedRuns {
     this.#openAttempts.delete(attempt.number)
     attempt.remoteHandle = NO_REMOTE_HANDLE
     if (attempt.isAborted || !this.#gatewayReconciles) return
-    const { body, followUps } = attempt.outcome as OutcomeMessage
-    attempt.since = now
     this.#outcomeSentAt = now
-    attempt.bytes = body.length + (attempt.reports?.bytes ?? 0)
-    for (const { length } of followUps) attempt.bytes += length
-    this.#retainedOutcomes.push(attempt)
-    this.#retainedBytes += attempt.bytes
-    while (
-      this.#retainedOutcomes.length > RETAINED_OUTCOMES_MAX ||
-      this.#retainedBytes > RETAINED_BYTES_MAX * this.retentionShare
-    )
-      this.#evictOldestOutcome()
-  }
-
-  #evictOldestOutcome(): void {
-    this.#retainedBytes -= this.#retainedOutcomes.shift()?.bytes ?? 0
+    this.kept.retainOutcome(attempt, now)
   }
 
   // --- detached attempts
@@ -447,6 +351,7 @@ export class ProxiedRuns {
     }
     this.#gatewayReconciles = false
     this.gatewayCheck = undefined
+    this.kept.forgetQueries()
     this.#traces.clear()
     this.#resumes.clear()
     this.#costQueries.clear()
@@ -456,36 +361,17 @@ export class ProxiedRuns {
   #detach(attempt: ClientAttempt): void {
     this.#endIfWithheld(attempt)
     this.#attemptsByRemoteHandle.delete(attempt.remoteHandle)
-    attempt.remoteHandle = NO_REMOTE_HANDLE
-    attempt.since = this.#clock.monotonic()
-    attempt.wasDenied = false
     if (attempt.isAborted) this.#openAttempts.delete(attempt.number)
-    else this.#detached.add(attempt)
+    else this.kept.detach(attempt)
     this.isHelloDue = true
   }
 
   /** Aborts a detached attempt that no engine will resume. Its later reports are dropped. */
   abandon(attempt: ClientAttempt, reason: AbortReason): void {
-    if (!this.#detached.delete(attempt)) return
+    if (!this.kept.removeDetached(attempt)) return
     this.#openAttempts.delete(attempt.number)
     this.#abort(attempt, reason)
     this.isHelloDue = true
-  }
-
-  /**
-   * Abandons attempts that no engine resumed in time, because their owners will have retried them. The outcomes of
-   * finished attempts are kept while the client has no gateway, so that a standalone node still receives them after a
-   * long downtime.
-   */
-  expire(hasGatewaySince: number): void {
-    const before = this.#clock.monotonic() - DETACHED_RETENTION_MS
-    const mayExpireOutcomes = hasGatewaySince <= before
-    for (const attempt of this.#detached)
-      if (attempt.since <= before && (mayExpireOutcomes || attempt.outcome === undefined))
-        this.abandon(attempt, 'elsewhere')
-    while (mayExpireOutcomes && (this.#retainedOutcomes.peek()?.since ?? Number.POSITIVE_INFINITY) <= before)
-      this.#evictOldestOutcome()
-    if (this.#reportedAt <= before) this.#reportedAttempts.clear()
   }
 
   /**
@@ -498,10 +384,10 @@ export class ProxiedRuns {
       if (attempt.remoteHandle !== NO_REMOTE_HANDLE && (attempt.fence === undefined || wasWithheld))
         writeSingleOutcome(toGateway, attempt.remoteHandle, outcomeWithoutResult(0, 'unstarted'))
       this.#abort(attempt, 'closing')
+      this.kept.removeDetached(attempt)
     }
     this.#openAttempts.clear()
     this.#attemptsByRemoteHandle.clear()
-    this.#detached.clear()
   }
 
   #abort(attempt: ClientAttempt, reason: AbortReason): void {

@@ -9,10 +9,9 @@
 
 import { CarillonError, InvariantError } from '../../../errors.ts'
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
-import { runIdOf } from '../../../model/task/ids.ts'
 import { handlerOf } from '../../../model/task/policy-text.ts'
 import type { StatusView } from '../../../model/task/views.ts'
-import type { CallRequest, CallResponses, EngineEvent } from '../../../model/wire/calls.ts'
+import type { CallRequest, EngineEvent } from '../../../model/wire/calls.ts'
 import {
   JSON_BYTES_MAX,
   MESSAGE,
@@ -97,10 +96,6 @@ export interface RelayHost {
 
 /** The approximate frame size for resent requests. */
 const FRAME_BYTES = 1024 * 1024
-/** How long an attempt is detached before its owner is polled. Most attempts are resumed sooner. */
-const OWNER_QUERY_DELAY_MS = 1000
-/** The maximum number of concurrent queries about detached attempts. */
-const OWNER_QUERIES_MAX = 1000
 /** These errors mean that the gateway is stopping or has lost its store. The next gateway gets the call. */
 const GATEWAY_GONE_CODES: ReadonlySet<string> = new Set(['CLOSED', 'ENGINE_STOPPED', 'STORE_LOCKED'])
 /** An outcome that was sent this shortly before its session ended may not have been stored. */
@@ -117,8 +112,6 @@ export class Relay {
   readonly #pendingRequests: PendingRequests
   readonly #runs: ProxiedRuns
   readonly #permits = new HeldPermits()
-  /** Detached attempts with an owner query in flight. */
-  readonly #queriedAttempts = new Set<ClientAttempt>()
   /** The pending `schedule` requests that neither a gateway nor the inbox has seen. */
   readonly #unsentRequests = new Set<number>()
   #inboxWriteCount = 0
@@ -306,7 +299,6 @@ export class Relay {
     // A graceful gateway shutdown does not restart the call deadlines, because the next gateway takes over immediately.
     if (session.hasResponded && !this.#isGatewayClosing) this.#gatewayLostAt = this.#clock.monotonic()
     this.#runs.onSessionLost()
-    this.#queriedAttempts.clear()
     const { resendMsMax } = this.#options
     if (resendMsMax !== undefined) this.#rejectOlderThan(Math.max(resendMsMax, this.#options.callDeadlineMs))
     this.#host.failed(session.node, why, drop)
@@ -324,33 +316,11 @@ export class Relay {
     const session = this.#session?.hasResponded === true ? this.#session : undefined
     // During an outage, a sent outcome only waits in the network's queue.
     if (this.#host.outage?.() !== undefined) this.#outageSeenAt = now
-    this.#runs.expire(Math.max(session?.openedAt ?? now, this.#outageSeenAt))
-    this.#runs.retentionShare = 1 / (this.#host.relayCount?.() ?? 1)
-    if (session === undefined) return
-    for (const attempt of this.#runs.detached) {
-      if (this.#queriedAttempts.size >= OWNER_QUERIES_MAX || now - attempt.since < OWNER_QUERY_DELAY_MS)
-        return
-      // Ask the task's owner whether the attempt is still wanted. Skip workflow cleanup attempts, whose task ID the
-      // client does not know.
-      if (!attempt.isCleanUp && !this.#queriedAttempts.has(attempt)) this.#queryOwner(session, attempt)
-    }
-  }
-
-  #queryOwner(session: GatewaySession, detached: ClientAttempt): void {
-    const { taskId, life, firstLife, scheduledAt, attempt, fence } = detached
-    const id = runIdOf(taskId, life, firstLife, scheduledAt)
-    this.#queriedAttempts.add(detached)
-    session.sendInternalCall({ method: 'owned', id, attempt, fence }, undefined, answer => {
-      this.#queriedAttempts.delete(detached)
-      if ((answer as CallResponses['owned'] | undefined)?.owned !== false) return
-      session.sendInternalCall({ method: 'end', id }, undefined, end => {
-        const { state } = (end as CallResponses['end'] | undefined)?.run ?? {}
-        // The owner does not recognize the attempt, but the run has not ended. Abandon the attempt only if this happens
-        // twice, because a new owner may not have taken over the run yet.
-        if (state === undefined && !detached.wasDenied) detached.wasDenied = true
-        else this.#runs.abandon(detached, state === 'cancelled' ? 'cancelled' : 'elsewhere')
-      })
-    })
+    const { kept } = this.#runs
+    kept.expire(Math.max(session?.openedAt ?? now, this.#outageSeenAt))
+    kept.retentionShare = 1 / (this.#host.relayCount?.() ?? 1)
+    if (session !== undefined)
+      kept.queryOwners((request, then) => session.sendInternalCall(request, undefined, then))
   }
 
   // --- from the gateway to the application thread
@@ -492,7 +462,7 @@ export class Relay {
     // worker, but this gateway does not count them.
     const detached = new Map<string, number>()
     let detachedCount = 0
-    for (const { handler, outcome } of this.#runs.detached) {
+    for (const { handler, outcome } of this.#runs.kept.detached) {
       if (outcome !== undefined) continue
       const name = handlerOf(names[handler] ?? '')
       detached.set(name, (detached.get(name) ?? 0) + 1)
