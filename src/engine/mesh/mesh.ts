@@ -310,6 +310,11 @@ export class Mesh implements MeshCalls {
         ...peers,
         router,
         rejection,
+        isRebalancing: range =>
+          this.ranges.rebalancing.isActive &&
+          this.membership.isAdmitted &&
+          owners.isPrimary &&
+          !this.#replicas.mayLackWrites(range),
         databaseOutage: network.databaseOutage?.bind(network),
         forgetHere: asker => services.results.forget(asker),
       },

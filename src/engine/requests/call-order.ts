@@ -4,8 +4,17 @@
  */
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
+import type { Definition } from '../../model/task/definition.ts'
 
 type TaskRef = { readonly id: string }
+
+/**
+ * Returns the key that orders the creations of an `inOrder` task's queue, or undefined for any other task. A large list arrives in
+ * several requests, which must not overtake each other. No task ID has this form.
+ */
+export function fifoQueueOf({ policy, name, tenant = '' }: Definition): string | undefined {
+  return policy.inOrder === true ? `${name}\0${tenant}` : undefined
+}
 
 export class TaskCallSequencer {
   /** The latest pending change, by task ID. */

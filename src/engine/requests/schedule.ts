@@ -36,7 +36,7 @@ import type { KnownRequest } from '../store/request-log.ts'
 import { writeStagedItem } from '../store/staged-records.ts'
 import { operationIdError } from './bulk/rejections.ts'
 import { checkNewSchedule, hasCalendars } from './calendars.ts'
-import type { RetryRound, TaskCallSequencer } from './call-order.ts'
+import { fifoQueueOf, type RetryRound, type TaskCallSequencer } from './call-order.ts'
 
 interface ScheduleCallsParts extends EngineContext {
   readonly lifecycle: Lifecycle
@@ -66,7 +66,7 @@ export class ScheduleCalls {
   ): ScheduledBatch | Promise<ScheduledBatch> {
     // An earlier call about such a task waits for this batch (inbox-reader.ts).
     if (definitions[0]?.isFromInbox === true) return this.#schedule(definitions, mark, round)
-    return this.#parts.order.change(definitions, () =>
+    return this.#parts.order.change(withFifoQueues(definitions), () =>
       definitions.some(hasCalendars)
         ? this.#withCalendars(definitions, mark, round)
         : this.#schedule(definitions, mark, round),
@@ -768,4 +768,11 @@ function isStored(result: ScheduleResult | undefined): boolean {
 function usesTaskConditions(definition: Definition): boolean {
   if (!definition.recurring) return definition.policy.calendars !== undefined
   return definition.runsByPeriod || definition.when?.any !== undefined
+}
+
+/** Lists the tasks and the FIFO queues whose pending changes a batch must wait for. */
+function withFifoQueues(definitions: readonly Definition[]): ReadonlyArray<{ readonly id: string }> {
+  if (!definitions.some(({ policy }) => policy.inOrder === true)) return definitions
+  const queues = new Set(definitions.flatMap(definition => fifoQueueOf(definition) ?? []))
+  return [...definitions, ...[...queues].map(id => ({ id }))]
 }

@@ -36,6 +36,8 @@ interface OccurrenceParts {
   readonly exceptions: TaskCalendarRules
   /** Returns true if any worker has this handler. */
   readonly hasWorker: (name: string) => boolean
+  /** Returns true if the occurrence has waited for a graceful change of members. */
+  readonly wasDelayedByHandover: (range: number, instant: number) => boolean
   /** Reports occurrences that were missed because no node or worker was available. */
   readonly missed: (record: LiveRecord, missed: MissedOccurrences) => void
   /** Called when an occurrence becomes due but its run already exists. */
@@ -114,12 +116,26 @@ export class Occurrences {
     while (record.nextAt <= now && !record.gone) {
       const instant = record.next
       const following = this.#nextAfter(record, recurrence, instant)
-      if (isMissed(instant, following, now, policy))
+      if (
+        isMissed(instant, following, now, policy) &&
+        (waitingSince !== undefined || !this.#mayRunLate(record, now))
+      )
         return this.#catchUp(record, recurrence, now, waitingSince)
       this.#openRun(record, instant, following)
       if (hasExtendedSchedule && record.nextAt <= now && !record.gone && !exceptions.isDue(record, now))
         return
     }
+  }
+
+  /** A handover is not downtime, so an occurrence that it has delayed runs even if the next one is due too. */
+  #mayRunLate({ definition, range, next }: LiveRecord, now: number): boolean {
+    const { freeze, queuePauseEnd, wasDelayedByHandover } = this.#parts
+    return (
+      !isMissed(next, NEVER, now, definition.policy) &&
+      wasDelayedByHandover(range, next) &&
+      !wasDelayedByFreeze(freeze(), next, now) &&
+      queuePauseEnd(definition.name, definition.tenant) <= next
+    )
   }
 
   /** Opens the run of a `when` task with the given scheduled time. */

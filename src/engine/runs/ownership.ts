@@ -57,6 +57,8 @@ export interface Ownership {
   /** True if both sides of a partition would decide, as in a pair. */
   readonly mayBothSidesDecide: boolean
   readonly hasUnreachableMember: boolean
+  /** Returns true if work that became due `lateMs` ago has waited for ranges to move, while this node was serving. */
+  wasDelayedByRebalancing(lateMs: number): boolean
   /** Returns the error for a change to a named task, which needs both `mayDecide` and a write quorum. */
   decisionRejection(range: number): CarillonError | undefined
   /** Returns the error for a user's change while this node cannot reach a write quorum. */
@@ -94,6 +96,7 @@ export const STANDALONE_OWNERSHIP: Ownership = {
   catchUpWithReplicas: () => () => 'done',
   mayBothSidesDecide: false,
   hasUnreachableMember: false,
+  wasDelayedByRebalancing: () => false,
   decisionRejection: () => undefined,
   quorumRejection: () => undefined,
   mayLackChanges: () => false,

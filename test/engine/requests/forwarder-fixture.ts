@@ -138,6 +138,7 @@ export class ForwarderFixture {
   readonly seen = new Map<string, number>()
   readonly #doneSet = new Set<string>()
   readonly forwarder: Forwarder
+  isRebalancing = false
   /** Whether awaited runs have finished. If false, `result` calls stay pending. */
   ends = true
   /** The owner hint that nodes include in a rejection. */
@@ -154,6 +155,7 @@ export class ForwarderFixture {
     this.owners = new Array<string | undefined>(ranges).fill(undefined)
     this.forwarder = new Forwarder(
       {
+        isRebalancing: () => this.isRebalancing,
         clock: this.clock,
         self: 'here',
         rangeOf: id => Number(id.split('-')[0]),

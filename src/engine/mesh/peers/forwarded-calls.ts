@@ -9,11 +9,16 @@ import { LastLookupCachingMap } from '../../../lib/fast-maps.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import { callDefinitionOf, type TaskRequest } from '../../../model/wire/calls.ts'
 import type { Clock } from '../../../ports/clock.ts'
+import { fifoQueueOf } from '../../requests/call-order.ts'
 import { toTaskId } from '../../requests/change-tasks.ts'
 import type { Client } from '../../requests/request-router.ts'
 import type { ScheduleResult, ScheduleResults } from '../../requests/schedule.ts'
 
 const OUTAGE_CHECK_MS = 500
+/** The deadline of a call is extended in these steps, so that the call still fails soon if members become unreachable. */
+const EXTENSION_MS = 1000
+/** With this limit, all retries arrive well within the minute for which an owner remembers a request. */
+const EXTENDED_MS_MAX = 20_000
 
 /** A batch of tasks that one caller schedules. */
 export interface TaskBatch {
@@ -56,6 +61,7 @@ export class ForwardedCall {
   bytes = 0
   /** When the call times out, in monotonic ms. */
   deadline = Number.POSITIVE_INFINITY
+  extendedMs = 0
   #results: Array<ScheduleResult | undefined> | undefined
   #replicaCountMin = Number.POSITIVE_INFINITY
   /** The number of unsettled parts. */
@@ -117,6 +123,11 @@ export class ForwardedCall {
    */
   hasGeneratedId(index: number): boolean {
     return this.request.method === 'schedule' && this.request.definitions[index]?.isGenerated === true
+  }
+
+  fifoQueueOf(index: number): string | undefined {
+    const { request } = this
+    return request.method === 'schedule' ? fifoQueueOf(request.definitions[index] as Definition) : undefined
   }
 
   /** Settles a part of a batch. `results` has one entry per task, or is empty if all tasks were created. */
@@ -217,29 +228,32 @@ export interface CallLimitsOptions {
   readonly bytesMax: number
 }
 
+interface CallLimitsParts {
+  readonly clock: Clock
+  readonly expired: (calls: readonly ForwardedCall[]) => void
+  readonly isRebalancing: (range: number) => boolean
+  readonly databaseOutage?: (() => Error | undefined) | undefined
+}
+
 export class CallLimits {
-  readonly #clock: Clock
+  readonly #parts: CallLimitsParts
   readonly #options: CallLimitsOptions
-  /** The calls that have a deadline, earliest first. */
+  /** The calls that have their first deadline, earliest first. */
   readonly #calls = new Set<ForwardedCall>()
+  /** The calls whose deadline was extended, earliest first. */
+  readonly #extendedCalls = new Set<ForwardedCall>()
   readonly #earliestTimer: EarliestTimer
-  readonly #databaseOutage: (() => Error | undefined) | undefined
   #items = 0
   #bytes = 0
 
-  constructor(
-    clock: Clock,
-    options: CallLimitsOptions,
-    expired: (calls: readonly ForwardedCall[]) => void,
-    databaseOutage?: () => Error | undefined,
-  ) {
-    this.#databaseOutage = databaseOutage
-    this.#clock = clock
+  constructor(parts: CallLimitsParts, options: CallLimitsOptions) {
+    this.#parts = parts
     this.#options = options
-    this.#earliestTimer = new EarliestTimer(clock, () => {
+    this.#earliestTimer = new EarliestTimer(parts.clock, () => {
       const calls = this.#expired()
-      if (calls.length > 0) expired(calls)
-      for (const { deadline } of this.#calls) return this.#checkBy(deadline)
+      if (calls.length > 0) parts.expired(calls)
+      for (const [first] of [this.#calls, this.#extendedCalls])
+        if (first !== undefined) this.#checkBy(first.deadline)
     })
   }
 
@@ -257,13 +271,14 @@ export class CallLimits {
     this.#items += call.items
     this.#bytes += call.bytes
     if (call.hasNoDeadline) return undefined
-    call.deadline = this.#clock.monotonic() + callDeadlineMs
+    call.deadline = this.#parts.clock.monotonic() + callDeadlineMs
     this.#calls.add(call)
     this.#checkBy(call.deadline)
     return undefined
   }
 
   remove(call: ForwardedCall): void {
+    if (call.extendedMs > 0) this.#extendedCalls.delete(call)
     this.#calls.delete(call)
     this.#items -= call.items
     this.#bytes -= call.bytes
@@ -277,24 +292,39 @@ export class CallLimits {
 
   /** Returns an error while the database that carries the calls is down. All deadlines then end early. */
   outageError(): CarillonError | undefined {
-    const cause = this.#databaseOutage?.()
+    const cause = this.#parts.databaseOutage?.()
     return cause && new CarillonError('STORE_UNREACHABLE', cause.message, { cause })
   }
 
   #checkBy(deadline: number): void {
-    const checkAt = this.#databaseOutage === undefined ? deadline : this.#clock.monotonic() + OUTAGE_CHECK_MS
+    const checkAt =
+      this.#parts.databaseOutage === undefined ? deadline : this.#parts.clock.monotonic() + OUTAGE_CHECK_MS
     this.#earliestTimer.fireBy(Math.min(deadline, checkAt))
   }
 
   #expired(): ForwardedCall[] {
-    if (this.#databaseOutage?.() !== undefined) return [...this.#calls]
-    const now = this.#clock.monotonic()
+    if (this.#parts.databaseOutage?.() !== undefined) return [...this.#calls, ...this.#extendedCalls]
+    const now = this.#parts.clock.monotonic()
     const expired: ForwardedCall[] = []
-    for (const call of this.#calls) {
-      if (call.deadline > now) break
-      expired.push(call)
-    }
+    for (const calls of [this.#extendedCalls, this.#calls])
+      for (const call of calls) {
+        if (call.deadline > now) break
+        if (!this.#extend(call, now)) expired.push(call)
+      }
     return expired
+  }
+
+  /** Returns false unless all unsettled parts of the call wait for ranges that are moving. */
+  #extend(call: ForwardedCall, now: number): boolean {
+    const isWaiting = ({ isSettled, range, missingData }: CallPart): boolean =>
+      isSettled || (missingData === undefined && this.#parts.isRebalancing(range))
+    if (call.extendedMs >= EXTENDED_MS_MAX || !call.parts.every(isWaiting)) return false
+    call.extendedMs += EXTENSION_MS
+    call.deadline = now + EXTENSION_MS
+    this.#calls.delete(call)
+    this.#extendedCalls.delete(call)
+    this.#extendedCalls.add(call)
+    return true
   }
 
   #tooManyCallsError(): CarillonError {
@@ -313,11 +343,12 @@ export class CallLimits {
 // Invariant: changes to a task execute in the client's order, even across ownership changes, and a query sees all
 // earlier changes. A call is therefore sent only when each earlier change to its tasks has settled, or is in flight to
 // the same node in the same round. After a node rejects a call, it rejects the rest of that round
-// (engine/requests/call-order.ts). Calls about different tasks are not ordered.
+// (engine/requests/call-order.ts). The tasks of one FIFO queue are created in order too. Other calls about different tasks are
+// not ordered.
 
 export class ClientCalls {
   readonly byNumber = new Map<number, ForwardedCall>()
-  /** The latest unsettled change, by task ID. */
+  /** The latest unsettled change, by task ID or FIFO queue. */
   readonly #lastChangeByTask = new Map<string, CallPart>()
 
   add(call: ForwardedCall): void {
@@ -325,14 +356,18 @@ export class ClientCalls {
     for (const part of call.parts) {
       const before = new Set<CallPart>()
       for (const index of part.indexes) {
-        if (call.hasGeneratedId(index)) continue
-        const id = call.taskId(index)
-        const last = this.#lastChangeByTask.get(id)
-        if (last !== undefined && last !== part) before.add(last)
-        if (call.isChange) this.#lastChangeByTask.set(id, part)
+        const queue = call.fifoQueueOf(index)
+        if (queue !== undefined) this.#append(part, queue, before)
+        if (!call.hasGeneratedId(index)) this.#append(part, call.taskId(index), before)
       }
       part.before = [...before]
     }
+  }
+
+  #append(part: CallPart, key: string, before: Set<CallPart>): void {
+    const last = this.#lastChangeByTask.get(key)
+    if (last !== undefined && last !== part) before.add(last)
+    if (part.call.isChange) this.#lastChangeByTask.set(key, part)
   }
 
   /** Stops tracking a settled part. */
@@ -345,9 +380,13 @@ export class ClientCalls {
     // after the call timed out.
     if (this.#lastChangeByTask.size === 0 || call.isReleased) return
     for (const index of part.indexes) {
-      const id = call.taskId(index)
-      if (this.#lastChangeByTask.get(id) === part) this.#lastChangeByTask.delete(id)
+      this.#remove(part, call.taskId(index))
+      this.#remove(part, call.fifoQueueOf(index))
     }
+  }
+
+  #remove(part: CallPart, key: string | undefined): void {
+    if (key !== undefined && this.#lastChangeByTask.get(key) === part) this.#lastChangeByTask.delete(key)
   }
 }
 

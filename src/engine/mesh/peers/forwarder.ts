@@ -4,6 +4,7 @@
  *
  * - A call is resent unchanged after NOT_OWNER or a lost link. The receiver deduplicates it. Retries end at a deadline,
  *   except for calls that wait for a result. Those calls end only if the owner lacks the task's data for that long.
+ * - While ranges move between reachable members, the deadline is extended and NOT_DURABLE is retried too.
  * - If an earlier try may have succeeded, the caller never gets an error that implies that nothing changed. For
  *   example, a full store could reject the retry of a change that has already taken effect.
  * - Calls from other nodes are never forwarded again (engine/requests/request-router.ts), which prevents loops.
@@ -49,6 +50,8 @@ interface ForwarderParts extends OwnerLookupParts {
   readonly router: Pick<RequestRouter, 'scheduleHere' | 'callHere'>
   /** Returns why the mesh rejects this node, or undefined if no rejection is known. */
   readonly rejection: () => string | undefined
+  /** Returns true if members are changing, and enough of them are reachable to serve the range. */
+  readonly isRebalancing: (range: number) => boolean
   /** Describes the range's unreachable replicas for an error message, if there are any. */
   readonly away?: ((range: number) => string | undefined) | undefined
   /** Set if calls reach other nodes through a database (ports/network.ts). */
@@ -82,7 +85,7 @@ export class Forwarder {
     this.#parts = parts
     this.#options = options
     this.#owners = new OwnerRedirects(parts)
-    this.#limits = new CallLimits(parts.clock, options, calls => this.#expire(calls), parts.databaseOutage)
+    this.#limits = new CallLimits({ ...parts, expired: calls => this.#expire(calls) }, options)
     this.#waiting = new WaitingCalls(parts.clock, options, {
       probe: (part, onResult) => this.#probeOwner(part, onResult),
       route: part => this.#route([part]),
@@ -267,8 +270,7 @@ export class Forwarder {
       if (isOverdue && first.call.hasNoDeadline) return this.#reject(first, error)
       // The run's result has not reached a write quorum. Retry to learn the final result.
       const isOpen = first.call.hasNoDeadline && error.code === 'NOT_DURABLE'
-      if (isOpen || isRetryableRejection(error) || isOutcomeUnknown(first, error))
-        this.#retry(new Map([[first, error]]), node)
+      if (isOpen || this.#shouldRetry(first, error)) this.#retry(new Map([[first, error]]), node)
       else this.#reject(first, error)
     }
     return {
@@ -293,7 +295,7 @@ export class Forwarder {
     for (const part of parts) {
       const own = results.slice(from, from + part.indexes.length)
       from += part.indexes.length
-      const rejection = own.find(result => isRetryableRejection(result) || isOutcomeUnknown(part, result))
+      const rejection = own.find(result => this.#shouldRetry(part, result))
       if (rejection instanceof CarillonError) refused.set(part, rejection)
       else answered.push([part, own])
     }
@@ -304,6 +306,11 @@ export class Forwarder {
     }
     const { call } = parts[0] as CallPart
     if (call.pendingParts === 0) call.release()
+  }
+
+  #shouldRetry(part: CallPart, result: unknown): boolean {
+    if (isRetryableRejection(result) || isOutcomeUnknown(part, result)) return true
+    return isCarillonError(result, 'NOT_DURABLE') && this.#parts.isRebalancing(part.range)
   }
 
   /**
@@ -317,7 +324,8 @@ export class Forwarder {
       this.retryCount++
       part.inFlight = undefined
       if (error === undefined) part.missingData = undefined
-      if (error === undefined || isUndecided(error)) part.unresponsiveNode = node
+      if (error === undefined || isUndecided(error) || error.code === 'NOT_DURABLE')
+        part.unresponsiveNode = node
       const isRedirected = this.#owners.recordRejection(part.range, node, error?.owner)
       // Follow only the first redirect immediately, because two nodes may redirect to each other.
       if (isRedirected && part.tries === 0) redirected.push(part)
@@ -335,17 +343,17 @@ export class Forwarder {
   }
 
   #expire(calls: readonly ForwardedCall[]): void {
-    const { callDeadlineMs } = this.#options
     const outage = this.#limits.outageError()
     for (const call of calls) {
       // Share one error among parts with the same reason, because a batch can have thousands of parts.
       const errors = new Map<string | undefined, CarillonError>()
+      const waitedMs = this.#options.callDeadlineMs + call.extendedMs
       for (const part of call.parts) {
         if (part.isSettled) continue
         part.unresponsiveNode = part.inFlight?.node ?? part.unresponsiveNode
         const why = this.#describeMissingLink(part.range) ?? this.#waiting.why(part.range)
         const reason = part.unresponsiveNode ?? why
-        const error = errors.get(reason) ?? timeoutError(part, why, callDeadlineMs, this.#parts.rejection())
+        const error = errors.get(reason) ?? timeoutError(part, why, waitedMs, this.#parts.rejection())
         errors.set(reason, error)
         const mayHaveChanged = call.isChange && part.unresponsiveNode !== undefined
         call.rejectPart(part, outage ?? (mayHaveChanged ? error : (part.missingData?.error ?? error)))

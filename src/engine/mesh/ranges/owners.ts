@@ -15,6 +15,7 @@ import type { Replication } from '../../../protocols/replication/replication.ts'
 import type { CatchUpState, OwnedTask, Ownership } from '../../runs/ownership.ts'
 import type { Primacy } from './primacy.ts'
 import type { QuorumContact } from './quorum-contact.ts'
+import type { Rebalancing } from './rebalancing.ts'
 
 export interface OwnersParts {
   readonly clock: Pick<Clock, 'monotonic'>
@@ -26,6 +27,7 @@ export interface OwnersParts {
     'hasWriteQuorum' | 'hasUnreachableMember' | 'mayBePartitioned' | 'hasSpares' | 'canDiverge'
   >
   readonly primacy: Pick<Primacy, 'isPrimary' | 'minorityReason' | 'isUnconditional' | 'confirm'>
+  readonly rebalancing: Pick<Rebalancing, 'progressed' | 'resumed' | 'hasDelayed'>
   readonly incarnations: Pick<IncarnationTracker, 'isLive'>
   /** Returns undefined until this node has joined a mesh. */
   readonly replication: () => Replication | undefined
@@ -107,13 +109,15 @@ export class Owners implements Ownership {
   release(range: number): void {
     if (!this.owns(range)) return
     this.#setOwnedSince(range, Number.NaN)
-    if (this.#isHandlingSuspension)
-      this.#ownerUnknownUntil.set(range, this.#parts.clock.monotonic() + OWNER_UNKNOWN_TIMEOUT_MS)
+    if (!this.#isHandlingSuspension) return
+    this.#parts.rebalancing.resumed()
+    this.#ownerUnknownUntil.set(range, this.#parts.clock.monotonic() + OWNER_UNKNOWN_TIMEOUT_MS)
   }
 
   #setOwnedSince(range: number, since: number): void {
     this.#ownedSince[range] = since
     this.#changed.add(range)
+    this.#parts.rebalancing.progressed()
     this.#parts.changed(range, this.owns(range))
   }
 
@@ -225,6 +229,10 @@ export class Owners implements Ownership {
 
   mayDecide(range: number): boolean {
     return this.isPrimary && this.#parts.replication()?.replica(range)?.rejoin.isPending !== true
+  }
+
+  wasDelayedByRebalancing(lateMs: number): boolean {
+    return this.#parts.rebalancing.hasDelayed(lateMs)
   }
 
   get hasUnreachableMember(): boolean {

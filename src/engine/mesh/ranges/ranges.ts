@@ -35,6 +35,7 @@ import { Primacy } from './primacy.ts'
 import { Proposals } from './proposals.ts'
 import { QuorumContact } from './quorum-contact.ts'
 import { inspectRange, type RangeInspection } from './range-inspection.ts'
+import { Rebalancing } from './rebalancing.ts'
 import { openRetainedRanges } from './retained-ranges.ts'
 import { Transport } from './transport.ts'
 import { Voters } from './voters.ts'
@@ -86,6 +87,7 @@ export class Ranges {
   readonly owners: Owners
   readonly contact: QuorumContact
   readonly primacy: Primacy
+  readonly rebalancing: Rebalancing
   readonly transport: Transport
   readonly voters: Voters
   readonly #options: RangesOptions
@@ -119,11 +121,13 @@ export class Ranges {
     this.#incarnations = new IncarnationTracker(Buffer.from(actor.startId).toString('hex'))
     const { goneRetireMs } = options.replication
     this.contact = new QuorumContact(clock, { probeMs: parts.probeMs, goneRetireMs })
+    this.rebalancing = new Rebalancing(clock)
     this.primacy = new Primacy({
       ...{ clock, self: network.self, probeMs: parts.probeMs, ping: parts.ping },
       voterSets: () => this.voters.nodeSets,
       isExempt: () => this.#mayBothSidesDecide,
       gained: () => {
+        this.rebalancing.resumed()
         // A node that has only just started catches up when it activates its ranges.
         if (this.#hasOwnedRanges && !this.#isStopped) this.#replication?.rejoin()
         requestTurnEnd()
@@ -137,6 +141,7 @@ export class Ranges {
         actors: store.actors,
         contact: this.contact,
         primacy: this.primacy,
+        rebalancing: this.rebalancing,
         incarnations: this.#incarnations,
         replication: () => this.#replication,
         strict: () => this.#strict,
@@ -200,6 +205,7 @@ export class Ranges {
     this.#incarnations.update(view)
     this.#goneSince.update(view, clock.now())
     this.owners.viewChanged()
+    this.rebalancing.progressed()
     if (this.#replication === undefined) {
       if (!Number.isFinite(quorum)) return
       this.#startReplication(isFounder)
@@ -353,6 +359,7 @@ export class Ranges {
     if (now >= this.#sweepAt) {
       this.#sweepAt = wholeSecondWithin(SWEEP_MS, now)
       this.primacy.tick()
+      if (this.rebalancing.isActive && this.copying > 0) this.rebalancing.progressed()
       store.mesh.sweepEnded(clock.now())
     }
     store.mesh.applyOverdue()

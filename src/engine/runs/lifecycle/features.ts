@@ -131,6 +131,9 @@ export function createOccurrences(lifecycle: FeatureLifecycle): Occurrences {
     freeze: () => context.host.freeze.latest,
     queuePauseEnd: (name, tenant) => context.host.limits.queuePauses.endOf(name, tenant),
     hasWorker: name => lifecycle.dispatcher.hasWorker(name),
+    wasDelayedByHandover: (range, instant) =>
+      context.ownership().wasDelayedByRebalancing(context.now() - instant) &&
+      !context.host.recovery.possibleStarts.wasOwnerLostSince(range, instant),
     missed: (record, missed) => missedRuns.recordMisfires(record, missed),
     passed: record => context.store.updated(record, { times: true }),
     end: (run, state, at, why) => missedRuns.endUnstarted(run, state, at, why),
