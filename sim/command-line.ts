@@ -4,6 +4,7 @@ import { randomInt } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { parseArgs } from 'node:util'
+import { COMPARISON_MIX } from './comparison/world.ts'
 import { INSTANCES_MIX } from './instances/plan.ts'
 import { LIFECYCLE_MIX } from './lifecycle/plan.ts'
 import {
@@ -33,6 +34,7 @@ export const USAGE = `npm run sim -- [options]
                         longer if the faults of its mix need more time
   --mix NAME            fault mix: ${Object.keys(MIXES).join(', ')} (default all);
                         ${LIFECYCLE_MIX}: months of restarts, deploys and scaling, starting from one node;
+                        ${COMPARISON_MIX}: one program on a standalone node and on a mesh that changes gracefully;
                         ${INSTANCES_MIX}: deploys, scaling and faults on a shared database;
                         with --mesh: ${Object.keys(MESH_MIXES).join(', ')}
                         (default ${ANY_MIX}: each seed picks a mix);
@@ -123,14 +125,11 @@ export function readOptions(args: string[]): Options {
   }
   const isMesh = values.mesh || values.nodes !== undefined || values.scenario !== undefined
   const meshMixes = [ANY_MIX, ...Object.keys(MESH_MIXES), ...SPECIAL_MIXES]
-  const mixes = isMesh ? meshMixes : [...Object.keys(MIXES), LIFECYCLE_MIX, INSTANCES_MIX]
+  const operationMixes: readonly string[] = [LIFECYCLE_MIX, COMPARISON_MIX, INSTANCES_MIX]
+  const mixes = isMesh ? meshMixes : [...Object.keys(MIXES), ...operationMixes]
   const mix = values.mix ?? (isMesh ? ANY_MIX : 'all')
   for (const option of ['mesh', 'nodes', 'minutes', 'html'] as const) {
-    if (
-      (mix === LIFECYCLE_MIX || mix === INSTANCES_MIX) &&
-      values[option] !== undefined &&
-      values[option] !== false
-    )
+    if (operationMixes.includes(mix) && values[option] !== undefined && values[option] !== false)
       throw new Error(`--${option} is not allowed with --mix ${mix}`)
   }
   if (!mixes.includes(mix)) {

@@ -26,6 +26,8 @@ export class SimulatedProcess {
   readonly #virtualClock: VirtualClock
   /** Delay that is currently added to every event. */
   #lagMs = 0
+  /** The CPU time that each event takes. */
+  #eventMs = 0
   /** Delayed events. Each timer delivers the oldest one, which preserves their order. */
   readonly #delayedEvents: Array<() => void> = []
   #lastDelayedEventAt = Number.NEGATIVE_INFINITY
@@ -99,10 +101,15 @@ export class SimulatedProcess {
     this.#lagMs = ms
   }
 
+  /** Makes each further event take `ms` of CPU time, so that a burst of events delays the later ones. */
+  chargePerEvent(ms: number): void {
+    this.#eventMs = ms
+  }
+
   /** Runs a callback in the process, subject to any lag or pause. Drops the callback if the process is dead. */
   deliver(callback: () => void): void {
     if (this.#dead) return
-    if (this.#lagMs > 0 || this.#delayedEvents.length > 0) this.#deliverLate(callback)
+    if (this.#lagMs + this.#eventMs > 0 || this.#delayedEvents.length > 0) this.#deliverLate(callback)
     else this.deliverNow(callback)
   }
 
@@ -115,7 +122,7 @@ export class SimulatedProcess {
 
   #deliverLate(callback: () => void): void {
     const now = this.#virtualClock.monotonic()
-    this.#lastDelayedEventAt = Math.max(this.#lastDelayedEventAt, now + this.#lagMs)
+    this.#lastDelayedEventAt = Math.max(this.#lastDelayedEventAt, now + this.#lagMs) + this.#eventMs
     this.#delayedEvents.push(callback)
     this.#virtualClock.setTimer(this.#lastDelayedEventAt - now, () => {
       const first = this.#delayedEvents.shift()

@@ -1,9 +1,10 @@
 /**
- * Creates the seed runner that the options select: standalone, mesh, lifecycle, instances or scenario. Every child process builds
+ * Creates the seed runner that the options select: standalone, mesh, lifecycle, comparison, instances or scenario. Every child process builds
  * the same runner.
  */
 
 import type { Options } from './command-line.ts'
+import { COMPARISON_MIX, runComparison } from './comparison/world.ts'
 import { INSTANCES_MIX } from './instances/plan.ts'
 import { runInstances } from './instances/world.ts'
 import { LIFECYCLE_MIX } from './lifecycle/plan.ts'
@@ -21,6 +22,8 @@ export function runnerOf(options: Options): SeedRunner {
   if (options.scenario !== undefined) return scenarioRunner(options, options.scenario)
   if (options.mix === LIFECYCLE_MIX)
     return operationsRunner(options, runLifecycle, ['days', 'boots', 'attempts'])
+  if (options.mix === COMPARISON_MIX)
+    return operationsRunner(options, runComparison, ['boots', 'observations'])
   if (options.mix === INSTANCES_MIX)
     return operationsRunner(options, runInstances, ['slot moves', 'attempts'])
   return options.isMesh ? meshRunner(options) : nodeRunner(options)

@@ -16,6 +16,7 @@ export const SEARCHED_KINDS: readonly SearchedKind[] = [
   { flags: '--minutes 2', weight: 2 },
   { flags: '--mix instances', weight: 3 },
   { flags: '--mix lifecycle', weight: 2 },
+  { flags: '--mix comparison', weight: 2 },
   { flags: '--mesh --minutes 1', weight: 5 },
   { flags: '--mesh --mix backlog --minutes 1', weight: 2 },
   { flags: '--mesh --mix decisions --minutes 1', weight: 1 },

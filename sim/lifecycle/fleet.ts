@@ -37,6 +37,8 @@ export class Fleet {
   readonly machines: Machine[] = []
   /** Whether new processes listen on the network. Otherwise they are standalone. */
   isMesh = false
+  /** The CPU time that each event of a new process takes. */
+  eventMs = 0
   readonly #ports: LifecyclePorts
   readonly #engine: EngineOptions
   readonly #handlersOf: (machine: Machine) => Handlers
@@ -162,6 +164,7 @@ export class Fleet {
         trace,
         disk,
         storeHook,
+        eventMs: this.eventMs,
         host: this.isMesh ? host : undefined,
       },
       { ...this.#engine, mesh: { ...this.#engine.mesh, join } },

@@ -21,6 +21,8 @@ interface NodeProcessPorts {
   readonly trace: Trace
   readonly disk: SimulatedDisk
   readonly storeHook: StoreHook | undefined
+  /** The CPU time that each event of the process takes. */
+  readonly eventMs: number
   /** Undefined for a standalone node. */
   readonly host: SimulatedHost | undefined
 }
@@ -37,6 +39,7 @@ export class NodeProcess {
   constructor(ports: NodeProcessPorts, options: EngineOptions) {
     const { clock, random, trace, disk, host, storeHook = store => store } = ports
     const process = new SimulatedProcess(clock, trace)
+    process.chargePerEvent(ports.eventMs)
     const network = host && new SimulatedNetwork(host, process, { self: host.name })
     this.#ports = ports
     this.#process = process

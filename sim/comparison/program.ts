@@ -1,0 +1,139 @@
+/**
+ * Generates the program of a comparison. A program is a set of stories that begin at fixed times and share no task. No story's
+ * result depends on a delay of a few seconds.
+ */
+
+import type { Node } from '../../src/api/types.ts'
+import type { TaskOptions } from '../../src/model/task/options/options.ts'
+import type { Guarantee } from '../../src/model/task/policy.ts'
+import type { Random } from '../../src/ports/random.ts'
+import { pickOf } from '../seeded-random.ts'
+import { type Job, LONG_HANDLER } from './handlers.ts'
+
+export interface StoryContext {
+  /** Names the story's tasks and observations. */
+  readonly tag: string
+  readonly guarantee: Guarantee
+  readonly random: Random
+  /** Makes a call on any node, and records the answer or the error. */
+  call<T>(act: (node: Node) => Promise<T>): Promise<T | undefined>
+  sleep(ms: number): Promise<void>
+  now(): number
+}
+
+export type Story = (context: StoryContext) => Promise<unknown>
+
+export const GUARANTEES: readonly Guarantee[] = ['at-least-once', 'exactly-once', 'at-most-once']
+
+function taskOf(
+  { tag, guarantee }: StoryContext,
+  name: string,
+  job: Partial<Job> = {},
+  options = {},
+): TaskOptions {
+  return { name, guarantee, payload: { tag, ...job }, ...options }
+}
+
+function schedule(context: StoryContext, task: TaskOptions): Promise<unknown> {
+  return context.call(async node => (await node.schedule(task)).status)
+}
+
+function scheduleList(context: StoryContext, tasks: readonly TaskOptions[]): Promise<unknown> {
+  const requestId = pickOf(context.random, [undefined, context.tag])
+  return context.call(async node => [
+    ...new Set((await node.schedule(tasks, { requestId })).map(({ status }) => status)),
+  ])
+}
+
+function times<T>(count: number, make: (i: number) => T): T[] {
+  return Array.from({ length: count }, (_, i) => make(i))
+}
+
+export const STORIES: Readonly<Record<string, Story>> = {
+  job(context) {
+    const { random, tag, guarantee } = context
+    const job = { ms: pickOf(random, [0, 200, 5000]), failures: pickOf(random, [0, 0, 1, 2]) }
+    const retry = guarantee === 'at-most-once' ? {} : { retry: 1 }
+    const options = { ...retry, ...pickOf(random, [{}, { id: tag }]), after: pickOf(random, [0, 3000]) }
+    return schedule(context, taskOf(context, 'job', job, options))
+  },
+
+  long: context =>
+    schedule(context, taskOf(context, LONG_HANDLER, { ms: pickOf(context.random, [10_000, 80_000]) })),
+
+  async key(context) {
+    for (const value of [1, 2]) {
+      await schedule(context, taskOf(context, 'job', { value }, { key: context.tag, keyTtl: '1h' }))
+      await context.sleep(context.random.float() * 10_000)
+    }
+  },
+
+  async debounce(context) {
+    for (const value of [1, 2, 3]) {
+      await schedule(context, taskOf(context, 'job', { value }, { key: context.tag, debounce: '40s' }))
+      await context.sleep(context.random.float() * 2000)
+    }
+  },
+
+  /** With padding, the list takes several requests. */
+  async order(context) {
+    const padding = pickOf(context.random, ['', '', '.'.repeat(70_000)])
+    const taskAt = (value: number): TaskOptions =>
+      taskOf(context, 'job', { value, ms: 100, padding }, { inOrder: true, tenant: context.tag })
+    await scheduleList(context, times(10, taskAt))
+    await context.call(node =>
+      Promise.all([10, 11, 12].map(async i => (await node.schedule(taskAt(i))).status)),
+    )
+  },
+
+  list: context =>
+    scheduleList(
+      context,
+      times(pickOf(context.random, [20, 150]), i =>
+        taskOf(context, 'job', { tag: `${context.tag} item ${i}` }),
+      ),
+    ),
+
+  limited: context =>
+    scheduleList(
+      context,
+      times(3, i => taskOf(context, 'serial', { tag: `${context.tag} item ${i}`, ms: 300 })),
+    ),
+
+  async workflow(context) {
+    const { tag: id, random } = context
+    // An at-most-once task cannot have steps.
+    const guarantee = context.guarantee === 'at-most-once' ? 'at-least-once' : context.guarantee
+    await schedule(context, taskOf(context, 'workflow', { ms: pickOf(random, [0, 2000]) }, { id, guarantee }))
+    for (const note of ['a', 'b']) {
+      await context.sleep(random.float() * 8000)
+      await context.call(async node => void (await node.send(id, 'note', note)))
+    }
+  },
+
+  recurring(context) {
+    const start = Math.ceil(context.now() / 1000) * 1000 + 30_000
+    const options = { id: context.tag, every: '1s', start: new Date(start), max: 30 }
+    return schedule(context, taskOf(context, 'tick', { value: start }, options))
+  },
+
+  async manage(context) {
+    const { tag: id, random } = context
+    const calls: ReadonlyArray<(node: Node) => Promise<unknown>> = [
+      async node => (await node.schedule(taskOf(context, 'job', { value: 1 }, { id, every: '7d' }))).status,
+      async node => void (await node.pause(id)),
+      async node => (await node.task(id))?.state,
+      async node => void (await node.resume(id)),
+      async node => (await node.schedule(taskOf(context, 'job', { value: 2 }, { id, every: '7d' }))).status,
+      async node => (await node.task(id))?.payload,
+      pickOf(random, [
+        (node: Node): Promise<unknown> => node.cancel(id),
+        async (node: Node): Promise<unknown> => void (await node.trigger(id)),
+      ]),
+    ]
+    for (const call of calls) {
+      await context.call(call)
+      await context.sleep(random.float() * 2000)
+    }
+  },
+}
