@@ -194,7 +194,7 @@ export class HistorySync {
    * hold the only copy.
    */
   async #fetchMissingHistory(): Promise<void> {
-    const { self, links, view, copies } = this.#parts
+    const { self, link, links, view, copies } = this.#parts
     for (const range of this.#fetchedFrom.keys())
       if (!copies.missingSince.has(range)) this.#fetchedFrom.delete(range)
     for (const { node } of [...links()]) {
@@ -203,7 +203,10 @@ export class HistorySync {
       const sources = [...ranges.keys()].map(range => this.#sourcesOf(range))
       if (await this.#fetchHistoryFrom(node, ranges)) for (const each of sources) each.add(node)
     }
-    const others = view().stores.filter(({ node, state }) => node !== self && state !== 'gone')
+    // A draining member is `gone`, but stays connected until its history has been fetched.
+    const others = view().stores.filter(
+      ({ node, state }) => node !== self && (state !== 'gone' || link(node) !== undefined),
+    )
     const isFetched = (range: number): boolean =>
       others.every(({ node }) => this.#wasFetchedFrom(node, range))
     const fetched = [...copies.missingSince.keys()].filter(isFetched)

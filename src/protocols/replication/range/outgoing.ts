@@ -169,7 +169,9 @@ export class OutgoingMessages {
     // An owner skips members that have already responded. Other roles keep querying them, because a member may have
     // become the owner since its last response.
     for (const store of stores) {
-      if (store === self || !view.isLive(store)) continue
+      // A draining member is `gone`, but it is connected and may be the only member that knows the range's state.
+      const isDraining = view.goneSince(store) !== undefined && host.transport.isConnected(store)
+      if (store === self || !(view.isLive(store) || isDraining)) continue
       if (this.#replica.role === 'owner' && round.isResponseApplied(store, self, this.#replica.applied))
         continue
       if (isActivating && this.#replica.activation.hasReleased(round, store)) continue

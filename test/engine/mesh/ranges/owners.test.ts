@@ -13,6 +13,7 @@ function bed() {
     self: 'here',
     ranges: 4,
     actors: { nameOf: (actor: number) => `${actor}` },
+    rebalancing: { progressed: () => undefined },
     incarnations: { isLive: (start: string) => (start === '7' ? undefined : start === '1') },
     replication: () => ({
       owner: (range: number) => (range === 3 ? 'here' : 'there'),
