@@ -14,6 +14,7 @@ import { FollowUpDelivery } from './follow-up-delivery.ts'
 import type { ReplicationMessage } from './messages.ts'
 import type { ReplicationOptions } from './options.ts'
 import { CopySlots } from './range/copy-slots.ts'
+import { PollPacer } from './range/poll-pacer.ts'
 import { RangeReplica } from './range/range-replica.ts'
 import type { Replica, ReplicaParts } from './range/replica.ts'
 import { ResendBudget } from './range/resend-budget.ts'
@@ -77,6 +78,7 @@ export class Replication {
       durable: start.durable,
       batches: new BatchWriter(),
       resendBudget: new ResendBudget(),
+      pollPacer: new PollPacer(),
       copySlots: new CopySlots(options.copy.concurrency),
       startedAt: host.clock.monotonic(),
       awakeMs: () => Math.min(host.clock.monotonic(), this.#nextTickAt + LATE_TICK_MS) - this.#totalPauseMs,
@@ -141,6 +143,7 @@ export class Replication {
     const before = this.#view
     const isFirst = before === undefined
     this.#view = view
+    this.#parts.pollPacer.retain(view.roster())
     const now = this.#host.clock.monotonic()
     const { self, ranges, states, withRecords, isFounder } = this.#initialState
     for (let range = 0; range < ranges; range++) {

@@ -66,8 +66,11 @@ export class Activation {
 
   /** Time of the next query retry, or Infinity if no round is in progress. */
   get nextAt(): number {
-    const { round } = this.#replica
-    return round === undefined ? Number.POSITIVE_INFINITY : round.queriedAt + this.queryIntervalMs
+    const { round, parts } = this.#replica
+    if (round === undefined) return Number.POSITIVE_INFINITY
+    let next = round.queriedAt + this.queryIntervalMs
+    for (const store of round.deferred) next = Math.min(next, parts.pollPacer.nextAt(store))
+    return next
   }
 
   /** Unlike `ready`, this stays false if the range was taken over without any of its data. */

@@ -103,7 +103,8 @@ export class DigestExchange {
   /** The time at which the next digest is due. */
   get nextAt(): number {
     let next = Number.POSITIVE_INFINITY
-    for (const store of this.#replica.others) next = Math.min(next, this.#dueAt(store))
+    for (const store of this.#replica.others)
+      next = Math.min(next, Math.max(this.#dueAt(store), this.#parts.pollPacer.nextAt(store)))
     return next
   }
 
@@ -127,7 +128,12 @@ export class DigestExchange {
 
   tick(now: number): void {
     for (const store of this.#replica.others)
-      if (now >= this.#earliestDigestAt(store) && now >= this.#dueAt(store)) this.sendDigest(store)
+      if (
+        now >= this.#earliestDigestAt(store) &&
+        now >= this.#dueAt(store) &&
+        this.#parts.pollPacer.take(store, now)
+      )
+        this.sendDigest(store)
   }
 }
 

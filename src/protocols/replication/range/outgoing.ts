@@ -114,6 +114,7 @@ export class OutgoingMessages {
   sendTail(to: string, kind: ReplicaStateMessage['kind'], number: number): void {
     const { range, synced: vector, lists, list, activation } = this.#replica
     const viewId = this.#parts.view().id
+    if (kind === 'ask') this.#parts.pollPacer.queried(to, range, this.#parts.host.clock.monotonic())
     const [ready, active] = [this.#replica.isReady, this.#replica.isOpen]
     // From a ready replica, the flag also tells the receiver that the vector includes a confirmed owner's data.
     const lacksCopy = ready && list.includes(this.#parts.self) && !activation.hasInheritedCopy
@@ -156,11 +157,36 @@ export class OutgoingMessages {
     else this.sendTail(to, 'answer', number)
   }
 
+  /** Sends the queries that are due. A query that the pacer defers stays due. */
+  pollQueries(now: number): void {
+    const { round, activation } = this.#replica
+    if (round === undefined) return
+    const isRepeat = now >= round.queriedAt + activation.queryIntervalMs
+    if (isRepeat) round.queriedAt = now
+    const due = this.#membersAwaited(round).filter(store => isRepeat || round.deferred.has(store))
+    round.deferred.clear()
+    for (const store of due) {
+      if (this.#parts.pollPacer.take(store, now)) this.#query(round, store, now)
+      else round.deferred.add(store)
+    }
+  }
+
+  /** Sends the first queries of an activation, which are never paced. */
   sendQueries(now: number): void {
-    const round = this.#replica.round
+    const { round } = this.#replica
     if (round === undefined) return
     round.queriedAt = now
-    const { self, host, options } = this.#parts
+    for (const store of this.#membersAwaited(round)) this.#query(round, store, now)
+  }
+
+  #query(round: QuorumRound, store: string, now: number): void {
+    const { host, options } = this.#parts
+    if (round.takeQuery(store, host.transport.connectionTo(store), now, QUERY_BACKOFF_MAX * options.resendMs))
+      this.sendTail(store, 'ask', round.number)
+  }
+
+  #membersAwaited(round: QuorumRound): string[] {
+    const { self, host } = this.#parts
     const view = this.#parts.view()
     const isActivating = this.#replica.role === 'activating'
     // An owner must also query former replica sets. Other roles need responses only from the current set.
@@ -168,17 +194,13 @@ export class OutgoingMessages {
     const stores = isOwner ? this.#replica.activation.membersToQuery(round) : this.#replicasToQuery(round)
     // An owner skips members that have already responded. Other roles keep querying them, because a member may have
     // become the owner since its last response.
-    for (const store of stores) {
+    return [...stores].filter(store => {
       // A draining member is `gone`, but it is connected and may be the only member that knows the range's state.
       const isDraining = view.goneSince(store) !== undefined && host.transport.isConnected(store)
-      if (store === self || !(view.isLive(store) || isDraining)) continue
-      if (this.#replica.role === 'owner' && round.isResponseApplied(store, self, this.#replica.applied))
-        continue
-      if (isActivating && this.#replica.activation.hasReleased(round, store)) continue
-      const connection = host.transport.connectionTo(store)
-      if (round.takeQuery(store, connection, now, QUERY_BACKOFF_MAX * options.resendMs))
-        this.sendTail(store, 'ask', round.number)
-    }
+      if (store === self || !(view.isLive(store) || isDraining)) return false
+      if (this.#replica.role === 'owner') return !round.isResponseApplied(store, self, this.#replica.applied)
+      return !isActivating || !this.#replica.activation.hasReleased(round, store)
+    })
   }
 
   /** While some replicas lack its changes, a member outside the replica set does not query the others again. */
@@ -212,8 +234,10 @@ export class OutgoingMessages {
       const peer = this.#replica.peer(store)
       if (now < this.#resendTimeOf(peer) || peer.has(this.#replica.applied)) continue
       peer.resendAt = now + peer.confirmTimeoutMs(options.resendMs)
-      if (peer.confirmed === undefined) this.requestVector(store, now)
-      else if (this.#parts.resendBudget.allows(store, now)) {
+      if (peer.confirmed === undefined) {
+        if (this.#replica.acks.length > 0 || this.#parts.pollPacer.take(store, now))
+          this.requestVector(store, now)
+      } else if (this.#parts.resendBudget.allows(store, now)) {
         peer.resetSent()
         // The peer may lack a dependency that now exists only in a record. Only a copy can deliver it.
         if (!peer.needsCopy && ++peer.resends > RESENDS_MAX) {

@@ -37,6 +37,8 @@ export class QuorumRound {
   readonly startedAt: number
   queriedAt = Number.NEGATIVE_INFINITY
   readonly responses = new Map<string, ReplicaStateResponse>()
+  /** The members whose query is due, but waits for the pacer (poll-pacer.ts). */
+  readonly deferred = new Set<string>()
   readonly #unanswered = new Map<string, UnansweredQueries>()
 
   constructor(number: number, viewId: string, startedAt: number) {

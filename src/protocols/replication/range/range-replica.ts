@@ -445,7 +445,7 @@ export class RangeReplica implements Replica {
       (this.role === 'replica' && !(this.ready && this.knowsAllLists) && !this.handedOver) ||
       (this.role === 'owner' && (this.unsure || this.lists.open.length > 0))
     if (wantsRound && this.round === undefined) this.round = this.activation.newRound(now)
-    if (now >= this.activation.nextAt) this.outgoing.sendQueries(now)
+    if (now >= this.activation.nextAt) this.outgoing.pollQueries(now)
     this.handover.tick(now)
     this.rejoin.tick(now)
     if (this.list.includes(this.parts.self)) this.#stability.check()

@@ -13,6 +13,7 @@ import type { VersionVector } from '../version-vector.ts'
 import type { ChangeLog } from './change-log.ts'
 import type { CopySlots } from './copy-slots.ts'
 import type { PeerProgress } from './peer-progress.ts'
+import type { PollPacer } from './poll-pacer.ts'
 import type { QuorumRound } from './quorum-round.ts'
 import type { ResendBudget } from './resend-budget.ts'
 
@@ -28,6 +29,7 @@ export interface ReplicaParts {
   readonly batches: BatchWriter
   readonly copySlots: CopySlots
   readonly resendBudget: ResendBudget
+  readonly pollPacer: PollPacer
   /** The process's start time in monotonic ms. */
   readonly startedAt: number
   /**
@@ -117,6 +119,7 @@ export interface Replica {
   readonly activation: {
     inheritedVector: VersionVector | undefined
     readonly hasInheritedCopy: boolean
+    readonly queryIntervalMs: number
     newRound(now: number): QuorumRound
     membersToQuery(round: QuorumRound): Set<string>
     hasReleased(round: QuorumRound, store: string): boolean
