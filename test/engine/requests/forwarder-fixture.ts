@@ -230,7 +230,7 @@ export class ForwarderFixture {
 }
 
 export function definition(id: string, request?: string): Definition {
-  return { id, request, start: 0, end: id.length } as unknown as Definition
+  return { id, request, policy: {}, start: 0, end: id.length } as unknown as Definition
 }
 
 function keysOf(definitions: readonly Definition[]): string[] {
