@@ -225,7 +225,11 @@ export class RecordTimers<R extends Run> {
         due.length = 0
         const now = this.wall.now()
         const count = wheel.advance(now, due, Math.min(256, sliceMax))
-        for (const record of due) {
+        const handles = due.map(record => record.timer)
+        for (let at = 0; at < count; at++) {
+          const record = due[at] as TaskRecord<R>
+          // An earlier record of this batch may have caused this timer to be cleared or replaced.
+          if (record.timer !== handles[at]) continue
           record.timer = -1
           this.#setExtraWeight(record, 0)
           this.#host.due(record, now)

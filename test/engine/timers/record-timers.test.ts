@@ -46,3 +46,28 @@ test.each([-175, 800, 3600_000])('a clock step of %i ms takes effect before the 
   expect(timers.now()).toBe(virtual.now())
   timers.stop()
 })
+
+test('a timer that is cleared or replaced while its batch fires does not fire at its old time', async () => {
+  const clock = new VirtualClock()
+  const [first, cleared, replaced] = ['first', 'cleared', 'replaced'].map(
+    id => ({ id, timer: -1, definition: { policy: { precision: 'normal' } } }) as TaskRecord<Run>,
+  )
+  const start = clock.now()
+  const fired: string[] = []
+  const due = (record: TaskRecord<Run>) => {
+    fired.push(`${record.id} at ${clock.now() - start}`)
+    if (record !== first) return
+    timers.disarm(cleared)
+    timers.arm(replaced, start + 500)
+  }
+  const timers = new RecordTimers<Run>(
+    { clock },
+    { sleepMsMax: 1000, sliceMax: 16, sliceMs: 5, groupedFromRate: 10 },
+    { due, onWakeEnd: () => undefined, clockJumped: () => undefined },
+  )
+  timers.start()
+  for (const record of [first, cleared, replaced]) timers.arm(record, start + 100)
+  await clock.advanceBy(1000)
+  expect(fired).toEqual(['first at 100', 'replaced at 500'])
+  timers.stop()
+})
