@@ -1,6 +1,6 @@
 /**
  * Keeps forwarded runs executing on this node's own workers when the link to their owner is lost. Toward the other engines, the
- * node acts like a client: it registers, lists its attempts on request, and lets an engine resume them. See "Client workers" in
+ * node acts like a client: it registers, lists its attempts on request, and lets an engine resume them. See "Kept attempts" in
  * docs/internals/failover.md.
  *
  * The node is registered only while it has such attempts or their recent outcomes. A mesh that forwards no runs therefore sends no

@@ -5,7 +5,7 @@
  *
  * A run is never forwarded twice, because this engine announces only the handlers of local workers and dispatches only
  * to them. The run is therefore in one place at a time, and its owner either receives one outcome or sees the link
- * close.
+ * close. A running attempt outlives its link, so that the next owner can resume it (detached-runs.ts).
  *
  * Several engines may compete for the same capacity. A run that waits here too long is returned to its owner, which can
  * send it to any free worker.
