@@ -177,9 +177,17 @@ export class Forwarder {
   /** Queues a part behind the change `before`, or else until a node accepts calls for its range. */
   #enqueue(part: CallPart, before?: CallPart, why?: string): void {
     const full = this.#limits.add(part.call)
-    if (full !== undefined) this.#reject(part, full)
+    if (full !== undefined) this.#rejectAtLimit(part, full)
     else if (before !== undefined) before.followers.push(part)
     else this.#waiting.add(part, why)
+  }
+
+  /** A call that ran on this node first is counted only when it is retried. The limit's error would hide that try. */
+  #rejectAtLimit(part: CallPart, error: CarillonError): void {
+    const mayHaveChanged = part.call.isChange && part.unresponsiveNode !== undefined
+    const message =
+      'The call may or may not have taken effect, and too many calls are waiting to repeat it now. Retry with the same key or requestId.'
+    this.#reject(part, mayHaveChanged ? new CarillonError('NOT_DURABLE', message, { cause: error }) : error)
   }
 
   #send(node: string, parts: readonly CallPart[]): void {
@@ -193,7 +201,7 @@ export class Forwarder {
       // executed, and TOO_MANY would imply that it has not.
       if (error !== undefined && call.items > 0)
         for (const part of parts) this.#enqueue(part, undefined, `: ${error.message}`)
-      else if (error !== undefined) for (const part of parts) this.#reject(part, error)
+      else if (error !== undefined) for (const part of parts) this.#rejectAtLimit(part, error)
       if (error !== undefined) return
     }
     const at = { node, round: this.#round, forget: (): void => undefined }

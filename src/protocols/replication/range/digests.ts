@@ -131,7 +131,7 @@ export class DigestExchange {
       if (
         now >= this.#earliestDigestAt(store) &&
         now >= this.#dueAt(store) &&
-        this.#parts.pollPacer.take(store, now)
+        this.#parts.pollPacer.take(store, this.#replica.range, now)
       )
         this.sendDigest(store)
   }

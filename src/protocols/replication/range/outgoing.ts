@@ -166,7 +166,8 @@ export class OutgoingMessages {
     const due = this.#membersAwaited(round).filter(store => isRepeat || round.deferred.has(store))
     round.deferred.clear()
     for (const store of due) {
-      if (this.#parts.pollPacer.take(store, now)) this.#query(round, store, now)
+      if (this.#isBackingOff(round, store, now)) continue
+      if (this.#parts.pollPacer.take(store, this.#replica.range, now)) this.#query(round, store, now)
       else round.deferred.add(store)
     }
   }
@@ -176,13 +177,23 @@ export class OutgoingMessages {
     const { round } = this.#replica
     if (round === undefined) return
     round.queriedAt = now
-    for (const store of this.#membersAwaited(round)) this.#query(round, store, now)
+    for (const store of this.#membersAwaited(round))
+      if (!this.#isBackingOff(round, store, now)) this.#query(round, store, now)
+  }
+
+  #isBackingOff(round: QuorumRound, store: string, now: number): boolean {
+    const { host, options } = this.#parts
+    return round.isBackingOff(
+      store,
+      host.transport.connectionTo(store),
+      now,
+      QUERY_BACKOFF_MAX * options.resendMs,
+    )
   }
 
   #query(round: QuorumRound, store: string, now: number): void {
-    const { host, options } = this.#parts
-    if (round.takeQuery(store, host.transport.connectionTo(store), now, QUERY_BACKOFF_MAX * options.resendMs))
-      this.sendTail(store, 'ask', round.number)
+    round.queried(store, this.#parts.host.transport.connectionTo(store), now)
+    this.sendTail(store, 'ask', round.number)
   }
 
   #membersAwaited(round: QuorumRound): string[] {
@@ -235,7 +246,7 @@ export class OutgoingMessages {
       if (now < this.#resendTimeOf(peer) || peer.has(this.#replica.applied)) continue
       peer.resendAt = now + peer.confirmTimeoutMs(options.resendMs)
       if (peer.confirmed === undefined) {
-        if (this.#replica.acks.length > 0 || this.#parts.pollPacer.take(store, now))
+        if (this.#replica.acks.length > 0 || this.#parts.pollPacer.take(store, this.#replica.range, now))
           this.requestVector(store, now)
       } else if (this.#parts.resendBudget.allows(store, now)) {
         peer.resetSent()

@@ -12,10 +12,14 @@ const BATCH_POLLS_MAX = 16
 const BEHIND_MS = 50
 /** The interval between polls of a member that is behind. The unanswered query may have been lost. */
 const BEHIND_POLL_MS = 250
+/** A query that is unanswered for this long counts as lost. A range that the pace has deferred for this long polls anyway. */
+const WAIT_MS_MAX = 4000
 
 class MemberPace {
   /** When each range sent its unanswered query, oldest first. */
   readonly queriedAt = new Map<number, number>()
+  /** Since when each range has waited for a poll. */
+  readonly deferredAt = new Map<number, number>()
   batchEndsAt = Number.NEGATIVE_INFINITY
   pollsLeft = 0
 }
@@ -24,16 +28,22 @@ export class PollPacer {
   readonly #members = new Map<string, MemberPace>()
 
   /** Returns true if a timer may poll the member now, and counts that poll. */
-  take(store: string, now: number): boolean {
+  take(store: string, range: number, now: number): boolean {
     const pace = this.#paceOf(store)
     if (now >= pace.batchEndsAt) {
+      for (const [each, at] of pace.queriedAt) if (now - at >= WAIT_MS_MAX) pace.queriedAt.delete(each)
       const [oldest = now] = pace.queriedAt.values()
       const isBehind = now - oldest >= BEHIND_MS
       pace.batchEndsAt = now + (isBehind ? BEHIND_POLL_MS : BATCH_MS)
       pace.pollsLeft = isBehind ? 1 : BATCH_POLLS_MAX
     }
-    if (pace.pollsLeft === 0) return false
-    pace.pollsLeft--
+    const deferredAt = pace.deferredAt.get(range) ?? now
+    if (pace.pollsLeft === 0 && now - deferredAt < WAIT_MS_MAX) {
+      pace.deferredAt.set(range, deferredAt)
+      return false
+    }
+    pace.deferredAt.delete(range)
+    pace.pollsLeft = Math.max(0, pace.pollsLeft - 1)
     return true
   }
 

@@ -55,17 +55,20 @@ export class QuorumRound {
   }
 
   /**
-   * Returns true if the member should be queried now, and records that query. On an unbroken connection, an unanswered
-   * query is probably still queued at a busy member. Its repeats therefore back off exponentially, up to `backoffMsMax`.
+   * Returns true if the member should not be queried yet. On an unbroken connection, an unanswered query is probably
+   * still queued at a busy member. Its repeats therefore back off exponentially, up to `backoffMsMax`.
    */
-  takeQuery(store: string, connection: number | undefined, now: number, backoffMsMax: number): boolean {
-    if (connection === undefined) return true
+  isBackingOff(store: string, connection: number | undefined, now: number, backoffMsMax: number): boolean {
     const earlier = this.#unanswered.get(store)
-    if (earlier?.connection !== connection)
-      this.#unanswered.set(store, { connection, firstAt: now, lastAt: now })
-    else if (now - earlier.lastAt < Math.min(earlier.lastAt - earlier.firstAt, backoffMsMax)) return false
-    else earlier.lastAt = now
-    return true
+    if (earlier === undefined || earlier.connection !== connection) return false
+    return now - earlier.lastAt < Math.min(earlier.lastAt - earlier.firstAt, backoffMsMax)
+  }
+
+  queried(store: string, connection: number | undefined, now: number): void {
+    if (connection === undefined) return
+    const earlier = this.#unanswered.get(store)
+    if (earlier?.connection === connection) earlier.lastAt = now
+    else this.#unanswered.set(store, { connection, firstAt: now, lastAt: now })
   }
 
   /** Returns true if the member has responded and all changes that it reported are applied here. */

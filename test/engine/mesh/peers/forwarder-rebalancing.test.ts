@@ -1,6 +1,7 @@
 /** Tests forwarded calls while ranges move between reachable members. */
 
 import { beforeEach, expect, test } from 'vitest'
+import { CarillonError } from '../../../../src/errors.ts'
 import { DEADLINE_MS, definition, ForwarderFixture, StubClient } from '../../requests/forwarder-fixture.ts'
 
 let bed: ForwarderFixture
@@ -70,4 +71,14 @@ test('the second request of an inOrder list waits for the first, but other queue
   bed.owners[0] = 'a'
   await bed.clock.advanceBy(200)
   expect(bed.done).toEqual(['1-0-other', '0-0-first', '1-0-second'])
+})
+
+test('a local change that missed its write quorum is not rejected with TOO_MANY when its retry finds no room', async () => {
+  bed = new ForwarderFixture(2, { callsMax: 1 })
+  bed.isRebalancing = true
+  bed.owners[0] = 'here'
+  bed.carryOut = () => new CarillonError('NOT_DURABLE', 'too few')
+  for (const call of [1, 0]) bed.forwarder.schedule(client, call, [definition(`${call}-0-0`)], 0)
+  await bed.clock.advanceBy(100)
+  expect(codesOf(0)).toEqual(['NOT_DURABLE'])
 })
