@@ -22,6 +22,7 @@ const JOURNAL_FLUSH_TIMEOUT_MS = 3000
 const DETACH_TIMEOUT_MS = 1000
 /** How long a stopping node tries to return its unused rate tokens, ms. */
 const TOKEN_RETURN_TIMEOUT_MS = 500
+const POLL_MS = 20
 /** How long replicas have to acknowledge this node's last writes, ms. */
 const REPLICATION_TIMEOUT_MS = 5000
 /** How often an idle stopping node asks whether other stopping nodes still need it, ms. */
@@ -273,15 +274,18 @@ export class Shutdown {
 
   /** Gives up if storage fails, because the write is then retried indefinitely. */
   async #waitForWrite(write: Promise<unknown>): Promise<void> {
-    let hasEnded = false
-    const isOver = (): boolean => hasEnded || this.#engine.storage.store.writesBlockedBy !== undefined
-    await Promise.race([write, this.#waitUntil(isOver, Number.POSITIVE_INFINITY)])
-    hasEnded = true
+    const { clock, storage } = this.#engine
+    const isBlocked = (): boolean => storage.store.writesBlockedBy !== undefined
+    const polling = new AbortController()
+    await Promise.race([
+      write,
+      waitUntil(clock, isBlocked, { pauseMs: POLL_MS, signal: polling.signal }),
+    ]).finally(() => polling.abort())
   }
 
   #waitUntil(isDone: () => boolean, until: number): Promise<void> {
     const { clock } = this.#engine
-    return waitUntil(clock, isDone, { pauseMs: 20, forMs: until - clock.monotonic() })
+    return waitUntil(clock, isDone, { pauseMs: POLL_MS, forMs: until - clock.monotonic() })
   }
 
   /**
