@@ -159,7 +159,7 @@ export class OutgoingMessages {
 
   /** Sends the queries that are due. A query that the pacer defers stays due. */
   pollQueries(now: number): void {
-    const { round, activation } = this.#replica
+    const { round, activation, range, role, unsure } = this.#replica
     if (round === undefined) return
     const isRepeat = now >= round.queriedAt + activation.queryIntervalMs
     if (isRepeat) round.queriedAt = now
@@ -167,7 +167,9 @@ export class OutgoingMessages {
     round.deferred.clear()
     for (const store of due) {
       if (this.#isBackingOff(round, store, now)) continue
-      if (this.#parts.pollPacer.take(store, this.#replica.range, now)) this.#query(round, store, now)
+      // An unconfirmed owner is serving data that may be outdated, so it must catch up as soon as it can.
+      if ((role === 'owner' && unsure) || this.#parts.pollPacer.take(store, range, now))
+        this.#query(round, store, now)
       else round.deferred.add(store)
     }
   }

@@ -8,9 +8,9 @@
 
 const BATCH_MS = 50
 const BATCH_POLLS_MAX = 16
-/** A member is behind if a query has been unanswered for this long. */
+/** A member is behind if it has more than a batch of unanswered queries, and the oldest has waited this long. */
 const BEHIND_MS = 50
-/** The interval between polls of a member that is behind. The unanswered query may have been lost. */
+/** The interval between polls of a member that is behind. The unanswered queries may have been lost. */
 const BEHIND_POLL_MS = 250
 /** A query that is unanswered for this long counts as lost. A range that the pace has deferred for this long polls anyway. */
 const WAIT_MS_MAX = 4000
@@ -33,7 +33,7 @@ export class PollPacer {
     if (now >= pace.batchEndsAt) {
       for (const [each, at] of pace.queriedAt) if (now - at >= WAIT_MS_MAX) pace.queriedAt.delete(each)
       const [oldest = now] = pace.queriedAt.values()
-      const isBehind = now - oldest >= BEHIND_MS
+      const isBehind = pace.queriedAt.size > BATCH_POLLS_MAX && now - oldest >= BEHIND_MS
       pace.batchEndsAt = now + (isBehind ? BEHIND_POLL_MS : BATCH_MS)
       pace.pollsLeft = isBehind ? 1 : BATCH_POLLS_MAX
     }

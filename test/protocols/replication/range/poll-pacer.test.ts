@@ -14,31 +14,30 @@ test('each member gets 16 polls per 50 ms', () => {
   expect(takeAll(pacer, 'a', 50)).toBe(16)
 })
 
-test('a member with an unanswered query gets one poll per 250 ms', () => {
+/** Returns a pacer that has queried ranges 0 to `count` - 1 at time 0. */
+function pacerAwaiting(count: number): PollPacer {
   const pacer = new PollPacer()
-  pacer.queried('a', 7, 0)
+  for (let range = 0; range < count; range++) pacer.queried('a', range, 0)
+  return pacer
+}
+
+test('a member with more than 16 unanswered queries gets one poll per 250 ms', () => {
+  const pacer = pacerAwaiting(17)
   expect([50, 299, 300].map(now => takeAll(pacer, 'a', now))).toEqual([1, 0, 1])
+  expect(takeAll(pacerAwaiting(16), 'a', 50)).toBe(16)
 })
 
-test('an answer to a later query restores the pace although an earlier query was lost', () => {
-  const pacer = new PollPacer()
-  pacer.queried('a', 7, 0)
-  pacer.queried('a', 8, 10)
-  pacer.answered('a', 8)
-  expect(takeAll(pacer, 'a', 100)).toBe(16)
+test.each([
+  [22, 1],
+  [23, 16],
+])('an answer to query %i of 40 also settles the earlier queries, and allows %i polls', (range, polls) => {
+  const pacer = pacerAwaiting(40)
+  pacer.answered('a', range)
+  expect(takeAll(pacer, 'a', 100)).toBe(polls)
 })
 
-test('an answer to an earlier query leaves a later query unanswered', () => {
-  const pacer = new PollPacer()
-  pacer.queried('a', 7, 0)
-  pacer.queried('a', 8, 10)
-  pacer.answered('a', 7)
-  expect(takeAll(pacer, 'a', 100)).toBe(1)
-})
-
-test('a lost query slows the pace for only 4 s', () => {
-  const pacer = new PollPacer()
-  pacer.queried('a', 7, 0)
+test('lost queries slow the pace for only 4 s', () => {
+  const pacer = pacerAwaiting(17)
   expect([3750, 4000].map(now => takeAll(pacer, 'a', now))).toEqual([1, 16])
 })
 
