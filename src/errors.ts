@@ -139,7 +139,8 @@ export type ErrorCode =
   | 'MESH_STORE'
   // Mesh errors
   /**
-   * The call had no effect because no node could accept it within 10 seconds. Either the task has no reachable owner, the
+   * The call had no effect because no node could accept it within 10 seconds, or within 30 seconds while tasks move between
+   * reachable nodes. Either the task has no reachable owner, the
    * owner cannot reach enough replicas, or this node has not been admitted to the mesh. From a read, this code means that
    * the reachable nodes may lack the data, so the task may still exist. Fix the cause that the message names, then try
    * again. From `run.assertOwned()`, this code means that the attempt no longer owns the run.
@@ -147,7 +148,8 @@ export type ErrorCode =
   | 'NOT_OWNER'
   /**
    * The outcome of the call is unknown. Too few replicas confirmed the write within 5 seconds, or the task's owner did not
-   * respond within 10 seconds. Repeat the call with the same `key`. The same `id` also prevents a duplicate,
+   * respond within 10 seconds. While tasks move between reachable nodes, Carillon first repeats the call for about 30
+   * seconds. Repeat the call with the same `key`. The same `id` also prevents a duplicate,
    * if the same node or client repeats the call within 15 minutes.
    */
   | 'NOT_DURABLE'
