@@ -21,8 +21,12 @@ import { notCommittedError } from '../commit-log.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { StrictParts } from './parts.ts'
 
-/** The time between two checks, ms. A receipt outlives its outbox entry by this time, because a last delivery may still be in flight. */
 const CHECK_INTERVAL_MS = 60_000
+/**
+ * A receipt outlives its outbox entry by this time, because a last delivery may still be in flight. The time ends just before the
+ * next check, which then deletes the receipt.
+ */
+const RETENTION_MS = CHECK_INTERVAL_MS - 1000
 
 export function receiptIdOf(store: TaskStore<LiveRun>, id: string): string {
   return stagedId(
@@ -121,7 +125,7 @@ export class DeliveryReceipts {
         for (const each of ids) receipts.delete(each)
         for (const receipt of receipts.values())
           if (this.#receiptExpiries.has(receipt))
-            this.#receiptExpiries.set(receipt, clock.monotonic() + CHECK_INTERVAL_MS)
+            this.#receiptExpiries.set(receipt, clock.monotonic() + RETENTION_MS)
       },
       // The next check asks again.
       () => undefined,
