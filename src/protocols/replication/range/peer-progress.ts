@@ -8,6 +8,8 @@ import { VersionVector } from '../version-vector.ts'
 const CONFIRM_TIMEOUT_MS_MAX = 2000
 
 export class PeerProgress {
+  /** True if the peer left the replica set because it was declared `gone`. It may never have learned of that. */
+  wasDeclaredGone = false
   /** The version vector that the peer has synced, or undefined until it reports one. */
   confirmed: VersionVector | undefined
   /** The version vector in the peer's latest message. */
@@ -55,10 +57,11 @@ export class PeerProgress {
 
   /**
    * Forgets the progress of a peer that has entered the replica set. It may have deleted the range since its last
-   * report.
+   * report. A peer that was declared `gone` stays ready, because it may still own the range and a second owner would repeat runs.
    */
   resetProgress(): void {
-    this.ready = false
+    this.ready &&= this.wasDeclaredGone
+    this.wasDeclaredGone = false
     this.needsCopy = false
     this.confirmed = undefined
     this.reported = undefined

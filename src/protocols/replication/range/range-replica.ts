@@ -194,6 +194,8 @@ export class RangeReplica implements Replica {
           .add(before, this.quorum, host.clock.now())
         for (const store of list)
           if (!before.includes(store) && store !== self) this.peer(store).resetProgress()
+        for (const [store, peer] of this.peers)
+          if (before.includes(store) && view.goneSince(store) !== undefined) peer.wasDeclaredGone = true
         if (list.includes(self) && !before.includes(self)) {
           this.ready = false
           this.activation.inheritedVector = undefined
