@@ -140,7 +140,7 @@ group('a standby replaces its scheduler while a released instance waits for admi
 group('a released client makes calls and runs handlers on a current node', async () => {
   const listen = await freeAddress()
   const node = await current.createNode({ log: false, mesh, listen, dataDir: join(scratch, 'gateway') })
-  const client = await released.createClient({ ...common, mesh, join: [listen] })
+  const client = await released.createClient({ handlers: common.handlers, mesh, join: [listen] })
   await expectTasksRun(client, await addTasks(client, 'client'))
   await client.close()
   await node.close()
