@@ -208,8 +208,9 @@ export class OutgoingMessages {
     // An owner skips members that have already responded. Other roles keep querying them, because a member may have
     // become the owner since its last response.
     return [...stores].filter(store => {
-      // A draining member is `gone`, but it is connected and may be the only member that knows the range's state.
-      const isDraining = view.goneSince(store) !== undefined && host.transport.isConnected(store)
+      // In an unreplicated mesh, only a draining member becomes `gone`. No other member knows the state of its ranges.
+      const isDraining =
+        view.isKeptOnce === true && view.goneSince(store) !== undefined && host.transport.isConnected(store)
       if (store === self || !(view.isLive(store) || isDraining)) return false
       if (this.#replica.role === 'owner') return !round.isResponseApplied(store, self, this.#replica.applied)
       return !isActivating || !this.#replica.activation.hasReleased(round, store)
