@@ -265,11 +265,12 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   /** Sends a workflow step update to the run's handler, if a worker has the run. */
   sendStepUpdate(run: R, bytes: Uint8Array): void {
     const holder = run.place === 'sent' ? this.workers.holderOf(run.handle) : undefined
-    // During shutdown, ask a handler on another node to stop before its next workflow step. That is unnecessary if the
-    // attempt can outlive this engine, either on a client or on a registered node.
+    // During shutdown, ask a handler on another node to stop before its next workflow step. That is unnecessary on a
+    // client or with a successor, because the shutdown then does not wait for the attempt.
     if (this.#isHandingOverWorkflows && holder?.isRemote === true && !this.#isLeaving) {
       const attempt = holder.attempts.get(run.handle)
-      if (attempt !== undefined && holder.registrationOf(attempt) === undefined)
+      const keeper = attempt && holder.registrationOf(attempt)
+      if (attempt !== undefined && (keeper === undefined || keeper.node !== undefined))
         holder.sendStepUpdate(run.handle, encodeHandOverRequest())
     }
     holder?.sendStepUpdate(run.handle, bytes)
