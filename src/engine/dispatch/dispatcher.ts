@@ -269,8 +269,8 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     // client or with a successor, because the shutdown then does not wait for the attempt.
     if (this.#isHandingOverWorkflows && holder?.isRemote === true && !this.#isLeaving) {
       const attempt = holder.attempts.get(run.handle)
-      const keeper = attempt && holder.registrationOf(attempt)
-      if (attempt !== undefined && (keeper === undefined || keeper.node !== undefined))
+      const registration = attempt && holder.registrationOf(attempt)
+      if (attempt !== undefined && (registration === undefined || registration.node !== undefined))
         holder.sendStepUpdate(run.handle, encodeHandOverRequest())
     }
     holder?.sendStepUpdate(run.handle, bytes)
@@ -317,7 +317,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   /** Counts the attempts that outlive this engine, on clients and on other nodes. `isCounted` selects among them. */
   countKeptAttempts(
-    isCounted: (keeper: ClientRegistration, via: WorkerConnection<R>) => boolean = () => true,
+    isCounted: (registration: ClientRegistration, via: WorkerConnection<R>) => boolean = () => true,
   ): number {
     let count = 0
     for (const worker of this.workers) {

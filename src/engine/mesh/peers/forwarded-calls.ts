@@ -181,6 +181,11 @@ export class ForwardedCall {
 
 const EMPTY_LIST: readonly never[] = Object.freeze([])
 
+/** Returns true if an earlier try of the part may have taken effect. */
+export function mayHaveChanged({ call, unresponsiveNode }: CallPart): boolean {
+  return call.isChange && unresponsiveNode !== undefined
+}
+
 /** Builds the error for a part that timed out. `why` explains why no node accepted the part, if that is known. */
 export function timeoutError(
   { call, unresponsiveNode }: CallPart,

@@ -31,6 +31,7 @@ import {
   ClientCalls,
   ForwardedCall,
   findBlockingChange,
+  mayHaveChanged,
   type TaskBatch,
   timeoutError,
 } from './forwarded-calls.ts'
@@ -184,10 +185,12 @@ export class Forwarder {
 
   /** A call that ran on this node first is counted only when it is retried. The limit's error would hide that try. */
   #rejectAtLimit(part: CallPart, error: CarillonError): void {
-    const mayHaveChanged = part.call.isChange && part.unresponsiveNode !== undefined
     const message =
       'The call may or may not have taken effect, and too many calls are waiting to repeat it now. Retry with the same key or requestId.'
-    this.#reject(part, mayHaveChanged ? new CarillonError('NOT_DURABLE', message, { cause: error }) : error)
+    this.#reject(
+      part,
+      mayHaveChanged(part) ? new CarillonError('NOT_DURABLE', message, { cause: error }) : error,
+    )
   }
 
   #send(node: string, parts: readonly CallPart[]): void {
@@ -363,8 +366,7 @@ export class Forwarder {
         const reason = part.unresponsiveNode ?? why
         const error = errors.get(reason) ?? timeoutError(part, why, waitedMs, this.#parts.rejection())
         errors.set(reason, error)
-        const mayHaveChanged = call.isChange && part.unresponsiveNode !== undefined
-        call.rejectPart(part, outage ?? (mayHaveChanged ? error : (part.missingData?.error ?? error)))
+        call.rejectPart(part, outage ?? (mayHaveChanged(part) ? error : (part.missingData?.error ?? error)))
       }
     }
     this.#end(calls)
