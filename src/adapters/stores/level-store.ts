@@ -3,6 +3,7 @@
  *
  * It adds these guarantees to LevelDB (tested with classic-level 3.0.0 and LevelDB 1.20 on Linux):
  * - Write order. The thread pool can reorder concurrent writes, so writes are queued and run one at a time.
+ *   Small writes that wait together share one batch, because each batch takes a pass of the event loop.
  * - Safety on a full disk. A failed write leaves a partial log record. LevelDB acknowledges later writes, even synced
  *   ones, but its recovery silently drops them. After a failure, all writes therefore fail until `reopen` removes the
  *   partial record. A compaction that runs out of space also requires a reopen, which needs room to convert the whole
@@ -71,10 +72,11 @@ interface LevelDatabase extends ClassicLevel<Uint8Array, Uint8Array> {
 }
 
 interface PendingWrite {
-  readonly work: (level: LevelDatabase) => Promise<void>
-  readonly sync: boolean
-  readonly resolve: () => void
-  readonly reject: (error: unknown) => void
+  readonly work: (level: LevelDatabase, sync: boolean) => Promise<void>
+  sync: boolean
+  readonly done: PromiseWithResolvers<void>
+  /** Set if later writes may add their operations to this write until it starts. */
+  readonly batch: { ops: readonly StoreOp[]; bytes: number } | undefined
 }
 
 const emptyKey = new Uint8Array(0)
@@ -93,6 +95,9 @@ const TEXT_KEY_ENCODING = {
 const MIB = 1024 * 1024
 /** The average size of values up to which a batch is built by chained calls. */
 const CHAINED_OP_BYTES_MAX = 256
+/** Writes share a batch up to this size. A larger batch would delay its first write, and need more free space. */
+const SHARED_BATCH_BYTES_MAX = 64 * 1024
+const KEY_BYTES_ESTIMATE = 64
 const WRITE_BUFFER_SIZE = 8 * MIB
 /** Size of one table file. Larger files mean fewer files, but longer compactions and more mapped memory. */
 const MAX_FILE_SIZE = 4 * MIB
@@ -216,10 +221,25 @@ export class LevelStore implements Store {
         await level.put(op.key, await log.append(op.key, op.value), { sync })
         this.reclaimer.written(ops)
       })
-    return this.#enqueue(sync, async level => {
-      await apply(level, ops, sync)
-      this.reclaimer.written(ops)
-    })
+    return this.#enqueueBatch(ops, sync)
+  }
+
+  #enqueueBatch(ops: readonly StoreOp[], sync: boolean): Promise<void> {
+    const bytes = bytesOf(ops) + ops.length * KEY_BYTES_ESTIMATE
+    const last = this.#queue.at(-1)
+    const isOpen = this.#level !== undefined && this.#failure === undefined
+    if (isOpen && last?.batch !== undefined && last.batch.bytes + bytes <= SHARED_BATCH_BYTES_MAX) {
+      last.batch.ops = last.batch.ops.concat(ops)
+      last.batch.bytes += bytes
+      last.sync ||= sync
+      return last.done.promise
+    }
+    const batch = { ops, bytes }
+    const work: PendingWrite['work'] = async (level, isSynced) => {
+      await apply(level, batch.ops, isSynced)
+      this.reclaimer.written(batch.ops)
+    }
+    return this.#enqueue(sync, work, batch)
   }
 
   clear(range: KeyRange): Promise<void> {
@@ -438,16 +458,20 @@ export class LevelStore implements Store {
 
   #requireOpen(): LevelDatabase {
     if (this.#level !== undefined) return this.#level
-    throw this.#failure ?? new CarillonError('CLOSED', `The database in ${this.#path} is not open.`)
+    throw this.#failure ?? this.#closedError()
   }
 
-  #enqueue(sync: boolean, work: PendingWrite['work']): Promise<void> {
+  #closedError(): CarillonError {
+    return new CarillonError('CLOSED', `The database in ${this.#path} is not open.`)
+  }
+
+  #enqueue(sync: boolean, work: PendingWrite['work'], batch?: PendingWrite['batch']): Promise<void> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure)
-    return new Promise((resolve, reject) => {
-      this.#requireOpen()
-      this.#queue.push({ work, sync, resolve, reject })
-      this.#writeLoop ??= this.#drain()
-    })
+    if (this.#level === undefined) return Promise.reject(this.#closedError())
+    const done = Promise.withResolvers<void>()
+    this.#queue.push({ work, sync, done, batch })
+    this.#writeLoop ??= this.#drain()
+    return done.promise
   }
 
   /** Executes queued writes sequentially. Never rejects. */
@@ -455,18 +479,18 @@ export class LevelStore implements Store {
     const level = this.#requireOpen()
     for (let write = this.#queue.shift(); write !== undefined; write = this.#queue.shift()) {
       if (this.#failure !== undefined) {
-        write.reject(this.#failure)
+        write.done.reject(this.#failure)
         continue
       }
       try {
         this.#needsCompaction = true
-        await write.work(level)
+        await write.work(level, write.sync)
         if (write.sync && this.#unsynced) await this.#syncOlderLogs()
         this.#unsynced = !write.sync
-        write.resolve()
+        write.done.resolve()
       } catch (error) {
         this.#failure = this.#translateError(error, 'write to')
-        write.reject(this.#failure)
+        write.done.reject(this.#failure)
       }
     }
     this.#writeLoop = undefined

@@ -1,7 +1,8 @@
 import { mkdtemp, readdir, rm, truncate, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, test } from 'vitest'
+import { ClassicLevel } from 'classic-level'
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
 import { LevelStore } from '../../../src/adapters/stores/level-store.ts'
 
 describe('LevelStore', () => {
@@ -61,6 +62,35 @@ describe('LevelStore', () => {
     await again.open()
     for (let at = 100; at < 400; at++) expect(await again.get(key(at))).toEqual(value(at))
     await again.close()
+  })
+
+  test('writes that wait together share batches of limited size, and keep their order and their sync', async () => {
+    const store = new LevelStore(path)
+    await store.open()
+    const batches = vi.spyOn(ClassicLevel.prototype, 'batch')
+    const put = (at: number, n: number) => [{ type: 'put' as const, key: key(at), value: value(n) }]
+    // The first write starts immediately. The values of the others fill several batches.
+    const writes = Array.from({ length: 101 }, (_, n) =>
+      store.write(put(100 + (n % 2), n), { sync: n === 5 }),
+    )
+    await Promise.all([...writes, store.write([{ type: 'del', key: key(101) }], { sync: false })])
+    const calls = batches.mock.calls as unknown as Array<[unknown[], { sync: boolean }]>
+    expect(calls.length).toBeGreaterThan(1)
+    expect(calls.length).toBeLessThan(10)
+    expect(calls.map(([, { sync }]) => sync)).toEqual(calls.map((_, i) => i === 0))
+    expect(await store.getMany([key(100), key(101)])).toEqual([value(100), undefined])
+    batches.mockRestore()
+    await store.close()
+  })
+
+  test('a write does not share a batch with writes before a clear', async () => {
+    const store = new LevelStore(path)
+    await store.open()
+    const put = (at: number) =>
+      store.write([{ type: 'put', key: key(at), value: value(at) }], { sync: false })
+    await Promise.all([put(100), put(101), store.clear({ gte: key(100), lt: key(200) }), put(102)])
+    expect(await store.getMany([key(101), key(102)])).toEqual([undefined, value(102)])
+    await store.close()
   })
 
   test('reads text between binary bounds, and reports whether more entries follow', async () => {
