@@ -80,8 +80,11 @@ interface EpochCheck {
   readonly done: (isHeld: boolean) => void
 }
 
-/** Maximum commit entries in flight. A higher value shortens waits but produces more Raft entries. */
-const COMMITS_IN_FLIGHT_MAX = 2
+/**
+ * Maximum entries in flight, for commits and for acquisitions separately. A higher value shortens waits but produces more
+ * Raft entries.
+ */
+const ENTRIES_IN_FLIGHT_MAX = 2
 /**
  * The delay before a node takes back an epoch that it has lost, ms. It keeps two owners from taking the epoch from each other in a loop. It
  * also gives a node that was partitioned time to learn which members are live, so that it does not declare their attempts lost.
@@ -100,6 +103,7 @@ export class EpochHolder {
   readonly #rangesCatchingUp = new Set<number>()
   #commits: CommitRequest[] = []
   #commitsInFlight = 0
+  #acquisitionsInFlight = 0
   /** The pending checks that this node still holds a range's epoch, ordered by deadline. */
   readonly #pendingEpochChecks = new Set<EpochCheck>()
   #isChecking = false
@@ -285,6 +289,7 @@ export class EpochHolder {
   #sendAcquireRequests(): void {
     if (this.#rangesNeedingEpoch.size === 0) return
     if (this.waitsForVoters) return this.#parts.askForVoters()
+    if (this.#acquisitionsInFlight >= ENTRIES_IN_FLIGHT_MAX) return
     const { clock, holder } = this.#parts
     const now = clock.monotonic()
     const steps: EpochStep[] = []
@@ -300,7 +305,9 @@ export class EpochHolder {
       steps.push(known.asked)
     }
     if (steps.length === 0) return
+    this.#acquisitionsInFlight++
     this.#ask(steps, answers => {
+      this.#acquisitionsInFlight--
       if (!this.isInUse) this.#requestAllEpochs()
       this.isInUse = true
       for (const [i, answer] of answers.entries()) this.#onAcquireResult(steps[i] as EpochStep, answer)
@@ -328,7 +335,7 @@ export class EpochHolder {
 
   /** One Raft entry commits the waiting proposals of all ranges. */
   #sendCommits(): void {
-    if (this.#commitsInFlight >= COMMITS_IN_FLIGHT_MAX || this.#commits.length === 0) return
+    if (this.#commitsInFlight >= ENTRIES_IN_FLIGHT_MAX || this.#commits.length === 0) return
     const requests = this.#commits.filter(({ range, epoch }) => this.#holdsEpoch(range, epoch))
     this.#commits = []
     // Send only each range's last request. Committing up to a sequence number also commits all earlier changes.
