@@ -61,7 +61,10 @@ function deleteRangeDuringCopy(): void {
   expect([replica.activeCopies.incoming?.chunk, replica.inbox.isBusy]).toEqual([0, true])
   replica.deleteRange()
   expect(replica.inbox.isBusy).toBe(false)
-  for (const read of late.splice(0)) read()
+  // The read ends after the deletion, which would otherwise remove the chunk's records too.
+  const reads = late.splice(0)
+  bed.pass(100)
+  for (const read of reads) read()
   bed.pass(600)
   expect(process.records.of(0).size).toBe(0)
   expect(replica.applied.isEmpty).toBe(true)

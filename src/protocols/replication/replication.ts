@@ -143,7 +143,7 @@ export class Replication {
     const before = this.#view
     const isFirst = before === undefined
     this.#view = view
-    this.#parts.pollPacer.retain(view.roster())
+    this.#parts.pollPacer.viewChanged(view.roster())
     const now = this.#host.clock.monotonic()
     const { self, ranges, states, withRecords, isFounder } = this.#initialState
     for (let range = 0; range < ranges; range++) {
@@ -246,9 +246,13 @@ export class Replication {
 
   /**
    * Hands over all owned ranges and stops taking over others. Returns true while handovers are in progress. Call it
-   * repeatedly until it returns false. This member keeps or accepts the ranges for which `staysEligible` returns true.
+   * repeatedly until it returns false. This member keeps or accepts the ranges for which `staysEligible` returns true. At
+   * most `sealedMax` handovers run concurrently.
    */
-  handOver(staysEligible: (replica: RangeReplica) => boolean = () => false): boolean {
+  handOver(
+    staysEligible: (replica: RangeReplica) => boolean = () => false,
+    sealedMax = Number.POSITIVE_INFINITY,
+  ): boolean {
     const now = this.#host.clock.monotonic()
     const unwanted: RangeReplica[] = []
     for (const replica of this.#replicas.values()) {
@@ -260,13 +264,10 @@ export class Replication {
       this.#isLeaving = true
       for (const replica of unwanted) if (replica.role === 'replica') replica.digestExchange.sendDigests()
     }
-    let open = false
-    for (const replica of unwanted) {
-      if (replica.role !== 'owner') continue
-      if (replica.handover.isSealed || replica.handover.begin(now)) open = true
-    }
+    let sealed = unwanted.filter(({ handover }) => handover.isSealed).length
+    for (const replica of unwanted) if (sealed < sealedMax && replica.handover.begin(now)) sealed++
     this.flush()
-    return open
+    return sealed > 0
   }
 
   /**
@@ -333,9 +334,11 @@ export class Replication {
   /** Performs the work that is due. A late call counts as a pause of the process. */
   tick(): void {
     const now = this.#host.clock.monotonic()
-    const { tickMs, overdueMs } = this.#parts.options
+    const { pollPacer, options } = this.#parts
+    const { tickMs, overdueMs } = options
     this.detectSuspension()
-    this.#totalPauseMs += Math.max(0, now - this.#nextTickAt - LATE_TICK_MS)
+    const lateMs = now - this.#nextTickAt
+    this.#totalPauseMs += Math.max(0, lateMs - LATE_TICK_MS)
     this.#nextTickAt = now + tickMs
     if (this.#view === undefined) return
     this.#schedule.tick(now, replica => {
@@ -344,6 +347,7 @@ export class Replication {
       this.#removeIfUnused(replica)
       return nextAt
     })
+    pollPacer.tick(now, lateMs)
     if (now >= this.#overdueCheckAt) {
       this.#overdueCheckAt = wholeSecondWithin(overdueMs / 2, now)
       for (const replica of this.#replicas.values())
@@ -354,7 +358,7 @@ export class Replication {
     this.#syncSummaries.tick(now)
     this.flush()
     const dueAt = Math.min(this.#schedule.nextAt, this.#followUpDelivery.nextAt, this.#syncSummaries.nextAt)
-    this.#nextTickAt = Math.max(now + tickMs, Math.min(dueAt, this.#overdueCheckAt))
+    if (!pollPacer.isBusy) this.#nextTickAt = Math.max(now + tickMs, Math.min(dueAt, this.#overdueCheckAt))
   }
 
   #wake(replica: Replica): void {

@@ -66,11 +66,8 @@ export class Activation {
 
   /** Time of the next query retry, or Infinity if no round is in progress. */
   get nextAt(): number {
-    const { round, parts } = this.#replica
-    if (round === undefined) return Number.POSITIVE_INFINITY
-    let next = round.queriedAt + this.queryIntervalMs
-    for (const store of round.deferred) next = Math.min(next, parts.pollPacer.nextAt(store))
-    return next
+    const { round } = this.#replica
+    return round === undefined ? Number.POSITIVE_INFINITY : round.queriedAt + this.queryIntervalMs
   }
 
   /** Unlike `ready`, this stays false if the range was taken over without any of its data. */
@@ -196,6 +193,14 @@ export class Activation {
     // The member may have become the owner since it responded.
     if (this.#replica.peers.get(store)?.active === true) return false
     return round.isResponseApplied(store, parts.self, applied)
+  }
+
+  /** True if this new replica knows no ready replica, although a member outside the replica set has the data. */
+  get wasLeftByOwner(): boolean {
+    const { ready, list, peers } = this.#replica
+    if (ready || list.some(store => peers.get(store)?.reported !== undefined && peers.get(store)?.ready))
+      return false
+    return [...peers].some(([store, peer]) => !list.includes(store) && peer.active === false && peer.ready)
   }
 
   /** Records that another member has claimed ownership of the range. */

@@ -28,7 +28,7 @@ export class DigestExchange {
 
   /** Returns a hash of this replica's synced version vector, readiness and ownership. */
   stateNumber(): number {
-    const { synced, isReady, isOpen } = this.#replica
+    const { synced, reportsReady: isReady, isOpen } = this.#replica
     if (this.#hashedVector !== synced || this.#wasReady !== isReady || this.#wasOwner !== isOpen) {
       this.#hashedVector = synced
       this.#wasReady = isReady
@@ -63,7 +63,7 @@ export class DigestExchange {
 
   sendDigest(to: string): void {
     const peer = this.#replica.peer(to)
-    const [ready, active] = [this.#replica.isReady, this.#replica.isOpen]
+    const [ready, active] = [this.#replica.reportsReady, this.#replica.isOpen]
     // Refresh the cached state, because the peer is about to learn it.
     this.stateNumber()
     const wantsAnswer = !this.isInSync(to)
@@ -104,7 +104,7 @@ export class DigestExchange {
   get nextAt(): number {
     let next = Number.POSITIVE_INFINITY
     for (const store of this.#replica.others)
-      next = Math.min(next, Math.max(this.#dueAt(store), this.#parts.pollPacer.nextAt(store)))
+      if (!this.#parts.pollPacer.isWaiting(store, this.#replica)) next = Math.min(next, this.#dueAt(store))
     return next
   }
 
@@ -126,14 +126,21 @@ export class DigestExchange {
     return at === Number.NEGATIVE_INFINITY || !this.isInSync(store) ? at : Number.POSITIVE_INFINITY
   }
 
+  #isDue(store: string, now: number): boolean {
+    return now >= this.#earliestDigestAt(store) && now >= this.#dueAt(store)
+  }
+
   tick(now: number): void {
     for (const store of this.#replica.others)
-      if (
-        now >= this.#earliestDigestAt(store) &&
-        now >= this.#dueAt(store) &&
-        this.#parts.pollPacer.take(store, this.#replica.range, now)
-      )
-        this.sendDigest(store)
+      if (this.#isDue(store, now)) this.#parts.pollPacer.request(store, this.#replica)
+  }
+
+  /** Sends the digest that has waited for the pacer, if it is still needed. Returns true if a digest was sent. */
+  sendPacedDigest(store: string, now: number): boolean {
+    const { others, list } = this.#replica
+    if (!list.includes(this.#parts.self) || !others.includes(store) || !this.#isDue(store, now)) return false
+    this.sendDigest(store)
+    return true
   }
 }
 

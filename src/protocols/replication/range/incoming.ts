@@ -138,7 +138,7 @@ export class IncomingMessages implements InboxHandler {
     if (message.knowsAllLists && isSameView) this.#replica.knowsAllLists = true
     if (message.kind === 'tell') this.#replica.activation.queryIfAwaited(from)
     if (message.kind === 'answer') {
-      this.#parts.pollPacer.answered(from, this.#replica.range)
+      this.#parts.pollPacer.answered(from, this.#replica.range, now)
       this.#replica.round?.addResponse(from, number, { viewId, vector, ready, active, durable })
       this.#replica.rejoin.onResponse(from, message)
     }

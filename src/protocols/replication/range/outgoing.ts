@@ -115,7 +115,7 @@ export class OutgoingMessages {
     const { range, synced: vector, lists, list, activation } = this.#replica
     const viewId = this.#parts.view().id
     if (kind === 'ask') this.#parts.pollPacer.queried(to, range, this.#parts.host.clock.monotonic())
-    const [ready, active] = [this.#replica.isReady, this.#replica.isOpen]
+    const [ready, active] = [this.#replica.reportsReady, this.#replica.isOpen]
     // From a ready replica, the flag also tells the receiver that the vector includes a confirmed owner's data.
     const lacksCopy = ready && list.includes(this.#parts.self) && !activation.hasInheritedCopy
     const knowsAllLists = this.#replica.knowsAllLists && !lacksCopy
@@ -157,21 +157,41 @@ export class OutgoingMessages {
     else this.sendTail(to, 'answer', number)
   }
 
-  /** Sends the queries that are due. A query that the pacer defers stays due. */
+  /** Passes the queries that are due to the pacer. */
   pollQueries(now: number): void {
-    const { round, activation, range, role, unsure } = this.#replica
+    const { round, role, unsure } = this.#replica
     if (round === undefined) return
-    const isRepeat = now >= round.queriedAt + activation.queryIntervalMs
-    if (isRepeat) round.queriedAt = now
-    const due = this.#membersAwaited(round).filter(store => isRepeat || round.deferred.has(store))
-    round.deferred.clear()
-    for (const store of due) {
+    round.queriedAt = now
+    for (const store of this.#membersAwaited(round)) {
       if (this.#isBackingOff(round, store, now)) continue
       // An unconfirmed owner is serving data that may be outdated, so it must catch up as soon as it can.
-      if ((role === 'owner' && unsure) || this.#parts.pollPacer.take(store, range, now))
-        this.#query(round, store, now)
-      else round.deferred.add(store)
+      if (role === 'owner' && unsure) this.#query(round, store, now)
+      else {
+        round.deferred.add(store)
+        this.#parts.pollPacer.request(store, this.#replica, this.#isAwaited)
+      }
     }
+  }
+
+  /** True if calls or runs are waiting for this replica's queries. */
+  get #isAwaited(): boolean {
+    const { role, acks, activeCopies, activation } = this.#replica
+    const lacksOwner = role === 'activating' || activation.wasLeftByOwner
+    return (lacksOwner && !activeCopies.awaitsSender) || acks.length > 0
+  }
+
+  /** Sends the query that has waited for the pacer, if it is still needed. Returns true if a query was sent. */
+  sendPacedQuery(store: string, now: number): boolean {
+    const { round, others } = this.#replica
+    if (round?.deferred.delete(store) === true && this.#membersAwaited(round).includes(store)) {
+      round.queriedAt = now
+      this.#query(round, store, now)
+      return true
+    }
+    const isUnknown = others.includes(store) && this.#replica.peer(store).confirmed === undefined
+    if (!this.#shouldPushChanges || !isUnknown) return false
+    this.requestVector(store, now)
+    return true
   }
 
   /** Sends the first queries of an activation, which are never paced. */
@@ -249,8 +269,8 @@ export class OutgoingMessages {
       if (now < this.#resendTimeOf(peer) || peer.has(this.#replica.applied)) continue
       peer.resendAt = now + peer.confirmTimeoutMs(options.resendMs)
       if (peer.confirmed === undefined) {
-        if (this.#replica.acks.length > 0 || this.#parts.pollPacer.take(store, this.#replica.range, now))
-          this.requestVector(store, now)
+        if (this.#replica.acks.length > 0) this.requestVector(store, now)
+        else this.#parts.pollPacer.request(store, this.#replica)
       } else if (this.#parts.resendBudget.allows(store, now)) {
         peer.resetSent()
         // The peer may lack a dependency that now exists only in a record. Only a copy can deliver it.

@@ -1,56 +1,103 @@
 /**
- * Paces the queries and digests that timers send to one member. After a change of members, hundreds of ranges poll at the same
- * time. Unpaced, those polls delay calls, and their own late responses cause further polls.
+ * Paces the queries and digests that timers send to one member. After a change of members, hundreds of ranges poll at the
+ * same time, and each poll starts an exchange of messages. Unpaced, those exchanges delay calls on every node.
  *
- * All ranges share the pace, which follows the member's responses. A member that responds promptly gets a batch of polls in every
- * tick. A member that is behind gets only enough polls to notice its recovery. Changes, confirmations and copies are never paced.
+ * The ranges wait in one queue per member. The number of polls per tick follows the queueing delay. It grows while
+ * the member responds promptly, and halves while the member or this process is behind. Changes, confirmations and copies
+ * are never paced.
  */
 
-const BATCH_MS = 50
-const BATCH_POLLS_MAX = 16
-/** A member is behind if it has more than a batch of unanswered queries, and the oldest has waited this long. */
-const BEHIND_MS = 50
+export const BATCH_POLLS_MAX = 16
+/** A member is behind if a query has waited this much longer than the member's usual response time. */
+export const QUEUEING_MS_MAX = 30
+/** The share of a response's extra delay that counts as permanent. */
+const BASE_DRIFT = 0.02
+const BATCH_GROWTH = 1.25
 /** The interval between polls of a member that is behind. The unanswered queries may have been lost. */
-const BEHIND_POLL_MS = 250
-/** A query that is unanswered for this long counts as lost. A range that the pace has deferred for this long polls anyway. */
-const WAIT_MS_MAX = 4000
+export const BEHIND_POLL_MS = 250
+/** A query that is unanswered for this long counts as lost. */
+const QUERY_LOST_MS = 4000
+
+export interface Poller {
+  /** Sends the polls that are due for the member. Returns false if none is due any more. */
+  poll(store: string, now: number): boolean
+}
 
 class MemberPace {
   /** When each range sent its unanswered query, oldest first. */
   readonly queriedAt = new Map<number, number>()
-  /** Since when each range has waited for a poll. */
-  readonly deferredAt = new Map<number, number>()
-  batchEndsAt = Number.NEGATIVE_INFINITY
-  pollsLeft = 0
+  /** The ranges that have no owner until the member responds. */
+  readonly urgent = new Set<Poller>()
+  readonly normal = new Set<Poller>()
+  batchSize = 1
+  polledAt = Number.NEGATIVE_INFINITY
+  /** The member's response time without the load that polls cause. */
+  #baseResponseMs: number | undefined
+  #hasRespondedLate = false
+
+  responded(tookMs: number): void {
+    const base = Math.min(tookMs, this.#baseResponseMs ?? tookMs)
+    this.#hasRespondedLate ||= tookMs > base + QUEUEING_MS_MAX
+    // A delay that persists at the slowest pace has another cause, such as a slow disk.
+    this.#baseResponseMs = this.batchSize > 1 ? base : base + (tookMs - base) * BASE_DRIFT
+  }
+
+  isBehind(now: number): boolean {
+    const wasLate = this.#hasRespondedLate
+    this.#hasRespondedLate = false
+    if (wasLate) return true
+    for (const [range, at] of this.queriedAt) {
+      if (now - at < QUERY_LOST_MS) return now - at > (this.#baseResponseMs ?? 0) + QUEUEING_MS_MAX
+      this.queriedAt.delete(range)
+    }
+    return false
+  }
+
+  /** Returns the number of ranges that have polled. */
+  poll(store: string, queue: Set<Poller>, limit: number, now: number): number {
+    let count = 0
+    for (const poller of queue) {
+      if (count >= limit) break
+      queue.delete(poller)
+      if (poller.poll(store, now)) count++
+    }
+    if (count > 0) this.polledAt = now
+    return count
+  }
 }
 
 export class PollPacer {
   readonly #members = new Map<string, MemberPace>()
 
-  /** Returns true if a timer may poll the member now, and counts that poll. */
-  take(store: string, range: number, now: number): boolean {
-    const pace = this.#paceOf(store)
-    if (now >= pace.batchEndsAt) {
-      for (const [each, at] of pace.queriedAt) if (now - at >= WAIT_MS_MAX) pace.queriedAt.delete(each)
-      const [oldest = now] = pace.queriedAt.values()
-      const isBehind = pace.queriedAt.size > BATCH_POLLS_MAX && now - oldest >= BEHIND_MS
-      pace.batchEndsAt = now + (isBehind ? BEHIND_POLL_MS : BATCH_MS)
-      pace.pollsLeft = isBehind ? 1 : BATCH_POLLS_MAX
-    }
-    const deferredAt = pace.deferredAt.get(range) ?? now
-    if (pace.pollsLeft === 0 && now - deferredAt < WAIT_MS_MAX) {
-      pace.deferredAt.set(range, deferredAt)
-      return false
-    }
-    pace.deferredAt.delete(range)
-    pace.pollsLeft = Math.max(0, pace.pollsLeft - 1)
-    return true
+  /** Queues a range. A range that is already waiting keeps its place. */
+  request(store: string, poller: Poller, isUrgent = false): void {
+    const { urgent, normal } = this.#paceOf(store)
+    if (isUrgent) urgent.add(poller)
+    else normal.add(poller)
   }
 
-  /** Returns the earliest time of the next poll. */
-  nextAt(store: string): number {
-    const pace = this.#members.get(store)
-    return pace?.pollsLeft === 0 ? pace.batchEndsAt : Number.NEGATIVE_INFINITY
+  isWaiting(store: string, poller: Poller): boolean {
+    return this.#members.get(store)?.normal.has(poller) === true
+  }
+
+  get isBusy(): boolean {
+    return [...this.#members.values()].some(({ urgent, normal }) => urgent.size + normal.size > 0)
+  }
+
+  /** Lets the next ranges poll. `lateMs` is the delay of this tick. */
+  tick(now: number, lateMs: number): void {
+    for (const [store, pace] of this.#members) {
+      if (lateMs > QUEUEING_MS_MAX || pace.isBehind(now)) {
+        pace.batchSize = Math.max(1, pace.batchSize / 2)
+        if (now - pace.polledAt < BEHIND_POLL_MS) continue
+        pace.poll(store, pace.urgent, BATCH_POLLS_MAX / 2, now)
+        pace.poll(store, pace.normal, 1, now)
+      } else {
+        const limit = Math.floor(pace.batchSize) - pace.poll(store, pace.urgent, BATCH_POLLS_MAX, now)
+        if (pace.poll(store, pace.normal, limit, now) >= limit)
+          pace.batchSize = Math.min(BATCH_POLLS_MAX, pace.batchSize * BATCH_GROWTH)
+      }
+    }
   }
 
   queried(store: string, range: number, now: number): void {
@@ -59,18 +106,23 @@ export class PollPacer {
   }
 
   /** Messages arrive in order, so the member has also received all earlier queries. */
-  answered(store: string, range: number): void {
-    const queriedAt = this.#members.get(store)?.queriedAt
-    if (queriedAt?.has(range) !== true) return
-    for (const each of queriedAt.keys()) {
-      queriedAt.delete(each)
+  answered(store: string, range: number, now: number): void {
+    const pace = this.#members.get(store)
+    const at = pace?.queriedAt.get(range)
+    if (pace === undefined || at === undefined) return
+    pace.responded(now - at)
+    for (const each of pace.queriedAt.keys()) {
+      pace.queriedAt.delete(each)
       if (each === range) return
     }
   }
 
-  /** Forgets the members that have left the roster. */
-  retain(roster: readonly string[]): void {
-    for (const store of this.#members.keys()) if (!roster.includes(store)) this.#members.delete(store)
+  /** Starts again with small batches, because the new view causes more work per poll. Forgets the members that have left. */
+  viewChanged(roster: readonly string[]): void {
+    for (const [store, pace] of this.#members) {
+      pace.batchSize = 1
+      if (!roster.includes(store)) this.#members.delete(store)
+    }
   }
 
   #paceOf(store: string): MemberPace {

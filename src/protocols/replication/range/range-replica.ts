@@ -260,6 +260,11 @@ export class RangeReplica implements Replica {
     return this.ready && !this.handedOver && !declines
   }
 
+  /** The readiness that messages report. An owner that is handing over must not make its successor step down again. */
+  get reportsReady(): boolean {
+    return this.isReady && !this.handover.isSealed
+  }
+
   /** Sets whether this leaving member may still own the range, and tells the other replicas about a change. */
   stayEligible(staysEligible: boolean, now: number): void {
     const wasReady = this.isReady
@@ -460,6 +465,13 @@ export class RangeReplica implements Replica {
     this.#advanceState(now)
     this.quietUntil = this.#nextTickAt(now)
     return this.quietUntil
+  }
+
+  poll(store: string, now: number): boolean {
+    if (this.role === 'none' || this.role === 'deleting') return false
+    this.parts.wake(this)
+    const hasQueried = this.outgoing.sendPacedQuery(store, now)
+    return this.digestExchange.sendPacedDigest(store, now) || hasQueried
   }
 
   /** Time of the next scheduled work, or -Infinity if the range needs every tick. */

@@ -13,7 +13,7 @@ import type { VersionVector } from '../version-vector.ts'
 import type { ChangeLog } from './change-log.ts'
 import type { CopySlots } from './copy-slots.ts'
 import type { PeerProgress } from './peer-progress.ts'
-import type { PollPacer } from './poll-pacer.ts'
+import type { Poller, PollPacer } from './poll-pacer.ts'
 import type { QuorumRound } from './quorum-round.ts'
 import type { ResendBudget } from './resend-budget.ts'
 
@@ -52,7 +52,7 @@ export interface ReplicaParts {
   endTurn(): void
 }
 
-export interface Replica {
+export interface Replica extends Poller {
   readonly parts: ReplicaParts
   readonly range: number
   readonly log: ChangeLog
@@ -65,6 +65,7 @@ export interface Replica {
   readonly quorum: number
   /** True if this member may own the range: it has caught up, and has not handed the range over. */
   readonly isReady: boolean
+  readonly reportsReady: boolean
   /** True if this member may change existing tasks: it is the owner and is not handing over. */
   readonly isOpen: boolean
   readonly hasData: boolean
@@ -119,6 +120,7 @@ export interface Replica {
   readonly activation: {
     inheritedVector: VersionVector | undefined
     readonly hasInheritedCopy: boolean
+    readonly wasLeftByOwner: boolean
     readonly queryIntervalMs: number
     newRound(now: number): QuorumRound
     membersToQuery(round: QuorumRound): Set<string>
