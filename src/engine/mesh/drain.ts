@@ -5,7 +5,7 @@
  * - `ranges`: The next replicas take ownership of the node's ranges.
  * - `runs`: The node stops starting runs, and its running attempts finish.
  * - `copies`: The node withdraws from all replica sets. It retains each range until all new replicas have confirmed the
- *   data.
+ *   data. Members withdraw one at a time, so that no range loses most of its replicas together.
  * - `leaving`: The member waits until it is no longer a Raft voter, and is then removed from the roster.
  *
  * A node starts runs for as long as it owns a range, because the range's schedules would otherwise miss occurrences. If
@@ -34,13 +34,17 @@ import type { Ranges } from './ranges/ranges.ts'
 /** The longest wait between two pages while a new owner fetches the history of an unreplicated range. */
 const HISTORY_PAGE_TIMEOUT_MS = 60_000
 const POLL_INTERVAL_MS = 50
+/** A drain has no deadline. Handing over all ranges together would delay calls on every node. */
+const CONCURRENT_HANDOVERS = 6
+/** The time in which a member's withdrawal reaches the other draining members. */
+const HEAD_START_MS = 1000
 
 interface DrainParts {
   readonly clock: Clock
   /** This member's ID. */
   readonly self: string
   readonly audit: Pick<AuditLog, 'handOver'>
-  readonly ranges: Pick<Ranges, 'replication' | 'voters' | 'status' | 'storedRangeCount'>
+  readonly ranges: Pick<Ranges, 'replication' | 'voters' | 'status' | 'storedRangeCount' | 'replicaSets'>
   readonly membership: Pick<Membership, 'withdraw' | 'leave' | 'isAdmitted'>
   /** Whether each range has only one replica. */
   readonly isKeptOnce: () => boolean
@@ -89,6 +93,7 @@ export class Drain {
     this.#step = 'runs'
     await this.#waitUntil(() => running() === 0, limitMs)
     this.#step = 'copies'
+    await this.#awaitEarlierChanges(limitMs)
     copies?.servedRanges.clear()
     // An operator may have removed this member in the meantime.
     if (membership.isAdmitted) membership.withdraw()
@@ -122,11 +127,23 @@ export class Drain {
       leavesLater &&
       replica.list.includes(self) &&
       !replica.others.some(store => canStayOwner(replica, store))
-    replication.handOver(replica => !this.#isShuttingDown && needsThisMember(replica))
+    replication.handOver(replica => !this.#isShuttingDown && needsThisMember(replica), CONCURRENT_HANDOVERS)
     requestTurnEnd()
     const awaitsSuccessor = ({ role, list }: RangeReplica): boolean =>
       (role === 'owner' || role === 'activating') && list.length > 1
     return ![...replication.replicas()].some(replica => awaitsSuccessor(replica) || needsThisMember(replica))
+  }
+
+  /** Waits until no range is being copied to a new replica. Each draining member with a lower ID gets a head start. */
+  #awaitEarlierChanges(limitMs: number): Promise<void> {
+    const { clock, self, ranges } = this.#parts
+    let settledAt = clock.monotonic()
+    return this.#waitUntil(() => {
+      const [state, now] = [ranges.replicaSets, clock.monotonic()]
+      if (state === 'copying') settledAt = now
+      const rank = ranges.voters.leavingMembers.filter(store => store < self).length
+      return state === 'empty' || (state === 'settled' && now - settledAt >= rank * HEAD_START_MS)
+    }, limitMs)
   }
 
   async #awaitHistoryTransfer(

@@ -168,6 +168,7 @@ export class Mesh implements MeshCalls {
         network,
         store: store.shared,
         checkVersion: (node, done) => this.versionGate.checkBeforeJoin(node, this.channels, done),
+        replicaSets: () => this.ranges.replicaSets,
       },
       { ...options, ranges: meta.ranges },
       {

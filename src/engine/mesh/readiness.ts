@@ -17,6 +17,7 @@ import type { DialFailure } from '../../ports/network.ts'
 /** The membership state that readiness depends on. */
 export interface MembershipStatus {
   readonly isAdmitted: boolean
+  readonly awaitsAdmission?: boolean
   readonly meshId: string | undefined
   readonly quorum: number
   readonly bootstrapProgress: { readonly expect: number; readonly here: number } | undefined
@@ -259,10 +260,12 @@ const DIAL_FAILURE_TEXT: Readonly<Record<DialFailure, string>> = {
 }
 
 function notJoinedText(
-  { meshId }: MembershipStatus,
+  { meshId, awaitsAdmission }: MembershipStatus,
   bootstrapProgress: MembershipStatus['bootstrapProgress'],
 ): string {
   if (meshId !== undefined) return 'the other nodes have not accepted this node back into the mesh'
+  if (awaitsAdmission === true)
+    return 'this node has not joined a mesh yet, and waits for its members to admit it (they admit new nodes one at a time)'
   if (bootstrapProgress === undefined)
     return 'this node has not joined a mesh yet (to bootstrap a new mesh, set `expect` to the number of nodes on every node)'
   const { expect, here } = bootstrapProgress

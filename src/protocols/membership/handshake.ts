@@ -17,6 +17,7 @@
  *   count towards the quorum.
  */
 
+import { AdmissionOrder, type ReplicaSetState } from './admission-order.ts'
 import type { BootstrapDecision } from './bootstrap-paxos.ts'
 import type { Bootstrapper } from './bootstrapper.ts'
 import type { Members } from './members.ts'
@@ -55,6 +56,8 @@ export interface HandshakeContext {
   send(node: string, message: OutgoingMessage): void
   /** See `MembershipPorts.checkVersion`. */
   checkVersion(peer: ConnectedPeer, done: (rejection: string | undefined, now: number) => void): void
+  /** See `MembershipPorts.replicaSets`. */
+  replicaSets(): ReplicaSetState
   /** Syncs the pending writes, then calls `after`. */
   commit(after: () => void): void
   /** Sends the full state. If `want` is true, also requests the peer's state. */
@@ -71,6 +74,7 @@ export class Handshake {
   /** The journal's synced sequence number when this process started. */
   readonly #journalSeqAtStartup: number
   readonly #welcomeAssembler: WelcomeAssembler
+  readonly #admissionOrder: AdmissionOrder
 
   constructor(context: HandshakeContext, starts: readonly StartupRecord[]) {
     this.#context = context
@@ -78,6 +82,18 @@ export class Handshake {
     this.#ownStartHistory = starts
     this.#journalSeqAtStartup = context.self.journalSeq()
     this.#welcomeAssembler = new WelcomeAssembler(context.options.limits.membersMax)
+    this.#admissionOrder = new AdmissionOrder({
+      retryMs: this.#joinRetryMs,
+      replicaSets: () => context.replicaSets(),
+      newNodes: () =>
+        [...context.peers.all].filter(
+          ({ hello }) => hello?.role === 'node' && !this.#members.roster.has(hello.record.store),
+        ),
+    })
+  }
+
+  get #joinRetryMs(): number {
+    return 2 * this.#context.timings.helloMs
   }
 
   /**
@@ -204,6 +220,7 @@ export class Handshake {
       if (options.mayAdmit?.({ node: peer.node, store }) === false) {
         return this.reject(peer.node, record, 'NOT_ADMITTED', `${self.node} does not admit ${peer.node}`)
       }
+      if (!this.#admissionOrder.isNext(peer, now)) return
       this.#members.merge({ ...record, state: 'live' })
       if (!this.#members.roster.has(store)) {
         const line = `cannot admit ${peer.node}: the mesh already has the maximum of ${this.#members.roster.size} members. Remove dead members with \`carillon forget\``
@@ -262,9 +279,9 @@ export class Handshake {
   }
 
   #requestJoin(peer: ConnectedPeer, now: number): void {
-    const { self, timings } = this.#context
+    const { self } = this.#context
     const mesh = this.#context.mesh()
-    peer.nextJoinAt = now + 2 * timings.helloMs
+    peer.nextJoinAt = now + this.#joinRetryMs
     if (peer.hello === undefined) return
     // The peer may have become a member since its last hello, so request a new one.
     if (peer.meshId === undefined || !peer.hello.admitted) return this.sendHello(peer, now, true)

@@ -198,6 +198,11 @@ export class Membership {
     )
   }
 
+  /** True if this new member is connected to a mesh that has not admitted it yet. */
+  get awaitsAdmission(): boolean {
+    return this.#mesh === undefined && [...this.#peers.all].some(({ hello }) => hello?.admitted === true)
+  }
+
   get isAdmitted(): boolean {
     return this.#admitted
   }
@@ -407,6 +412,7 @@ export class Membership {
       send: (node, message) => this.#gossip.send(node, message),
       sendState: (peer, want, now) => this.#gossip.sendState(peer, want, now),
       checkVersion: (peer, done) => this.#checkVersion(peer, done),
+      replicaSets: () => this.#ports.replicaSets?.() ?? 'empty',
       commit: after => this.#disk.commit(after),
       adopt: (mesh, records) => this.#joinMesh(mesh, records),
       onRejected: (code, reason) => this.#onRejection(code, reason),

@@ -5,6 +5,7 @@ import type { Clock } from '../../ports/clock.ts'
 import type { Network } from '../../ports/network.ts'
 import type { Random } from '../../ports/random.ts'
 import type { Store } from '../../ports/store.ts'
+import type { ReplicaSetState } from './admission-order.ts'
 import { ADDRESS_LENGTH_MAX, EXPECTED_MEMBERS_MAX, WEIGHT_MAX, ZONE_LENGTH_MAX } from './member-codec.ts'
 import type { MemberRole, RejectionCode } from './messages.ts'
 import type { TimingProfile } from './timings.ts'
@@ -112,6 +113,8 @@ export interface MembershipPorts {
    * call `done` if the node does not respond. Without this port, all versions are supported.
    */
   readonly checkVersion?: (node: string, done: (rejection: string | undefined) => void) => void
+  /** Returns the state of this member's replica sets. Without this port, new members never wait for each other. */
+  readonly replicaSets?: () => ReplicaSetState
   readonly clock: Clock
   readonly random: Random
   readonly network: Pick<

@@ -12,6 +12,7 @@ import type { Random } from '../../../ports/random.ts'
 import { EpochHolder } from '../../../protocols/consensus/epoch-holder.ts'
 import { EpochService, type EpochServiceOptions } from '../../../protocols/consensus/epoch-service.ts'
 import { firstVotersOf } from '../../../protocols/consensus/voter-selection.ts'
+import type { ReplicaSetState } from '../../../protocols/membership/admission-order.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import { defaultAckLevel } from '../../../protocols/replication/acknowledgements.ts'
 import { CatchUp } from '../../../protocols/replication/catch-up.ts'
@@ -36,6 +37,7 @@ import { Proposals } from './proposals.ts'
 import { QuorumContact } from './quorum-contact.ts'
 import { inspectRange, type RangeInspection } from './range-inspection.ts'
 import { Rebalancing } from './rebalancing.ts'
+import { replicaSetStateOf } from './replica-sets.ts'
 import { openRetainedRanges } from './retained-ranges.ts'
 import { Transport } from './transport.ts'
 import { Voters } from './voters.ts'
@@ -127,7 +129,6 @@ export class Ranges {
       voterSets: () => this.voters.nodeSets,
       isExempt: () => this.#mayBothSidesDecide,
       gained: () => {
-        this.rebalancing.resumed()
         // A node that has only just started catches up when it activates its ranges.
         if (this.#hasOwnedRanges && !this.#isStopped) this.#replication?.rejoin()
         requestTurnEnd()
@@ -199,6 +200,7 @@ export class Ranges {
   /** `quorum` is Infinity until this node has joined a mesh. */
   viewChanged(view: MemberView, placement: Placement, quorum: number, isFounder: boolean): void {
     const { clock, requestTurnEnd } = this.#parts
+    if (this.#view !== undefined && this.owners.isInMinority) this.rebalancing.resumed()
     this.#view = view
     this.#nodes = new Map(view.stores.map(({ store, node }) => [store, node]))
     this.voters.viewChanged(view)
@@ -429,6 +431,12 @@ export class Ranges {
   /** The number of incoming and outgoing range copies in progress. */
   get copying(): number {
     return this.#sum(({ activeCopies }) => activeCopies.inFlight)
+  }
+
+  /** Tells whether a change of members should wait for an earlier one. Without replication, waiting protects no quorum. */
+  get replicaSets(): ReplicaSetState {
+    if (this.#replication === undefined || this.#view?.replicas === 1) return 'empty'
+    return replicaSetStateOf([...this.#replication.replicas()], this.voters.leavingMembers)
   }
 
   /** The number of ranges that still lack changes from before this node started. */
