@@ -36,6 +36,8 @@ const HISTORY_PAGE_TIMEOUT_MS = 60_000
 const POLL_INTERVAL_MS = 50
 /** A drain has no deadline. Handing over all ranges together would delay calls on every node. */
 const CONCURRENT_HANDOVERS = 6
+/** The time in which this member learns of drains that began together with its own. */
+const ANNOUNCEMENT_MS = 250
 /** The time in which a member's withdrawal reaches the other draining members. */
 const HEAD_START_MS = 1000
 
@@ -142,7 +144,8 @@ export class Drain {
       const [state, now] = [ranges.replicaSets, clock.monotonic()]
       if (state === 'copying') settledAt = now
       const rank = ranges.voters.leavingMembers.filter(store => store < self).length
-      return state === 'empty' || (state === 'settled' && now - settledAt >= rank * HEAD_START_MS)
+      const waitMs = ANNOUNCEMENT_MS + rank * HEAD_START_MS
+      return state === 'empty' || (state === 'settled' && now - settledAt >= waitMs)
     }, limitMs)
   }
 
