@@ -22,6 +22,7 @@ import { createValidator, type HintProvider } from '../model/task/options/schema
 import type { Origin } from '../model/task/policy-text.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import type { DrainView, RunView } from '../model/task/views.ts'
+import { AWAITING_ADMISSION } from '../model/wire/admission.ts'
 import type { AuditChange, AuditPage } from '../model/wire/audit.ts'
 import type { BackupPage, BackupReadRequest, BackupSnapshotSet, Inbox } from '../model/wire/backup.ts'
 import type { CallFields, CallResponses, EngineEvent, TaskFilter } from '../model/wire/calls.ts'
@@ -203,21 +204,25 @@ export async function collectRejections(
 }
 
 const READY_TIMEOUT_MS = 10_000
+/** A new node can wait 30 s for its admission, so the wait is repeated in that case. */
+const ADMISSION_WAITS_MAX = 4
 
 /**
  * Waits for the mesh to become ready before a request executes. The wait is limited, because many HTTP clients have no
  * timeout and would never show the reason.
  */
-async function whenReady(node: NodeCalls, signal: AbortSignal): Promise<void> {
+async function whenReady(node: NodeCalls, signal: AbortSignal, waits = 1): Promise<void> {
   if (node.waitsFor === undefined) return
   const timeout = AbortSignal.timeout(READY_TIMEOUT_MS)
   try {
     await node.ready({ signal: AbortSignal.any([signal, timeout]) })
   } catch (error) {
     if (!isCarillonError(error, 'ABORTED') || !timeout.aborted || signal.aborted) throw error
+    if (waits < ADMISSION_WAITS_MAX && node.waitsFor?.startsWith(AWAITING_ADMISSION))
+      return whenReady(node, signal, waits + 1)
     throw new CarillonError(
       'NOT_OWNER',
-      `The request was not executed, because the mesh was not ready within ${READY_TIMEOUT_MS / 1000} s: ${node.waitsFor ?? 'it is ready now'}. Try again.`,
+      `The request was not executed, because the mesh was not ready within ${(waits * READY_TIMEOUT_MS) / 1000} s: ${node.waitsFor ?? 'it is ready now'}. Try again.`,
     )
   }
 }

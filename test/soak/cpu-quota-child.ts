@@ -43,6 +43,16 @@ const orders = {
     return mesh?.ready === true && mesh.stores.length === size && mesh.ranges.belowReplicas === 0
   },
 
+  /** Makes a node's first call as soon as `ready()` resolves. Returns the error, if any. */
+  async scheduleFirstList(): Promise<string | undefined> {
+    await node.ready()
+    const tasks = Array.from({ length: 60 }, (_, i) => ({ name: 'work', guarantee: GUARANTEES[i % 2] }))
+    return node.schedule(tasks).then(
+      () => undefined,
+      error => `${error.code}: ${error.message}`,
+    )
+  },
+
   async storeTasks(): Promise<void> {
     for (let from = 0; from < STORED_TASKS; from += 100)
       await node.schedule(

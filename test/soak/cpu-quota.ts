@@ -70,7 +70,8 @@ export async function cpuQuota(): Promise<string[]> {
     const seeds = nodes.slice(0, 1).map(({ address }) => address)
     for (let i = 0; i < count; i++)
       nodes.push(new LimitedNode(join(directory, String(started++)), `127.0.0.1:${await freePort()}`, seeds))
-    await Promise.all(nodes.map(node => node.started))
+    for (const error of await Promise.all(nodes.slice(-count).map(node => node.ask('scheduleFirstList'))))
+      if (error !== undefined) failures.push(`the first list after ready(): ${error}`)
   }
 
   /** Drains the oldest nodes after the caller, which hold votes. */

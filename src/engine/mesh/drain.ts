@@ -47,7 +47,7 @@ interface DrainParts {
   readonly self: string
   readonly audit: Pick<AuditLog, 'handOver'>
   readonly ranges: Pick<Ranges, 'replication' | 'voters' | 'status' | 'storedRangeCount' | 'replicaSets'>
-  readonly membership: Pick<Membership, 'withdraw' | 'leave' | 'isAdmitted'>
+  readonly membership: Pick<Membership, 'withdraw' | 'leave' | 'isAdmitted' | 'view'>
   /** Whether each range has only one replica. */
   readonly isKeptOnce: () => boolean
   /** Returns the ranges for which this node stores data. */
@@ -95,7 +95,7 @@ export class Drain {
     this.#step = 'runs'
     await this.#waitUntil(() => running() === 0, limitMs)
     this.#step = 'copies'
-    await this.#awaitEarlierChanges(limitMs)
+    if (!isKeptOnce()) await this.#awaitEarlierChanges(limitMs)
     copies?.servedRanges.clear()
     // An operator may have removed this member in the meantime.
     if (membership.isAdmitted) membership.withdraw()
@@ -136,16 +136,23 @@ export class Drain {
     return ![...replication.replicas()].some(replica => awaitsSuccessor(replica) || needsThisMember(replica))
   }
 
-  /** Waits until no range is being copied to a new replica. Each draining member with a lower ID gets a head start. */
+  /**
+   * Waits until this member's ranges have no new replica, and every member that has withdrawn has left. Such a member still
+   * counts towards the quorum. Each draining member with a lower ID gets a head start.
+   */
   #awaitEarlierChanges(limitMs: number): Promise<void> {
-    const { clock, self, ranges } = this.#parts
+    const { clock, self, ranges, membership } = this.#parts
     let settledAt = clock.monotonic()
     return this.#waitUntil(() => {
-      const [state, now] = [ranges.replicaSets, clock.monotonic()]
-      if (state === 'copying') settledAt = now
-      const rank = ranges.voters.leavingMembers.filter(store => store < self).length
-      const waitMs = ANNOUNCEMENT_MS + rank * HEAD_START_MS
-      return state === 'empty' || (state === 'settled' && now - settledAt >= waitMs)
+      ranges.voters.announce('leaving')
+      const leaving = ranges.voters.leavingMembers
+      const hasOtherWithdrawn = membership.view.stores.some(
+        ({ store, state }) => state === 'gone' && store !== self && leaving.includes(store),
+      )
+      const now = clock.monotonic()
+      if (hasOtherWithdrawn || ranges.replicaSets === 'copying') settledAt = now
+      const rank = leaving.filter(store => store < self).length
+      return !membership.isAdmitted || now - settledAt >= ANNOUNCEMENT_MS + rank * HEAD_START_MS
     }, limitMs)
   }
 

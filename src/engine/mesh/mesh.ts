@@ -368,7 +368,7 @@ export class Mesh implements MeshCalls {
         clock,
         membership: this.membership,
         ranges: meta.ranges,
-        isServed: range => reachableOwner(peers, range) !== undefined,
+        isServed: range => reachableOwner(peers, range) !== undefined && !owners.isActivatingElsewhere(range),
         nameOf: node => this.names.displayNameOf(node),
         disowned: () => this.#rejections.values(),
         rejection: () => this.#meshRejection.exclusionReason,

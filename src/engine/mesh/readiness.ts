@@ -10,6 +10,7 @@
 
 import { shortNode } from '../../lib/text.ts'
 import { waitUntil } from '../../lib/try-again.ts'
+import { AWAITING_ADMISSION } from '../../model/wire/admission.ts'
 import type { CallResponses } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { DialFailure } from '../../ports/network.ts'
@@ -34,7 +35,7 @@ interface ReadinessParts {
   readonly clock: Clock
   readonly membership: MembershipStatus
   readonly ranges: number
-  /** Whether the range has a reachable owner. */
+  /** Whether the range has a reachable owner that is not known to be still taking over. */
   readonly isServed: (range: number) => boolean
   /** Returns a node's display name. Defaults to the shortened node ID. */
   readonly nameOf?: (node: string) => string
@@ -63,7 +64,7 @@ interface RecordedRejection extends HandshakeRejection {
 }
 
 const POLL_INTERVAL_MS = 25
-/** How long startup waits for the remaining ranges once a majority have owners. This matches the call deadline. */
+/** Once most ranges have owners, startup ends if no further range gets one for this long. This matches the call deadline. */
 const ALL_RANGES_WAIT_MS = 10_000
 /** The longer wait that applies if stores fail over. A failover takes several seconds, or more on a busy machine. */
 const FAILOVER_WAIT_MS = 60_000
@@ -82,8 +83,8 @@ export class Readiness {
   readonly #rejections = new Map<string, RecordedRejection>()
   /** Since when this node has been rejected everywhere, in monotonic ms. */
   #rejectedSince: number | undefined
-  /** When a majority of ranges first had reachable owners, in monotonic ms. */
-  #majorityServedSince: number | undefined
+  /** The fewest ranges without an owner during startup, and when that number was reached, in monotonic ms. */
+  #progress = { unserved: Number.POSITIVE_INFINITY, at: 0 }
   /** Whether the startup wait for all ranges has succeeded or timed out. */
   #isStartupOver = false
   /** One controller per waiting call, because Node.js warns about a signal with many listeners. */
@@ -194,9 +195,9 @@ export class Readiness {
     if (this.#isStartupOver || missing !== undefined) return missing
     const { clock, ranges } = this.#parts
     const unserved = this.#unownedRangeCount
-    this.#majorityServedSince ??= clock.monotonic()
+    if (unserved < this.#progress.unserved) this.#progress = { unserved, at: clock.monotonic() }
     const timeoutMs = this.#options.isAdoptable === true ? FAILOVER_WAIT_MS : ALL_RANGES_WAIT_MS
-    this.#isStartupOver = unserved === 0 || clock.monotonic() - this.#majorityServedSince >= timeoutMs
+    this.#isStartupOver = unserved === 0 || clock.monotonic() - this.#progress.at >= timeoutMs
     return this.#isStartupOver ? undefined : unservedText(unserved, ranges)
   }
 
@@ -264,8 +265,7 @@ function notJoinedText(
   bootstrapProgress: MembershipStatus['bootstrapProgress'],
 ): string {
   if (meshId !== undefined) return 'the other nodes have not accepted this node back into the mesh'
-  if (awaitsAdmission === true)
-    return 'this node has not joined a mesh yet, and waits for its members to admit it (they admit new nodes one at a time)'
+  if (awaitsAdmission === true) return AWAITING_ADMISSION
   if (bootstrapProgress === undefined)
     return 'this node has not joined a mesh yet (to bootstrap a new mesh, set `expect` to the number of nodes on every node)'
   const { expect, here } = bootstrapProgress

@@ -140,7 +140,7 @@ export class Bootstrapper {
     if (this.#stopped) return
     // Take part in Paxos only after the search for an existing mesh has ended. Ignoring the message until then is safe,
     // because the proposer retries.
-    const takesPart = this.#parts.search.mayBootstrap(now)
+    const takesPart = this.#parts.search.mayBootstrap(now, this.hasPromised)
     this.#persistAndExecute(
       takesPart ? this.#paxos.receive(from, message) : this.#paxos.recordParticipants(from, message),
     )
@@ -149,7 +149,7 @@ export class Bootstrapper {
 
   tick(now: number): void {
     if (this.stopped) return
-    if (!this.#parts.search.mayBootstrap(now)) {
+    if (!this.#parts.search.mayBootstrap(now, this.hasPromised)) {
       this.#changedAt = now
       this.#proposeAt = undefined
       return
@@ -272,13 +272,12 @@ interface SoloBootstrapperOptions {
 }
 
 export class SoloBootstrapper {
-  readonly #search: Pick<MeshSearch, 'mayBootstrap' | 'seesMesh'>
+  readonly #search: Pick<MeshSearch, 'mayBootstrap'>
   readonly #options: SoloBootstrapperOptions
   /** The time since which discovery has continuously allowed this member to start a mesh by itself. */
   #eligibleSince: number | undefined
-  #hasSeenMesh = false
 
-  constructor(search: Pick<MeshSearch, 'mayBootstrap' | 'seesMesh'>, options: SoloBootstrapperOptions) {
+  constructor(search: Pick<MeshSearch, 'mayBootstrap'>, options: SoloBootstrapperOptions) {
     this.#search = search
     this.#options = options
   }
@@ -286,8 +285,7 @@ export class SoloBootstrapper {
   /** Returns true when it is time to bootstrap. Call this on every tick, because changes between calls are missed. */
   shouldBootstrap(now: number): boolean {
     const { foundsAlone, timings } = this.#options
-    this.#hasSeenMesh ||= this.#search.seesMesh
-    if (this.#hasSeenMesh || !foundsAlone() || !this.#search.mayBootstrap(now)) {
+    if (!this.#search.mayBootstrap(now) || !foundsAlone()) {
       this.#eligibleSince = undefined
       return false
     }
@@ -298,7 +296,7 @@ export class SoloBootstrapper {
 
 // --- Searches the `join` addresses for an existing mesh before this member helps to bootstrap a new one.
 //
-// Invariant F5: a member does not propose, promise or accept until the search ends, or while it sees a mesh. The search
+// Invariant F5: a member does not propose, promise or accept until the search ends, or after it has seen a mesh. The search
 // ends when every address has sent a hello or failed to connect. It also ends after `foundingLookMs`, so a silent host
 // cannot block bootstrap. The trade-off is that a slower mesh is missed, and a second mesh may form.
 
@@ -321,6 +319,7 @@ export class MeshSearch {
   readonly #startedAt: number
   /** True once the search for an existing mesh has ended. Later dials do not reopen it. */
   #isSearchComplete = false
+  #hasSeenMesh = false
 
   /** Create the search just before dialing the `join` addresses. */
   constructor(parts: MeshSearchParts, options: MeshSearchOptions, now: number) {
@@ -329,9 +328,15 @@ export class MeshSearch {
     this.#startedAt = now
   }
 
-  mayBootstrap(now: number): boolean {
+  /**
+   * A mesh that was seen still exists while its members restart. Only a member that has promised may continue without it,
+   * because that mesh may be the result of its own bootstrap.
+   */
+  mayBootstrap(now: number, hasPromised = false): boolean {
+    const seesMesh = this.#seesMesh
+    this.#hasSeenMesh ||= seesMesh
     this.#isSearchComplete ||= this.#isDone(now)
-    return this.#isSearchComplete && !this.seesMesh
+    return this.#isSearchComplete && !(hasPromised ? seesMesh : this.#hasSeenMesh)
   }
 
   #isDone(now: number): boolean {
@@ -345,7 +350,7 @@ export class MeshSearch {
   }
 
   /** True if a member of an existing mesh is connected and could admit this member. */
-  get seesMesh(): boolean {
+  get #seesMesh(): boolean {
     for (const peer of this.#parts.peers.all)
       if (peer.meshId !== undefined && peer.hello?.admitted) return true
     return false

@@ -71,3 +71,42 @@ test('three nodes that drain together withdraw one at a time', async () => {
   const hasLeft = () => leavers.every(mesh => mesh.departure.drain.view.step === 'left')
   expect(await mostNewReplicasUntil(hasLeft)).toBe(1)
 })
+
+test('nodes that wait for admission form no mesh of their own while the members restart', async () => {
+  const joiners = await meshWithTasks(3, 4)
+  const members = bed.nodes.slice(0, 3)
+  const { meshId } = meshOf(members[0]).membership
+  const join = bed.nodes.map(({ host }) => host.address)
+  await bed.done(Promise.all(joiners.map(node => node.start({ join, expect: 3 }))))
+  await bed.advance(2000)
+  const admitted = bed.up.filter(node => meshOf(node).membership.isAdmitted)
+  for (const node of admitted) node.crash()
+  await bed.advance(30_000)
+  expect(bed.up.map(node => meshOf(node).membership.meshId)).toEqual([undefined, undefined, undefined])
+  for (const node of admitted) await bed.restart(node)
+  await bed.clock.runUntil(() => joiners.every(node => meshOf(node).membership.isAdmitted), 60_000)
+  expect(joiners.map(node => meshOf(node).membership.meshId)).toEqual(joiners.map(() => meshId))
+})
+
+test('if two of three nodes drain together, the second withdraws only after the first has left', async () => {
+  await meshWithTasks(3, 0)
+  const [stayer, ...leavers] = bed.nodes.map(meshOf)
+  for (const mesh of leavers) mesh.departure.beginDrain()
+  const withdrawnCounts = new Set<number>()
+  await mostNewReplicasUntil(() => {
+    const { stores } = stayer.membership.view
+    withdrawnCounts.add(stores.filter(({ state }) => state === 'gone').length)
+    return stores.length === 1
+  })
+  expect(withdrawnCounts).toEqual(new Set([0, 1]))
+})
+
+test('a member with a wrong clock does not block the drain of another member', async () => {
+  await meshWithTasks(4, 0)
+  const [skewed, leaver] = bed.nodes.map(meshOf)
+  skewed.ranges.stepDown(true)
+  await bed.advance(1000)
+  leaver.departure.beginDrain()
+  await bed.clock.runUntil(() => leaver.departure.drain.view.step === 'left', 60_000)
+  expect(leaver.departure.drain.view.step).toBe('left')
+})

@@ -149,6 +149,13 @@ export class Owners implements Ownership {
     return owner === undefined ? undefined : this.#parts.nodeOf(owner)
   }
 
+  /** True if the range's presumed owner is another member that has reported that it does not serve the range yet. */
+  isActivatingElsewhere(range: number): boolean {
+    const replica = this.#parts.replication()?.replica(range)
+    const owner = replica?.role === 'replica' ? replica.owner() : undefined
+    return owner !== undefined && replica?.peers.get(owner)?.active === false
+  }
+
   rejection(range: number): CarillonError | undefined {
     if (this.owns(range)) return undefined
     const { replication, self } = this.#parts

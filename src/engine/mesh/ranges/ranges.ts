@@ -436,7 +436,7 @@ export class Ranges {
   /** Tells whether a change of members should wait for an earlier one. Without replication, waiting protects no quorum. */
   get replicaSets(): ReplicaSetState {
     if (this.#replication === undefined || this.#view?.replicas === 1) return 'empty'
-    return replicaSetStateOf([...this.#replication.replicas()], this.voters.leavingMembers)
+    return replicaSetStateOf([...this.#replication.replicas()])
   }
 
   /** The number of ranges that still lack changes from before this node started. */

@@ -28,7 +28,7 @@ export class DigestExchange {
 
   /** Returns a hash of this replica's synced version vector, readiness and ownership. */
   stateNumber(): number {
-    const { synced, reportsReady: isReady, isOpen } = this.#replica
+    const { synced, isReady, isOpen } = this.#replica
     if (this.#hashedVector !== synced || this.#wasReady !== isReady || this.#wasOwner !== isOpen) {
       this.#hashedVector = synced
       this.#wasReady = isReady
@@ -63,7 +63,7 @@ export class DigestExchange {
 
   sendDigest(to: string): void {
     const peer = this.#replica.peer(to)
-    const [ready, active] = [this.#replica.reportsReady, this.#replica.isOpen]
+    const [ready, active] = [this.#replica.isReady, this.#replica.isOpen]
     // Refresh the cached state, because the peer is about to learn it.
     this.stateNumber()
     const wantsAnswer = !this.isInSync(to)

@@ -97,11 +97,13 @@ export class Handover {
     )
       return
     this.#incomingHandover = undefined
-    const { self, host } = replica.parts
+    const { self, host, options } = replica.parts
     const { range } = replica
     if (replica.role === 'replica' && replica.isReady) {
-      replica.peer(grant.from).ready = false
+      const previous = replica.peer(grant.from)
+      previous.ready = false
       if (replica.owner() === self) {
+        previous.sealedUntil = host.clock.monotonic() + options.sealMs
         replica.role = 'owner'
         host.acquire(range, false)
         replica.digestExchange.sendDigests()

@@ -206,6 +206,10 @@ export class IncomingMessages implements InboxHandler {
       this.#replica.isTemporaryOwner &&
       this.#replica.list.indexOf(from) < this.#replica.list.indexOf(this.#parts.self)
     if (yields) this.#replica.isTemporaryOwner = false
+    if (ready) peer.isNew = false
+    // The previous owner reports that it is ready until it learns of the takeover. This member must not step down for that.
+    if (ready && !active && now < peer.sealedUntil) return
+    peer.sealedUntil = Number.NEGATIVE_INFINITY
     if (peer.ready === ready && !yields) return
     peer.ready = ready
     this.#replica.updateRole(now)

@@ -115,7 +115,7 @@ export class OutgoingMessages {
     const { range, synced: vector, lists, list, activation } = this.#replica
     const viewId = this.#parts.view().id
     if (kind === 'ask') this.#parts.pollPacer.queried(to, range, this.#parts.host.clock.monotonic())
-    const [ready, active] = [this.#replica.reportsReady, this.#replica.isOpen]
+    const [ready, active] = [this.#replica.isReady, this.#replica.isOpen]
     // From a ready replica, the flag also tells the receiver that the vector includes a confirmed owner's data.
     const lacksCopy = ready && list.includes(this.#parts.self) && !activation.hasInheritedCopy
     const knowsAllLists = this.#replica.knowsAllLists && !lacksCopy

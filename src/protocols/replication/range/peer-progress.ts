@@ -25,6 +25,10 @@ export class PeerProgress {
   active: boolean | undefined
   /** When the peer reported releasing the range, on the `awakeMs` clock. Its final changes may still be in flight. */
   releasedAt = Number.NEGATIVE_INFINITY
+  /** Until this time, the peer may not know that this member has accepted its handover. */
+  sealedUntil = Number.NEGATIVE_INFINITY
+  /** True from the peer's entry into the replica set until it reports data or readiness. */
+  isNew = false
   /** True if the peer has persistent storage. */
   durable = true
   /**
@@ -61,6 +65,7 @@ export class PeerProgress {
    */
   resetProgress(): void {
     this.ready &&= this.wasDeclaredGone
+    this.isNew = !this.ready
     this.wasDeclaredGone = false
     this.needsCopy = false
     this.confirmed = undefined
@@ -89,6 +94,7 @@ export class PeerProgress {
       this.resends = 0
       this.needsCopy = false
     }
+    this.isNew &&= vector.isEmpty
     this.confirmed = vector
     this.reported = vector
     this.#settleInFlight(now)
@@ -109,6 +115,7 @@ export class PeerProgress {
     const before = this.confirmed
     if (before?.contains(vector) === true) return
     const confirmed = before?.join(vector) ?? vector
+    this.isNew = false
     this.confirmed = confirmed
     this.needsCopy = false
     const upTo = this.#inFlight?.upTo

@@ -7,14 +7,14 @@
  * are never paced.
  */
 
-export const BATCH_POLLS_MAX = 16
+const BATCH_POLLS_MAX = 16
 /** A member is behind if a query has waited this much longer than the member's usual response time. */
-export const QUEUEING_MS_MAX = 30
-/** The share of a response's extra delay that counts as permanent. */
+const QUEUEING_MS_MAX = 30
+/** The share of an extra delay that counts as permanent. */
 const BASE_DRIFT = 0.02
 const BATCH_GROWTH = 1.25
 /** The interval between polls of a member that is behind. The unanswered queries may have been lost. */
-export const BEHIND_POLL_MS = 250
+const BEHIND_POLL_MS = 250
 /** A query that is unanswered for this long counts as lost. */
 const QUERY_LOST_MS = 4000
 
@@ -39,7 +39,7 @@ class MemberPace {
     const base = Math.min(tookMs, this.#baseResponseMs ?? tookMs)
     this.#hasRespondedLate ||= tookMs > base + QUEUEING_MS_MAX
     // A delay that persists at the slowest pace has another cause, such as a slow disk.
-    this.#baseResponseMs = this.batchSize > 1 ? base : base + (tookMs - base) * BASE_DRIFT
+    this.#baseResponseMs = this.batchSize > 1 ? base : drifted(base, tookMs)
   }
 
   isBehind(now: number): boolean {
@@ -68,6 +68,8 @@ class MemberPace {
 
 export class PollPacer {
   readonly #members = new Map<string, MemberPace>()
+  /** The delay of ticks that has other causes than polls. */
+  #baseLateMs = 0
 
   /** Queues a range. A range that is already waiting keeps its place. */
   request(store: string, poller: Poller, isUrgent = false): void {
@@ -86,8 +88,10 @@ export class PollPacer {
 
   /** Lets the next ranges poll. `lateMs` is the delay of this tick. */
   tick(now: number, lateMs: number): void {
+    const isLate = lateMs > this.#baseLateMs + QUEUEING_MS_MAX
+    this.#baseLateMs = drifted(this.#baseLateMs, Math.max(0, lateMs))
     for (const [store, pace] of this.#members) {
-      if (lateMs > QUEUEING_MS_MAX || pace.isBehind(now)) {
+      if (pace.isBehind(now) || isLate) {
         pace.batchSize = Math.max(1, pace.batchSize / 2)
         if (now - pace.polledAt < BEHIND_POLL_MS) continue
         pace.poll(store, pace.urgent, BATCH_POLLS_MAX / 2, now)
@@ -130,4 +134,9 @@ export class PollPacer {
     this.#members.set(store, pace)
     return pace
   }
+}
+
+/** A base delay falls to a shorter sample immediately, and rises slowly towards a longer one. */
+function drifted(baseMs: number, sampleMs: number): number {
+  return Math.min(sampleMs, baseMs + (sampleMs - baseMs) * BASE_DRIFT)
 }

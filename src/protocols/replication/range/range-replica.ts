@@ -260,11 +260,6 @@ export class RangeReplica implements Replica {
     return this.ready && !this.handedOver && !declines
   }
 
-  /** The readiness that messages report. An owner that is handing over must not make its successor step down again. */
-  get reportsReady(): boolean {
-    return this.isReady && !this.handover.isSealed
-  }
-
   /** Sets whether this leaving member may still own the range, and tells the other replicas about a change. */
   stayEligible(staysEligible: boolean, now: number): void {
     const wasReady = this.isReady

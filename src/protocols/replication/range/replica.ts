@@ -65,7 +65,6 @@ export interface Replica extends Poller {
   readonly quorum: number
   /** True if this member may own the range: it has caught up, and has not handed the range over. */
   readonly isReady: boolean
-  readonly reportsReady: boolean
   /** True if this member may change existing tasks: it is the owner and is not handing over. */
   readonly isOpen: boolean
   readonly hasData: boolean

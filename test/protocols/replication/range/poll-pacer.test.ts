@@ -95,6 +95,11 @@ test('a member whose responses stay slow, as on a slow disk, reaches the full pa
   expect(sizes.at(-1)).toBe(16)
 })
 
+test('a process whose ticks are always late reaches the full pace again', () => {
+  const sizes = pacerWith(5000).ticks(200, 100)
+  expect([Math.max(...sizes.slice(0, 20)), sizes.at(-1)]).toEqual([1, 16])
+})
+
 test('the ranges that wait for a removed member are dropped', () => {
   const { pacer } = pacerWith(3)
   pacer.viewChanged(['b'])
