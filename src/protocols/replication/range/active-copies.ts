@@ -5,6 +5,7 @@
 
 import type { Dot } from '../../../model/task/versions.ts'
 import type { BucketHashes, CopyChunk, CopyEnd, CopyOffer, CopyRequest } from '../messages.ts'
+import type { VersionVector } from '../version-vector.ts'
 import { nextStaggeredTime } from './digests.ts'
 import { type ChunkTarget, CopyReceiver, CopySender, differingBuckets, hashBuckets } from './range-copy.ts'
 import type { Replica } from './replica.ts'
@@ -19,7 +20,7 @@ export class ActiveCopies {
   /** The members that have offered a copy since the last one was completed. */
   readonly #offeredBy = new Set<string>()
   /** After a completed copy, members repeat their offers until they have received this member's new version vector. */
-  #staleOffers: { readonly from: string; readonly until: number } | undefined
+  #staleOffers: { readonly from: string; readonly until: number; readonly vector: VersionVector } | undefined
   /** Time of the next comparison of record hashes. */
   #nextComparisonAt = Number.NaN
   #isHashing = false
@@ -75,7 +76,7 @@ export class ActiveCopies {
       case 'copy-offer':
       case 'urgent-copy-offer':
         this.#offeredBy.add(from)
-        if (this.#acceptsOffer(from, now)) this.begin(from, [], now)
+        if (this.#acceptsOffer(from, now)) this.#acceptOffer(from, now)
         else if (this.#incomingCopy === undefined) this.#reportAfterSync()
         if (message.type === 'urgent-copy-offer') this.callerWaits()
         break
@@ -110,7 +111,9 @@ export class ActiveCopies {
 
   #isStaleOffer(from: string, now: number): boolean {
     const stale = this.#staleOffers
-    return stale !== undefined && now < stale.until && (from === stale.from || !this.#actsOnOldData)
+    if (stale === undefined || now >= stale.until) return false
+    // Until the copy is synced, this member's own messages report the version vector from before the copy.
+    return from === stale.from || !this.#actsOnOldData || !this.#replica.synced.contains(stale.vector)
   }
 
   /**
@@ -123,6 +126,12 @@ export class ActiveCopies {
     const { parts } = this.#replica
     const isStalled = !copy.syncing && now - copy.lastProgressAt >= parts.options.copy.retryMs
     return isStalled && !parts.view().isLive(copy.from) && parts.view().isLive(from)
+  }
+
+  /** An offer can wait on a slow link while the range is copied from elsewhere. A report lets its sender decline. */
+  #acceptOffer(from: string, now: number): void {
+    if (this.#staleOffers !== undefined) this.#replica.outgoing.sendTail(from, 'tell', 0)
+    this.begin(from, [], now)
   }
 
   begin(from: string, buckets: readonly number[], now: number): void {
@@ -247,7 +256,8 @@ export class ActiveCopies {
     const { retryMs, patienceMs } = this.#replica.parts.options.copy
     // The other members may be slower than the sender. A new replica can afford to wait for them.
     const staleMs = Math.max(STALE_OFFER_ROUND_TRIPS * roundTripMs, this.#replica.ready ? 0 : retryMs)
-    this.#staleOffers = { from: copy.from, until: now + Math.min(staleMs, patienceMs / 2) }
+    const until = now + Math.min(staleMs, patienceMs / 2)
+    this.#staleOffers = { from: copy.from, until, vector: message.vector }
     this.#replica.mergeCopiedVector(message.vector, now)
     this.#reportAfterSync()
   }
