@@ -280,3 +280,37 @@ test('decoding a damaged row never throws, even with a valid checksum', async ()
   })
   fc.assert(property, { numRuns: 3000 })
 })
+
+test('counts are partial while the inbox has tasks, and exact afterwards', async () => {
+  const { bed, leave, table } = setUp()
+  await bed.start()
+  const later = { schedule: { kind: 'at', at: bed.clock.now() + HOUR_MS } } as const
+  await leave(later)
+  expect(await bed.done(bed.node.queues())).toMatchObject([{ name: 'mail', scheduled: 1, partial: false }])
+  const remove = table.delete
+  table.delete = ids => bed.sleep(5000).then(() => remove(ids))
+  await leave(later)
+  expect((await bed.done(bed.node.queues())).partial).toBe(true)
+  await bed.clock.advanceBy(6000)
+  expect(await bed.done(bed.node.queues())).toMatchObject([{ scheduled: 2, partial: false }])
+})
+
+test('a bulk operation includes the tasks in the inbox', async () => {
+  const { bed, leave } = setUp()
+  await bed.start()
+  await bed.clock.advanceBy(HOUR_MS)
+  for (let i = 0; i < 100; i++) await leave({ schedule: { kind: 'at', at: bed.clock.now() + HOUR_MS } })
+  const { id } = await bed.done(bed.node.bulk.start('cancel', { name: 'mail' }))
+  expect(await bed.done(bed.node.bulk.wait(id))).toMatchObject({ state: 'completed', changed: 100 })
+})
+
+test('many small rows share one commit', async () => {
+  const { bed, rows, leave, table } = setUp()
+  for (let i = 0; i < 600; i++) await leave({ schedule: { kind: 'at', at: bed.clock.now() + HOUR_MS } })
+  const deletions = vi.spyOn(table, 'delete')
+  await bed.start()
+  await bed.clock.advanceBy(1000)
+  expect(rows.size).toBe(0)
+  expect((await bed.done(bed.node.status())).counters.commits).toBeLessThan(4)
+  expect(Math.max(...deletions.mock.calls.map(([ids]) => ids.length))).toBe(32)
+})

@@ -89,7 +89,11 @@ export function createCallServices(options: CallsOptions, parts: CallsParts): Ca
     forecaster: new Forecaster({ ...parts, durations, explainer, exceptions, startRules }),
     costQueries: new CostQueries(),
     taskSearches: new TaskSearches(parts, queries),
-    scanTasks: async request => new BulkScan({ ...parts, queries }, request).read(),
+    scanTasks: async request => {
+      // The first page fixes the operation's cutoff, which must follow the creation of every acknowledged task.
+      if (parts.inbox !== undefined && request.after === undefined) await parts.inbox.waitToScan()
+      return new BulkScan({ ...parts, queries }, request).read()
+    },
     searchRuns: request => searchRuns(parts, history, request),
     tasks: async ({ filter, after, limit, ranges }) => {
       if (ranges === undefined) return queries.tasks(filter, after, limit)

@@ -3,7 +3,7 @@
  * twice is harmless, because a task from the inbox keeps its ID reserved after it has ended.
  */
 
-import { CarillonError, InvariantError, isCarillonError } from '../../errors.ts'
+import { CarillonError, type ErrorCode, InvariantError, isCarillonError } from '../../errors.ts'
 import { generatedAt } from '../../lib/id-generator.ts'
 import { backoffMs } from '../../lib/try-again.ts'
 import { asInboxRequest, CALLER_BYTES, type Definition } from '../../model/task/definition.ts'
@@ -24,11 +24,18 @@ const POLL_BACKOFF = { firstMs: 500, maxMs: 60_000 }
 const RETRY_MS = 1000
 /** A failure is logged when it has repeated this often, because a starting mesh rejects calls briefly. */
 const FAILURES_BEFORE_WARNING = 5
+/** A row can have 300 KiB, and some databases limit the size of a statement. */
 const PAGE_ROWS = 32
-/** The rows of a page are scheduled together until they reach this size. */
+/** Rows are scheduled together until they reach this size. */
 const BATCH_BYTES = 128 * 1024
+/** How long a count waits for a pass. The count is partial if the pass has found rows and needs longer. */
+const COUNT_WAIT_MS = 250
+/** After these errors, a later pass can succeed without the operator's help. */
+const TRANSIENT_CODES: readonly ErrorCode[] = ['STORE_UNREACHABLE', 'NOT_OWNER', 'NOT_DURABLE', 'CLOSED']
 
 export class InboxReader {
+  /** True while the inbox may have tasks that this engine has not scheduled. */
+  isBehind = true
   readonly #parts: InboxReaderParts
   readonly #caller: Uint8Array
   #requestCount = 0
@@ -79,6 +86,21 @@ export class InboxReader {
     return this.waitFor(id)?.then(rowDeleted) ?? rowDeleted()
   }
 
+  /** Brings `isBehind` up to date. */
+  async waitToCount(): Promise<void> {
+    const { promise: timedOut, resolve } = Promise.withResolvers<void>()
+    const timer = this.#parts.clock.setTimer(COUNT_WAIT_MS, resolve)
+    await Promise.race([this.read().catch(() => undefined), timedOut])
+    timer.cancel()
+  }
+
+  /** Waits for a pass. A permanent failure must not prevent a bulk operation, which may be the remedy for a full database. */
+  waitToScan(): Promise<void> {
+    return this.read().catch((error: unknown) => {
+      if (!isCarillonError(error) || TRANSIENT_CODES.includes(error.code)) throw error
+    })
+  }
+
   stop(): void {
     this.#isStopped = true
     this.#timer?.cancel()
@@ -90,11 +112,11 @@ export class InboxReader {
     const { table, log } = this.#parts.inbox
     let unreadableCount = 0
     let firstUnreadable: string | undefined
+    const batch = new Map<string, readonly Definition[]>()
+    let batchBytes = 0
     for (let after = ''; ; ) {
       const rows = await table.page(after, PAGE_ROWS)
       if (rows.length === 0) break
-      const batch = new Map<string, readonly Definition[]>()
-      let batchBytes = 0
       for (const { id, bytes } of rows) {
         if (id <= after) throw new InvariantError(`the inbox returned row "${id}" after row "${after}"`)
         after = id
@@ -102,21 +124,34 @@ export class InboxReader {
         if (tasks === undefined) {
           unreadableCount++
           firstUnreadable ??= id
-        } else batch.set(id, tasks)
+          continue
+        }
+        this.isBehind = true
+        batch.set(id, tasks)
         batchBytes += bytes.length
-        if (batch.size === 0 || (batchBytes < BATCH_BYTES && id !== rows.at(-1)?.id)) continue
-        await this.#schedule([...batch.values()].flat())
-        await table.delete([...batch.keys()])
-        batch.clear()
+        if (batchBytes < BATCH_BYTES) continue
+        await this.#moveToStore(batch)
         batchBytes = 0
       }
     }
+    await this.#moveToStore(batch)
+    this.isBehind = false
     if (unreadableCount > this.#unreadableCount)
       log(
         `Cannot read ${unreadableCount} of the rows in the database's task inbox, such as row ${firstUnreadable}. The rows are kept, but their tasks do not run. Check that this node has the encryption keys and at least the Carillon version of every client.`,
       )
     this.#unreadableCount = unreadableCount
     this.#failures = 0
+  }
+
+  /** Schedules the tasks of the rows, deletes the rows, and empties the map. */
+  async #moveToStore(rows: Map<string, readonly Definition[]>): Promise<void> {
+    if (rows.size === 0) return
+    await this.#schedule([...rows.values()].flat())
+    const ids = [...rows.keys()]
+    rows.clear()
+    for (let from = 0; from < ids.length; from += PAGE_ROWS)
+      await this.#parts.inbox.table.delete(ids.slice(from, from + PAGE_ROWS))
   }
 
   async #schedule(tasks: readonly Definition[]): Promise<void> {

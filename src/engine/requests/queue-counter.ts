@@ -9,9 +9,11 @@ import { stampOfEntry, timeOfEntry } from '../runs/queue-entry.ts'
 import { INTERNAL_DEAD_LETTERS } from '../store/counts/group.ts'
 import type { ByteString } from '../store/sorted-lists.ts'
 import type { QueueParts } from './forecast/local-queues.ts'
+import type { InboxReader } from './inbox-reader.ts'
 
 interface QueueCounterParts extends Pick<EngineContext, 'store' | 'clock' | 'events' | 'ownership'> {
   readonly queues: QueueParts
+  readonly inbox: Pick<InboxReader, 'isBehind' | 'waitToCount'> | undefined
 }
 
 export class QueueCounter {
@@ -29,9 +31,10 @@ export class QueueCounter {
     return this.#count(new Set(all.filter(range => ownership().owns(range))))
   }
 
-  /** Answers a `queue-counts` call. A replica can count in place of an unreachable owner. */
+  /** Answers a `queue-counts` call. A replica can count in place of an unreachable owner. A standalone node ignores `ranges`. */
   async of(ranges: ReadonlySet<number>): Promise<NodeQueues> {
-    const { store, ownership } = this.#parts
+    const { store, ownership, inbox } = this.#parts
+    if (inbox !== undefined) await inbox.waitToCount()
     if (!ownership().isShared) return this.owned()
     await Promise.all([...ranges].map(range => store.mesh.applyDeferred(range)))
     return this.#count(ranges)
@@ -77,6 +80,7 @@ export class QueueCounter {
       internalDead: countsByName.get(INTERNAL_DEAD_LETTERS.name)?.dead ?? 0,
       isLoading:
         this.#isLoading ||
+        this.#parts.inbox?.isBehind === true ||
         store.counts.overdue.isAheadOf(now) ||
         [...(ranges ?? [])].some(range => !ownership().owns(range)),
     }

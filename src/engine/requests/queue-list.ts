@@ -13,7 +13,7 @@ import type { CallsParts } from './call-services.ts'
 import type { QueueCounter } from './queue-counter.ts'
 
 export async function listQueues(parts: CallsParts, counter: QueueCounter): Promise<QueuesResponse> {
-  const { rows, reasons } = (await parts.mesh()?.queueListing.collect()) ?? collectStandalone(counter)
+  const { rows, reasons } = (await parts.mesh()?.queueListing.collect()) ?? (await collectStandalone(counter))
   const partial = reasons.length > 0
   const { limits } = parts.queues
   const pausesByName = Map.groupBy(limits.queuePauses.all, ({ name }) => name)
@@ -44,7 +44,7 @@ function limitStateOf(
   }
 }
 
-function collectStandalone(counter: QueueCounter): CollectedQueues {
-  const { queues, isLoading } = counter.owned()
-  return { rows: queues, reasons: isLoading ? ['The node is still loading its due tasks.'] : [] }
+async function collectStandalone(counter: QueueCounter): Promise<CollectedQueues> {
+  const { queues, isLoading } = await counter.of(new Set())
+  return { rows: queues, reasons: isLoading ? ['The node is still loading its tasks.'] : [] }
 }
