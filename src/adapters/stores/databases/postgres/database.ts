@@ -185,14 +185,28 @@ export class Database {
   }
 
   /**
-   * Calls `onNotify` for each notification, and whenever one may have been missed. Notifications may never arrive
+   * Calls `onNotify` for each notification, and whenever one may have been missed. No notifications arrive
    * through a pooler in transaction mode. The payload is passed only in a direct session, where every missed
    * notification is reported by a call without a payload.
    */
   async listen(channel: string, onNotify: ChannelListener): Promise<void> {
+    // The subscription would stay on a server connection that the pooler lends to other clients.
+    if (this.sessionLock.key === undefined && (await this.#sharesSessions().catch(() => false))) return
     this.#channels.set(channel, onNotify)
     // If this fails, the next session subscribes when it connects.
     await this.control(`listen "${channel}"`, []).catch(() => undefined)
+  }
+
+  /**
+   * Detects a pooler in transaction mode. An idle pooler gives two clients the same server connection, and a busy one gives
+   * one client different server connections.
+   */
+  async #sharesSessions(): Promise<boolean> {
+    const pids: unknown[] = []
+    for (const method of ['query', 'control', 'query', 'control', 'control'] as const)
+      pids.push((await this[method]('select pg_backend_pid()', []))[0]?.[0])
+    const [other, own, otherAgain, ...ownAgain] = pids
+    return own === other || own === otherAgain || ownAgain.some(pid => pid !== own)
   }
 
   async unlisten(channel: string): Promise<void> {

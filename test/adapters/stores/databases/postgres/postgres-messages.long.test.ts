@@ -64,6 +64,18 @@ describe.runIf(hasPostgres)('PostgresMessages', () => {
     await pooler.stop()
   })
 
+  test.runIf(hasPgBouncer).for([
+    ['transaction', 0],
+    ['session', 1],
+  ] as const)('a pooler in %s mode gets %i subscriptions', async ([mode, count]) => {
+    const pooler = await startPgBouncer(server.port, { mode, size: 4 })
+    const database = await Database.of(server.database().replace(`:${server.port}`, `:${pooler.port}`))
+    await database.listen('channel', () => undefined)
+    expect(await database.control('select pg_listening_channels()', [])).toHaveLength(count)
+    await database.close()
+    await pooler.stop()
+  })
+
   /** Opens the mailboxes `a` and `b` on separate connections, and waits until their notifications carry messages. */
   async function openPair() {
     const url = server.database()
