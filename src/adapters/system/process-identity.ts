@@ -1,10 +1,10 @@
 /** Identifies processes over time and across machines. */
 
 import { execFileSync } from 'node:child_process'
-import { randomBytes } from 'node:crypto'
+import { createHash, randomBytes } from 'node:crypto'
 import { readFileSync, readlinkSync } from 'node:fs'
 import { isIP } from 'node:net'
-import { hostname } from 'node:os'
+import { hostname, networkInterfaces } from 'node:os'
 
 /** Returns the Linux boot ID. Throws on other platforms. */
 function bootId(): string {
@@ -87,9 +87,13 @@ export function thisProcess(): SlotHolder {
   return { pid, host: hostname(), machine: pidNamespace(), start: processStart(pid), since }
 }
 
-/** Returns true only if the holder has certainly exited. A process on another machine cannot be checked. */
-export function hasProcessExited({ pid, machine, start }: SlotHolder): boolean {
-  return machine === pidNamespace() && !isProcessAlive(pid, start)
+/**
+ * Returns true if the holder has exited. A process on another machine cannot be checked. Without a boot ID, another machine
+ * can look like this one, so the process table then counts only if the holder `isSilent` too.
+ */
+export function hasProcessExited({ pid, machine, start }: SlotHolder, isSilent = false): boolean {
+  if (machine !== pidNamespace() || (!isSilent && machine.startsWith(WITHOUT_BOOT_ID))) return false
+  return !isProcessAlive(pid, start)
 }
 
 export function holderText({ pid, host, since, name }: SlotHolder): string {
@@ -101,7 +105,22 @@ function pidNamespace(): string {
   try {
     return `${bootId()} ${readlinkSync('/proc/self/ns/pid')}`
   } catch {
-    return hostname()
+    hardwareId ??= hashOfMacAddresses()
+    return `${WITHOUT_BOOT_ID}${hostname()} ${hardwareId}`
+  }
+}
+
+const WITHOUT_BOOT_ID = 'host '
+let hardwareId: string | undefined
+
+/** Machines from one image can share a host name, but not their network adapters. */
+function hashOfMacAddresses(): string {
+  try {
+    const addresses = Object.values(networkInterfaces()).flatMap(each => each?.[0]?.mac ?? [])
+    return createHash('sha256').update(addresses.sort().join()).digest('hex').slice(0, 12)
+  } catch {
+    // Some sandboxes deny access to the adapters.
+    return ''
   }
 }
 

@@ -23,6 +23,7 @@ import {
   type HeldSlot,
   isUnsupportedHolder,
   type KnownSlot,
+  RENEWAL_LATE_MS,
   unsupportedHolderError,
 } from './slots.ts'
 
@@ -90,7 +91,7 @@ export async function takeSlot(databaseSlots: DatabaseSlots, options: LeaseOptio
     const held = new Map(all.filter(({ isOver }) => !isOver).map(each => [each.slot, each]))
     first ??= held
     const unsupported = [...held.values()].find(
-      each => isUnsupportedHolder(each) && !hasProcessExited(each.holder),
+      each => isUnsupportedHolder(each) && !hasProcessExited(each.holder, each.silentMs >= RENEWAL_LATE_MS),
     )
     if (instance !== undefined && unsupported !== undefined) {
       // The holder may be stopping or dead. Only a renewal after the wait proves that it is still running.
@@ -109,7 +110,7 @@ export async function takeSlot(databaseSlots: DatabaseSlots, options: LeaseOptio
       const requestedAt = isStandIn
         ? (handoverRequests.get(other.token) ?? performance.now())
         : Number.POSITIVE_INFINITY
-      const isEnded = other !== undefined && hasProcessExited(other.holder)
+      const isEnded = other !== undefined && hasProcessExited(other.holder, other.silentMs >= RENEWAL_LATE_MS)
       const dead =
         isEnded || performance.now() - requestedAt >= HANDOVER_TIMEOUT_MS ? (other?.epoch ?? '0') : '0'
       if (other === undefined || dead !== '0') {

@@ -130,7 +130,8 @@ export interface DatabaseSlots {
  * because that check spawns a process on some systems.
  */
 export function hasHolderExited({ holder, silentMs }: HeldSlot): boolean {
-  return hasProcessExited(silentMs < RENEWAL_LATE_MS ? { ...holder, start: undefined } : holder)
+  const isLate = silentMs >= RENEWAL_LATE_MS
+  return hasProcessExited(isLate ? holder : { ...holder, start: undefined }, isLate)
 }
 
 /** Returns true for a mesh member older than version 0.5.0, which stores no instance ID. */
