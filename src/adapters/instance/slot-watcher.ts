@@ -33,6 +33,8 @@ const OUTAGE_MS = 4000
 /** A holder with open sessions may only be throttled. Its successor would be just as slow, and would have to start first. */
 const CONNECTED_HOLDER_PATIENCE_MS = 8000
 const REPLACED_MAX = 100
+/** A timer that is this late shows that the process was suspended, as on a serverless platform. */
+const SUSPENDED_MS = 900
 
 export class SlotWatcher implements SlotDirectory {
   vacancy: Vacancy | undefined
@@ -61,6 +63,9 @@ export class SlotWatcher implements SlotDirectory {
   #paceSince = performance.now()
   #queriedAt = Number.NEGATIVE_INFINITY
   #timer: NodeJS.Timeout | undefined
+  #timerDueAt = Number.POSITIVE_INFINITY
+  /** The end of the latest suspension of this process. The database's silence before then proves no outage. */
+  #resumedAt = Number.NEGATIVE_INFINITY
   #isPolling = false
   #isStopped = false
 
@@ -220,24 +225,26 @@ export class SlotWatcher implements SlotDirectory {
   #schedulePoll(withinMs = Number.POSITIVE_INFINITY): void {
     clearTimeout(this.#timer)
     if (this.#isStopped) return
-    const hasCalmed = this.#pace === 'urgent' && performance.now() - this.#paceSince > URGENT_MS_MAX
-    this.#timer = setTimeout(
-      () => void this.#poll(),
-      Math.min(withinMs, POLL_MS[hasCalmed ? 'normal' : this.#pace]),
-    )
+    const now = performance.now()
+    if (now - this.#timerDueAt >= SUSPENDED_MS) this.#resumedAt = now
+    const hasCalmed = this.#pace === 'urgent' && now - this.#paceSince > URGENT_MS_MAX
+    const ms = Math.min(withinMs, POLL_MS[hasCalmed ? 'normal' : this.#pace])
+    this.#timerDueAt = now + ms
+    this.#timer = setTimeout(() => void this.#poll(), ms)
   }
 
   async #poll(): Promise<void> {
-    if (this.#isPolling) return this.#schedulePoll(POLL_MS.urgent)
+    // The timer also runs during a query, so that it reveals a suspension.
+    this.#schedulePoll(POLL_MS.urgent)
+    if (this.#isPolling) return
     this.#isPolling = true
     const queriedAt = performance.now()
-    const listed = await this.#database.all().catch((error: CarillonError) => {
-      if (this.#contact.silentMs >= OUTAGE_MS) this.#outage = error
-      return undefined
-    })
+    const listed = await this.#database.all().catch((error: CarillonError) => error)
     this.#isPolling = false
-    this.#schedulePoll(listed === undefined ? POLL_MS.successor : undefined)
-    if (listed === undefined) this.#report()
-    else this.observe(listed, queriedAt)
+    this.#schedulePoll(listed instanceof Error ? POLL_MS.successor : undefined)
+    if (!(listed instanceof Error)) return this.observe(listed, queriedAt)
+    const silentMs = Math.min(this.#contact.silentMs, performance.now() - this.#resumedAt)
+    if (silentMs >= OUTAGE_MS) this.#outage = listed
+    this.#report()
   }
 }

@@ -117,6 +117,18 @@ test("a database restart is reported as an outage, and not as the holder's silen
   expect(sawVacancy()).toBe(true)
 })
 
+test('a failed query after a suspension of this process is no outage', async () => {
+  const { database, surveys } = await watching([A])
+  const now = performance.now.bind(performance)
+  const suspended = vi.spyOn(performance, 'now').mockImplementation(() => now() + 60_000)
+  database.isDown = true
+  await pass(3000)
+  expect(surveys.filter(({ outage }) => outage !== undefined)).toEqual([])
+  await pass(2000)
+  expect(surveys.at(-1)?.outage?.code).toBe('STORE_UNREACHABLE')
+  suspended.mockRestore()
+})
+
 test('a stalled holder counts as replaced until it acquires a slot again', async () => {
   const { watcher, database, surveys } = await watching([A])
   const [stale, queriedAt] = [await database.all(), performance.now()]
