@@ -149,7 +149,7 @@ function taskRows(view: StatusView, totals: QueueTotals | undefined): StatusRow[
   const counts = QUEUE_STATES.map(state => `${totals[state]} ${state}`).join(', ')
   return [
     ['tasks', totals.partial ? `${counts} (partial: see \`carillon queues\`)` : counts],
-    ['loaded', loaded],
+    ['loaded', `${tasks.inMemory} in memory`],
   ]
 }
 

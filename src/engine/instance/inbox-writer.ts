@@ -105,7 +105,7 @@ export class InboxWriter implements RelayInbox {
     if (!this.#host.isAlone() || this.#clock.monotonic() < this.#warnsFrom) return
     this.#warnsFrom = Number.POSITIVE_INFINITY
     this.#inbox.log(
-      'No node is running on this database. Scheduled tasks are stored, and wait until a node starts. That node needs a Carillon version that supports createClient({ store }).',
+      'No node is running on this database. Scheduled tasks are stored, and wait until a node starts.',
     )
   }
 }

@@ -163,7 +163,8 @@ export class SqlMirror implements Mirror {
   /** Waits for the journal, so that the tables show no change that a crash of this process would undo. */
   #committed(): Promise<void> {
     return new Promise((resolve, reject) => {
-      this.#context.store.afterSync(error => (error === undefined ? resolve() : reject(error)))
+      // The error itself has advice for the caller of a change, and its cause describes the store's failure.
+      this.#context.store.afterSync(error => (error === undefined ? resolve() : reject(error.cause ?? error)))
       this.#context.requestTurnEnd()
     })
   }

@@ -70,6 +70,8 @@ export interface OutboxRelay {
 /** Errors that a retry cannot fix. */
 const PERMANENT_ERROR_CODES = new Set(['INVALID', 'CONFLICT', 'UNSUPPORTED'])
 const BACKOFF_MS_MAX = 5000
+/** An application may close its node before its relay. That is logged only if the relay keeps running. */
+const FAILURES_IN_SHUTDOWN_MAX = 6
 /** The relay polls for this long after the last row, so that a busy application sends no notifications. */
 const IDLE_AFTER_MS = 500
 
@@ -197,9 +199,12 @@ class Relay implements OutboxRelay {
       this.#consecutiveFailures++
       this.#listener?.closeIfPoolEnded()
       const why = error instanceof Error ? error.message : String(error)
-      if (!this.#isClosed && !this.#loggedErrors.has(why))
+      const isNodeClosed = (error as { code?: unknown } | undefined)?.code === 'CLOSED'
+      const mayBeShutdown = isNodeClosed && this.#consecutiveFailures <= FAILURES_IN_SHUTDOWN_MAX
+      if (!this.#isClosed && !mayBeShutdown && !this.#loggedErrors.has(why)) {
         this.#options.log(`The outbox relay failed and will retry: ${printable(why)}`)
-      this.#loggedErrors.add(why)
+        this.#loggedErrors.add(why)
+      }
     }
     if (this.#isClosed) return
     if (this.#consecutiveFailures === 0 && monotonicNow() - this.#activeAt >= IDLE_AFTER_MS)

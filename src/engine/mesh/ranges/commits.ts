@@ -218,6 +218,6 @@ export class Commits implements CommitLog {
 function notDurableError(copies: number): CarillonError {
   return new CarillonError(
     'NOT_DURABLE',
-    `The write was not confirmed in time (stored copies: ${copies}), so the change may be lost. Retry with the same key, or with the same id within 15 minutes.`,
+    `The write was not confirmed in time${copies > 0 ? ` (stored copies: ${copies})` : ''}, so the change may be lost. Retry with the same key, or with the same id within 15 minutes.`,
   )
 }
