@@ -1,5 +1,7 @@
 /** The invariant checkers of the instance simulation. docs/internals/simulator.md lists their rules. */
 
+import { LEASE_OPTIONS } from '../../src/adapters/stores/databases/slot-search.ts'
+import { LEASE_MS } from '../../src/adapters/stores/databases/slots.ts'
 import type { Guarantee } from '../../src/model/task/policy.ts'
 import type { RunView } from '../../src/model/task/views.ts'
 import type { InstancesHistory, Invocation, ObservedSchedule, ObservedTask, Period } from './history.ts'
@@ -13,6 +15,7 @@ const POISON_CRASHES_MAX = 3
 const DELAY_MS_MAX = 8000
 /** An outcome from this long before a fault may not be stored yet. */
 const UNSTORED_MS = 1000
+const RUN_IN_TRANSIT_MS = 100
 
 /** `runs` is the task's history after all faults have ended. */
 export function checkTask(history: InstancesHistory, task: ObservedTask, runs: readonly RunView[]): void {
@@ -46,6 +49,19 @@ export function checkTask(history: InstancesHistory, task: ObservedTask, runs: r
   const mayMissEvent = task.durationMs < UNSTORED_MS || history.shutdowns.some(each => overlap(each, life))
   if (notified.length > 1 || (notified.length === 0 && !mayMissEvent))
     fail('events', `was reported to ${notified.length} nodes`)
+}
+
+/** No run starts once the schedulers can know of an outage. A silent database shows only when the lease expires. */
+export function checkOutage(history: InstancesHistory, outage: Period, isSilent: boolean): void {
+  const knownAt = outage.from + (isSilent ? LEASE_MS : LEASE_OPTIONS.renewMs) + RUN_IN_TRANSIT_MS
+  // A workflow that is already running may begin its step.
+  const starts = [
+    ...history.tasks.flatMap(({ handler, invocations }) => (handler === 'workflow' ? [] : invocations)),
+    ...history.schedules.flatMap(({ invocations }) => [...invocations.values()].flat()),
+  ]
+  const late = starts.filter(({ from }) => from > knownAt && from < outage.until)
+  if (late.length > 0)
+    history.fail('leases', `runs started during an outage: ${late.map(describe).join(', ')}`)
 }
 
 /** Returns the occurrences up to `until`, in epoch ms. */

@@ -2,7 +2,7 @@
 
 import type { LocalNode } from '../../src/api/local-node.ts'
 import { pickOf } from '../seeded-random.ts'
-import { FATAL_HANDLER } from './checkers.ts'
+import { checkOutage, FATAL_HANDLER } from './checkers.ts'
 import type { Interruption } from './database-server.ts'
 import type { Fleet } from './fleet.ts'
 import type { InstancesPorts } from './history.ts'
@@ -188,7 +188,9 @@ export class Operator {
     trace.note(`the database is down (${how})`)
     for (const connection of server.connections) connection.interrupt(how)
     if (how === 'refused') server.crash(lagMs)
+    const from = history.now
     await this.#pause(how === 'silent' ? [10_000, 25_000] : [200, 3000, 25_000])
+    checkOutage(history, { from, until: history.now }, how === 'silent')
     if (how === 'refused') server.startedAt = history.now
     await Promise.all(server.connections.map(each => this.#pause([0, 300, 1500]).then(() => each.restore())))
   }

@@ -10,6 +10,7 @@ import type { Inbox } from '../ports/inbox.ts'
 import type { Network } from '../ports/network.ts'
 import type { Random } from '../ports/random.ts'
 import type { Store } from '../ports/store.ts'
+import type { StoreLease } from '../ports/store-lease.ts'
 import { DEFAULT_MEMBERSHIP_OPTIONS } from '../protocols/membership/options.ts'
 import { REPLICATION_DEFAULTS } from '../protocols/replication/options.ts'
 import type { DispatcherOptions } from './dispatch/dispatcher.ts'
@@ -182,6 +183,8 @@ export interface EnginePorts {
   readonly log?: ((line: string) => void) | undefined
   /** Set if the store is in a database. */
   readonly inbox?: Inbox | undefined
+  /** Set if the store is in a database. */
+  readonly lease?: StoreLease | undefined
   /** Set if the database has SQL views. The mirror is injected so that other nodes never load its code. */
   readonly startMirror?: ((context: EngineContext) => Mirror) | undefined
   /** The engine starts and stops the network. Without a network, the node is standalone. */

@@ -109,8 +109,11 @@ export class Engine {
 
   // --- Starting and stopping
 
-  /** Replays the store, joins the mesh, and starts the timers. */
-  async start(): Promise<void> {
+  /**
+   * Replays the store, joins the mesh, and loads the tasks that are due soon. The engine can answer calls during that last
+   * step, whose duration grows with the backlog. `onServing` is called when the step begins.
+   */
+  async start(onServing?: () => void): Promise<void> {
     const { store, space } = this.storage
     const { recordCache, recovery, dispatcher, clockRewind } = this.execution
     const from = this.clock.monotonic()
@@ -128,7 +131,12 @@ export class Engine {
     if (this.state === 'stopped') return this.stopped
     this.state = 'running'
     await space.check()
-    await recordCache.start()
+    const loading = recordCache.start()
+    onServing?.()
+    await loading
+    // The engine has failed or begun to stop in the meantime.
+    if (!recordCache.hasStarted || this.shutdown.hasBegun) return this.stopped
+    dispatcher.reconciler.startDeadlines()
     this.requests.services.queueCounter.sampleRates()
     clockRewind.check()
     this.execution.calendars.start()
@@ -311,6 +319,11 @@ export class Engine {
   }
 
   // --- Health
+
+  /** True until the tasks that were due at startup are loaded. */
+  get isLoading(): boolean {
+    return !this.execution.recordCache.hasStarted
+  }
 
   /** True if the node is shutting down or leaving its mesh. */
   get isLeaving(): boolean {

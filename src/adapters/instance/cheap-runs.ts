@@ -6,7 +6,7 @@
 /** Runs are always spread within this allowance. */
 const SPREAD_BURST = 500
 const SPREAD_PER_MS = 10 / 1000
-/** The application thread's CPU time per run, including its other work, beyond which spreading pays. */
+/** The application's CPU time per run, including its other work, beyond which spreading pays. */
 const CPU_MS_PER_RUN_MAX = 1.5
 const SAMPLE_MS = 250
 /** How long runs are spread after an expensive sample. */

@@ -17,12 +17,12 @@ import {
 } from '../stores/databases/database-store.ts'
 import type { DatabaseSlots } from '../stores/databases/slots.ts'
 import { type OpenDatabase, openMeshDatabase } from '../stores/open-store.ts'
+import { cpuMsOutsideThisThread } from '../system/cpu-time.ts'
 import type { SystemClock } from '../system/system-clock.ts'
 import { type OpenedEngine, openEngine, startWithStoreTimeout } from '../threads/open-engine.ts'
 import { log, warn } from '../threads/parent-thread.ts'
 import type { EngineThreadData } from '../threads/thread-data.ts'
 import { IncidentStore } from '../watchdog/incident-store.ts'
-import { mainThreadUsage } from '../watchdog/main-thread.ts'
 import { CheapRuns } from './cheap-runs.ts'
 import { waitForAdmission } from './slot-admission.ts'
 import type { SlotWatcher, Vacancy } from './slot-watcher.ts'
@@ -80,7 +80,7 @@ export async function startScheduler(
     })
     const { engine, network } = opened
     engine.execution.dispatcher.reconciler.expectsHosted = vacancy !== 'any' && vacancy.held === undefined
-    await startWithStoreTimeout(engine, data)
+    await startWithStoreTimeout(engine, data, { until: 'serving' })
     if (network !== undefined) port?.bound(network)
     const { lack } = engine.status
     if (lack !== undefined) warn(dataLossText(lack))
@@ -133,10 +133,7 @@ async function supervise(
 ): Promise<Omit<RunningScheduler, 'address' | 'slot'>> {
   const { data, clock, databaseSlots } = host
   const { shared, copiedAt } = open
-  const cheapRuns = new CheapRuns(
-    () => clock.monotonic(),
-    () => mainThreadUsage().cpuMs,
-  )
+  const cheapRuns = new CheapRuns(() => clock.monotonic(), cpuMsOutsideThisThread)
   engine.execution.dispatcher.workers.shouldKeep = () => cheapRuns.shouldKeep()
   const incidents = new IncidentStore(engine)
   await incidents.open()

@@ -5,6 +5,7 @@ import { missingKeysError, readStoreIds } from '../../engine/store/meta.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { InboxTable } from '../../ports/inbox.ts'
 import type { Store } from '../../ports/store.ts'
+import type { StoreLease } from '../../ports/store-lease.ts'
 import { memoryBudget } from '../system/memory-budget.ts'
 import { log, warn } from '../threads/parent-thread.ts'
 import { requestPassword } from '../threads/store-password.ts'
@@ -27,6 +28,8 @@ export interface OpenStore {
   readonly shared?: SharedDatabase
   /** Set for a database. */
   readonly inbox?: InboxTable | undefined
+  /** Set for a database. */
+  readonly lease?: StoreLease | undefined
   /** Set for PostgreSQL. */
   readonly sql?: SlotSqlViews | undefined
   close(): Promise<void>
@@ -115,7 +118,8 @@ async function openDatabase(
     { password, sql },
   )
   await store.open()
-  return { store, inbox: store.inbox, sql: store.sql, copiedAt: store.copiedAt, close: () => store.close() }
+  const { inbox, lease, copiedAt } = store
+  return { store, inbox, lease, sql: store.sql, copiedAt, close: () => store.close() }
 }
 
 /** Opens an instance's slot. The store must not be open yet. */
@@ -133,6 +137,7 @@ function asMeshDatabase(database: DatabaseStore): OpenDatabase {
     store,
     shared: database.shared,
     inbox: database.inbox,
+    lease: database.lease,
     sql: database.sql,
     copiedAt: database.copiedAt,
     openBeside: async deadSlot => {

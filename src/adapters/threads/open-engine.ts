@@ -80,6 +80,7 @@ export async function openEngine(
       random: new SystemRandom(),
       store: open.store,
       inbox: open.inbox && { table: open.inbox, log },
+      lease: open.lease,
       log,
       startMirror,
       network: network?.network,
@@ -100,13 +101,14 @@ export async function openEngine(
 
 /**
  * Starts the engine, but rejects if its database stays unavailable. The engine itself would wait forever without
- * reporting the error.
+ * reporting the error. With `until: 'serving'`, this resolves while the engine is still loading its tasks.
  */
 export async function startWithStoreTimeout(
   engine: Engine,
   { store }: Pick<EngineThreadData, 'store'>,
+  { until }: { readonly until: 'serving' | 'loaded' } = { until: 'loaded' },
 ): Promise<void> {
-  const { promise: timedOut, reject } = Promise.withResolvers<never>()
+  const { promise, resolve, reject } = Promise.withResolvers<void>()
   let healthyAt = performance.now()
   const checkTimer = setInterval(() => {
     const why = engine.storeWriteError
@@ -114,7 +116,9 @@ export async function startWithStoreTimeout(
     else if (performance.now() - healthyAt >= STORE_WAIT_MS) reject(why)
   }, STORE_CHECK_INTERVAL_MS)
   try {
-    await Promise.race([engine.start(), timedOut])
+    const started = engine.start(until === 'serving' ? resolve : undefined)
+    await Promise.race([started, promise])
+    started.catch((error: unknown) => engine.failed(error))
   } finally {
     clearInterval(checkTimer)
   }

@@ -1,27 +1,13 @@
 /** Observes and interrupts the main thread from another thread. */
 
-import { readFileSync } from 'node:fs'
+import { processCpuMs, readTaskStat, type TaskStat } from '../system/cpu-time.ts'
 import { INTERRUPT_SCRIPT } from './messages.ts'
 
-export interface ThreadUsage {
-  readonly cpuMs: number
-  /** True if the thread waits in a system call. A thread that waits for a CPU is not sleeping. */
-  readonly isSleeping: boolean
-}
-
-/** Linux reports CPU time in hundredths of a second. */
-const CPU_TICK_MS = 10
+export type ThreadUsage = Pick<TaskStat, 'cpuMs' | 'isSleeping'>
 
 /** Without /proc, returns the CPU time of the whole process. */
 export function mainThreadUsage(): ThreadUsage {
-  try {
-    const stat = readFileSync(`/proc/self/task/${process.pid}/stat`, 'utf8')
-    const { 0: state, 11: user, 12: system } = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-    return { cpuMs: (Number(user) + Number(system)) * CPU_TICK_MS, isSleeping: state === 'S' }
-  } catch {
-    const { user, system } = process.cpuUsage()
-    return { cpuMs: (user + system) / 1000, isSleeping: false }
-  }
+  return readTaskStat(`self/task/${process.pid}`) ?? { cpuMs: processCpuMs(), isSleeping: false }
 }
 
 /**

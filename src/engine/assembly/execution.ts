@@ -306,8 +306,16 @@ export class Execution implements LifecycleHost {
     })
   }
 
-  #createDispatcher({ clock, store, failed }: EngineContext): Dispatcher<LiveRun | ForwardedRun> {
+  #createDispatcher({
+    clock,
+    store,
+    failed,
+    requestTurnEnd,
+  }: EngineContext): Dispatcher<LiveRun | ForwardedRun> {
     const { lifecycle, recovery, forwardedRuns, limits } = this
+    const { storage, ports } = this.#engine
+    const { lease } = ports
+    if (lease !== undefined) lease.onCurrentAgain = requestTurnEnd
     return new Dispatcher<LiveRun | ForwardedRun>({ clock }, this.#engine.options.dispatcher, {
       own: lifecycle.attempts,
       forwarded: forwardedRuns,
@@ -316,6 +324,7 @@ export class Execution implements LifecycleHost {
       gates: [lifecycle.startRules, recovery, lifecycle.claimGate],
       forwardedGates: [new OwnerCheck(clock)],
       limits,
+      mayStart: lease && (() => storage.isLeasedAndReachable),
       weigh: this.#weigh,
       recoveryHost: {
         nameOf: (run: LiveRun) => this.takeover.attemptNameOf(run),

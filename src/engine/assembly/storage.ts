@@ -43,6 +43,15 @@ export class Storage {
     })
   }
 
+  /**
+   * Runs start only while this is true. Otherwise, another node may have cancelled or started them, and their handlers may
+   * need the same database.
+   */
+  get isLeasedAndReachable(): boolean {
+    const isLeased = this.#engine.ports.lease?.isCurrent !== false
+    return isLeased && this.store.writesBlockedBy?.code !== 'STORE_UNREACHABLE'
+  }
+
   /** Removes expired history and checks the disk space, at most once per `housekeepingMs`. */
   housekeep(now: number): void {
     if (now >= this.#housekeepingAt && now - this.#housekeepingAt < this.#engine.options.housekeepingMs)
@@ -67,7 +76,10 @@ function storeHost(engine: StorageHost, space: DiskSpaceMonitor): TaskStoreHost<
   return {
     node: engine.ports.network?.self,
     makeRun: (record, instant, manual) => new LiveRun(record, instant, manual),
-    full: why => space.setWriteError(why),
+    full: why => {
+      space.setWriteError(why)
+      engine.turns.requestTurnEnd()
+    },
     failed: error => engine.failed(error),
     requestTurnEnd: engine.turns.requestTurnEnd,
 

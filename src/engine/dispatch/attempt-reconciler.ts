@@ -76,6 +76,7 @@ export class AttemptReconciler<R extends DueRun> {
   readonly #reportedAttempts = new Map<string, ReportedAttempt<R>>()
   #queryCount = 0
   #hasPendingQueries = false
+  #isStarting = false
   #hasEnded = false
   #storedRegistrationsJson = '[]'
   /** When a client last had attempts waiting to be resumed, in monotonic ms. */
@@ -91,9 +92,13 @@ export class AttemptReconciler<R extends DueRun> {
     return this.#clients.size + this.#reportedAttempts.size === 0
   }
 
-  /** Waits for the clients that were registered with the previous engine. */
+  /**
+   * Waits for the clients that were registered with the previous engine. Neither that wait nor a report expires before
+   * `startDeadlines`, because the engine cannot resume an attempt until it has loaded the task.
+   */
   expect(registrations: readonly StoredRegistration[]): void {
-    const until = this.#parts.clock.monotonic() + RECONNECT_TIMEOUT_MS
+    const until = Number.POSITIVE_INFINITY
+    this.#isStarting = true
     this.#storedRegistrationsJson = JSON.stringify(registrations)
     for (const stored of registrations) {
       if (stored.isHosted === true && stored.node === undefined && !this.expectsHosted) continue
@@ -105,7 +110,14 @@ export class AttemptReconciler<R extends DueRun> {
         until,
       })
     }
-    if (registrations.length > 0) this.#scheduleExpiry()
+  }
+
+  /** Call this when the engine has started. */
+  startDeadlines(): void {
+    this.#isStarting = false
+    const until = this.#parts.clock.monotonic() + RECONNECT_TIMEOUT_MS
+    for (const tracked of this.#clients.values()) tracked.until = Math.min(tracked.until, until)
+    if (!this.isEmpty || this.#storedRegistrationsJson !== '[]') this.#scheduleExpiry()
   }
 
   /** The processes of the previous engine's clients that have not reconnected. */
@@ -308,6 +320,7 @@ export class AttemptReconciler<R extends DueRun> {
 
   /** Schedules the reports to expire, because workers abandon attempts that no engine reclaims. */
   #scheduleExpiry(): void {
+    if (this.#isStarting) return
     this.#expiryTimer?.cancel()
     this.#expiryTimer = this.#parts.clock.setTimer(DETACHED_RETENTION_MS, () => {
       this.#reportedAttempts.clear()

@@ -61,6 +61,8 @@ interface DispatcherParts<R extends DueRun> {
   readonly forwardedGates: ReadonlyArray<RunGate<R>>
   /** The rate and concurrency limits of handlers. A throttled run stays in the queue. */
   readonly limits?: DispatchLimits | undefined
+  /** While this returns false, the queued runs wait. */
+  readonly mayStart?: (() => boolean) | undefined
   readonly weigh?: PayloadWeigher | undefined
   /** Callbacks for attempts that outlive their engine or their connection. */
   readonly recoveryHost?: RecoveryHost<R> | undefined
@@ -299,7 +301,8 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.reconciler.flush()
     const mayServe =
       !this.#isFrozen || this.ownWaiting(RESERVED_HANDLERS.bulk) + this.waiting(RESERVED_HANDLERS.bulk) > 0
-    if (!this.#paused && mayServe) this.#queues.serve(this.#dispatchFrom)
+    if (!this.#paused && mayServe && this.#parts.mayStart?.() !== false)
+      this.#queues.serve(this.#dispatchFrom)
     this.#costs.flush()
   }
 

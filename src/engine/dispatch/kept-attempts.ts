@@ -81,6 +81,8 @@ export type AskOwner = (request: CallRequest<'owned' | 'end'>, then: (response: 
 export class KeptAttempts<A extends KeptAttempt> {
   /** This object's fraction of the process's bytes for retained outcomes. */
   retentionShare = 1
+  /** When an engine was last known to be loading its tasks, in monotonic ms. It resumes the attempts afterwards. */
+  engineLoadingAt = Number.NEGATIVE_INFINITY
   readonly #clock: Pick<Clock, 'monotonic'>
   readonly #abandon: (attempt: A, reason: AbortReason) => void
   readonly #detached = new Set<A>()
@@ -163,6 +165,7 @@ export class KeptAttempts<A extends KeptAttempt> {
    */
   expire(connectedSince = Number.NEGATIVE_INFINITY): void {
     const before = this.#clock.monotonic() - DETACHED_RETENTION_MS
+    if (this.engineLoadingAt > before) return
     const mayExpireOutcomes = connectedSince <= before
     for (const attempt of this.#detached)
       if (attempt.since <= before && (mayExpireOutcomes || attempt.outcome === undefined))

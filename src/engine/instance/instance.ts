@@ -236,6 +236,7 @@ export class Instance {
       successor: this.#successor,
       gateway: this.#appRelay.gateway,
       standbyCount: this.#roster.standbyCount,
+      isLoading: engine?.isLoading,
       notReadyReason: this.#isServing ? engine?.notReadyReason : undefined,
       hasReplicas: membership?.isAdmitted === true && membership.view.isKeptOnce !== true,
     }
@@ -298,6 +299,7 @@ export class Instance {
       this.#isStarting &&
       this.#appRelay.gateway !== undefined &&
       !isLaunching &&
+      this.engine?.isLoading !== true &&
       (this.#isServing || !this.#survey.hasVacancy)
     ) {
       this.#isStarting = false
@@ -355,7 +357,8 @@ export class Instance {
     this.#workerWatch.check(engine, this.#survey.isSteady)
     engine.events.subscribe({
       read: ({ type }) => {
-        if (type === 'view' || type === 'stopped') this.#ports.clock.defer(() => this.#update())
+        if (type === 'view' || type === 'started' || type === 'stopped')
+          this.#ports.clock.defer(() => this.#update())
         else if (type === 'drained' && this.#drain.isRequested) this.emit({ type })
         else if (type === 'drained') void engine.stop(0)
       },
@@ -378,6 +381,7 @@ export class Instance {
       open: () => this.#openGateway(kind),
       processIdentity: () => this.#ports.probe.self,
       isHandingOver: node => this.peers.isHandingOver(node),
+      isEngineLoading: () => [this.engine, ...this.peers.states.values()].some(each => each?.isLoading),
       greet: session => session.ping(undefined),
       failed: node => this.peers.sessionFailed(node),
       hasOther: node => this.#hasBetterGateway(node),

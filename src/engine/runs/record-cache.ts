@@ -73,6 +73,7 @@ export class RecordCache {
   readonly #overdueMs: number
   /** True once the records that were due at startup are loaded. */
   hasStarted = false
+  #isStopped = false
 
   constructor(options: RecordCacheOptions, parts: RecordCacheParts) {
     this.#parts = parts
@@ -160,6 +161,7 @@ export class RecordCache {
     this.#parts.recordTimers.start()
     for (const record of [...this.#parts.store.records()]) this.#parts.lifecycle.adopt(record)
     await this.#dueLoader.advance(this.#parts.clock.now())
+    if (this.#isStopped) return
     await this.#horizon.start(this.#parts.store.identity.meta.ranges)
     this.hasStarted = true
     this.backlog.start()
@@ -167,6 +169,7 @@ export class RecordCache {
   }
 
   async stop(): Promise<void> {
+    this.#isStopped = true
     this.orderedTasks.stop()
     await Promise.all(
       [this.#dueLoader, this.#horizon, this.backlog, this.#startDeadlines, this.#lists].map(part =>

@@ -31,6 +31,8 @@ export interface InstanceState {
   readonly gateway?: string | undefined
   /** The number of standbys that a scheduler's successor can expect. */
   readonly standbyCount?: number | undefined
+  /** True while the scheduler's engine loads its tasks. */
+  readonly isLoading?: boolean | undefined
   /** Why the scheduler is not ready. */
   readonly notReadyReason?: string | undefined
   /** True if the scheduler's mesh has replicas. Every node must then store tasks. */
@@ -50,6 +52,7 @@ const STATE: Shape<InstanceState> = object({
   successor: optional(string),
   gateway: optional(string),
   standbyCount: optional(number),
+  isLoading: optional(boolean),
   notReadyReason: optional(string),
   hasReplicas: optional(boolean),
 })

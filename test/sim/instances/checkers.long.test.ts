@@ -14,11 +14,13 @@ import { patchMutant } from '../../../sim/mutants/patched.ts'
 import { DatabaseContact } from '../../../src/adapters/stores/databases/database-contact.ts'
 import { RecentWrites } from '../../../src/adapters/stores/databases/recent-writes.ts'
 import { BaseClient } from '../../../src/api/base-client.ts'
+import { Storage } from '../../../src/engine/assembly/storage.ts'
 import { AttemptReconciler } from '../../../src/engine/dispatch/attempt-reconciler.ts'
 import { Engine } from '../../../src/engine/engine.ts'
 import { HeldPermits } from '../../../src/engine/mesh/client/held-permits.ts'
 import { Backlog } from '../../../src/engine/runs/backlog.ts'
 import { Lane } from '../../../src/engine/runs/backlog-lanes.ts'
+import { DueLoader } from '../../../src/engine/timers/due-loader.ts'
 import { CarillonError } from '../../../src/errors.ts'
 
 const planOf = (operations: readonly Operation[], more?: Partial<InstancesPlan>): InstancesPlan => ({
@@ -42,6 +44,29 @@ test.each([
   planOf(['poison'], { seesSessions: false, nodes: 2 }),
 ])('$schedulers schedulers keep the invariants during $operations', async plan => {
   expect((await runInstances({ seed: 1 }, plan)).faults).toEqual([])
+})
+
+/** Makes the first scan of every engine but the first take `ms`, as a large backlog does. */
+function slowStartupScan(ms: number): Mutant {
+  const scans = new Map<object, 'waiting' | 'over'>()
+  return patchMutant('slow scan', '', DueLoader.prototype, 'advance', advance => {
+    return function (this: object, now: number) {
+      if (scans.size === 0) scans.set(this, 'over')
+      if (scans.has(this)) return scans.get(this) === 'over' ? advance.call(this, now) : undefined
+      scans.set(this, 'waiting')
+      return new Promise(resolve => setTimeout(resolve, ms)).then(() => {
+        scans.set(this, 'over')
+        return advance.call(this, now)
+      })
+    }
+  })
+}
+
+test.each([1, 2])('a successor that loads its tasks for 25 s repeats no attempt (seed %i)', async seed => {
+  const mutant = slowStartupScan(25_000)
+  const { failures } = await runInstances({ seed, mutant }, planOf(['replace-scheduler']))
+  // The runs that are due, and the calls about strict tasks, still wait for the scan.
+  expect(failures.filter(({ kind }) => kind === 'safety')).toEqual([])
 })
 
 test('the runs of a killed standby restart within two seconds, and the seed is repeatable', async () => {
@@ -119,6 +144,13 @@ const MUTANTS: ReadonlyArray<[checker: string, bug: string, Mutant, Operation, P
     'an outage that counts as silence',
     returning(DatabaseContact.prototype, 'isSteady', true),
     'silence',
+  ],
+  [
+    'leases',
+    'runs that start without a lease',
+    returning(Storage.prototype, 'isLeasedAndReachable', true),
+    'silence',
+    { hasSchedules: true, nodes: 1 },
   ],
   ['events', 'events that reach every node', eventsForAll, 'drain'],
   ['survival', 'a node that ends with its engine', permanentFailure, 'fail-engine'],

@@ -12,6 +12,7 @@ import { CarillonError, isTransientStoreError } from '../../../errors.ts'
 import type { InboxTable } from '../../../ports/inbox.ts'
 import type { EraseSqlRows, SqlTables } from '../../../ports/sql-tables.ts'
 import type { CursorOptions, KeyRange, Space, Store, StoreCursor, StoreOp } from '../../../ports/store.ts'
+import type { StoreLease } from '../../../ports/store-lease.ts'
 import { retryOnLostConnection, SharedServer } from './database-server.ts'
 import { KeyFilter } from './key-filter.ts'
 import { type Lease, LeasedWrites } from './lease.ts'
@@ -147,6 +148,10 @@ export class DatabaseStore implements Store {
   get shared(): SharedDatabase {
     const { database, lease } = this.#requireOpen()
     return new SharedDatabase(database.slots, lease)
+  }
+
+  get lease(): StoreLease {
+    return this.#requireOpen().lease
   }
 
   get inbox(): InboxTable {

@@ -1,7 +1,7 @@
 /**
  * Holds a database slot through a lease that is renewed at least once a second.
  *
- * An expired lease never loses data. Its holder continues until another node takes the slot, and then stops. After a
+ * An expired lease never loses data. Its holder starts no runs, and stops if another node takes the slot. After a
  * lost connection, the holder raises its own epoch before writing again, because a statement from the old connection
  * may still be in flight.
  *
@@ -10,11 +10,12 @@
  */
 
 import { CarillonError, isCarillonError, isTransientStoreError } from '../../../errors.ts'
+import type { StoreLease } from '../../../ports/store-lease.ts'
 import { hasProcessExited, holderText, type SlotHolder, thisProcess } from '../../system/process-identity.ts'
 import { DatabaseContact } from './database-contact.ts'
 import { DatabaseTimeoutError } from './database-server.ts'
 import type { RecentWrites, SequencedWrite, Statement } from './recent-writes.ts'
-import type { DatabaseSlots, KnownSlot } from './slots.ts'
+import { type DatabaseSlots, type KnownSlot, LEASE_MS } from './slots.ts'
 
 /**
  * After a lost connection, a renewal is tried immediately and then at this interval for a short time. Other nodes take
@@ -26,8 +27,11 @@ const RECONNECT_DURATION_MS = 1000
 /** Receives a slot listing that is at least as recent as `queriedAt` (monotonic milliseconds). */
 export type SlotsWatcher = (slots: readonly KnownSlot[], queriedAt: number) => void
 
-export class Lease {
+export class Lease implements StoreLease {
   readonly slot: number
+  onCurrentAgain = (): void => undefined
+  /** In monotonic ms. */
+  #currentUntil = performance.now() + LEASE_MS
   readonly #databaseSlots: DatabaseSlots
   /** A unique ID for this holder. */
   readonly token: string
@@ -64,18 +68,40 @@ export class Lease {
     this.token = token
     this.#epoch = epoch
     this.#unwatchConnection = databaseSlots.watchConnection?.(() => this.#onConnectionLost())
-    this.#renewal = new LeaseRenewal(renewMs, async () => {
-      const queriedAt = performance.now()
-      const renewal = await databaseSlots.renew(slot, token, this.watchers.size > 0)
+    this.#renewal = new LeaseRenewal(renewMs, () => this.#renew())
+  }
+
+  get isCurrent(): boolean {
+    return performance.now() < this.#currentUntil && this.#lostError === undefined
+  }
+
+  async #renew(): Promise<void> {
+    const queriedAt = performance.now()
+    try {
+      const renewal = await this.#databaseSlots.renew(this.slot, this.token, this.watchers.size > 0)
       if (renewal === undefined && !(await this.#reacquire())) await this.markLost()
       this.contact.responded()
+      this.#extendFrom(queriedAt)
       // Do not await the callback, because restoring lost writes can take longer than the lease.
       void this.renewed(renewal?.mark)
       if (renewal?.slots !== undefined) for (const watcher of this.watchers) watcher(renewal.slots, queriedAt)
-    })
+    } catch (error) {
+      // No other node can take a slot of a full database, and only finished runs free its space.
+      if (isCarillonError(error, 'STORE_FULL')) this.#extendFrom(queriedAt)
+      else this.#currentUntil = Number.NEGATIVE_INFINITY
+      throw error
+    }
+  }
+
+  /** The server's lease began no earlier than the request for it. */
+  #extendFrom(queriedAt: number): void {
+    const wasCurrent = this.isCurrent
+    this.#currentUntil = queriedAt + LEASE_MS
+    if (!wasCurrent && this.isCurrent) this.onCurrentAgain()
   }
 
   #onConnectionLost(): void {
+    this.#currentUntil = Number.NEGATIVE_INFINITY
     if (this.contact.connectionLost()) this.#renewal.hurry()
   }
 

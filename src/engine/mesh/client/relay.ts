@@ -75,6 +75,8 @@ export interface RelayHost {
   hasOther(node: string): boolean
   /** Whether the gateway is stopping for a successor. It then does not wait to store the outcomes that it receives. */
   isHandingOver?(node: string): boolean
+  /** Whether an engine has started, but has not loaded its tasks yet. */
+  isEngineLoading?(): boolean
   /** Returns the error for calls that have waited too long for a gateway. */
   unavailableError(waitedMs: number): CarillonError
   /** Returns an error while it is known that no call can reach a gateway. */
@@ -317,6 +319,7 @@ export class Relay {
     // During an outage, a sent outcome only waits in the network's queue.
     if (this.#host.outage?.() !== undefined) this.#outageSeenAt = now
     const { kept } = this.#runs
+    if (this.#host.isEngineLoading?.() === true) kept.engineLoadingAt = now
     kept.expire(Math.max(session?.openedAt ?? now, this.#outageSeenAt))
     kept.retentionShare = 1 / (this.#host.relayCount?.() ?? 1)
     if (session !== undefined)
