@@ -131,15 +131,16 @@ export class Engine {
     if (this.state === 'stopped') return this.stopped
     this.state = 'running'
     await space.check()
+    this.execution.calendars.start()
     const loading = recordCache.start()
     onServing?.()
     await loading
     // The engine has failed or begun to stop in the meantime.
     if (!recordCache.hasStarted || this.shutdown.hasBegun) return this.stopped
     dispatcher.reconciler.startDeadlines()
+    recovery.possibleStarts.startupEnded()
     this.requests.services.queueCounter.sampleRates()
     clockRewind.check()
-    this.execution.calendars.start()
     void this.requests.inbox?.read()
     this.mirror = this.ports.startMirror?.(this.#context)
     const startMs = this.clock.monotonic() - from

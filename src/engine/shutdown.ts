@@ -144,7 +144,10 @@ export class Shutdown {
     await mesh?.ranges.handOver(HANDOVER_TIMEOUT_MS)
     execution.recordTimers.stop()
     const { detached } = execution.forwardedRuns
-    await this.#waitUntil(() => this.#awaitedAttempts(from) + detached.size === 0 && isAnswered(), until)
+    // Outcomes are held until the markers are loaded.
+    const isDone = (): boolean =>
+      this.#awaitedAttempts(from) + detached.size === 0 && isAnswered() && execution.recordCache.hasMarkers
+    await this.#waitUntil(isDone, until)
     if (!hasSuccessor) await this.#serveLastCalls(until)
     // The engine may have failed during the waits.
     if (this.#engine.state === 'leaving') this.#engine.state = 'closing'

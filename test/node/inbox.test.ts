@@ -295,6 +295,14 @@ test('counts are partial while the inbox has tasks, and exact afterwards', async
   expect(await bed.done(bed.node.queues())).toMatchObject([{ scheduled: 2, partial: false }])
 })
 
+test('counts are partial if the inbox cannot be read', async () => {
+  const { bed, table } = setUp()
+  await bed.start()
+  await bed.clock.advanceBy(1000)
+  table.page = unreachable
+  expect((await bed.done(bed.node.queues())).partial).toBe(true)
+})
+
 test('a bulk operation includes the tasks in the inbox', async () => {
   const { bed, leave } = setUp()
   await bed.start()

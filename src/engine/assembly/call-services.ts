@@ -89,9 +89,10 @@ export function createCallServices(options: CallsOptions, parts: CallsParts): Ca
     forecaster: new Forecaster({ ...parts, durations, explainer, exceptions, startRules }),
     costQueries: new CostQueries(),
     taskSearches: new TaskSearches(parts, queries),
+    inbox: parts.inbox,
     scanTasks: async request => {
-      // The first page fixes the operation's cutoff, which must follow the creation of every acknowledged task.
-      if (parts.inbox !== undefined && request.after === undefined) await parts.inbox.waitToScan()
+      // In a mesh, the node that received the call has already waited.
+      if (parts.inbox !== undefined && request.ranges === undefined) await parts.inbox.waitToScan(request)
       return new BulkScan({ ...parts, queries }, request).read()
     },
     searchRuns: request => searchRuns(parts, history, request),

@@ -47,7 +47,7 @@ import type { EngineBase } from './base.ts'
 
 interface ExecutionHost extends EngineBase {
   readonly state: string
-  readonly storage: { housekeep(now: number): void }
+  readonly storage: { housekeep(now: number): void; readonly isLeasedAndReachable: boolean }
   /**
    * The request-handling components. They are created after `Execution`, so do not use them before the engine starts.
    */

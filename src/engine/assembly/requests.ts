@@ -1,6 +1,6 @@
 /** Step 3 of the engine's assembly: the parts that answer API calls and publish events, and the parts that make calls themselves. */
 
-import type { CarillonError } from '../../errors.ts'
+import { CarillonError } from '../../errors.ts'
 import { hexOf } from '../../lib/bytes.ts'
 import type { StatusView } from '../../model/task/views.ts'
 import type { Network } from '../../ports/network.ts'
@@ -95,7 +95,8 @@ export class Requests {
       lifecycle,
       order: this.#order,
       refusal: () => this.#engine.writeRefusal,
-      queueRefusal: ({ name, tenant }) => limits.rejectionOf(name, tenant, waitingOf),
+      queueRefusal: ({ name, tenant }) =>
+        limits.rejectionOf(name, tenant, recordCache.hasStarted ? waitingOf : rejectWhileLoading),
       stampOf: definition => orderedTasks.stampOf(definition),
     })
   }
@@ -179,4 +180,12 @@ export class Requests {
       settingChanged: name => this.settings.receiveNotification(name),
     })
   }
+}
+
+/** The length of a queue is unknown until its tasks are loaded. A call that depends on that length is retried. */
+function rejectWhileLoading(): never {
+  throw new CarillonError(
+    'NOT_OWNER',
+    'The responsible node is still counting its waiting tasks. Retry the call.',
+  )
 }

@@ -296,7 +296,8 @@ export class AttemptReconciler<R extends DueRun> {
   #queueQuery(tracked: TrackedClient<R>): TrackedClient<R> {
     tracked.queryNumber = 0
     tracked.respondedAt = undefined
-    tracked.until = this.#parts.clock.monotonic() + ATTEMPT_REPORT_TIMEOUT_MS
+    const timeoutMs = this.#isStarting ? Number.POSITIVE_INFINITY : ATTEMPT_REPORT_TIMEOUT_MS
+    tracked.until = this.#parts.clock.monotonic() + timeoutMs
     this.#hasPendingQueries = true
     return tracked
   }

@@ -692,9 +692,10 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#hostOf(run).starting(run)
     run.place = 'sent'
     const isAvailable = worker.isOpen && !(worker.wasClient && (this.#isClosing || !worker.acceptsRuns))
-    if (isAvailable && !(run.hasEnteredGate && this.isRunPaused(run)))
-      return this.#attempts.start(run, credit, payloadBytes)
-    // While a gate was deciding, the queue was paused, or the worker disconnected, began to leave or was redirected.
+    const isStopped = run.hasEnteredGate && (this.isRunPaused(run) || this.#parts.mayStart?.() === false)
+    if (isAvailable && !isStopped) return this.#attempts.start(run, credit, payloadBytes)
+    // While a gate was deciding, the queue was paused, the lease lapsed, or the worker disconnected, began to leave or was
+    // redirected.
     worker.unreserve(credit, payloadBytes)
     this.#attempts.releasePermit(handle, false)
     this.#markIdle(run)

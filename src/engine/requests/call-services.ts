@@ -93,6 +93,7 @@ export interface CallServices {
   readonly forecaster: Forecaster
   readonly costQueries: CostQueries
   readonly taskSearches: TaskSearches
+  readonly inbox: Pick<InboxReader, 'waitToScan'> | undefined
   readonly scanTasks: (request: CallRequest<'scan-tasks'>) => Promise<CallResponses['scan-tasks']>
   readonly searchRuns: (request: CallRequest<'search-runs'>) => Promise<CallResponses['search-runs']>
   /** Returns a page of the tasks stored on this node. */

@@ -28,8 +28,8 @@ const FAILURES_BEFORE_WARNING = 5
 const PAGE_ROWS = 32
 /** Rows are scheduled together until they reach this size. */
 const BATCH_BYTES = 128 * 1024
-/** How long a count waits for a pass. The count is partial if the pass has found rows and needs longer. */
-const COUNT_WAIT_MS = 250
+/** How long a count waits for a pass. Other nodes wait 2 seconds for a count. */
+const COUNT_WAIT_MS = 1000
 /** After these errors, a later pass can succeed without the operator's help. */
 const TRANSIENT_CODES: readonly ErrorCode[] = ['STORE_UNREACHABLE', 'NOT_OWNER', 'NOT_DURABLE', 'CLOSED']
 
@@ -86,17 +86,25 @@ export class InboxReader {
     return this.waitFor(id)?.then(rowDeleted) ?? rowDeleted()
   }
 
-  /** Brings `isBehind` up to date. */
-  async waitToCount(): Promise<void> {
-    const { promise: timedOut, resolve } = Promise.withResolvers<void>()
-    const timer = this.#parts.clock.setTimer(COUNT_WAIT_MS, resolve)
-    await Promise.race([this.read().catch(() => undefined), timedOut])
-    timer.cancel()
+  /** Waits briefly for a pass. Returns false if a count may omit tasks that are still in the inbox. */
+  waitToCount(): Promise<boolean> {
+    const { promise, resolve } = Promise.withResolvers<boolean>()
+    const timer = this.#parts.clock.setTimer(COUNT_WAIT_MS, () => resolve(false))
+    this.read().then(
+      () => resolve(true),
+      () => resolve(false),
+    )
+    return promise.finally(() => timer.cancel())
   }
 
-  /** Waits for a pass. A permanent failure must not prevent a bulk operation, which may be the remedy for a full database. */
-  waitToScan(): Promise<void> {
-    return this.read().catch((error: unknown) => {
+  /**
+   * Waits for a pass before the first page of a bulk scan. That page fixes the operation's cutoff, which must follow the
+   * creation of every acknowledged task.
+   */
+  async waitToScan({ after }: { readonly after?: string | undefined }): Promise<void> {
+    if (after !== undefined) return
+    await this.read().catch((error: unknown) => {
+      // A permanent failure must not prevent the operation, which may be the remedy for a full database.
       if (!isCarillonError(error) || TRANSIENT_CODES.includes(error.code)) throw error
     })
   }

@@ -34,10 +34,11 @@ export class QueueCounter {
   /** Answers a `queue-counts` call. A replica can count in place of an unreachable owner. A standalone node ignores `ranges`. */
   async of(ranges: ReadonlySet<number>): Promise<NodeQueues> {
     const { store, ownership, inbox } = this.#parts
-    if (inbox !== undefined) await inbox.waitToCount()
-    if (!ownership().isShared) return this.owned()
-    await Promise.all([...ranges].map(range => store.mesh.applyDeferred(range)))
-    return this.#count(ranges)
+    const includesInbox = inbox === undefined || (await inbox.waitToCount())
+    const { isShared } = ownership()
+    if (isShared) await Promise.all([...ranges].map(range => store.mesh.applyDeferred(range)))
+    const counts = this.#count(isShared ? ranges : undefined)
+    return includesInbox ? counts : { ...counts, isLoading: true }
   }
 
   /** Called at startup, and whenever the engine's timers wake. */

@@ -30,6 +30,8 @@ export class CrashSuspectTracker implements EventReader {
   readonly #ownerLostMonotonic = new Map<number, number>()
   /** After an unclean shutdown of this node, runs in any range that were due up to this time may have started. */
   #crashRestartAt = BEFORE_ALL_TIMES
+  /** Clients retain their attempts while this engine loads its tasks. */
+  #startupEndedAt = BEFORE_ALL_TIMES
   /** When each range was acquired, for ranges that may have come from a crashed node. */
   readonly #acquiredAfterCrashAt = new Map<number, number>()
   readonly #live = new Set<string>()
@@ -62,8 +64,13 @@ export class CrashSuspectTracker implements EventReader {
   /** Records that the previous process did not shut down cleanly. `now` is the start time of this process. */
   recordUncleanShutdown(now: number): void {
     this.#crashRestartAt = now
+    this.#startupEndedAt = Number.POSITIVE_INFINITY
     this.#crashRestartMonotonic = this.#monotonic()
     this.restartStablePeriod()
+  }
+
+  startupEnded(): void {
+    this.#startupEndedAt = this.#now()
   }
 
   read(event: RecordedEvent): void {
@@ -100,7 +107,7 @@ export class CrashSuspectTracker implements EventReader {
       this.#crashRestartAt,
       this.#acquiredAfterCrashAt.get(run.record.range) ?? BEFORE_ALL_TIMES,
     )
-    return run.instant <= until && this.#now() - until < DETACHED_RETENTION_MS
+    return run.instant <= until && this.#now() - Math.max(until, this.#startupEndedAt) < DETACHED_RETENTION_MS
   }
 
   /**

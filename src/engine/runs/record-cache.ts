@@ -73,6 +73,8 @@ export class RecordCache {
   readonly #overdueMs: number
   /** True once the records that were due at startup are loaded. */
   hasStarted = false
+  /** True once the markers of the `when` tasks are loaded, which can be much earlier. */
+  hasMarkers = false
   #isStopped = false
 
   constructor(options: RecordCacheOptions, parts: RecordCacheParts) {
@@ -104,6 +106,7 @@ export class RecordCache {
       tryQueue: (key, value) => this.#tryQueueStored(key, value),
       backpressure: () => lists.backpressure(),
       rangeRead: range => store.counts.overdue.rangeRead(range),
+      firstPagesRead: () => this.#onMarkersLoaded(),
     })
     const adopt = (record: LiveRecord): void => {
       // Delay a FIFO task until the range's pending Raft commits finish, because its predecessor's end may be among
@@ -165,6 +168,12 @@ export class RecordCache {
     await this.#horizon.start(this.#parts.store.identity.meta.ranges)
     this.hasStarted = true
     this.backlog.start()
+    this.#onMarkersLoaded()
+  }
+
+  #onMarkersLoaded(): void {
+    if (this.hasMarkers) return
+    this.hasMarkers = true
     this.#parts.lifecycle.attempts.heldOutcomes.releaseResolved()
   }
 

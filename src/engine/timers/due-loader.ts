@@ -67,6 +67,8 @@ interface DueLoaderHost<R extends Run> {
   backpressure?(): Promise<void> | undefined
   /** Called when a read of the range has ended, and its position is final. */
   rangeRead?(range: number): void
+  /** May be called before a scan ends, once all entries with `LOAD_FIRST_DUE_TIME` are loaded. */
+  firstPagesRead?(): void
 }
 
 interface Position {
@@ -225,6 +227,7 @@ export class DueLoader<R extends Run> {
     if (rangesAtOnce > 1 && this.#freeRecordCapacity >= behind.length * FIRST_PAGE_MAX) {
       const reachedTarget = await Promise.all(behind.map(range => this.#advanceRange(range, target, 1)))
       behind = behind.filter((_, i) => reachedTarget[i] === false)
+      this.#host.firstPagesRead?.()
     }
     while (behind.length > 0 && !this.#stopped) {
       const rest: number[] = []

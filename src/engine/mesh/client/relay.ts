@@ -319,10 +319,11 @@ export class Relay {
     // During an outage, a sent outcome only waits in the network's queue.
     if (this.#host.outage?.() !== undefined) this.#outageSeenAt = now
     const { kept } = this.#runs
+    // An engine that is still loading would deny an attempt whose start was not journaled.
     if (this.#host.isEngineLoading?.() === true) kept.engineLoadingAt = now
     kept.expire(Math.max(session?.openedAt ?? now, this.#outageSeenAt))
     kept.retentionShare = 1 / (this.#host.relayCount?.() ?? 1)
-    if (session !== undefined)
+    if (session !== undefined && kept.engineLoadingAt < now)
       kept.queryOwners((request, then) => session.sendInternalCall(request, undefined, then))
   }
 

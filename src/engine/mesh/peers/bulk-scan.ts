@@ -9,7 +9,7 @@ import { RangeFanOut, type RangeFanOutOptions, type RangeFanOutParts } from './f
 import { type OwnerLookupParts, reachableOwner } from './owner-lookup.ts'
 
 interface MeshBulkScanParts extends RangeFanOutParts, OwnerLookupParts {
-  readonly here: Pick<CallServices, 'scanTasks'>
+  readonly here: Pick<CallServices, 'scanTasks' | 'inbox'>
 }
 
 export class MeshBulkScan {
@@ -25,6 +25,7 @@ export class MeshBulkScan {
 
   async page(request: CallRequest<'scan-tasks'>): Promise<ScanPage> {
     const { here, ranges: rangeCount } = this.#parts
+    if (here.inbox !== undefined) await here.inbox.waitToScan(request)
     const pages = await this.#owners.query<'scan-tasks'>({
       request: ranges => ({ ...request, ranges }),
       here: ranges =>

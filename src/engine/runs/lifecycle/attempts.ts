@@ -35,7 +35,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
       clock,
       // Also hold outcomes during startup, because the node has not yet loaded which `when` tasks depend on them.
       isInDoubt: run =>
-        !host.recordCache.hasStarted ||
+        !host.recordCache.hasMarkers ||
         ownership().isInDoubt(run.record.range) ||
         lifecycle.steps.barrier.blocks(run),
       onReleased: (run, attempt, outcome) => this.#applyHeldOutcome(run, attempt, outcome),

@@ -57,7 +57,7 @@ interface RecordScheduler {
   readonly backlog: { remove(record: LiveRecord): void }
   mayQueue(record: LiveRecord, dueBy: number): boolean
   /** True once the records that were due at startup are loaded. */
-  readonly hasStarted: boolean
+  readonly hasMarkers: boolean
   readonly orderedTasks: OrderedTasks
   /** Sets the record's timer to its next due time, or clears the timer. */
   rearm(record: LiveRecord): void
