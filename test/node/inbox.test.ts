@@ -290,7 +290,7 @@ test('counts are partial while the inbox has tasks, and exact afterwards', async
   const remove = table.delete
   table.delete = ids => bed.sleep(5000).then(() => remove(ids))
   await leave(later)
-  expect((await bed.done(bed.node.queues())).partial).toBe(true)
+  expect((await bed.done(bed.node.queues(), 2000)).partial).toBe(true)
   await bed.clock.advanceBy(6000)
   expect(await bed.done(bed.node.queues())).toMatchObject([{ scheduled: 2, partial: false }])
 })

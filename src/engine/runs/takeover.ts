@@ -286,10 +286,12 @@ export class Takeover {
   }
 
   #mayBeRunningElsewhere(run: LiveRun): boolean {
-    const { ownership, reconciler } = this.#parts
+    const { ownership, reconciler, lifecycle } = this.#parts
+    // The attempt was resumed and has ended, but its outcome is not applied yet.
+    if (lifecycle.attempts.heldOutcomes.has(run)) return true
     if (run.isFenced && this.#parts.handover()?.isAlive(run) === true) return true
     // A minority could not continue the workflow, and its new attempt would supersede the majority's attempt in the merge.
-    if (this.#parts.lifecycle.steps.barrier.blocks(run)) return true
+    if (lifecycle.steps.barrier.blocks(run)) return true
     const mayLive = ownership().mayRunElsewhere(run.record.range, run.actor)
     if (mayLive && (reconciler.isEmpty || !this.#wasStartedByThisMember(run))) return true
     return this.#resumeOrAwait(run, run.attempt) || mayLive || this.#isShuttingDown
