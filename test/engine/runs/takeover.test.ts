@@ -19,7 +19,7 @@ test('a run that a merge removes is withdrawn, reported and not restarted', () =
     store: { recordIn: () => record },
     lifecycle: {
       withdrawRun: (run: LiveRun, reason: string) => told.push([reason, run.instant]),
-      attempts: { lostWithNode: () => told.push('lost') },
+      attempts: { heldOutcomes: new Set(), lostWithNode: () => told.push('lost') },
       steps: { barrier: { blocks: () => false }, late: { merged: () => undefined } },
     },
     ownership: () => ownership,
