@@ -31,7 +31,8 @@ export interface ReplicationOptions {
   readonly unsureWhenNewMs: number
   /**
    * How long after startup a node waits before it takes over a range without a quorum of responses, because the other
-   * members may be starting too. This wait does not apply once another owner has been seen.
+   * members may be starting too. This wait does not apply once another owner has been seen. A new replica waits equally
+   * long for its connections to the live members before it becomes ready.
    */
   readonly unsureAfterStartMs: number
   /** Base retry interval for unanswered queries. A shorter one recovers faster from loss but sends more messages. */

@@ -195,6 +195,22 @@ export class Activation {
     return round.isResponseApplied(store, parts.self, applied)
   }
 
+  /**
+   * Returns true if this new replica has caught up with an owner and could take over without delay (rule 6). Its
+   * readiness can make the owner step down, so it first waits for its connections to the live members.
+   */
+  mayBecomeReady(now: number): boolean {
+    const { round, applied, parts } = this.#replica
+    const { self, host, options } = parts
+    if (round === undefined) return false
+    const hasCaughtUp = [...round.responses].some(
+      ([store, { active }]) => active && round.isResponseApplied(store, self, applied),
+    )
+    if (!hasCaughtUp) return false
+    if (now - round.startedAt >= options.unsureAfterStartMs) return true
+    return [...parts.view().live()].every(store => store === self || host.transport.isConnected(store))
+  }
+
   /** True if this new replica knows no ready replica, although a member outside the replica set has the data. */
   get wasLeftByOwner(): boolean {
     const { ready, list, peers } = this.#replica
@@ -260,6 +276,8 @@ export class Activation {
     if (!ready && isConnected && !hasResponded) return unsureWhenNewMs
     if (this.#hasJustResumed && !hasResponded) return isCaughtUp ? unsureWhenActsMs : unsureWhenNewMs
     const peer = peers.get(store)
+    // A new replica cannot have replaced the owner that this member knows before it connects to this member (rule 6).
+    if (isCaughtUp && ready && this.#hasSeenOtherOwner && peer?.isNew === true && !isConnected) return 0
     const mayBeOwner = peer?.active !== false || parts.awakeMs() - peer.releasedAt < unsureWhenActsMs
     return (isConnected && mayBeOwner) || !ready ? unsureWhenActsMs : unsureAfterMs
   }

@@ -288,14 +288,7 @@ export class RangeReplica implements Replica {
     if (this.role === 'activating') this.activation.check(now)
     if (this.role === 'owner' && this.round !== undefined) this.activation.confirmAndRetire(now)
     if (this.role === 'replica' && this.ready && this.knowsAllLists) this.round = undefined
-    if (this.role === 'replica' && !this.ready && this.round !== undefined) {
-      for (const [store, answer] of this.round.responses) {
-        if (answer.active && this.round.isResponseApplied(store, self, this.applied)) {
-          this.becomeReady(now)
-          break
-        }
-      }
-    }
+    if (this.role === 'replica' && !this.ready && this.activation.mayBecomeReady(now)) this.becomeReady(now)
     // Settle acknowledgements before considering deletion, because their callbacks may write more changes.
     if (this.acks.length > 0) this.acks.settle(ackViewOf(this))
     if (this.role === 'outside' && this.round !== undefined) {
