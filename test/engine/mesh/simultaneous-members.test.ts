@@ -1,4 +1,4 @@
-/** Members that join or drain together take turns, so that no range loses most of its replicas. */
+/** Members join and drain one at a time, so that no range loses most of its replicas. */
 
 import { afterEach, expect, test } from 'vitest'
 import { type FixtureNode, MeshFixture, RANGES } from './fixture.ts'

@@ -1,4 +1,4 @@
-/** Tells whether any of this member's ranges still waits for a new replica. Joins and drains use this to take turns. */
+/** Tells whether any of this member's ranges still waits for a new replica. Members use this to join and drain one at a time. */
 
 import type { ReplicaSetState } from '../../../protocols/membership/admission-order.ts'
 import type { RangeReplica } from '../../../protocols/replication/range/range-replica.ts'
