@@ -142,7 +142,7 @@ export class Lifecycle implements FeatureLifecycle {
     for (const run of [...record.runs]) {
       if (record.gone) return
       if (run.place !== 'idle' || run.state !== 'running' || !record.isOpen(run)) continue
-      if (this.attempts.heldOutcomes.has(run) || host.takeover.mayRunElsewhere(run)) continue
+      if (host.takeover.mayRunElsewhere(run)) continue
       this.attempts.lostWithNode(run, 'the node stopped while this attempt was running')
     }
     this.settle(record)

@@ -408,8 +408,8 @@ export class Forwarder {
 }
 
 /** Whether a transient rejection leaves the outcome unknown, because an earlier unanswered try may have succeeded. */
-function isOutcomeUnknown({ unresponsiveNode, call }: CallPart, rejection: unknown): boolean {
-  return unresponsiveNode !== undefined && call.isChange && isTransientStoreError(rejection)
+function isOutcomeUnknown(part: CallPart, rejection: unknown): boolean {
+  return mayHaveChanged(part) && isTransientStoreError(rejection)
 }
 
 function lastResponseText(node: string, error: CarillonError): string {
