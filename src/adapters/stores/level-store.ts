@@ -2,8 +2,7 @@
  * Implements the Store port on LevelDB. This is the only file that imports classic-level, and it does so on open.
  *
  * It adds these guarantees to LevelDB (tested with classic-level 3.0.0 and LevelDB 1.20 on Linux):
- * - Write order. The thread pool can reorder concurrent writes, so writes are queued and run one at a time.
- *   Small writes that wait together share one batch, because each batch takes a pass of the event loop.
+ * - Write order. The thread pool can reorder concurrent writes, so writes run one at a time (write-queue.ts).
  * - Safety on a full disk. A failed write leaves a partial log record. LevelDB acknowledges later writes, even synced
  *   ones, but its recovery silently drops them. After a failure, all writes therefore fail until `reopen` removes the
  *   partial record. A compaction that runs out of space also requires a reopen, which needs room to convert the whole
@@ -43,6 +42,7 @@ import { Ballast } from './ballast.ts'
 import { type FileLock, replaceProcessLock } from './file-lock.ts'
 import { SpaceReclaimer } from './space-reclaimer.ts'
 import { PAGE_BYTES, ValueLog, type ValueLogOptions } from './value-log.ts'
+import { WriteQueue } from './write-queue.ts'
 
 /**
  * Sizes are in bytes. The defaults were tuned in benchmarks/store.ts, with short-lived blobs of 5 and 100 KB and with
@@ -71,13 +71,7 @@ interface LevelDatabase extends ClassicLevel<Uint8Array, Uint8Array> {
   compactRange(start: Uint8Array, end: Uint8Array): Promise<void>
 }
 
-interface PendingWrite {
-  readonly work: (level: LevelDatabase, sync: boolean) => Promise<void>
-  sync: boolean
-  readonly done: PromiseWithResolvers<void>
-  /** Set if later writes may add their operations to this write until it starts. */
-  readonly batch: { ops: readonly StoreOp[]; bytes: number } | undefined
-}
+type LevelWrite = (level: LevelDatabase, sync: boolean) => Promise<void>
 
 const emptyKey = new Uint8Array(0)
 const noValue = new Uint8Array(0)
@@ -95,9 +89,6 @@ const TEXT_KEY_ENCODING = {
 const MIB = 1024 * 1024
 /** The average size of values up to which a batch is built by chained calls. */
 const CHAINED_OP_BYTES_MAX = 256
-/** Writes share a batch up to this size. A larger batch would delay its first write, and need more free space. */
-const SHARED_BATCH_BYTES_MAX = 64 * 1024
-const KEY_BYTES_ESTIMATE = 64
 const WRITE_BUFFER_SIZE = 8 * MIB
 /** Size of one table file. Larger files mean fewer files, but longer compactions and more mapped memory. */
 const MAX_FILE_SIZE = 4 * MIB
@@ -148,8 +139,7 @@ export class LevelStore implements Store {
   #needsCompaction = true
   /** When the next compaction may start, monotonic ms. */
   #nextCompactionAt = 0
-  readonly #queue: PendingWrite[] = []
-  #writeLoop: Promise<void> | undefined
+  readonly #queue = new WriteQueue()
   /** True if the last write was not synced. */
   #unsynced = false
   /** The error of a failed write. Later writes fail with it until `reopen` succeeds. */
@@ -212,7 +202,8 @@ export class LevelStore implements Store {
 
   write(ops: readonly StoreOp[], options: { readonly sync: boolean }): Promise<void> {
     const { sync } = options
-    this.#largestWriteBytes = Math.max(this.#largestWriteBytes, bytesOf(ops))
+    const valueBytes = bytesOf(ops)
+    this.#largestWriteBytes = Math.max(this.#largestWriteBytes, valueBytes)
     const [op] = ops
     // Avoid the value log on a nearly full disk, because `close` needs room to copy it into LevelDB.
     const log = sync && ops.length === 1 && this.#freeBytes >= LOW_SPACE_BYTES ? this.#valueLog : undefined
@@ -221,25 +212,14 @@ export class LevelStore implements Store {
         await level.put(op.key, await log.append(op.key, op.value), { sync })
         this.reclaimer.written(ops)
       })
-    return this.#enqueueBatch(ops, sync)
-  }
-
-  #enqueueBatch(ops: readonly StoreOp[], sync: boolean): Promise<void> {
-    const bytes = bytesOf(ops) + ops.length * KEY_BYTES_ESTIMATE
-    const last = this.#queue.at(-1)
-    const isOpen = this.#level !== undefined && this.#failure === undefined
-    if (isOpen && last?.batch !== undefined && last.batch.bytes + bytes <= SHARED_BATCH_BYTES_MAX) {
-      last.batch.ops = last.batch.ops.concat(ops)
-      last.batch.bytes += bytes
-      last.sync ||= sync
-      return last.done.promise
-    }
-    const batch = { ops, bytes }
-    const work: PendingWrite['work'] = async (level, isSynced) => {
-      await apply(level, batch.ops, isSynced)
-      this.reclaimer.written(batch.ops)
-    }
-    return this.#enqueue(sync, work, batch)
+    const level = this.#writableLevel()
+    if (level instanceof CarillonError) return Promise.reject(level)
+    return this.#queue.addBatch({ ops, valueBytes, sync }, (shared, isSynced) =>
+      this.#execute(level, isSynced, async () => {
+        await apply(level, shared, isSynced)
+        this.reclaimer.written(shared)
+      }),
+    )
   }
 
   clear(range: KeyRange): Promise<void> {
@@ -328,7 +308,7 @@ export class LevelStore implements Store {
 
   async reopen(): Promise<void> {
     if (this.#failure !== undefined && this.#failure.code !== 'STORE_FULL') throw this.#failure
-    await this.#writeLoop
+    await this.#queue.idle()
     // Check the space before closing, so that reads keep working while the disk is full.
     const neededBytes = await this.#bytesNeededToOpen()
     let { freeBytes } = await this.#spaceOf(this.#path)
@@ -450,7 +430,7 @@ export class LevelStore implements Store {
     const [level, lock] = [this.#level, this.#lock]
     this.#level = undefined
     this.#lock = undefined
-    await this.#writeLoop
+    await this.#queue.idle()
     await this.#valueLog?.closeActiveFile()
     await level?.close()
     lock?.release()
@@ -465,35 +445,28 @@ export class LevelStore implements Store {
     return new CarillonError('CLOSED', `The database in ${this.#path} is not open.`)
   }
 
-  #enqueue(sync: boolean, work: PendingWrite['work'], batch?: PendingWrite['batch']): Promise<void> {
-    if (this.#failure !== undefined) return Promise.reject(this.#failure)
-    if (this.#level === undefined) return Promise.reject(this.#closedError())
-    const done = Promise.withResolvers<void>()
-    this.#queue.push({ work, sync, done, batch })
-    this.#writeLoop ??= this.#drain()
-    return done.promise
+  /** Returns the database, or the error with which new writes fail. */
+  #writableLevel(): LevelDatabase | CarillonError {
+    return this.#failure ?? this.#level ?? this.#closedError()
   }
 
-  /** Executes queued writes sequentially. Never rejects. */
-  async #drain(): Promise<void> {
-    const level = this.#requireOpen()
-    for (let write = this.#queue.shift(); write !== undefined; write = this.#queue.shift()) {
-      if (this.#failure !== undefined) {
-        write.done.reject(this.#failure)
-        continue
-      }
-      try {
-        this.#needsCompaction = true
-        await write.work(level, write.sync)
-        if (write.sync && this.#unsynced) await this.#syncOlderLogs()
-        this.#unsynced = !write.sync
-        write.done.resolve()
-      } catch (error) {
-        this.#failure = this.#translateError(error, 'write to')
-        write.done.reject(this.#failure)
-      }
+  #enqueue(sync: boolean, write: LevelWrite): Promise<void> {
+    const level = this.#writableLevel()
+    if (level instanceof CarillonError) return Promise.reject(level)
+    return this.#queue.add(sync, () => this.#execute(level, sync, write))
+  }
+
+  async #execute(level: LevelDatabase, sync: boolean, write: LevelWrite): Promise<void> {
+    if (this.#failure !== undefined) throw this.#failure
+    try {
+      this.#needsCompaction = true
+      await write(level, sync)
+      if (sync && this.#unsynced) await this.#syncOlderLogs()
+      this.#unsynced = !sync
+    } catch (error) {
+      this.#failure = this.#translateError(error, 'write to')
+      throw this.#failure
     }
-    this.#writeLoop = undefined
   }
 
   /** Rejects data files without a CURRENT file. LevelDB would treat the directory as new and delete them. */
