@@ -268,6 +268,11 @@ export class Mesh implements MeshCalls {
       away: (range: number) => this.#replicas.unreachableText(range, this.names),
       link: (node: string) => this.links.get(node),
       missingData: this.missingData,
+      isRebalancing: (range: number) =>
+        this.ranges.rebalancing.isActive &&
+        this.membership.isAdmitted &&
+        owners.isPrimary &&
+        !this.#replicas.mayLackWrites(range),
     }
     this.links = new PeerLinks(
       {
@@ -311,11 +316,6 @@ export class Mesh implements MeshCalls {
         ...peers,
         router,
         rejection,
-        isRebalancing: range =>
-          this.ranges.rebalancing.isActive &&
-          this.membership.isAdmitted &&
-          owners.isPrimary &&
-          !this.#replicas.mayLackWrites(range),
         databaseOutage: network.databaseOutage?.bind(network),
         forgetHere: asker => services.results.forget(asker),
       },

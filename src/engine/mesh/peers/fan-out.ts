@@ -23,6 +23,7 @@ import {
 import type { PeerMethod } from '../../../model/wire/responses.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import { ask, askAll, type Peers } from './ask.ts'
+import { queryDeadlineMs } from './forwarded-calls.ts'
 import type { RetryBackoffOptions } from './owner-lookup.ts'
 
 export interface RangeFanOutParts extends Peers {
@@ -33,6 +34,7 @@ export interface RangeFanOutParts extends Peers {
   readonly missingData: Pick<MissingDataChecks, 'listRejection'>
   /** Returns the range's replica nodes, owner first. */
   readonly replicas: (range: number) => readonly string[]
+  readonly isRebalancing: (range: number) => boolean
 }
 
 export interface RangeFanOutOptions extends RetryBackoffOptions {
@@ -62,8 +64,8 @@ export class RangeFanOut {
 
   /** Rejects with NOT_OWNER if no replica of some range responds. */
   async query<M extends PeerMethod>(query: RangesQuery<M>): Promise<CallResponses[M][]> {
-    const { clock, ranges } = this.#parts
-    const until = clock.monotonic() + this.#options.callDeadlineMs
+    const { clock, ranges, isRebalancing } = this.#parts
+    const beganAt = clock.monotonic()
     const answers: CallResponses[M][] = []
     const failedNodes = new Map<string, CarillonError>()
     const remaining = new Set(Array.from({ length: ranges }, (_, range) => range))
@@ -77,7 +79,8 @@ export class RangeFanOut {
       })
       await Promise.all(asked)
       if (remaining.size === 0 || byNode.size > 0) continue
-      if (clock.monotonic() >= until)
+      const deadlineMs = queryDeadlineMs(this.#options.callDeadlineMs, [...remaining].every(isRebalancing))
+      if (clock.monotonic() - beganAt >= deadlineMs)
         throw unavailableRangesError(remaining, this.#parts, [...failedNodes.values()].at(-1))
       // Every replica of the remaining ranges has failed, so back off and try them all again.
       failedNodes.clear()

@@ -20,6 +20,11 @@ const EXTENSION_MS = 1000
 /** With this limit, all retries arrive well within the minute for which an owner remembers a request. */
 const EXTENDED_MS_MAX = 20_000
 
+/** Returns how long a query may wait. Like a call about a task, it waits longer for ranges that are moving. */
+export function queryDeadlineMs(callDeadlineMs: number, isRebalancing: boolean): number {
+  return callDeadlineMs + (isRebalancing ? EXTENDED_MS_MAX : 0)
+}
+
 /** A batch of tasks that one caller schedules. */
 export interface TaskBatch {
   readonly method: 'schedule'

@@ -20,6 +20,7 @@ import {
 import { cursorOf, LAST_ID, parseTaskCursor } from '../../requests/queries.ts'
 import type { RecordKey } from '../../store/index-reader.ts'
 import { askWithSize, type Peers } from './ask.ts'
+import { queryDeadlineMs } from './forwarded-calls.ts'
 import { type OwnerLookupParts, type RetryBackoffOptions, reachableOwner } from './owner-lookup.ts'
 
 interface ListingOptions extends RetryBackoffOptions {
@@ -29,6 +30,7 @@ interface ListingOptions extends RetryBackoffOptions {
 interface ListingParts extends OwnerLookupParts, Peers {
   readonly ranges: number
   readonly rangeOf: (id: string) => number
+  readonly isRebalancing: (range: number) => boolean
   readonly here: (request: TasksRequest) => Promise<CallResponses['tasks']>
   /** Describes the range's unreachable replicas for an error message, if there are any. */
   readonly away?: ((range: number) => string | undefined) | undefined
@@ -60,8 +62,7 @@ export class MeshTaskListing {
   }
 
   async page(filter: TaskFilter, after: string | undefined, limit: number): Promise<CallResponses['tasks']> {
-    const { clock, ranges } = this.#parts
-    const { callDeadlineMs } = this.#options
+    const { clock, ranges, isRebalancing } = this.#parts
     const max = Math.min(Math.max(1, limit), PAGE_SIZE_MAX)
     const from = after === undefined ? startOf(0) : normalizePosition(parseTaskCursor(after))
     const beganAt = clock.monotonic()
@@ -81,7 +82,8 @@ export class MeshTaskListing {
       // Check the size only after using the fetched pages. Otherwise, one large response would be requested forever.
       if (bytes >= PAGE_BYTES && position !== from) return { tasks, after: cursor(position) }
       const node = reachableOwner(this.#parts, position.range)
-      const remainingMs = beganAt + callDeadlineMs - clock.monotonic()
+      const deadlineMs = queryDeadlineMs(this.#options.callDeadlineMs, isRebalancing(position.range))
+      const remainingMs = beganAt + deadlineMs - clock.monotonic()
       let answer: NodePage | CarillonError
       if (node === undefined) answer = noOwnerError(position.range, this.#parts.away?.(position.range))
       else
@@ -93,7 +95,7 @@ export class MeshTaskListing {
       }
       const waited = clock.monotonic() - beganAt
       if (position !== from && waited >= PARTIAL_PAGE_AFTER_MS) return { tasks, after: cursor(position) }
-      if (waited >= callDeadlineMs)
+      if (waited >= deadlineMs)
         throw timeoutError(
           position.range,
           ranges,

@@ -276,7 +276,7 @@ export class Activation {
     if (!ready && isConnected && !hasResponded) return unsureWhenNewMs
     if (this.#hasJustResumed && !hasResponded) return isCaughtUp ? unsureWhenActsMs : unsureWhenNewMs
     const peer = peers.get(store)
-    // A new replica cannot have replaced the owner that this member knows before it connects to this member (rule 6).
+    // A new replica waits for its connections before it replaces an owner (rule 6).
     if (isCaughtUp && ready && this.#hasSeenOtherOwner && peer?.isNew === true && !isConnected) return 0
     const mayBeOwner = peer?.active !== false || parts.awakeMs() - peer.releasedAt < unsureWhenActsMs
     return (isConnected && mayBeOwner) || !ready ? unsureWhenActsMs : unsureAfterMs

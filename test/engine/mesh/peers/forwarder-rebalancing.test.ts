@@ -29,7 +29,7 @@ test('a call waits beyond its deadline for a range that is moving', async () => 
   expect(codesOf(0)).toEqual(['ok'])
 })
 
-test('a waiting call fails within a second after the move stops making progress', async () => {
+test('a waiting call fails within a second after the rebalancing has ended', async () => {
   bed.forwarder.schedule(client, 0, [definition('0-0-0')], 0)
   await bed.clock.advanceBy(3 * DEADLINE_MS + 1)
   bed.isRebalancing = false

@@ -1,4 +1,4 @@
-/** Task listing retries after a malformed or failed response from a peer. */
+/** Task listing retries after a malformed or failed response from a peer, and waits for a range that is moving. */
 
 import { beforeEach, expect, test } from 'vitest'
 import { VirtualClock } from '../../../../sim/virtual-clock.ts'
@@ -10,6 +10,8 @@ import { encodeRangeSet } from '../../../../src/model/wire/calls.ts'
 let clock: VirtualClock
 let answers: Array<(asker: LinkResponder) => void>
 let listing: MeshTaskListing
+let owner: string | undefined
+let isRebalancing: boolean
 
 const ALL = encodeRangeSet([0, 1, 2, 3])
 const GOOD = JSON.stringify({ tasks: [{ id: 't' }], after: null, ranges: ALL })
@@ -17,6 +19,8 @@ const GOOD = JSON.stringify({ tasks: [{ id: 't' }], after: null, ranges: ALL })
 beforeEach(() => {
   clock = new VirtualClock()
   answers = []
+  owner = 'far'
+  isRebalancing = false
   const link = {
     isFull: false,
     forget: () => undefined,
@@ -32,7 +36,8 @@ beforeEach(() => {
       ranges: 4,
       rangeOf: () => 2,
       isOpen: () => false,
-      nodeFor: () => 'far',
+      nodeFor: () => owner,
+      isRebalancing: () => isRebalancing,
       link: () => link,
       here: () => Promise.reject(new Error('asked here')),
     },
@@ -82,4 +87,18 @@ test('an oversized first response is returned whole and ends the page', async ()
   expect(await page()).toEqual({ tasks: [large], after: '2/t' })
   answers.push(says(JSON.stringify({ tasks: [large], after: '2/t', ranges: encodeRangeSet([2]) })))
   expect(await page('2/a')).toEqual({ tasks: [large], after: '2/t' })
+})
+
+test.each([
+  [10_000, { tasks: [{ id: 't' }] }],
+  [22_000, { code: 'NOT_OWNER' }],
+])('a page waits at most 20 s beyond its deadline for a range that moves for %i ms', async (ms, expected) => {
+  owner = undefined
+  isRebalancing = true
+  const promise = listing.page({}, undefined, 10).catch((error: unknown) => error)
+  await clock.advanceBy(ms)
+  owner = 'far'
+  answers.push(says(GOOD))
+  await clock.advanceBy(200)
+  expect(await promise).toMatchObject(expected)
 })
