@@ -58,6 +58,7 @@ export function createHandlers(seen: Observations, sleep: (ms: number) => Promis
     job,
     [LONG_HANDLER]: job,
     serial: defineHandler({ limit: { concurrency: 1 } }, serial),
+    rated: defineHandler({ limit: { rate: '2/s' } }, job),
     tick,
     workflow,
   }

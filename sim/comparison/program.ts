@@ -40,13 +40,17 @@ function schedule(context: StoryContext, task: TaskOptions): Promise<unknown> {
 
 function scheduleList(context: StoryContext, tasks: readonly TaskOptions[]): Promise<unknown> {
   const requestId = pickOf(context.random, [undefined, context.tag])
-  return context.call(async node => [
-    ...new Set((await node.schedule(tasks, { requestId })).map(({ status }) => status)),
-  ])
+  return context.call(async node => (await node.schedule(tasks, { requestId })).map(({ status }) => status))
 }
 
 function times<T>(count: number, make: (i: number) => T): T[] {
   return Array.from({ length: count }, (_, i) => make(i))
+}
+
+export async function listOf<T>(items: AsyncIterable<T>): Promise<T[]> {
+  const list: T[] = []
+  for await (const item of items) list.push(item)
+  return list
 }
 
 export const STORIES: Readonly<Record<string, Story>> = {
@@ -94,11 +98,30 @@ export const STORIES: Readonly<Record<string, Story>> = {
       ),
     ),
 
-  limited: context =>
-    scheduleList(
+  limited(context) {
+    const name = pickOf(context.random, ['serial', 'serial', 'rated'])
+    return scheduleList(
       context,
-      times(3, i => taskOf(context, 'serial', { tag: `${context.tag} item ${i}`, ms: 300 })),
-    ),
+      times(3, i => taskOf(context, name, { tag: `${context.tag} item ${i}`, ms: 300 })),
+    )
+  },
+
+  result: context =>
+    context.call(async node => (await node.schedule(taskOf(context, 'job', { ms: 200 }))).result()),
+
+  /** Lists its own tasks, which lie in several ranges. */
+  async listing(context) {
+    const { tag } = context
+    const ids = times(5, i => `${tag}-${i}`)
+    await scheduleList(
+      context,
+      ids.map(id => taskOf(context, 'job', { tag: id }, { id, tenant: tag, after: '7d' })),
+    )
+    for (let i = 0; i < 4; i++) {
+      await context.sleep(context.random.float() * 5000)
+      await context.call(async node => (await listOf(node.tasks({ tenant: tag }))).map(({ id }) => id).sort())
+    }
+  },
 
   async workflow(context) {
     const { tag: id, random } = context

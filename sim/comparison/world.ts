@@ -8,17 +8,17 @@ import type { Node } from '../../src/api/types.ts'
 import { DEFAULT_OPTIONS, type EngineOptions } from '../../src/engine/config.ts'
 import { isCarillonError } from '../../src/errors.ts'
 import type { FailureKind } from '../failures.ts'
-import { drawEngineOptions } from '../lifecycle/engine-options.ts'
+import { drawEngineOptions, withMemoryBudget } from '../lifecycle/engine-options.ts'
 import { Fleet, type LifecyclePorts } from '../lifecycle/fleet.ts'
 import { LifecycleHistory } from '../lifecycle/history.ts'
 import { type RunOptions, runWorld, type World } from '../run.ts'
 import type { SeedResult } from '../seed-runner.ts'
 import { pickOf, SeededRandom } from '../seeded-random.ts'
 import { EVENTS_PER_YIELD, VirtualClock } from '../virtual-clock.ts'
-import { createHandlers, LONG_HANDLER } from './handlers.ts'
+import { createHandlers, type Job, LONG_HANDLER } from './handlers.ts'
 import { Observations } from './observations.ts'
 import { OPERATIONS } from './operations.ts'
-import { GUARANTEES, STORIES, type Story } from './program.ts'
+import { GUARANTEES, listOf, STORIES, type Story } from './program.ts'
 
 export const COMPARISON_MIX = 'comparison'
 
@@ -95,9 +95,11 @@ class ComparisonWorld implements World {
     // The history keeps its production caps, because they apply per node.
     const { history: results, past } = DEFAULT_OPTIONS.store
     const ranges = pickOf(random, [4, 8, 8, 16, 16, 16, 16, 32, 32, 256])
+    const engine = { ...drawn, store: { ...drawn.store, history: results, past, ranges } }
+    const hasTinyBudget = random.float() < 0.5
     const fleet = this.#createFleet(
       'mesh',
-      { ...drawn, store: { ...drawn.store, history: results, past, ranges } },
+      hasTinyBudget ? withMemoryBudget(engine, 2 ** 20) : engine,
       this.#seen,
     )
     fleet.isMesh = true
@@ -177,8 +179,10 @@ class ComparisonWorld implements World {
     await history.within(FINISH_MS_MAX, () => `finishing (${open.join(', ')})`, history.until(isFinished))
     // A follow-up is not listed until it has been delivered.
     await history.sleep(5000)
-    for (const { name, state, payload } of await listTasks())
-      seen.add(`final state of ${(payload as { tag: string }).tag}`, { name, state })
+    for (const { name, state, payload } of await listTasks()) {
+      const { tag, value } = payload as Job
+      seen.add(`final state of ${tag}`, { name, state, value })
+    }
     const runs = await fleet.call('listing the runs', node => listOf(node.runs({ since: START_AT })))
     for (const { name, state, attempt, result, error } of runs)
       seen.add(`run of ${name} with ${JSON.stringify({ state, attempt, result, error: error?.message })}`, 1)
@@ -189,10 +193,4 @@ class ComparisonWorld implements World {
     history.activity = activity
     trace.note(`--- ${activity}`)
   }
-}
-
-async function listOf<T>(items: AsyncIterable<T>): Promise<T[]> {
-  const list: T[] = []
-  for await (const item of items) list.push(item)
-  return list
 }

@@ -46,3 +46,35 @@ export function drawEngineOptions(random: Random): EngineOptions {
     },
   }
 }
+
+/**
+ * Limits the bytes that an engine holds, in the proportions of a real memory budget of `bytes`. The limits that reject calls keep
+ * their values, because only the callers decide whether those are reached.
+ */
+export function withMemoryBudget(options: EngineOptions, bytes: number): EngineOptions {
+  const { store, dueLoader, dispatcher, mesh } = options
+  const { replication } = mesh.tasks
+  const share = (divisor: number): number => Math.floor(bytes / divisor)
+  return {
+    ...options,
+    payloadUnitBytes: share(64),
+    backlogMax: 15,
+    dueLoader: { ...dueLoader, loadedMax: 60, readBytesMax: share(12) },
+    dispatcher: { ...dispatcher, queueMax: 18, inFlightBytesMax: share(8) },
+    store: {
+      ...{ ...store, segmentMemoryMax: share(12), replayBytesMax: share(6), endedBytesMax: share(8) },
+      journal: { ...store.journal, segmentBytesMax: share(16), blobBytesMax: share(128) },
+    },
+    mesh: {
+      ...mesh,
+      tasks: {
+        ...mesh.tasks,
+        replication: {
+          ...replication,
+          log: { ...replication.log, bytesMax: share(4 * store.ranges) },
+          copy: { ...replication.copy, concurrency: 1 },
+        },
+      },
+    },
+  }
+}
