@@ -268,6 +268,8 @@ export class Mesh implements MeshCalls {
       away: (range: number) => this.#replicas.unreachableText(range, this.names),
       link: (node: string) => this.links.get(node),
       missingData: this.missingData,
+      ownerOf: (range: number) => this.forwarder.ownerOf(range),
+      checkOwner: (range: number) => this.forwarder.checkOwner(range),
       isRebalancing: (range: number) =>
         this.ranges.rebalancing.isActive &&
         this.membership.isAdmitted &&

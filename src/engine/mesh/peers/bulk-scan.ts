@@ -5,10 +5,10 @@ import type { ScanPage } from '../../../model/wire/bulk.ts'
 import { type CallRequest, encodeRangeSet } from '../../../model/wire/calls.ts'
 import { formatScanCursor, parseScanCursor } from '../../requests/bulk/scan-cursor.ts'
 import type { CallServices } from '../../requests/call-services.ts'
-import { RangeFanOut, type RangeFanOutOptions, type RangeFanOutParts } from './fan-out.ts'
-import { type OwnerLookupParts, reachableOwner } from './owner-lookup.ts'
+import { ownerFanOut, type RangeFanOut, type RangeFanOutOptions, type RangeFanOutParts } from './fan-out.ts'
+import type { KnownOwners } from './owner-lookup.ts'
 
-interface MeshBulkScanParts extends RangeFanOutParts, OwnerLookupParts {
+interface MeshBulkScanParts extends RangeFanOutParts, KnownOwners {
   readonly here: Pick<CallServices, 'scanTasks' | 'inbox'>
 }
 
@@ -18,9 +18,7 @@ export class MeshBulkScan {
 
   constructor(parts: MeshBulkScanParts, options: RangeFanOutOptions) {
     this.#parts = parts
-    const owner = (range: number): readonly string[] =>
-      [reachableOwner(parts, range)].filter(node => node !== undefined)
-    this.#owners = new RangeFanOut({ ...parts, replicas: owner, subject: 'the task list' }, options)
+    this.#owners = ownerFanOut(parts, options)
   }
 
   async page(request: CallRequest<'scan-tasks'>): Promise<ScanPage> {

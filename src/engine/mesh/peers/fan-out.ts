@@ -24,7 +24,7 @@ import type { PeerMethod } from '../../../model/wire/responses.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import { ask, askAll, type Peers } from './ask.ts'
 import { queryDeadlineMs } from './forwarded-calls.ts'
-import type { RetryBackoffOptions } from './owner-lookup.ts'
+import type { KnownOwners, RetryBackoffOptions } from './owner-lookup.ts'
 
 export interface RangeFanOutParts extends Peers {
   /** Names the queried data in error messages. Defaults to the run history. */
@@ -35,6 +35,8 @@ export interface RangeFanOutParts extends Peers {
   /** Returns the range's replica nodes, owner first. */
   readonly replicas: (range: number) => readonly string[]
   readonly isRebalancing: (range: number) => boolean
+  /** Called for each range of a query that a node has rejected with NOT_OWNER. */
+  readonly onNotOwner?: (range: number) => void
 }
 
 export interface RangeFanOutOptions extends RetryBackoffOptions {
@@ -53,6 +55,16 @@ interface RangesQuery<M extends PeerMethod> {
 /** After this timeout, the query moves on to another replica. */
 const RESPONSE_TIMEOUT_MS = 3000
 
+/** Creates a fan-out for queries about active tasks, which only the owner of a range can answer. */
+export function ownerFanOut(parts: RangeFanOutParts & KnownOwners, options: RangeFanOutOptions): RangeFanOut {
+  const replicas = (range: number): readonly string[] =>
+    [parts.ownerOf(range)].filter(node => node !== undefined)
+  return new RangeFanOut(
+    { ...parts, replicas, onNotOwner: parts.checkOwner, subject: 'the task list' },
+    options,
+  )
+}
+
 export class RangeFanOut {
   readonly #parts: RangeFanOutParts
   readonly #options: RangeFanOutOptions
@@ -64,7 +76,7 @@ export class RangeFanOut {
 
   /** Rejects with NOT_OWNER if no replica of some range responds. */
   async query<M extends PeerMethod>(query: RangesQuery<M>): Promise<CallResponses[M][]> {
-    const { clock, ranges, isRebalancing } = this.#parts
+    const { clock, ranges, isRebalancing, onNotOwner } = this.#parts
     const beganAt = clock.monotonic()
     const answers: CallResponses[M][] = []
     const failedNodes = new Map<string, CarillonError>()
@@ -73,6 +85,7 @@ export class RangeFanOut {
       const byNode = this.#assignRanges(remaining, failedNodes)
       const asked = [...byNode].map(async ([node, own]) => {
         const answer = await this.#queryNode(node, own, query)
+        if (isCarillonError(answer, 'NOT_OWNER')) for (const range of own) onNotOwner?.(range)
         if (answer instanceof CarillonError) return void failedNodes.set(node, answer)
         answers.push(answer)
         for (const range of own) remaining.delete(range)

@@ -88,7 +88,8 @@ export class Forwarder {
     this.#owners = new OwnerRedirects(parts)
     this.#limits = new CallLimits({ ...parts, expired: calls => this.#expire(calls) }, options)
     this.#waiting = new WaitingCalls(parts.clock, options, {
-      probe: (part, onResult) => this.#probeOwner(part, onResult),
+      probe: ({ call, range, indexes }, onResult) =>
+        this.#probeOwner(range, call.taskId(indexes[0] as number), onResult),
       route: part => this.#route([part]),
     })
   }
@@ -125,6 +126,21 @@ export class Forwarder {
     const calls = this.#clients.get(client)
     this.#clients.delete(client)
     if (calls !== undefined) this.#end([...calls.byNumber.values()])
+  }
+
+  /** Returns the node to which a call about the range would be sent now. */
+  ownerOf(range: number): string | undefined {
+    return this.#owners.reachableOwner(range)
+  }
+
+  /**
+   * Asks the range's presumed owner whether another node owns the range, and corrects `ownerOf` later. Only replicas know
+   * that the first replica is still copying the range, or has handed it over.
+   */
+  checkOwner(range: number): void {
+    let n = 0
+    while (this.#parts.rangeOf(`probe-${n}`) !== range) n++
+    this.#probeOwner(range, `probe-${n}`, () => undefined)
   }
 
   /** Clears the cached owners and retries the queued calls, because ownership may have changed. */
@@ -244,7 +260,7 @@ export class Forwarder {
    * Probes the range's owner by reading a task. Any response other than a retryable rejection means that the owner
    * accepts calls. So does the response that the owner may lack this task.
    */
-  #probeOwner({ call, range, indexes }: CallPart, onResult: (why: string | undefined) => void): void {
+  #probeOwner(range: number, id: string, onResult: (why: string | undefined) => void): void {
     const node = this.#owners.reachableOwner(range)
     if (node === this.#parts.self) return onResult(undefined)
     const link = node === undefined ? undefined : this.#parts.link(node)
@@ -255,7 +271,7 @@ export class Forwarder {
       onResult(isRefused ? lastResponseText(link.node, error) : undefined)
     }
     const responder = { answered: () => onResult(undefined), refused, lost: () => undefined }
-    link.call({ method: 'task', id: call.taskId(indexes[0] as number) }, responder, this.#round)
+    link.call({ method: 'task', id }, responder, this.#round)
   }
 
   // --- responses

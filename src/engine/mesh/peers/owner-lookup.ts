@@ -1,4 +1,4 @@
-/** Decides which node receives a request for a range, and when to retry. Shared by forwarder.ts and task-listing.ts. */
+/** Decides which node receives a request for a range, and when to retry. */
 
 import { EarliestTimer } from '../../../lib/earliest-timer.ts'
 import { type Backoff, backoffMs } from '../../../lib/try-again.ts'
@@ -18,6 +18,12 @@ export interface OwnerLookupParts {
   /** Returns the presumed owner of the range. This may be the local node if it is about to take over. */
   readonly nodeFor: (range: number) => string | undefined
   readonly link: (node: string) => PeerLink | undefined
+}
+
+/** What a query over many ranges needs from the forwarder, which learns the owners from redirects. */
+export interface KnownOwners {
+  readonly ownerOf: (range: number) => string | undefined
+  readonly checkOwner: (range: number) => void
 }
 
 /** Returns the range's owner if that is this node or a connected node, and undefined otherwise. */

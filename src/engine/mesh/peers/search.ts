@@ -10,11 +10,11 @@ import { type CallRequest, type CallResponses, encodeRangeSet } from '../../../m
 import type { CallServices } from '../../requests/call-services.ts'
 import { endTimeOf } from '../../requests/search/runs.ts'
 import { formatSearchCursor, newestFirst, parseSearchCursor } from '../../requests/search/task-pages.ts'
-import { RangeFanOut, type RangeFanOutOptions, type RangeFanOutParts } from './fan-out.ts'
+import { ownerFanOut, RangeFanOut, type RangeFanOutOptions, type RangeFanOutParts } from './fan-out.ts'
 import { mergePages } from './history-listing.ts'
-import { type OwnerLookupParts, reachableOwner } from './owner-lookup.ts'
+import type { KnownOwners } from './owner-lookup.ts'
 
-interface MeshSearchParts extends RangeFanOutParts, OwnerLookupParts {
+interface MeshSearchParts extends RangeFanOutParts, KnownOwners {
   readonly rangeOf: (id: string) => number
   readonly here: Pick<CallServices, 'taskSearches' | 'searchRuns'>
 }
@@ -26,9 +26,7 @@ export class MeshSearch {
 
   constructor(parts: MeshSearchParts, options: RangeFanOutOptions) {
     this.#parts = parts
-    const owner = (range: number): readonly string[] =>
-      [reachableOwner(parts, range)].filter(node => node !== undefined)
-    this.#owners = new RangeFanOut({ ...parts, replicas: owner, subject: 'the task list' }, options)
+    this.#owners = ownerFanOut(parts, options)
     this.#replicas = new RangeFanOut(parts, options)
   }
 

@@ -21,13 +21,14 @@ import { cursorOf, LAST_ID, parseTaskCursor } from '../../requests/queries.ts'
 import type { RecordKey } from '../../store/index-reader.ts'
 import { askWithSize, type Peers } from './ask.ts'
 import { queryDeadlineMs } from './forwarded-calls.ts'
-import { type OwnerLookupParts, type RetryBackoffOptions, reachableOwner } from './owner-lookup.ts'
+import type { KnownOwners, RetryBackoffOptions } from './owner-lookup.ts'
 
 interface ListingOptions extends RetryBackoffOptions {
   readonly callDeadlineMs: number
 }
 
-interface ListingParts extends OwnerLookupParts, Peers {
+interface ListingParts extends KnownOwners, Peers {
+  readonly self: string
   readonly ranges: number
   readonly rangeOf: (id: string) => number
   readonly isRebalancing: (range: number) => boolean
@@ -62,7 +63,7 @@ export class MeshTaskListing {
   }
 
   async page(filter: TaskFilter, after: string | undefined, limit: number): Promise<CallResponses['tasks']> {
-    const { clock, ranges, isRebalancing } = this.#parts
+    const { clock, ranges, isRebalancing, ownerOf, checkOwner } = this.#parts
     const max = Math.min(Math.max(1, limit), PAGE_SIZE_MAX)
     const from = after === undefined ? startOf(0) : normalizePosition(parseTaskCursor(after))
     const beganAt = clock.monotonic()
@@ -81,7 +82,7 @@ export class MeshTaskListing {
       }
       // Check the size only after using the fetched pages. Otherwise, one large response would be requested forever.
       if (bytes >= PAGE_BYTES && position !== from) return { tasks, after: cursor(position) }
-      const node = reachableOwner(this.#parts, position.range)
+      const node = ownerOf(position.range)
       const deadlineMs = queryDeadlineMs(this.#options.callDeadlineMs, isRebalancing(position.range))
       const remainingMs = beganAt + deadlineMs - clock.monotonic()
       let answer: NodePage | CarillonError
@@ -92,6 +93,8 @@ export class MeshTaskListing {
         pagesByNode.set(node as string, answer)
         bytes += answer.bytes
         if (pageCoversPosition(answer, position)) continue
+        for (let range = position.range; range < ranges; range++)
+          if (ownerOf(range) === node && !answer.ranges.has(range)) checkOwner(range)
       }
       const waited = clock.monotonic() - beganAt
       if (position !== from && waited >= PARTIAL_PAGE_AFTER_MS) return { tasks, after: cursor(position) }
