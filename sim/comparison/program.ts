@@ -17,6 +17,8 @@ export interface StoryContext {
   readonly random: Random
   /** Makes a call on any node, and records the answer or the error. */
   call<T>(act: (node: Node) => Promise<T>): Promise<T | undefined>
+  /** Like `call`, for several requests in a row. It uses a node that stays open, because `close()` rejects later requests. */
+  converse<T>(act: (node: Node) => Promise<T>): Promise<T | undefined>
   sleep(ms: number): Promise<void>
   now(): number
 }
@@ -107,7 +109,7 @@ export const STORIES: Readonly<Record<string, Story>> = {
   },
 
   result: context =>
-    context.call(async node => (await node.schedule(taskOf(context, 'job', { ms: 200 }))).result()),
+    context.converse(async node => (await node.schedule(taskOf(context, 'job', { ms: 200 }))).result()),
 
   /** Lists its own tasks, which lie in several ranges. */
   async listing(context) {
@@ -119,7 +121,9 @@ export const STORIES: Readonly<Record<string, Story>> = {
     )
     for (let i = 0; i < 4; i++) {
       await context.sleep(context.random.float() * 5000)
-      await context.call(async node => (await listOf(node.tasks({ tenant: tag }))).map(({ id }) => id).sort())
+      await context.converse(async node =>
+        (await listOf(node.tasks({ tenant: tag }))).map(({ id }) => id).sort(),
+      )
     }
   },
 

@@ -141,26 +141,28 @@ class ComparisonWorld implements World {
     // Both runs of the story draw the same numbers.
     const random = new SeededRandom(`comparison ${this.#seed} ${tag}`)
     await history.sleep(random.float() * PROGRAM_MS)
+    const callOn = async <T>(node: unknown, act: (node: Node) => Promise<T>): Promise<T | undefined> => {
+      const from = history.now
+      trace.note(`${tag} makes a call`)
+      try {
+        const answer = await act(node as Node)
+        seen.add(`answers to ${tag}`, answer)
+        return answer
+      } catch (error) {
+        if (!isCarillonError(error)) throw error
+        // The program has no invalid call, so an error in both runs would be a bug too.
+        history.fail('calls', `a call of ${tag} failed (${error.code}: ${error.message})`, 'liveness')
+        return undefined
+      } finally {
+        history.recordMax('max call ms', Math.round(history.now - from))
+      }
+    }
     await story({
       ...{ tag, random, guarantee: pickOf(random, GUARANTEES) },
       sleep: ms => history.sleep(ms),
       now: () => history.clock.now(),
-      call: async act => {
-        const from = history.now
-        trace.note(`${tag} makes a call`)
-        try {
-          const answer = await act(fleet.pickNode() as unknown as Node)
-          seen.add(`answers to ${tag}`, answer)
-          return answer
-        } catch (error) {
-          if (!isCarillonError(error)) throw error
-          // The program has no invalid call, so an error in both runs would be a bug too.
-          history.fail('calls', `a call of ${tag} failed (${error.code}: ${error.message})`, 'liveness')
-          return undefined
-        } finally {
-          history.recordMax('max call ms', Math.round(history.now - from))
-        }
-      },
+      call: act => callOn(fleet.pickNode(), act),
+      converse: act => callOn(fleet.machines[0]?.api, act),
     })
   }
 
