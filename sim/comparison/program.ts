@@ -111,7 +111,7 @@ export const STORIES: Readonly<Record<string, Story>> = {
   result: context =>
     context.converse(async node => (await node.schedule(taskOf(context, 'job', { ms: 200 }))).result()),
 
-  /** Lists its own tasks, which lie in several ranges. */
+  /** Lists and searches its own tasks, which lie in several ranges. */
   async listing(context) {
     const { tag } = context
     const ids = times(5, i => `${tag}-${i}`)
@@ -121,9 +121,8 @@ export const STORIES: Readonly<Record<string, Story>> = {
     )
     for (let i = 0; i < 4; i++) {
       await context.sleep(context.random.float() * 5000)
-      await context.converse(async node =>
-        (await listOf(node.tasks({ tenant: tag }))).map(({ id }) => id).sort(),
-      )
+      const filter = pickOf(context.random, [{ tenant: tag }, { text: `${tag}-` }])
+      await context.converse(async node => (await listOf(node.tasks(filter))).map(({ id }) => id).sort())
     }
   },
 
