@@ -56,6 +56,8 @@ const node = await createNode({
   ...(isTuned && { concurrency: 2000 }),
   handlers: {
     work: () => undefined,
+    // Only one node of a mesh has this handler, so the other nodes forward its runs.
+    ...(join.every(peer => listen < peer) && { forwarded: () => undefined }),
     load: load.handler,
     three: async (run: Run<unknown>) => {
       for (const step of ['a', 'b', 'c']) await run.step(step, () => 1)

@@ -20,7 +20,7 @@ export type Request =
       readonly do: 'bulk'
       readonly count: number
       readonly guarantee?: Guarantee
-      readonly name?: 'three'
+      readonly name?: 'three' | 'forwarded'
       readonly isLarge?: boolean
     }
   | {
