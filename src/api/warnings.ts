@@ -37,8 +37,8 @@ const truncateForLog = (text: string): string => printable(text.slice(0, LOGGED_
 
 export class Warnings {
   readonly #parts: WarningsParts
-  /** The number of waiting runs for each handler name that no process has registered. */
-  readonly #waitingRunsByMissingHandler = new Map<string, number>()
+  /** The handlers for which an engine has reported waiting runs and no worker. */
+  readonly #missingHandlers = new Set<string>()
   readonly #loggedRejections = new Set<string>()
   readonly #handlerWarnings = new Set<string>()
   #isReplicaCheckScheduled = false
@@ -100,20 +100,26 @@ export class Warnings {
   }
 
   #onNoWorker(name: string, waiting: number): void {
-    const isNew = !this.#waitingRunsByMissingHandler.has(name)
-    if (waiting === 0) {
-      this.#waitingRunsByMissingHandler.delete(name)
-      return
-    }
-    this.#waitingRunsByMissingHandler.set(name, waiting)
-    if (isNew) this.#parts.later(() => this.#warnOfMissingHandler(name), MISSING_HANDLER_DELAY_MS)
+    if (waiting === 0) return void this.#missingHandlers.delete(name)
+    if (this.#missingHandlers.has(name)) return
+    this.#missingHandlers.add(name)
+    this.#parts.later(() => void this.#warnOfMissingHandler(name), MISSING_HANDLER_DELAY_MS)
   }
 
-  #warnOfMissingHandler(name: string): void {
-    const waiting = this.#waitingRunsByMissingHandler.get(name)
-    if (waiting === undefined || this.#parts.hasListener('no-worker')) return
+  /** The event may be outdated, because the engine that would have withdrawn it may have been replaced since. */
+  async #warnOfMissingHandler(name: string): Promise<void> {
+    const { hasListener, status, later, log } = this.#parts
+    const isReported = (): boolean => this.#missingHandlers.has(name) && !hasListener('no-worker')
+    const current = isReported() ? await status().catch(() => undefined) : undefined
+    if (!isReported()) return
+    if (current === undefined) return void this.#missingHandlers.delete(name)
+    // The workers may not have reached a new scheduler yet.
+    if (current.isReconnecting === true)
+      return later(() => void this.#warnOfMissingHandler(name), MISSING_HANDLER_DELAY_MS)
+    const waiting = current.withoutWorker.find(queue => queue.name === name)?.waiting
+    if (waiting === undefined) return void this.#missingHandlers.delete(name)
     const runs = waiting === 1 ? '1 run is waiting' : `${waiting} runs are waiting`
-    this.#parts.log(
+    log(
       `No process has registered handler "${printable(name)}", and ${runs} for it. Register the handler, or check the task's name.`,
     )
   }

@@ -13,6 +13,7 @@ let heard: Set<string>
 let timers: Array<{ act: () => void; ms: number }>
 let mesh: unknown
 let now: number
+let current: Partial<StatusView>
 let missing: string | undefined
 let warnings: Warnings
 
@@ -22,10 +23,11 @@ beforeEach(() => {
   timers = []
   mesh = null
   now = 0
+  current = { withoutWorker: [] }
   warnings = new Warnings({
     log: line => lines.push(line),
     hasListener: type => heard.has(type),
-    status: async () => ({ mesh, now }) as StatusView,
+    status: async () => ({ mesh, now, ...current }) as StatusView,
     waitsFor: () => missing,
     later: (act, ms) => timers.push({ act, ms }),
   })
@@ -66,7 +68,8 @@ describe('a missing handler', () => {
 
   test('is logged once, with the current number of waiting runs', async () => {
     warnings.event(waiting(1))
-    warnings.event(waiting(3))
+    warnings.event(waiting(2))
+    current = { withoutWorker: [{ name: 'mail', waiting: 3 }] }
     expect(lines).toEqual([])
     await pass(MISSING_HANDLER_DELAY_MS)
     warnings.event(waiting(4))
@@ -76,7 +79,25 @@ describe('a missing handler', () => {
     ])
   })
 
+  test('is not logged if the engine that reported it was replaced by one with a worker', async () => {
+    warnings.event(waiting(1))
+    await pass(MISSING_HANDLER_DELAY_MS)
+    expect(lines).toEqual([])
+  })
+
+  test('is logged only after the standbys have reconnected to a new scheduler', async () => {
+    const withoutWorker = [{ name: 'mail', waiting: 1 }]
+    current = { withoutWorker, isReconnecting: true }
+    warnings.event(waiting(1))
+    await pass(MISSING_HANDLER_DELAY_MS)
+    expect(lines).toEqual([])
+    current = { withoutWorker }
+    await pass(MISSING_HANDLER_DELAY_MS)
+    expect(lines).toHaveLength(1)
+  })
+
   test('is not logged if it is registered soon afterwards', async () => {
+    current = { withoutWorker: [{ name: 'mail', waiting: 1 }] }
     warnings.event(waiting(1))
     warnings.event(waiting(0))
     await pass(MISSING_HANDLER_DELAY_MS)
