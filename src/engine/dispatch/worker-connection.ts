@@ -225,8 +225,9 @@ export class WorkerConnection<R extends DueRun> {
   }
 
   /** Returns the registration of the client or node that keeps the attempt if this engine is lost. */
-  registrationOf({ run }: Attempt<R>): ClientRegistration | undefined {
+  registrationOf({ run, resume }: Attempt<R>): ClientRegistration | undefined {
     return (
+      (resume && this.#registrations.find(({ worker }) => worker === resume.worker)) ??
       this.#registrations.find(({ worker }) => worker.split('#', 1)[0] === run.by?.worker) ??
       this.#registrations.find(({ node, handlers }) => node !== undefined && handlers.includes(run.name))
     )
