@@ -20,6 +20,11 @@ const JOINT_SHUTDOWN_WINDOW_MS = 500
 const JOURNAL_FLUSH_TIMEOUT_MS = 3000
 /** How long other nodes have to register the attempts that they keep for this engine's successor, ms. */
 const DETACH_TIMEOUT_MS = 1000
+/**
+ * How long a stopping engine with a successor waits for the runs that it has forwarded, ms. The other node drops a run that
+ * has not begun when the link closes, and the successor would count that attempt as lost.
+ */
+const FORWARDED_RUNS_TIMEOUT_MS = 500
 /** How long a stopping node tries to return its unused rate tokens, ms. */
 const TOKEN_RETURN_TIMEOUT_MS = 500
 const POLL_MS = 20
@@ -193,6 +198,10 @@ export class Shutdown {
     execution.recovery.pause()
     execution.takeover.prepareShutdown()
     turns.requestTurnEnd()
+    await this.#waitUntil(
+      () => dispatcher.counts().running === dispatcher.localAttemptCount,
+      clock.monotonic() + FORWARDED_RUNS_TIMEOUT_MS,
+    )
     await this.#waitUntil(() => this.#awaitedAttempts(from) === 0, clock.monotonic() + DETACH_TIMEOUT_MS)
   }
 
