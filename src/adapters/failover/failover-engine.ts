@@ -44,6 +44,8 @@ interface FailoverHost {
   readonly engine: Pick<Engine, 'relayEvent' | 'wantsRuns' | 'standIns'>
   readonly clock: SystemClock
   readonly log: (line: string) => void
+  /** Since when schedulers have been running, in epoch ms. */
+  readonly servedSince: number
 }
 
 /**
@@ -70,6 +72,8 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
         return host.engine.wantsRuns
       },
     })
+    if (target.known.held === undefined)
+      opened.engine.execution.lifecycle.occurrences.slotHandedOver(host.servedSince)
     await startWithStoreTimeout(opened.engine, data)
     await open.shared?.announce(opened.network?.network.addresses ?? [])
     await new IncidentStore(opened.engine).open()

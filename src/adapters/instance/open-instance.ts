@@ -64,7 +64,7 @@ export async function openInstance(
     return server.release()
   }
   try {
-    const storeOptions = { ...storeOptionsOf(data, self), name: nodeName }
+    const storeOptions = { ...storeOptionsOf(data, self), name: nodeName, startedAt: Date.now() }
     await database.prepare?.(storeOptions)
     const [plainMailbox] = await Promise.all([database.slots.messages(self), watcher.read()])
     const keyring = new Keyring(keys)

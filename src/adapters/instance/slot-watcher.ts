@@ -44,6 +44,8 @@ export class SlotWatcher implements SlotDirectory {
   holders: readonly string[] = []
   /** Whether this instance has loaded the engine's code, so that it can take a slot from a failover engine quickly. */
   isPrepared = false
+  /** The earliest start of a scheduler that this instance has seen alive, in epoch ms. */
+  servedSince = Number.POSITIVE_INFINITY
   readonly #database: Pick<DatabaseSlots, 'all' | 'requestHandover' | 'watchConnection'>
   readonly #options: SlotWatcherOptions
   readonly #contact = new DatabaseContact()
@@ -152,6 +154,8 @@ export class SlotWatcher implements SlotDirectory {
         live.push(known.held)
       else if (!isReserved) free.push(known)
     }
+    for (const { holder } of live)
+      this.servedSince = Math.min(this.servedSince, holder.startedAt ?? Date.parse(holder.since))
     const instances = live.flatMap(({ holder }) => (holder.isStandIn === true ? [] : (holder.instance ?? [])))
     this.holders = instances.filter(id => id !== this.#options.self && !this.#replaced.includes(id))
     this.vacancy = this.#findVacancy(free, live)
@@ -201,6 +205,8 @@ export class SlotWatcher implements SlotDirectory {
     const held = live.find(({ holder }) => holder.isStandIn === true)
     if (held === undefined || this.#pace !== 'successor' || !this.isPrepared || this.vacancy !== undefined)
       return false
+    // This instance could not take a second slot.
+    if (live.some(({ holder }) => holder.instance === this.#options.self)) return false
     // The next listing repeats a failed request.
     if (held.holder.isAskedFor !== true) this.#database.requestHandover(held).catch(() => undefined)
     return true

@@ -62,6 +62,7 @@ export async function startScheduler(
   vacancy: Vacancy,
 ): Promise<RunningScheduler | undefined> {
   const { data, clock, watcher, port, standbyAddresses } = host
+  const { servedSince } = watcher
   const open = await acquire(host, vacancy)
   if (open === undefined) return undefined
   const { shared } = open
@@ -79,7 +80,9 @@ export async function startScheduler(
       standbyAddresses,
     })
     const { engine, network } = opened
-    engine.execution.dispatcher.reconciler.expectsHosted = vacancy !== 'any' && vacancy.held === undefined
+    const wasReleased = vacancy !== 'any' && vacancy.held === undefined
+    engine.execution.dispatcher.reconciler.expectsHosted = wasReleased
+    if (wasReleased) engine.execution.lifecycle.occurrences.slotHandedOver(servedSince)
     await startWithStoreTimeout(engine, data, { until: 'serving' })
     if (network !== undefined) port?.bound(network)
     const { lack } = engine.status
@@ -154,13 +157,18 @@ async function supervise(
   return { engine, incidents, ended, reserveForStandby: () => reserve().catch(() => undefined) }
 }
 
-function startFailover({ data, clock }: SchedulerHost, open: OpenDatabase, engine: Engine): Failover {
+function startFailover(
+  { data, clock, watcher }: SchedulerHost,
+  open: OpenDatabase,
+  engine: Engine,
+): Failover {
   const failover = new Failover({
     shared: open.shared,
     view: () => (engine.isLeaving ? undefined : engine.mesh?.membership.view),
     log,
     named: member => engine.mesh?.names.named(member) ?? member,
-    start: target => startFailoverEngine({ data, open, engine, clock, log: warn }, target),
+    start: target =>
+      startFailoverEngine({ data, open, engine, clock, log: warn, servedSince: watcher.servedSince }, target),
   })
   engine.events.subscribe({
     read: ({ type }) => {

@@ -73,6 +73,8 @@ export interface SlotHolder {
   readonly since: string
   /** The ID under which other instances reach the process. Standalone nodes and versions before 0.5.0 have none. */
   readonly instance?: string | undefined
+  /** When the instance started, in epoch ms. It can be absent. */
+  readonly startedAt?: number | undefined
   /** The instance's `nodeName`. */
   readonly name?: string | undefined
   /** Set if a failover engine holds the slot on behalf of a stopped node (adapters/failover/failover.ts). */

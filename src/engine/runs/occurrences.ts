@@ -52,6 +52,9 @@ export type { MissedOccurrences }
 /** Clock corrections smaller than this do not rewind a schedule. They only delay its next run. */
 export const REWIND_MS_MIN = 10_000
 
+/** How long after a slot's handover its delayed occurrences still run. The workers reconnect in this time. */
+const SLOT_HANDOVER_MS = 30_000
+
 export class Occurrences {
   readonly #openRunsMax: number
   readonly #parts: OccurrenceParts
@@ -60,11 +63,26 @@ export class Occurrences {
   readonly #waitingSince = new WeakMap<LiveRecord, number>()
   /** Runs of recurring tasks that opened while no worker had the handler. */
   readonly #openedWithoutWorker = new WeakSet<LiveRun>()
+  /** In epoch ms. */
+  #slotHandover: { readonly servedSince: number; readonly until: number } | undefined
 
   /** `openRunsMax` is the maximum number of open runs per task. Further runs are skipped. */
   constructor(openRunsMax: number, parts: OccurrenceParts) {
     this.#openRunsMax = openRunsMax
     this.#parts = parts
+  }
+
+  /**
+   * Call this before startup if the previous engine released its database slot while this process was running.
+   * Schedulers have been running since `servedSince`, in epoch ms, so no later occurrence fell into a downtime.
+   */
+  slotHandedOver(servedSince: number): void {
+    this.#slotHandover = { servedSince, until: this.#parts.now() + SLOT_HANDOVER_MS }
+  }
+
+  #waitedForSlot(instant: number, now: number): boolean {
+    const handover = this.#slotHandover
+    return handover !== undefined && instant > handover.servedSince && now < handover.until
   }
 
   /** Returns the task's recurrence without calendars and skips, or undefined for a one-off task. */
@@ -102,8 +120,9 @@ export class Occurrences {
     const recurrence = hasExtendedSchedule ? exceptions.recurrence(record) : this.recurrence(record)
     // If an earlier run is still queued because no worker was up, apply the misfire policy to it together with the
     // occurrences missed since.
-    const waitingSince = this.#waitingSince.get(record)
+    let waitingSince = this.#waitingSince.get(record)
     if (waitingSince !== undefined) this.#waitingSince.delete(record)
+    if (this.#waitedForSlot(record.next, now)) waitingSince = undefined
     if (recurrence !== undefined && waitingSince !== undefined && this.#runsAwaitingWorker(record).length > 0)
       return this.#catchUp(record, recurrence, now, waitingSince)
     if (recurrence === undefined) {
@@ -132,7 +151,7 @@ export class Occurrences {
     const { freeze, queuePauseEnd, wasDelayedByHandover } = this.#parts
     return (
       !isMissed(next, NEVER, now, definition.policy) &&
-      wasDelayedByHandover(range, next) &&
+      (wasDelayedByHandover(range, next) || this.#waitedForSlot(next, now)) &&
       !wasDelayedByFreeze(freeze(), next, now) &&
       queuePauseEnd(definition.name, definition.tenant) <= next
     )

@@ -206,3 +206,24 @@ test('fast polling ends if no scheduler appears, and all polling ends with stop(
   watcher.stop()
   expect(await pollsDuring(10_000)).toBe(0)
 })
+
+test.for([
+  ['a standby', A, 1],
+  ['a scheduler', { holder: { instance: 'self' } }, 0],
+] as const)('only a standby asks a failover engine for its slot: %s', async ([, first, requests]) => {
+  const { watcher, database } = await watching([first, { holder: { ...first.holder, isStandIn: true } }])
+  watcher.isPrepared = true
+  await watcher.read()
+  expect(database.requestHandover).toHaveBeenCalledTimes(requests)
+})
+
+test('the database counts as served since the earliest start of a holder that was seen alive', async () => {
+  const dead = { holder: { instance: 'a', startedAt: 1000 }, renewedAt: -60_000 }
+  const { watcher, database } = await watching([dead])
+  expect(watcher.servedSince).toBe(Number.POSITIVE_INFINITY)
+  for (const startedAt of [2000, 3000]) {
+    database.rows = [{ holder: { instance: 'b', startedAt } }]
+    await watcher.read()
+    expect(watcher.servedSince).toBe(2000)
+  }
+})

@@ -55,6 +55,8 @@ export interface LeaseOptions {
   readonly tell: (line: string) => void
   /** The ID under which other instances reach this process. */
   readonly instance?: string | undefined
+  /** When the instance started, in epoch ms. */
+  readonly startedAt?: number | undefined
   /** The instance's `nodeName`. */
   readonly name?: string | undefined
   /** For a standby: acquire exactly this slot. */
@@ -156,7 +158,7 @@ async function takeChosenSlot(
   databaseSlots: DatabaseSlots,
   { slot, epoch: dead, held }: Pick<KnownSlot, 'slot' | 'epoch' | 'held'>,
   token: string,
-  { renewMs, instance, name, deadSlot }: LeaseOptions,
+  { renewMs, instance, name, startedAt, deadSlot }: LeaseOptions,
 ): Promise<Lease> {
   // Check again, because the holder may have renewed its lease in the meantime. A released slot needs no check, because
   // a new holder would have raised the epoch.
@@ -166,7 +168,7 @@ async function takeChosenSlot(
     ? undefined
     : await databaseSlots.take(slot, {
         ...{ token, dead, asMesh: true },
-        holder: { ...thisProcess(), instance, name, isStandIn: deadSlot && true },
+        holder: { ...thisProcess(), instance, name, startedAt, isStandIn: deadSlot && true },
       })
   if (epoch === undefined)
     throw new CarillonError(
