@@ -227,10 +227,13 @@ class LeaseRenewal {
 
   async #renewNow(): Promise<void> {
     const timer = this.#timer
+    const from = performance.now()
     let pauseMs = this.#everyMs
     this.#isRenewing = true
     try {
       await this.#renew()
+      // A busy thread reads the response late. The lease has been running down in the meantime.
+      if (performance.now() - from >= this.#everyMs) pauseMs = 0
     } catch (error) {
       // Ignore database errors. Either the connection recovers or the next write reports the problem.
       if (!isCarillonError(error)) throw error

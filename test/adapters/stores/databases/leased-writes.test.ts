@@ -190,3 +190,18 @@ test('a renewal that races with a release does not reacquire the slot', async ()
   await new Promise(resolve => setImmediate(resolve))
   expect(slots.take).not.toHaveBeenCalled()
 })
+
+test('a renewal whose response is late is followed by the next one immediately', async () => {
+  vi.useFakeTimers()
+  const startedAt: number[] = []
+  const from = performance.now()
+  const renew = (): Promise<object> => {
+    startedAt.push(Math.floor((performance.now() - from) / 100) * 100)
+    return new Promise(resolve => setTimeout(resolve, startedAt.length === 1 ? 2000 : 0, { mark: '' }))
+  }
+  const lease = new Lease({ renew, release: async () => undefined } as never, 1, 'token', '1', 500)
+  await vi.advanceTimersByTimeAsync(3100)
+  await lease.release()
+  vi.useRealTimers()
+  expect(startedAt).toEqual([500, 2500, 3000])
+})

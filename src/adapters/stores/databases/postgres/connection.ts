@@ -1,5 +1,5 @@
 /**
- * A lazy PostgreSQL connection that runs operations one at a time, in FIFO order. It reconnects only after the previous
+ * A lazy PostgreSQL connection that runs operations one at a time, in FIFO order unless one is urgent. It reconnects only after the previous
  * session has closed, so a process has a fixed maximum number of connections.
  */
 
@@ -27,7 +27,9 @@ interface ConnectionParts<Client> {
 export class Connection<Client extends DriverClient> {
   readonly #parts: ConnectionParts<Client>
   #client: Client | undefined
-  /** The tail of the operation queue. */
+  /** The operations that have not started, next first. */
+  readonly #queue: Array<() => Promise<unknown>> = []
+  /** Resolves when all queued operations have ended. */
   #queueTail: Promise<unknown> = Promise.resolve()
   /** The operation in progress. */
   #currentOperation: Operation | undefined
@@ -45,15 +47,21 @@ export class Connection<Client extends DriverClient> {
 
   /**
    * Queues an operation. Most errors discard the session, because a response may still be in flight. An operation that is
-   * abandoned while queued never starts.
+   * abandoned while queued never starts. An urgent operation goes to the front of the queue.
    */
-  use<T>(work: (client: Client) => Promise<T>): {
+  use<T>(
+    work: (client: Client) => Promise<T>,
+    isUrgent = false,
+  ): {
     readonly answer: Promise<T>
     readonly giveUp: () => void
   } {
     const operation: Operation = { isGivenUp: false, fail: () => undefined }
-    const answer = this.#queueTail.then(() => this.#execute(operation, work))
-    this.#queueTail = answer.catch(() => undefined)
+    const { promise: answer, resolve, reject } = Promise.withResolvers<T>()
+    this.#queue[isUrgent ? 'unshift' : 'push'](() => this.#execute(operation, work).then(resolve, reject))
+    this.#queueTail = this.#queueTail.then(() => this.#queue.shift()?.())
+    // A caller that gives up may never read the answer.
+    answer.catch(() => undefined)
     const giveUp = (): void => {
       operation.isGivenUp = true
       if (this.#currentOperation === operation) this.drop()

@@ -225,11 +225,11 @@ export class Database {
 
   /**
    * Runs a statement on the control connection. It must be short and must not wait for a sync, because a probe may
-   * abort it.
+   * abort it. An urgent statement overtakes the queued ones.
    */
-  async control(sql: Sql, values: QueryParameters): Promise<Row[]> {
+  async control(sql: Sql, values: QueryParameters, { isUrgent = false } = {}): Promise<Row[]> {
     try {
-      return await this.#execute(this.#controlConnection, sql, values)
+      return await this.#execute(this.#controlConnection, sql, values, isUrgent)
     } catch (error) {
       // Reconnecting can hit the server's connection limit. Fall back to the read connection, so that the lease
       // survives.
@@ -265,7 +265,12 @@ export class Database {
     return this.#closed
   }
 
-  async #execute(connection: Connection<pg.Client>, sql: Sql, values: QueryParameters): Promise<Row[]> {
+  async #execute(
+    connection: Connection<pg.Client>,
+    sql: Sql,
+    values: QueryParameters,
+    isUrgent = false,
+  ): Promise<Row[]> {
     if (this.#closed !== undefined)
       throw new CarillonError('CLOSED', `The connection to ${this.name} is closed.`)
     // Replace an idle connection that may have been dropped together with another one.
@@ -279,7 +284,7 @@ export class Database {
       session = { client, text, since: performance.now() }
       const config = { name, text, values: [...values], rowMode: 'array', query_timeout }
       return queryWithSettings(client, config)
-    })
+    }, isUrgent)
     try {
       return await this.#stallDetector.track(answer, { connection: () => session, bytes })
     } catch (error) {

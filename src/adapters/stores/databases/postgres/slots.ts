@@ -99,6 +99,7 @@ export class PostgresSlots implements DatabaseSlots {
        select ${knownSlotColumns(key !== 0)}, ${lastWriteIdSql('$3')}
        from carillon.places p where exists (select from renewed) ${withSlots ? '' : 'and place = $3'} order by place`,
       [META_KEY, key, slot, token],
+      { isUrgent: true },
     )
     if (rows.length === 0) return undefined
     return { mark: String(rows[0]?.at(-1) ?? ''), slots: withSlots ? rows.map(toKnownSlot) : undefined }
