@@ -16,6 +16,7 @@ import { mesh } from './mesh.ts'
 import { meshKills } from './mesh-kills.ts'
 import { meshLoad } from './mesh-load.ts'
 import { meshPartitions } from './mesh-partitions.ts'
+import { overload } from './overload.ts'
 import { replication } from './replication.ts'
 import { rollingRestart } from './rolling-restart.ts'
 import { sharedLimits } from './shared-limits.ts'
@@ -38,6 +39,7 @@ const USAGE = `npm run soak -- NAME [options]
   mesh-load   three real processes under an even load, whose memory and handles must not grow: --minutes M (default 30)
   rolling-restart  real processes restart one at a time under a light load of all guarantees: --nodes N (default 30)
   cpu-quota   real processes with a quarter of a core each join and drain, and no call may fail
+  overload    three instances on PostgreSQL, with a quarter of a core each, get three times too much load: --seconds N (default 120)
   shared-limits  three real processes share a rate limit through 429 responses, a rolling deploy and kill -9
   forecast    estimated against real waits, in virtual time: --runs N (default 1000), --scenario NAME (default all)
   long-loop   run.each over 1,000,000 rows in real processes, through three deploys and then through kill -9
@@ -87,6 +89,7 @@ else if (name === 'tasks') {
   failures = await replication({ seeds: number('seeds', values.seeds, 1000, 1), seed })
 } else if (name === 'zones') failures = zones()
 else if (name === 'cpu-quota') failures = await cpuQuota()
+else if (name === 'overload') failures = await overload(number('seconds', values.seconds, 120, 1))
 else if (name === 'shared-limits') failures = await sharedLimits()
 else if (name === 'forecast')
   failures = await forecast(number('runs', values.runs, 1000, 1), seed, values.scenario)
@@ -105,6 +108,7 @@ function read() {
         nodes: { type: 'string' },
         runs: { type: 'string' },
         minutes: { type: 'string' },
+        seconds: { type: 'string' },
         seeds: { type: 'string' },
         seed: { type: 'string' },
         scenario: { type: 'string' },

@@ -6,6 +6,7 @@ import type { StatusView } from '../../model/task/views.ts'
 import type { Network } from '../../ports/network.ts'
 import { MeshEvents } from '../events/mesh-events.ts'
 import { InternalCalls } from '../mesh/peers/internal-calls.ts'
+import { Admission } from '../requests/admission.ts'
 import { TaskCallSequencer } from '../requests/call-order.ts'
 import type { CallServices, CallsParts } from '../requests/call-services.ts'
 import { Calls } from '../requests/calls.ts'
@@ -32,6 +33,7 @@ interface RequestsHost extends EngineBase {
 
 export class Requests {
   readonly subscribers = new Subscribers()
+  readonly admission: Admission
   readonly scheduleCalls: ScheduleCalls
   readonly services: CallServices
   readonly calls: Calls
@@ -50,6 +52,7 @@ export class Requests {
     this.#engine = engine
     const { clock, events, random } = context
     events.subscribe(this.subscribers)
+    this.admission = new Admission(clock)
     this.scheduleCalls = this.#createScheduleCalls(context)
     const { inbox } = engine.ports
     this.inbox =
