@@ -4,7 +4,7 @@ import { randomInt } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { parseArgs } from 'node:util'
-import { COMPARISON_MIX } from './comparison/world.ts'
+import { COMPARISON_MIX, DATABASE_COMPARISON_MIX } from './comparison/world.ts'
 import { INSTANCES_MIX } from './instances/plan.ts'
 import { LIFECYCLE_MIX } from './lifecycle/plan.ts'
 import {
@@ -35,6 +35,7 @@ export const USAGE = `npm run sim -- [options]
   --mix NAME            fault mix: ${Object.keys(MIXES).join(', ')} (default all);
                         ${LIFECYCLE_MIX}: months of restarts, deploys and scaling, starting from one node;
                         ${COMPARISON_MIX}: one program on a standalone node and on a mesh that changes gracefully;
+                        ${DATABASE_COMPARISON_MIX}: the same comparison with instances and clients on a shared database;
                         ${INSTANCES_MIX}: deploys, scaling and faults on a shared database;
                         with --mesh: ${Object.keys(MESH_MIXES).join(', ')}
                         (default ${ANY_MIX}: each seed picks a mix);
@@ -125,7 +126,12 @@ export function readOptions(args: string[]): Options {
   }
   const isMesh = values.mesh || values.nodes !== undefined || values.scenario !== undefined
   const meshMixes = [ANY_MIX, ...Object.keys(MESH_MIXES), ...SPECIAL_MIXES]
-  const operationMixes: readonly string[] = [LIFECYCLE_MIX, COMPARISON_MIX, INSTANCES_MIX]
+  const operationMixes: readonly string[] = [
+    LIFECYCLE_MIX,
+    COMPARISON_MIX,
+    DATABASE_COMPARISON_MIX,
+    INSTANCES_MIX,
+  ]
   const mixes = isMesh ? meshMixes : [...Object.keys(MIXES), ...operationMixes]
   const mix = values.mix ?? (isMesh ? ANY_MIX : 'all')
   for (const option of ['mesh', 'nodes', 'minutes', 'html'] as const) {

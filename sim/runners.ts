@@ -4,7 +4,12 @@
  */
 
 import type { Options } from './command-line.ts'
-import { COMPARISON_MIX, runComparison } from './comparison/world.ts'
+import {
+  COMPARISON_MIX,
+  DATABASE_COMPARISON_MIX,
+  runComparison,
+  runDatabaseComparison,
+} from './comparison/world.ts'
 import { INSTANCES_MIX } from './instances/plan.ts'
 import { runInstances } from './instances/world.ts'
 import { LIFECYCLE_MIX } from './lifecycle/plan.ts'
@@ -24,6 +29,8 @@ export function runnerOf(options: Options): SeedRunner {
     return operationsRunner(options, runLifecycle, ['days', 'boots', 'attempts'])
   if (options.mix === COMPARISON_MIX)
     return operationsRunner(options, runComparison, ['boots', 'observations'])
+  if (options.mix === DATABASE_COMPARISON_MIX)
+    return operationsRunner(options, runDatabaseComparison, ['operations', 'observations'])
   if (options.mix === INSTANCES_MIX)
     return operationsRunner(options, runInstances, ['slot moves', 'attempts'])
   return options.isMesh ? meshRunner(options) : nodeRunner(options)

@@ -15,7 +15,7 @@ export interface Job {
   readonly padding?: string
 }
 
-/** Only the machine that never stops has this handler, because its runs outlast the grace period of a shutdown. */
+/** Only the process that never stops has this handler, because its runs outlast the grace period of a shutdown. */
 export const LONG_HANDLER = 'long'
 
 export function createHandlers(seen: Observations, sleep: (ms: number) => Promise<void>): Handlers {

@@ -15,6 +15,8 @@ export interface StoryContext {
   readonly tag: string
   readonly guarantee: Guarantee
   readonly random: Random
+  /** Whether the deployment can be without any node for a few seconds. */
+  readonly hasDowntime: boolean
   /** Makes a call on any node, and records the answer or the error. */
   call<T>(act: (node: Node) => Promise<T>): Promise<T | undefined>
   sleep(ms: number): Promise<void>
@@ -113,7 +115,9 @@ export const STORIES: Readonly<Record<string, Story>> = {
 
   recurring(context) {
     const start = Math.ceil(context.now() / 1000) * 1000 + 30_000
-    const options = { id: context.tag, every: '1s', start: new Date(start), max: 30 }
+    // The default policy asks to skip the occurrences of a downtime.
+    const misfire = context.hasDowntime ? { misfire: 'all' } : {}
+    const options = { id: context.tag, every: '1s', start: new Date(start), max: 30, ...misfire }
     return schedule(context, taskOf(context, 'tick', { value: start }, options))
   },
 

@@ -1,42 +1,53 @@
 /**
  * Tests that a graceful operation changes nothing but timing. One seeded program runs twice: on an undisturbed standalone node, and
- * on a mesh that restarts, deploys, grows and drains. The callers' answers, the handlers' effects and the final states must be equal.
+ * on a deployment that restarts, scales and drains. The callers' answers, the handlers' effects and the final states must be equal.
  * The comparison has no exemptions.
  */
 
 import type { Node } from '../../src/api/types.ts'
-import { DEFAULT_OPTIONS, type EngineOptions } from '../../src/engine/config.ts'
 import { isCarillonError } from '../../src/errors.ts'
 import type { FailureKind } from '../failures.ts'
-import { drawEngineOptions } from '../lifecycle/engine-options.ts'
-import { Fleet, type LifecyclePorts } from '../lifecycle/fleet.ts'
+import { loadAdapters } from '../instances/world.ts'
+import type { LifecyclePorts } from '../lifecycle/fleet.ts'
 import { LifecycleHistory } from '../lifecycle/history.ts'
 import { type RunOptions, runWorld, type World } from '../run.ts'
 import type { SeedResult } from '../seed-runner.ts'
 import { pickOf, SeededRandom } from '../seeded-random.ts'
 import { EVENTS_PER_YIELD, VirtualClock } from '../virtual-clock.ts'
-import { createHandlers, LONG_HANDLER } from './handlers.ts'
+import { DatabaseDeployment } from './database.ts'
+import type { Deployment, Target } from './deployment.ts'
+import { MeshDeployment, Standalone } from './mesh.ts'
 import { Observations } from './observations.ts'
-import { OPERATIONS } from './operations.ts'
 import { GUARANTEES, STORIES, type Story } from './program.ts'
 
 export const COMPARISON_MIX = 'comparison'
+export const DATABASE_COMPARISON_MIX = 'database-comparison'
 
 const START_AT = Date.UTC(2026, 0, 15)
-/** Stories and operations begin during this time. */
-const PROGRAM_MS = 60_000
-const STORIES_PER_KIND = 3
+/** The mean time between two stories of one kind. */
+const STORY_INTERVAL_MS = 20_000
 const FINISH_MS_MAX = 300_000
 const OBSERVATIONS_MIN = 100
 
-export async function runComparison(options: Omit<RunOptions, 'minutes'>): Promise<SeedResult> {
+type DeploymentKind = new (ports: LifecyclePorts, seen: Observations) => Deployment
+
+export function runComparison(options: Omit<RunOptions, 'minutes'>): Promise<SeedResult> {
+  return compare(options, MeshDeployment)
+}
+
+export async function runDatabaseComparison(options: Omit<RunOptions, 'minutes'>): Promise<SeedResult> {
+  await loadAdapters()
+  return compare(options, DatabaseDeployment)
+}
+
+function compare(options: Omit<RunOptions, 'minutes'>, Kind: DeploymentKind): Promise<SeedResult> {
   const random = new SeededRandom(`comparison ${options.seed}`)
   const history = new LifecycleHistory(new VirtualClock({ wallMs: START_AT, loopEvery: EVENTS_PER_YIELD }))
   return runWorld(
     options,
     history,
     random.fork('mutant'),
-    (trace, storeHook) => new ComparisonWorld({ history, trace, random, storeHook }, options.seed),
+    (trace, storeHook) => new ComparisonWorld({ history, trace, random, storeHook }, options.seed, Kind),
   )
 }
 
@@ -45,24 +56,28 @@ class ComparisonWorld implements World {
   readonly #seed: number
   readonly #expected = new Observations()
   readonly #seen = new Observations()
+  readonly #deployment: Deployment
 
-  constructor(ports: LifecyclePorts, seed: number) {
+  constructor(ports: LifecyclePorts, seed: number, Kind: DeploymentKind) {
     this.#ports = ports
     this.#seed = seed
+    this.#deployment = new Kind(ports, this.#seen)
   }
 
   async run(): Promise<void> {
     const { history } = this.#ports
     let isDone = false
-    const work = this.#runStandalone().then(() => this.#runMesh())
+    const work = this.#runStandalone().then(() => this.#runDeployment())
     void Promise.allSettled([work]).then(() => {
       isDone = true
     })
-    await history.clock.runUntil(() => isDone || history.violations.length > 0, 3_600_000)
-    history.endedAt = history.now
+    await history.clock
+      .runUntil(() => isDone || history.violations.length > 0, 3_600_000)
+      .finally(() => this.#deployment.dispose?.())
     history.count('observations', this.#seen.count)
     if (isDone) await work
     else if (history.violations.length === 0) throw new Error(`${history.activity} did not end`)
+    history.endedAt = history.now
   }
 
   runCheckers(fail: (checker: string, text: string, kind: FailureKind) => void): void {
@@ -81,73 +96,54 @@ class ComparisonWorld implements World {
 
   async #runStandalone(): Promise<void> {
     this.#begin('the standalone run')
-    const fleet = this.#createFleet('standalone', DEFAULT_OPTIONS, this.#expected)
-    await fleet.add()
-    await this.#runProgram(fleet, this.#expected)
-    await this.#readFinalState(fleet, this.#expected)
-    for (const machine of fleet.machines) await fleet.stop(machine, 'close')
+    const node = new Standalone(this.#ports, this.#expected)
+    await node.start()
+    await this.#runProgram(node, this.#expected)
+    await this.#readFinalState(node, this.#expected)
+    await node.stop()
   }
 
-  async #runMesh(): Promise<void> {
+  async #runDeployment(): Promise<void> {
     const { history } = this.#ports
-    const random = this.#ports.random.fork('operations')
-    const drawn = drawEngineOptions(random)
-    // The history keeps its production caps, because they apply per node.
-    const { history: results, past } = DEFAULT_OPTIONS.store
-    const ranges = pickOf(random, [4, 8, 8, 16, 16, 16, 16, 32, 32, 256])
-    const fleet = this.#createFleet(
-      'mesh',
-      { ...drawn, store: { ...drawn.store, history: results, past, ranges } },
-      this.#seen,
-    )
-    fleet.isMesh = true
-    fleet.eventMs = pickOf(random, [0, 0.1, 1])
-    this.#begin('the first start of the mesh')
-    for (let count = pickOf(random, [3, 3, 3, 4, 5]); count > 0; count--) await fleet.add()
-    await fleet.stabilize()
+    const deployment = this.#deployment
+    const { random, operations, programMs } = deployment
+    this.#begin(`the first start of the ${deployment.name}`)
+    await deployment.start()
     const operate = async (): Promise<void> => {
-      for (const until = history.now + PROGRAM_MS; history.now < until; ) {
+      for (const until = history.now + programMs; history.now < until; ) {
         await history.sleep(random.float() * 5000)
-        const [name, operation] = pickOf(random, Object.entries(OPERATIONS))
-        this.#begin(`${name} on a mesh of ${fleet.machines.length}`)
-        await operation(fleet, random)
+        const [name, operation] = pickOf(random, Object.entries(operations))
+        this.#begin(`${name} on a ${deployment.name} of ${deployment.size}`)
+        history.count('operations')
+        await operation()
       }
     }
-    await Promise.all([this.#runProgram(fleet, this.#seen), operate()])
-    await this.#readFinalState(fleet, this.#seen)
+    await Promise.all([this.#runProgram(deployment, this.#seen), operate()])
+    await this.#readFinalState(deployment, this.#seen)
   }
 
-  #createFleet(name: string, engine: EngineOptions, seen: Observations): Fleet {
-    const { history, random } = this.#ports
-    const handlers = createHandlers(seen, ms => history.sleep(ms))
-    const { [LONG_HANDLER]: _, ...others } = handlers
-    const fleet: Fleet = new Fleet({ ...this.#ports, random: random.fork(name) }, engine, machine =>
-      machine === fleet.machines[0] ? handlers : others,
-    )
-    return fleet
-  }
-
-  async #runProgram(fleet: Fleet, seen: Observations): Promise<void> {
+  async #runProgram(target: Target, seen: Observations): Promise<void> {
+    const length = this.#deployment.programMs / STORY_INTERVAL_MS
     const stories = Object.entries(STORIES).flatMap(([kind, story]) =>
-      Array.from({ length: STORIES_PER_KIND }, (_, i) => this.#runStory(fleet, seen, `${kind}-${i}`, story)),
+      Array.from({ length }, (_, i) => this.#runStory(target, seen, `${kind}-${i}`, story)),
     )
     await Promise.all(stories)
   }
 
-  async #runStory(fleet: Fleet, seen: Observations, tag: string, story: Story): Promise<void> {
+  async #runStory(target: Target, seen: Observations, tag: string, story: Story): Promise<void> {
     const { history, trace } = this.#ports
     // Both runs of the story draw the same numbers.
     const random = new SeededRandom(`comparison ${this.#seed} ${tag}`)
-    await history.sleep(random.float() * PROGRAM_MS)
+    await history.sleep(random.float() * this.#deployment.programMs)
     await story({
-      ...{ tag, random, guarantee: pickOf(random, GUARANTEES) },
+      ...{ tag, random, guarantee: pickOf(random, GUARANTEES), hasDowntime: this.#deployment.hasDowntime },
       sleep: ms => history.sleep(ms),
       now: () => history.clock.now(),
       call: async act => {
         const from = history.now
         trace.note(`${tag} makes a call`)
         try {
-          const answer = await act(fleet.pickNode() as unknown as Node)
+          const answer = await target.call(act)
           seen.add(`answers to ${tag}`, answer)
           return answer
         } catch (error) {
@@ -163,9 +159,15 @@ class ComparisonWorld implements World {
   }
 
   /** Waits until only the dead letters and the weekly schedules remain, and records all tasks and runs. */
-  async #readFinalState(fleet: Fleet, seen: Observations): Promise<void> {
+  async #readFinalState(target: Target, seen: Observations): Promise<void> {
     const { history } = this.#ports
-    const listTasks = () => fleet.call('listing the tasks', node => listOf(node.tasks()))
+    const list = <T>(what: string, items: (node: Node) => AsyncIterable<T>): Promise<T[]> =>
+      history.within(
+        FINISH_MS_MAX,
+        `listing the ${what}`,
+        target.call(node => listOf(items(node))),
+      )
+    const listTasks = () => list('tasks', node => node.tasks())
     let open: readonly string[] = []
     const isFinished = async (): Promise<boolean> => {
       await history.sleep(5000)
@@ -179,7 +181,7 @@ class ComparisonWorld implements World {
     await history.sleep(5000)
     for (const { name, state, payload } of await listTasks())
       seen.add(`final state of ${(payload as { tag: string }).tag}`, { name, state })
-    const runs = await fleet.call('listing the runs', node => listOf(node.runs({ since: START_AT })))
+    const runs = await list('runs', node => node.runs({ since: START_AT }))
     for (const { name, state, attempt, result, error } of runs)
       seen.add(`run of ${name} with ${JSON.stringify({ state, attempt, result, error: error?.message })}`, 1)
   }

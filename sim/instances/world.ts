@@ -33,13 +33,17 @@ const WARM_UP_PLAN: InstancesPlan = {
 
 let isWarm = false
 
+/** The adapters import modules on demand. A first import takes real time, which would make a seed unrepeatable. */
+export async function loadAdapters(): Promise<void> {
+  for (let tries = 0; !isWarm && tries < 20; tries++)
+    isWarm = (await simulate({ seed: 0 }, WARM_UP_PLAN)).failures.every(({ kind }) => kind !== 'liveness')
+}
+
 export async function runInstances(
   options: Omit<RunOptions, 'minutes'>,
   plan: InstancesPlan = planInstances(options.seed),
 ): Promise<SeedResult> {
-  // The adapters import modules on demand. A first import takes real time, which would make a seed unrepeatable.
-  for (let tries = 0; !isWarm && tries < 20; tries++)
-    isWarm = (await simulate({ seed: 0 }, WARM_UP_PLAN)).failures.every(({ kind }) => kind !== 'liveness')
+  await loadAdapters()
   const { schedulers, nodes, latencyMs, seesSessions, hasBacklog, operations } = plan
   const drawn = `${schedulers} of ${nodes} nodes schedule, ${latencyMs} ms${seesSessions ? '' : ', pooler'}${hasBacklog === true ? ', backlog' : ''}, ${operations.join(', ')}`
   return { ...(await simulate(options, plan)), drawn }
