@@ -8,6 +8,7 @@ import type { TaskOptions } from '../../src/model/task/options/options.ts'
 import type { Guarantee } from '../../src/model/task/policy.ts'
 import type { Random } from '../../src/ports/random.ts'
 import { pickOf } from '../seeded-random.ts'
+import type { CallOptions } from './deployment.ts'
 import { type Job, LONG_HANDLER } from './handlers.ts'
 
 export interface StoryContext {
@@ -15,10 +16,10 @@ export interface StoryContext {
   readonly tag: string
   readonly guarantee: Guarantee
   readonly random: Random
+  /** Whether the deployment can be without any node for a few seconds. */
+  readonly hasDowntime: boolean
   /** Makes a call on any node, and records the answer or the error. */
-  call<T>(act: (node: Node) => Promise<T>): Promise<T | undefined>
-  /** Like `call`, for several requests in a row. It uses a node that stays open, because `close()` rejects later requests. */
-  converse<T>(act: (node: Node) => Promise<T>): Promise<T | undefined>
+  call<T>(act: (node: Node) => Promise<T>, options?: CallOptions): Promise<T | undefined>
   sleep(ms: number): Promise<void>
   now(): number
 }
@@ -109,7 +110,9 @@ export const STORIES: Readonly<Record<string, Story>> = {
   },
 
   result: context =>
-    context.converse(async node => (await node.schedule(taskOf(context, 'job', { ms: 200 }))).result()),
+    context.call(async node => (await node.schedule(taskOf(context, 'job', { ms: 200 }))).result(), {
+      hasManyRequests: true,
+    }),
 
   /** Lists and searches its own tasks, which lie in several ranges. */
   async listing(context) {
@@ -122,7 +125,9 @@ export const STORIES: Readonly<Record<string, Story>> = {
     for (let i = 0; i < 4; i++) {
       await context.sleep(context.random.float() * 5000)
       const filter = pickOf(context.random, [{ tenant: tag }, { text: `${tag}-` }])
-      await context.converse(async node => (await listOf(node.tasks(filter))).map(({ id }) => id).sort())
+      await context.call(async node => (await listOf(node.tasks(filter))).map(({ id }) => id).sort(), {
+        hasManyRequests: true,
+      })
     }
   },
 
@@ -139,7 +144,9 @@ export const STORIES: Readonly<Record<string, Story>> = {
 
   recurring(context) {
     const start = Math.ceil(context.now() / 1000) * 1000 + 30_000
-    const options = { id: context.tag, every: '1s', start: new Date(start), max: 30 }
+    // The default policy asks to skip the occurrences of a downtime.
+    const misfire = context.hasDowntime ? { misfire: 'all' } : {}
+    const options = { id: context.tag, every: '1s', start: new Date(start), max: 30, ...misfire }
     return schedule(context, taskOf(context, 'tick', { value: start }, options))
   },
 
