@@ -68,6 +68,25 @@ const SESSION_OPTIONS: Readonly<Record<SessionKind, SessionOptions>> = {
 /** How long a closing instance waits for its workers' last messages, and for an engine that is starting. */
 const SETTLE_MS = 5000
 
+/**
+ * - `starting`: the instance has neither reached a scheduler nor become one.
+ * - `running`: the instance serves its application.
+ * - `closing`: the application has called `close()`, and its handlers are finishing.
+ * - `releasing`: the handlers have ended. An engine in this process still serves the other instances.
+ * - `handing-over`: that engine accepts no more sessions, and its successor is fixed.
+ */
+type Phase = 'starting' | 'running' | 'closing' | 'releasing' | 'handing-over' | 'stopped'
+
+const PHASE_TRANSITIONS: Readonly<Record<Phase, readonly Phase[]>> = {
+  // A client can close before it has found a scheduler.
+  starting: ['running', 'closing', 'stopped'],
+  running: ['closing', 'stopped'],
+  closing: ['releasing', 'stopped'],
+  releasing: ['handing-over', 'stopped'],
+  'handing-over': ['stopped'],
+  stopped: [],
+}
+
 export class Instance {
   /** Resolves when the instance has stopped for any reason. */
   readonly stopped: Promise<void>
@@ -93,11 +112,8 @@ export class Instance {
   #workerCount = 0
   #successor: string | undefined
   #isSuccessor = false
-  #isStarting = true
-  #isHandingOver = false
-  #isStopped = false
-  #grace: GracePeriod | undefined
-  #finishing: Promise<void> | undefined
+  #phase: Phase = 'starting'
+  #grace: GracePeriod = { from: 0, until: 0 }
   #heartbeatTimer: Timer | undefined
 
   constructor(ports: InstancePorts, name: string, callDeadlineMs = RELAY_OPTIONS.callDeadlineMs) {
@@ -120,13 +136,13 @@ export class Instance {
     this.#drain = new InstanceDrain(ports.clock, {
       engine: () => this.engine,
       hasSuccessor: () => this.#successor !== undefined,
-      relays: () => (this.#isStopped ? [] : this.#relays),
+      relays: () => (this.isStopped ? [] : this.#relays),
       drained: () => this.emit({ type: 'drained' }),
     })
     this.#candidacy =
       ports.launcher &&
       new Candidacy(ports, ports.launcher, {
-        isStarting: () => this.#isStarting,
+        isStarting: () => this.#phase === 'starting',
         launched: scheduler => this.#onLaunched(scheduler),
         changed: () => this.#update(),
         failed: error => this.fail(error),
@@ -194,7 +210,7 @@ export class Instance {
     if (this.#drain.isRequested) relay.refuseRuns()
     relay.chooseGateway()
     relay.attachWorker(channel)
-    if (this.#grace !== undefined) relay.close(0)
+    if (this.#isClosing) relay.close(0)
   }
 
   /** Sends an event to the application thread. */
@@ -216,7 +232,7 @@ export class Instance {
   }
 
   get isStopped(): boolean {
-    return this.#isStopped
+    return this.#phase === 'stopped'
   }
 
   get state(): InstanceState {
@@ -228,7 +244,7 @@ export class Instance {
       version: VERSION,
       startedAt: this.#startedAt,
       role: this.#candidacy?.scheduler === undefined ? idleRole : this.#isServing ? 'scheduler' : 'leaving',
-      isClosing: this.#grace !== undefined,
+      isClosing: this.#isClosing,
       addresses: this.#ports.launcher?.addresses,
       ownership: membership?.isAdmitted === true ? ownershipModeOf(membership.view.ranges) : undefined,
       isIneligible: this.#drain.isRequested || this.#candidacy?.cannotLoad === true,
@@ -244,8 +260,8 @@ export class Instance {
 
   /** Why the readiness probe fails. A handover does not count, because calls only wait for it. */
   get notReadyReason(): string | undefined {
-    if (this.#isStarting && this.#candidacy !== undefined) return 'the node is starting'
-    if (this.#grace !== undefined) return SHUTTING_DOWN_TEXT
+    if (this.#phase === 'starting' && this.#candidacy !== undefined) return 'the node is starting'
+    if (this.#isClosing) return SHUTTING_DOWN_TEXT
     if (this.#isServing) return this.engine?.notReadyReason
     const failure = this.#appRelay.gateway === undefined ? this.#candidacy?.failure : undefined
     return (this.#survey.outage ?? failure)?.message ?? this.#gatewayNotReadyReason
@@ -261,7 +277,24 @@ export class Instance {
 
   get #isServing(): boolean {
     const { engine } = this
-    return engine !== undefined && !engine.isLeaving && !this.#isHandingOver
+    return engine !== undefined && !engine.isLeaving && this.#phase !== 'handing-over'
+  }
+
+  get #isClosing(): boolean {
+    return this.#phase !== 'starting' && this.#phase !== 'running'
+  }
+
+  /** Whether the application may still have calls or outcomes to send. */
+  get #needsScheduler(): boolean {
+    return !this.#isClosing || this.#phase === 'closing'
+  }
+
+  #enter(phase: Phase): void {
+    invariant(
+      PHASE_TRANSITIONS[this.#phase].includes(phase),
+      `an instance went from "${this.#phase}" to "${phase}"`,
+    )
+    this.#phase = phase
   }
 
   get #relays(): Relay[] {
@@ -275,34 +308,34 @@ export class Instance {
     // A stalled engine may wake after its successor has started. Its runs must not be accepted.
     for (const id of survey.replaced) this.peers.dropReplaced(id)
     if (this.engine !== undefined) this.#workerWatch.check(this.engine, survey.isSteady)
-    if (this.#isStarting && survey.outage !== undefined && this.#candidacy !== undefined)
+    if (this.#phase === 'starting' && survey.outage !== undefined && this.#candidacy !== undefined)
       return this.fail(survey.outage)
     this.#update()
   }
 
   /** Brings the connections, the sessions and this instance's role in line with what it knows. */
   #update(): void {
-    if (this.#isStopped) return
+    if (this.isStopped) return
     const { slots } = this.#ports
     const states = [...this.peers.states.values()]
     if (states.some(({ hasReplicas }) => hasReplicas === true)) slots.allowAnySlot()
     this.#updateCandidacy(states)
-    this.peers.dial(this.#isServing || this.#finishing !== undefined ? [] : this.#survey.holders)
+    this.peers.dial(this.#isServing || !this.#needsScheduler ? [] : this.#survey.holders)
     this.peers.announce(this.state)
     for (const relay of this.#relays) this.#updateRelay(relay)
     this.#roster.update(this.#isServing ? this.engine : undefined)
     this.forwardedSessions.connectWaiting()
     const isLaunching = this.#candidacy?.launching !== undefined
-    const isWaiting = this.#appRelay.session === undefined && !isLaunching && this.#finishing === undefined
+    const isWaiting = this.#appRelay.session === undefined && !isLaunching && this.#needsScheduler
     slots.setPace(isWaiting ? 'urgent' : this.#isSuccessor ? 'successor' : 'normal')
     if (
-      this.#isStarting &&
+      this.#phase === 'starting' &&
       this.#appRelay.gateway !== undefined &&
       !isLaunching &&
       this.engine?.isLoading !== true &&
       (this.#isServing || !this.#survey.hasVacancy)
     ) {
-      this.#isStarting = false
+      this.#enter('running')
       this.#started.resolve()
     }
   }
@@ -310,8 +343,8 @@ export class Instance {
   #updateCandidacy(states: readonly InstanceState[]): void {
     const candidacy = this.#candidacy
     if (candidacy === undefined) return
-    const isClosing = this.#grace !== undefined
-    if (!this.#isHandingOver)
+    const isClosing = this.#isClosing
+    if (this.#phase !== 'handing-over')
       this.#successor =
         this.engine && chooseSuccessor(this.peers.states, isClosing ? undefined : this.#successor)
     invariant(this.#successor !== this.#ports.network.self, 'a scheduler chose itself as its successor')
@@ -323,10 +356,10 @@ export class Instance {
     const isLeaving = isClosing || this.#drain.isRequested
     const needsEngine =
       this.#appRelay.session === undefined && (!this.#drain.isRequested || this.#drain.runningCount > 0)
-    const isWilling = this.#finishing === undefined && (!isLeaving || needsEngine)
+    const isWilling = this.#needsScheduler && (!isLeaving || needsEngine)
     candidacy.consider(
       this.#survey.hasVacancy && isWilling,
-      this.#isStarting || (this.#isSuccessor && !isClosing),
+      this.#phase === 'starting' || (this.#isSuccessor && !isClosing),
     )
   }
 
@@ -349,9 +382,12 @@ export class Instance {
   }
 
   #onLaunched({ engine }: HostedScheduler): void {
-    invariant(!this.#isHandingOver, 'an instance started an engine after it had handed over its slot')
+    invariant(
+      this.#phase !== 'handing-over',
+      'an instance started an engine after it had handed over its slot',
+    )
     this.#isSuccessor = false
-    if (this.#isStopped) return void engine.stop(0)
+    if (this.isStopped) return void engine.stop(0)
     this.#roster.attach(engine, this.#startedAt)
     engine.stopped.catch(() => this.#drain.engineEnded())
     this.#workerWatch.check(engine, this.#survey.isSteady)
@@ -366,7 +402,7 @@ export class Instance {
   }
 
   #heartbeat(): void {
-    if (this.#isStopped) return
+    if (this.isStopped) return
     const { clock } = this.#ports
     if (this.#survey.outage === undefined) this.peers.heartbeat(this.#survey.isSteady, this.#successor)
     for (const relay of this.#relays) relay.checkDetachedAttempts(clock.monotonic())
@@ -458,7 +494,7 @@ export class Instance {
   /** A standby's health check does not wait for a handover. Only a scheduler that has reported a problem is asked. */
   #checkHealth(): Promise<CallResponses['ready']> | undefined {
     const asksEngine = this.engine !== undefined || this.#gatewayNotReadyReason !== undefined
-    if (asksEngine && this.#grace === undefined) return undefined
+    if (asksEngine && !this.#isClosing) return undefined
     const missing = this.notReadyReason ?? null
     return Promise.resolve({ ready: missing === null, missing, isShutOut: false })
   }
@@ -469,6 +505,7 @@ export class Instance {
   #beginClose(graceMs: number): () => boolean {
     const { clock } = this.#ports
     const from = clock.monotonic()
+    this.#enter('closing')
     this.#closeBegan.resolve()
     this.#grace = { from, until: from + graceMs }
     for (const relay of this.#workerRelays) relay.close(graceMs)
@@ -477,8 +514,8 @@ export class Instance {
   }
 
   #finishClose(): Promise<void> {
-    this.#finishing ??= this.#releaseSlot().then(() => this.emit({ type: 'stopped', error: null }))
-    return this.#finishing
+    this.#enter('releasing')
+    return this.#releaseSlot().then(() => this.emit({ type: 'stopped', error: null }))
   }
 
   async #releaseSlot(): Promise<void> {
@@ -489,11 +526,11 @@ export class Instance {
     if (scheduler === undefined) return
     const { states } = this.peers
     const leave = (): void => {
-      this.#isHandingOver = true
+      if (this.isStopped) return
+      this.#enter('handing-over')
       this.#update()
     }
     const grace = this.#grace
-    invariant(grace !== undefined, 'an instance began a handover although it is not closing')
     // A drained node closes without a grace period, because its runs have ended. The handover still needs time.
     const until = grace.until + (this.#drain.isRequested && this.#successor !== undefined ? SETTLE_MS : 0)
     await handOver(
@@ -503,7 +540,7 @@ export class Instance {
   }
 
   #stop(): void {
-    this.#isStopped = true
+    this.#enter('stopped')
     this.#closeBegan.resolve()
     this.#heartbeatTimer?.cancel()
     for (const relay of this.#workerRelays) relay.stop()
