@@ -7,7 +7,7 @@
  * relay polls the task's owner to learn whether the run was cancelled or retried elsewhere.
  */
 
-import { CarillonError, InvariantError } from '../../../errors.ts'
+import { CarillonError, InvariantError, invariant } from '../../../errors.ts'
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
 import { handlerOf } from '../../../model/task/policy-text.ts'
 import type { StatusView } from '../../../model/task/views.ts'
@@ -27,6 +27,7 @@ import { type GatewayResponse, GatewaySession } from './gateway-session.ts'
 import { HeldPermits } from './held-permits.ts'
 import { type PendingRequest, PendingRequests } from './pending-requests.ts'
 import { type ClientAttempt, ProxiedRuns } from './proxied-runs.ts'
+import { GATEWAY_TRANSITIONS, type GatewayState, RELAY_TRANSITIONS, type RelayState } from './relay-states.ts'
 import { type AppMessage, AppOutbox, readAppMessage, statusOf } from './user-channel.ts'
 
 export interface RelayOptions {
@@ -118,19 +119,16 @@ export class Relay {
   readonly #unsentRequests = new Set<number>()
   #inboxWriteCount = 0
   #sessionCount = 0
-  #state: 'open' | 'closing' | 'farewell' | 'ended' | 'over' = 'open'
+  #state: RelayState = 'open'
+  #gatewayState: GatewayState = 'none'
   #appChannel: WorkerChannel | undefined
   readonly #outbox = new AppOutbox()
   #session: GatewaySession | undefined
-  /** Whether the gateway has signaled that it is shutting down. */
-  #isGatewayClosing = false
   #hello: Hello | undefined
   /** When a working gateway was last lost unexpectedly, in monotonic ms. */
   #gatewayLostAt = Number.NEGATIVE_INFINITY
   #isHosted = false
   #acceptsRuns = true
-  /** Whether the relay asks for no more runs, because it is about to switch to another gateway. */
-  #isSwitching = false
   /** The session that may still deliver runs that were dispatched before the relay began to close. */
   #sessionWithRunsInTransit: GatewaySession | undefined
   #hasOutcomesAtRisk = false
@@ -198,14 +196,28 @@ export class Relay {
 
   /** Stops immediately, without responding to pending calls. Safe to call twice. */
   stop(): void {
-    if (this.#state === 'over') return
-    this.#state = 'over'
+    if (this.#state === 'stopped') return
+    this.#enter('stopped')
     for (const timer of [this.#deadline, this.#closeTimer, this.#farewellTimer]) timer?.cancel()
-    const session = this.#session
-    this.#session = undefined
-    session?.close()
+    this.#takeSession()?.close()
     this.#appChannel?.close()
     this.#host.stopped()
+  }
+
+  #enter(state: RelayState): void {
+    invariant(
+      RELAY_TRANSITIONS[this.#state].includes(state),
+      `a relay went from "${this.#state}" to "${state}"`,
+    )
+    this.#state = state
+  }
+
+  #enterGateway(state: GatewayState): void {
+    invariant(
+      GATEWAY_TRANSITIONS[this.#gatewayState].includes(state),
+      `a relay's gateway went from "${this.#gatewayState}" to "${state}"`,
+    )
+    this.#gatewayState = state
   }
 
   // --- the gateway
@@ -223,19 +235,32 @@ export class Relay {
   /** Leaves a working gateway. The runs that are in transit arrive first, so that no claimed run is lost. */
   switchGateway(): void {
     const session = this.#session
-    if (session === undefined || this.#isSwitching || this.#state !== 'open') return
-    this.#isSwitching = true
+    if (session === undefined || this.#gatewayState !== 'active' || this.#state !== 'open') return
+    this.#enterGateway('switching')
     this.#sendHello()
     session.ping(this.#clock.monotonic(), () => {
+      if (this.#gatewayState !== 'switching') return
       // The other gateway may have begun to close in the meantime.
-      this.#isSwitching = this.#host.hasOther(session.node)
-      if (this.#isSwitching) this.#isGatewayClosing = true
-      else this.#sendHello()
+      if (this.#host.hasOther(session.node)) return this.#leaveGateway()
+      this.#enterGateway('active')
+      this.#sendHello()
     })
   }
 
+  /** Ends the session after the current frame. */
+  #leaveGateway(): void {
+    if (this.#gatewayState === 'active' || this.#gatewayState === 'switching') this.#enterGateway('leaving')
+  }
+
+  #takeSession(): GatewaySession | undefined {
+    const session = this.#session
+    if (session !== undefined) this.#enterGateway('none')
+    this.#session = undefined
+    return session
+  }
+
   get #isDone(): boolean {
-    return this.#state === 'ended' || this.#state === 'over'
+    return this.#state === 'closed' || this.#state === 'stopped'
   }
 
   #openSession({ node, channel, isHosted }: Gateway): void {
@@ -244,8 +269,7 @@ export class Relay {
     this.#session = session
     this.#sessionCount++
     this.#unsentRequests.clear()
-    this.#isGatewayClosing = false
-    this.#isSwitching = false
+    this.#enterGateway('active')
     this.#isHosted = isHosted === true
     this.#runs.gatewayCheck = this.#isHosted ? undefined : new GatewayCheck(this.#clock, session)
     this.#host.greet(session)
@@ -279,7 +303,8 @@ export class Relay {
     },
     frameReceived: (session: GatewaySession): void => {
       this.#runs.gatewayCheck?.frameReceived()
-      if (this.#isGatewayClosing && this.#session === session) this.failOver(session, 'the node is closing')
+      if (this.#gatewayState === 'leaving' && this.#session === session)
+        this.failOver(session, 'the node is closing')
       this.flush()
     },
     ended: (session: GatewaySession, isBroken: boolean): void => {
@@ -297,19 +322,24 @@ export class Relay {
   failOver(session: GatewaySession, why: string, drop = false): void {
     this.#hasOutcomesAtRisk =
       this.#awaitsReconciliation || this.#runs.hasSentOutcomeWithin(OUTCOME_AT_RISK_MS)
-    this.#session = undefined
     // A graceful gateway shutdown does not restart the call deadlines, because the next gateway takes over immediately.
-    if (session.hasResponded && !this.#isGatewayClosing) this.#gatewayLostAt = this.#clock.monotonic()
+    if (session.hasResponded && this.#gatewayState !== 'leaving')
+      this.#gatewayLostAt = this.#clock.monotonic()
+    this.#takeSession()
     this.#runs.onSessionLost()
     const { resendMsMax } = this.#options
     if (resendMsMax !== undefined) this.#rejectOlderThan(Math.max(resendMsMax, this.#options.callDeadlineMs))
     this.#host.failed(session.node, why, drop)
     session.close()
-    if (this.#state === 'farewell' && this.#hasOutcomesAtRisk && this.#clock.monotonic() < this.#closeUntil) {
+    if (
+      this.#state === 'handshake' &&
+      this.#hasOutcomesAtRisk &&
+      this.#clock.monotonic() < this.#closeUntil
+    ) {
       this.#farewellTimer?.cancel()
-      this.#state = 'closing'
+      this.#enter('closing')
     }
-    if (this.#state === 'farewell') this.#finishClose()
+    if (this.#state === 'handshake') this.#finishClose()
     else this.chooseGateway()
   }
 
@@ -336,10 +366,7 @@ export class Relay {
     if (message.kind !== kind || message.count !== count)
       throw new CorruptBytes(`the response to call ${call} does not match the request`)
     // The gateway did not execute the call, so keep it for the next gateway.
-    if (codes.some(code => GATEWAY_GONE_CODES.has(code))) {
-      this.#isGatewayClosing = true
-      return
-    }
+    if (codes.some(code => GATEWAY_GONE_CODES.has(code))) return this.#leaveGateway()
     this.#pendingRequests.settle(call)
     if (message.hasNoDeadline) this.#permits.settled(call, codes[0])
     if (message.isStatus === true && codes.length === 0 && this.#host.ownStatus !== undefined)
@@ -362,13 +389,13 @@ export class Relay {
       throw new CorruptBytes(`unknown abort reason for the attempt with handle ${handle}`)
     if (handle !== SHUTDOWN_HANDLE) this.#runs.aborted(handle, reason, session.out)
     // If there is no other gateway, stay with the closing one, which still accepts outcomes.
-    else if (this.#host.hasOther(session.node)) this.#isGatewayClosing = true
+    else if (this.#host.hasOther(session.node)) this.#leaveGateway()
   }
 
   #onEvent(text: string): void {
     const { type } = JSON.parse(text) as EngineEvent
     // Hide the gateway's lifecycle events, which the application would mistake for the client's own.
-    if (type === 'stopped') this.#isGatewayClosing = true
+    if (type === 'stopped') this.#leaveGateway()
     if (type === 'stopped' || type === 'started' || type === 'drained') return
     this.#outbox.event(text)
   }
@@ -376,7 +403,7 @@ export class Relay {
   // --- from the application thread to the gateway
 
   #onAppFrame(bytes: Uint8Array): void {
-    if (this.#state === 'over') return
+    if (this.#state === 'stopped') return
     try {
       const reader = new ByteReader(bytes)
       while (reader.remaining > 0) this.#onAppMessage(reader)
@@ -473,7 +500,9 @@ export class Relay {
       detachedCount++
     }
     const freeWindow = (window: number, taken = 0): number =>
-      this.#state === 'open' && this.#acceptsRuns && !this.#isSwitching ? Math.max(0, window - taken) : 0
+      this.#state === 'open' && this.#acceptsRuns && this.#gatewayState !== 'switching'
+        ? Math.max(0, window - taken)
+        : 0
     const limits = this.#permits.limits.size > 0 ? [...this.#permits.limits] : undefined
     const isRegistered =
       (names.length > 0 || limits !== undefined) && (this.#state === 'open' || this.#state === 'closing')
@@ -505,7 +534,7 @@ export class Relay {
 
   /** Sends the buffered messages to the gateway and the application thread. */
   flush(): void {
-    if (this.#state === 'over') return
+    if (this.#state === 'stopped') return
     this.#closeIfDone()
     if (this.#runs.isHelloDue) this.#sendHello()
     this.#session?.flush()
@@ -624,7 +653,7 @@ export class Relay {
 
   #beginClose(graceMs: number): void {
     if (this.#state !== 'open') return
-    this.#state = 'closing'
+    this.#enter('closing')
     this.#closeUntil = this.#clock.monotonic() + graceMs
     this.#sendHello()
     this.#awaitRunsInTransit()
@@ -664,7 +693,7 @@ export class Relay {
 
   #startClosingHandshake(): void {
     if (this.#state !== 'closing') return
-    this.#state = 'farewell'
+    this.#enter('handshake')
     const session = this.#session
     // Return unfinished attempts, so that the gateway can dispatch them to other workers.
     this.#runs.close(session?.out ?? new ByteWriter())
@@ -675,14 +704,14 @@ export class Relay {
     this.#farewellTimer = this.#clock.setTimer(this.#options.farewellMs, () => this.#finishClose())
     session.ping(this.#clock.monotonic(), () => {
       // The failover keeps the relay open if the successor may need its outcomes.
-      if (this.#host.isHandingOver?.(session.node) === true) this.#isGatewayClosing = true
+      if (this.#host.isHandingOver?.(session.node) === true) this.#leaveGateway()
       else this.#finishClose()
     })
   }
 
   #finishClose(): void {
-    if (this.#state !== 'farewell') return
-    this.#state = 'ended'
+    if (this.#state !== 'handshake') return
+    this.#enter('closed')
     const respond = (): void => {
       if (this.#closeCall !== undefined) this.#outbox.answer(this.#closeCall, {})
       this.flush()
