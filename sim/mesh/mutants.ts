@@ -4,7 +4,7 @@
  */
 
 import { Subscribers } from '../../src/engine/requests/request-router.ts'
-import { ScheduleCalls } from '../../src/engine/requests/schedule.ts'
+import { FollowUps } from '../../src/engine/requests/schedule/follow-ups.ts'
 import { Lifecycle } from '../../src/engine/runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../../src/engine/runs/live-run.ts'
 import { Occurrences } from '../../src/engine/runs/occurrences.ts'
@@ -99,7 +99,7 @@ const SINGLE_NODE_MUTANTS: readonly Mutant[] = [
   patchMutant(
     'follow-ups-dropped',
     'a completion is stored, but its follow-ups are not created',
-    ScheduleCalls.prototype,
+    FollowUps.prototype,
     'followUp',
     () => () => undefined,
     'task-calm',

@@ -52,7 +52,7 @@ interface ExecutionHost extends EngineBase {
    * The request-handling components. They are created after `Execution`, so do not use them before the engine starts.
    */
   readonly requests: {
-    readonly scheduleCalls: FollowUpScheduler
+    readonly followUps: FollowUpScheduler
     readonly services: { readonly results: ResultCalls; readonly queueCounter: { sampleRates(): void } }
     readonly internalCalls: InternalCalls
     readonly settings: Settings
@@ -123,7 +123,7 @@ export class Execution implements LifecycleHost {
   }
 
   get followUps(): FollowUpScheduler {
-    return this.#engine.requests.scheduleCalls
+    return this.#engine.requests.followUps
   }
 
   get results(): ResultCalls {

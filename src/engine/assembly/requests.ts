@@ -11,6 +11,8 @@ import type { CallServices, CallsParts } from '../requests/call-services.ts'
 import { Calls } from '../requests/calls.ts'
 import { InboxReader } from '../requests/inbox-reader.ts'
 import { RequestRouter, Subscribers } from '../requests/request-router.ts'
+import { FollowUps } from '../requests/schedule/follow-ups.ts'
+import { TaskCreator } from '../requests/schedule/task-creator.ts'
 import { ScheduleCalls } from '../requests/schedule.ts'
 import { Settings } from '../requests/settings.ts'
 import type { EngineContext } from '../runs/context.ts'
@@ -32,7 +34,7 @@ interface RequestsHost extends EngineBase {
 
 export class Requests {
   readonly subscribers = new Subscribers()
-  readonly scheduleCalls: ScheduleCalls
+  readonly followUps: FollowUps
   readonly services: CallServices
   readonly calls: Calls
   readonly router: RequestRouter
@@ -50,7 +52,14 @@ export class Requests {
     this.#engine = engine
     const { clock, events, random } = context
     events.subscribe(this.subscribers)
-    this.scheduleCalls = this.#createScheduleCalls(context)
+    const { lifecycle, recordCache } = engine.execution
+    const creator = new TaskCreator({
+      ...context,
+      lifecycle,
+      stampOf: task => recordCache.orderedTasks.stampOf(task),
+    })
+    this.followUps = new FollowUps({ ...context, lifecycle, creator, refusal: () => engine.writeRefusal })
+    const scheduleCalls = this.#createScheduleCalls(context, creator)
     const { inbox } = engine.ports
     this.inbox =
       inbox &&
@@ -62,7 +71,7 @@ export class Requests {
     const parts = this.#callsParts(context)
     this.services = createCallServices(engine.options.calls, parts)
     this.calls = new Calls(parts, this.services)
-    const { scheduleCalls, calls, subscribers } = this
+    const { calls, subscribers } = this
     this.router = new RequestRouter({
       ...context,
       scheduleCalls,
@@ -85,7 +94,7 @@ export class Requests {
     this.remoteStepUpdates.stop()
   }
 
-  #createScheduleCalls(context: EngineContext): ScheduleCalls {
+  #createScheduleCalls(context: EngineContext, creator: TaskCreator): ScheduleCalls {
     const { lifecycle, dispatcher, limits, recordCache } = this.#engine.execution
     const { orderedTasks } = recordCache
     const waitingOf = (name: string, tenant?: string): number =>
@@ -93,11 +102,11 @@ export class Requests {
     return new ScheduleCalls({
       ...context,
       lifecycle,
+      creator,
       order: this.#order,
       refusal: () => this.#engine.writeRefusal,
       queueRefusal: ({ name, tenant }) =>
         limits.rejectionOf(name, tenant, recordCache.hasStarted ? waitingOf : rejectWhileLoading),
-      stampOf: definition => orderedTasks.stampOf(definition),
     })
   }
 

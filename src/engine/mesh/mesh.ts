@@ -23,7 +23,7 @@ import type { CallServices } from '../requests/call-services.ts'
 import type { Freeze } from '../requests/freeze.ts'
 import type { QueueControls } from '../requests/queue-controls.ts'
 import type { RequestRouter } from '../requests/request-router.ts'
-import type { ScheduleCalls } from '../requests/schedule.ts'
+import type { FollowUps } from '../requests/schedule/follow-ups.ts'
 import type { LiveRun } from '../runs/live-run.ts'
 import { StrictRuns, type StrictRunsParts } from '../runs/strict/strict-runs.ts'
 import type { Takeover } from '../runs/takeover.ts'
@@ -86,7 +86,7 @@ interface MeshPorts {
 interface MeshHost extends DepartureHost {
   readonly takeover: Takeover
   readonly strictParts: StrictRunsParts
-  readonly scheduleCalls: ScheduleCalls
+  readonly followUps: FollowUps
   readonly requestRouter: RequestRouter
   readonly services: CallServices
   readonly forwardedRuns: ForwardedRuns
@@ -217,7 +217,7 @@ export class Mesh implements MeshCalls {
         store,
         takeover: host.takeover,
         strictRuns: this.strictRuns,
-        scheduleCalls: host.scheduleCalls,
+        followUps: host.followUps,
         durable: host.durable,
         probeMs: TIMINGS[options.profile].probeMs,
         prefersAvailability: options.partitions === 'available',

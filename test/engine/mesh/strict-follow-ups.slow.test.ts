@@ -1,7 +1,7 @@
 /** A strict follow-up is created once. The staged records and receipts that ensure this are hidden, and are removed afterwards. */
 
 import { expect, test, vi } from 'vitest'
-import { ScheduleCalls } from '../../../src/engine/requests/schedule.ts'
+import { FollowUps } from '../../../src/engine/requests/schedule/follow-ups.ts'
 import { MeshRequestLog } from '../../../src/engine/store/mesh-request-log.ts'
 import { TaskStore } from '../../../src/engine/store/task-store.ts'
 import { AT_MOST_ONCE, EXACTLY_ONCE, StrictFixture } from './strict-fixture.ts'
@@ -57,7 +57,7 @@ test('a follow-up that is redelivered after its target has forgotten it does not
     text: run => void sent.push(run.payload),
   })
   // The source never receives the acknowledgement, so it keeps delivering.
-  using acknowledged = vi.spyOn(ScheduleCalls.prototype, 'removeFromOutbox').mockReturnValue()
+  using acknowledged = vi.spyOn(FollowUps.prototype, 'removeFromOutbox').mockReturnValue()
   // The ends of other tasks have displaced the follow-up from the recent results and the request log.
   using _forgotten = vi.spyOn(TaskStore.prototype, 'lastGenerationOf').mockReturnValue(undefined)
   using _expired = vi.spyOn(MeshRequestLog.prototype, 'find').mockReturnValue(undefined)

@@ -2,7 +2,7 @@
 
 import { afterEach, expect, onTestFinished, test, vi } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
-import { ScheduleCalls } from '../../../src/engine/requests/schedule.ts'
+import { FollowUps } from '../../../src/engine/requests/schedule/follow-ups.ts'
 import { type FixtureNode, MeshFixture, type MeshFixtureOptions, RANGES } from './fixture.ts'
 
 let bed: MeshFixture
@@ -81,12 +81,12 @@ test('nodes that join later receive the subscriptions and completions', async ()
 
 test('a completion that is delivered again, long after its run, does not count twice', async () => {
   await founded(3, { endedKeepMs: 1000, segmentChangesMax: 4 })
-  const accept = vi.spyOn(ScheduleCalls.prototype, 'acceptFollowUp')
+  const accept = vi.spyOn(FollowUps.prototype, 'acceptFollowUp')
   onTestFinished(() => accept.mockRestore())
   await bed.call(node => node.schedule({ id: 'report', name: 'work', when: { all: ['load', 'rates'] } }))
   accept.mockClear()
   await complete('load')
-  const [[mark], owner] = [accept.mock.calls[0] as [Uint8Array], accept.mock.contexts[0] as ScheduleCalls]
+  const [[mark], owner] = [accept.mock.calls[0] as [Uint8Array], accept.mock.contexts[0] as FollowUps]
   await complete('rates')
   // Finish other tasks to displace the completion's ID from the recent results.
   for (let i = 0; i < 4; i++) {
@@ -104,14 +104,14 @@ test('a late completion does not count for a task that was cancelled and recreat
   await founded(3)
   const report = { id: 'report', name: 'work', when: { all: ['load', 'rates'] } }
   await bed.call(node => node.schedule(report))
-  const { acceptFollowUp } = ScheduleCalls.prototype
-  const accept = vi.spyOn(ScheduleCalls.prototype, 'acceptFollowUp')
+  const { acceptFollowUp } = FollowUps.prototype
+  const accept = vi.spyOn(FollowUps.prototype, 'acceptFollowUp')
   onTestFinished(() => accept.mockRestore())
-  accept.mockImplementation(async function (this: ScheduleCalls, mark) {
+  accept.mockImplementation(async function (this: FollowUps, mark) {
     return Buffer.from(mark).includes('"completed"') ? undefined : acceptFollowUp.call(this, mark)
   })
   await complete('load')
-  const [[mark], owner] = [accept.mock.calls[0] as [Uint8Array], accept.mock.contexts[0] as ScheduleCalls]
+  const [[mark], owner] = [accept.mock.calls[0] as [Uint8Array], accept.mock.contexts[0] as FollowUps]
   await bed.call(node => node.cancel('report'))
   await bed.call(node => node.schedule(report))
   accept.mockRestore()

@@ -12,7 +12,8 @@ import type { Clock } from '../../../ports/clock.ts'
 import { fifoQueueOf } from '../../requests/call-order.ts'
 import { toTaskId } from '../../requests/change-tasks.ts'
 import type { Client } from '../../requests/request-router.ts'
-import type { ScheduleResult, ScheduleResults } from '../../requests/schedule.ts'
+import type { ScheduleResult } from '../../requests/schedule/results.ts'
+import type { ScheduleResults } from '../../requests/schedule.ts'
 
 const OUTAGE_CHECK_MS = 500
 /** The deadline of a call is extended in these steps, so that the call still fails soon if members become unreachable. */

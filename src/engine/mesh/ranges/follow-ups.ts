@@ -6,7 +6,7 @@
 import { noticeTargetOf } from '../../../model/task/notices.ts'
 import { recordKind } from '../../../model/task/record-kind.ts'
 import type { FollowUp, FollowUpHost } from '../../../protocols/replication/replica-host.ts'
-import type { ScheduleCalls } from '../../requests/schedule.ts'
+import type { FollowUps } from '../../requests/schedule/follow-ups.ts'
 import type { CommitLog, LogPosition } from '../../runs/commit-log.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import type { OwnedTask } from '../../runs/ownership.ts'
@@ -15,7 +15,7 @@ import type { TaskStore } from '../../store/task-store.ts'
 
 export function followUpHost(
   store: TaskStore<LiveRun>,
-  scheduleCalls: ScheduleCalls,
+  followUps: FollowUps,
   receipts: Pick<DeliveryReceipts, 'verify'>,
   committed: CommitLog['committed'],
   ownsTask: (task: OwnedTask) => boolean,
@@ -27,7 +27,7 @@ export function followUpHost(
     deliverFollowUp: ({ id, definition, source }, done) => {
       if (delivering.has(id)) return
       delivering.add(id)
-      const accept = (): Promise<LogPosition | undefined> => scheduleCalls.acceptFollowUp(definition, source)
+      const accept = (): Promise<LogPosition | undefined> => followUps.acceptFollowUp(definition, source)
       const accepting =
         receipts.verify(definition, source)?.then(isCurrent => (isCurrent ? accept() : undefined)) ?? accept()
       store.mesh.afterRead(accepting, position => {
@@ -39,7 +39,7 @@ export function followUpHost(
         })
       })
     },
-    followUpDelivered: (source, id) => scheduleCalls.removeFromOutbox(source, id),
+    followUpDelivered: (source, id) => followUps.removeFromOutbox(source, id),
   }
 }
 

@@ -22,7 +22,7 @@ import type { RangeReplica } from '../../../protocols/replication/range/range-re
 import type { ReplicaHost } from '../../../protocols/replication/replica-host.ts'
 import { Replication } from '../../../protocols/replication/replication.ts'
 import type { Events } from '../../events/events.ts'
-import type { ScheduleCalls } from '../../requests/schedule.ts'
+import type { FollowUps } from '../../requests/schedule/follow-ups.ts'
 import type { LiveRun } from '../../runs/live-run.ts'
 import type { OwnedTask } from '../../runs/ownership.ts'
 import type { StrictRuns } from '../../runs/strict/strict-runs.ts'
@@ -56,7 +56,7 @@ interface RangesParts {
   readonly store: TaskStore<LiveRun>
   readonly takeover: Takeover
   readonly strictRuns: StrictRuns
-  readonly scheduleCalls: ScheduleCalls
+  readonly followUps: FollowUps
   readonly events: Events
   /** Whether synced changes survive a process crash. */
   readonly durable: boolean
@@ -223,7 +223,7 @@ export class Ranges {
   }
 
   #startReplication(isFounder: boolean): void {
-    const { clock, random, store, takeover, scheduleCalls, events } = this.#parts
+    const { clock, random, store, takeover, followUps, events } = this.#parts
     const { exchangeViews, mayBegin, founders, requestTurnEnd, failed } = this.#parts
     const { states, withRecords } = this.#started
     const { owners, transport } = this
@@ -232,7 +232,7 @@ export class Ranges {
       ...{ clock, transport, records: store.mesh, runs: takeover, mayBegin, exchangeViews },
       followUps: followUpHost(
         store,
-        scheduleCalls,
+        followUps,
         this.#parts.strictRuns.receipts,
         (position, done) => commits.committed(position, done),
         ownsTask,

@@ -91,7 +91,7 @@ interface CrashRecovery {
   processAt(node: string | undefined): LostProcess
 }
 
-/** Creates the tasks that a run schedules (requests/schedule.ts). */
+/** Creates the tasks that a run schedules (requests/schedule/follow-ups.ts). */
 export interface FollowUpScheduler {
   /** Creates the task. Returns its record if the task waits in `range` for delivery to its own range. */
   followUp(definition: Uint8Array, range: number): LiveRecord | undefined
