@@ -13,7 +13,7 @@ import {
 } from '../model/wire/calls.ts'
 import { checkedCallOptions } from './call-options.ts'
 import type { EngineCalls } from './calls.ts'
-import { AUTO_KEY_PREFIX } from './contracts/constants.ts'
+import { AUTO_KEY_PREFIX, NEVER_DEFERRED } from './contracts/constants.ts'
 import type { ReadinessGate } from './readiness.ts'
 import { checkedChangeOptions, hashRequestId } from './request-ids.ts'
 import type { CallOptions, ChangeOptions } from './types.ts'
@@ -25,8 +25,10 @@ export class CallSender {
   readonly #readinessGate: ReadinessGate
   /** Makes a change wait for an earlier `schedule()` of the same task that is still querying the mesh. */
   readonly #perTaskCallOrder: TaskCallSequencer
+  readonly #defers: boolean
 
-  constructor(engineCalls: EngineCalls, readyWait: ReadinessGate, order: TaskCallSequencer) {
+  constructor(engineCalls: EngineCalls, readyWait: ReadinessGate, order: TaskCallSequencer, defers = false) {
+    this.#defers = defers
     this.#engineCalls = engineCalls
     this.#readinessGate = readyWait
     this.#perTaskCallOrder = order
@@ -72,10 +74,13 @@ export class CallSender {
     const request =
       requestId === undefined ? undefined : hashRequestId(requestId, wireMethod(method, fields), [id])
     const isAutoKey = requestId === undefined || requestId.startsWith(AUTO_KEY_PREFIX)
+    // A bulk operation's cancellation has a precondition, and is about a task that exists.
+    const isCancel = method === 'cancel' && !('ifUnchanged' in fields)
+    const mayDefer = this.#defers && isCancel && !(NEVER_DEFERRED in (options ?? {}))
     const change = (): Promise<CallResponses[M]> =>
-      this.#engineCalls.change(method, id, signal, fields, request, isAutoKey)
-    return Promise.resolve(
-      this.#perTaskCallOrder.after([{ id }], () => this.#readinessGate.runWhenReady(change, 1, signal)),
-    )
+      this.#engineCalls.change(method, id, signal, fields, request, isAutoKey, mayDefer)
+    const send = (): Promise<CallResponses[M]> =>
+      this.#readinessGate.admits(mayDefer) ? change() : this.#readinessGate.runWhenReady(change, 1, signal)
+    return Promise.resolve(this.#perTaskCallOrder.after([{ id }], send))
   }
 }

@@ -155,6 +155,7 @@ async function startClient(options: CreateNodeOptions<Handlers>): Promise<Client
     limits,
     watchdog,
     log,
+    defer,
   } = options
   if (store === undefined && join.length === 0)
     throw invalid(
@@ -165,7 +166,7 @@ async function startClient(options: CreateNodeOptions<Handlers>): Promise<Client
   const client = await createClient({
     ...(store === undefined ? { join } : { store, storePassword, encryption }),
     mesh: { name: mesh.name, ...('secret' in mesh && { secret: mesh.secret }) },
-    ...{ profile, meta, limits, watchdog, log },
+    ...{ profile, meta, limits, watchdog, log, defer },
   })
   clients.add(client)
   return client

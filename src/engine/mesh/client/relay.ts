@@ -22,6 +22,7 @@ import {
 import { ABORT_REASONS, type Hello, SHUTDOWN_HANDLE } from '../../../model/wire/worker-protocol.ts'
 import type { Clock, Timer } from '../../../ports/clock.ts'
 import type { WorkerChannel } from '../../../ports/worker-channel.ts'
+import { Deferral, type RelayInbox } from './deferral.ts'
 import { GatewayCheck } from './gateway-check.ts'
 import { type GatewayResponse, GatewaySession } from './gateway-session.ts'
 import { HeldPermits } from './held-permits.ts'
@@ -50,16 +51,6 @@ export interface Gateway {
   readonly channel: WorkerChannel
   /** True if the engine runs in this process. */
   readonly isHosted?: true
-}
-
-/** Stores tasks without a gateway. */
-export interface RelayInbox {
-  /** Whether tasks should go to the inbox instead of waiting for a gateway. */
-  readonly isPreferred: boolean
-  /** Whether no gateway is expected, so that even the tasks that were sent to one should stop waiting. */
-  readonly isOnlyOption: boolean
-  /** Returns undefined if the `schedule` message needs a gateway. With `wasSent`, a gateway may have executed it. */
-  store(message: Uint8Array, wasSent: boolean): Promise<void> | undefined
 }
 
 export interface RelayHost {
@@ -118,6 +109,7 @@ export class Relay {
   /** The pending `schedule` requests that neither a gateway nor the inbox has seen. */
   readonly #unsentRequests = new Set<number>()
   #inboxWriteCount = 0
+  readonly #deferral: Deferral | undefined
   #sessionCount = 0
   #state: RelayState = 'open'
   #gatewayState: GatewayState = 'none'
@@ -151,6 +143,19 @@ export class Relay {
       bytesMax: options.unansweredBytesMax,
     })
     this.#runs = new ProxiedRuns(clock, this.#outbox.out, attempt => this.#killIfStuck(attempt))
+    this.#deferral =
+      host.inbox &&
+      new Deferral(clock, host.inbox, {
+        session: () => this.#session,
+        processName: () => this.#hello?.worker ?? '',
+        unavailableError: waitedMs => host.unavailableError(waitedMs),
+        settle: (request, error) => {
+          this.#pendingRequests.settle(request.call)
+          if (error === undefined) this.#outbox.deferred(request.call)
+          else this.#outbox.reject(request, error)
+          this.flush()
+        },
+      })
   }
 
   /** Connects the application thread. */
@@ -199,6 +204,7 @@ export class Relay {
     if (this.#state === 'stopped') return
     this.#enter('stopped')
     for (const timer of [this.#deadline, this.#closeTimer, this.#farewellTimer]) timer?.cancel()
+    this.#deferral?.stop()
     this.#takeSession()?.close()
     this.#appChannel?.close()
     this.#host.stopped()
@@ -368,6 +374,7 @@ export class Relay {
     // The gateway did not execute the call, so keep it for the next gateway.
     if (codes.some(code => GATEWAY_GONE_CODES.has(code))) return this.#leaveGateway()
     this.#pendingRequests.settle(call)
+    if (this.#deferral?.release(call) === false) return
     if (message.hasNoDeadline) this.#permits.settled(call, codes[0])
     if (message.isStatus === true && codes.length === 0 && this.#host.ownStatus !== undefined)
       this.#outbox.answer(call, { status: this.#host.ownStatus(statusOf(bytes)) })
@@ -447,10 +454,13 @@ export class Relay {
     // A session can outlast an outage. A permit whose end was rejected would then stay occupied.
     const outage = hasNoDeadline || decoded?.method === 'end-permit' ? undefined : this.#host.outage?.()
     if (outage !== undefined) return this.#outbox.reject(request, outage)
-    if (this.#host.inbox?.isPreferred === true && this.#storeInInbox(request, false)) return
+    const { inbox } = this.#host
+    const isDeferrable = request.isDeferrable === true && inbox?.acceptsCalls === true
+    if (!isDeferrable && inbox?.isPreferred === true && this.#storeInInbox(request, false)) return
     const isStatus = decoded?.method === 'status'
     const since = this.#clock.monotonic()
-    if (this.#pendingRequests.add({ call, kind, count, hasNoDeadline, isLongPoll, bytes, isStatus, since })) {
+    const pending = { call, kind, count, hasNoDeadline, isLongPoll, bytes, isStatus, since }
+    if (this.#pendingRequests.add(pending)) {
       // The gateway knows the run under its own handle.
       if (decoded?.method === 'take-permit' && decoded.startsRun !== undefined)
         this.#session?.writeCall(call, {
@@ -458,7 +468,8 @@ export class Relay {
           startsRun: this.#runs.remoteHandlesOf([decoded.startsRun])[0],
         })
       else this.#session?.out.bytes(bytes)
-      if (this.#session === undefined && this.#host.inbox !== undefined && kind === 'schedule')
+      if (isDeferrable) this.#deferral?.add(pending, decoded)
+      else if (this.#session === undefined && inbox !== undefined && kind === 'schedule')
         this.#unsentRequests.add(call)
       return
     }
@@ -566,14 +577,18 @@ export class Relay {
     const expired = this.#pendingRequests.expire(this.#clock.monotonic() - ms)
     if (expired.length === 0) return
     const error = this.#host.unavailableError(ms)
-    for (const message of expired)
+    if (expired.some(({ call }) => this.#deferral?.has(call))) this.#deferral?.deferWaiting()
+    for (const message of expired) {
+      if (this.#deferral?.release(message.call) === false) continue
       if (!this.#storeInInbox(message, !this.#unsentRequests.delete(message.call)))
         this.#outbox.reject(message, error)
+    }
   }
 
   /** Moves waiting tasks to the inbox, once it is preferred. */
   useInbox(): void {
     const { inbox } = this.#host
+    this.#deferral?.update()
     if (inbox?.isPreferred !== true) return
     for (const call of this.#unsentRequests) {
       const request = this.#pendingRequests.get(call)
@@ -582,7 +597,8 @@ export class Relay {
     this.#unsentRequests.clear()
     if (!inbox.isOnlyOption) return
     for (const request of this.#pendingRequests)
-      if (this.#storeInInbox(request, true)) this.#pendingRequests.settle(request.call)
+      if (!this.#deferral?.has(request.call) && this.#storeInInbox(request, true))
+        this.#pendingRequests.settle(request.call)
   }
 
   /** Returns true if the inbox has taken the request. No gateway may receive the request afterwards. */
@@ -607,7 +623,7 @@ export class Relay {
   /** Rejects the pending calls that have a deadline. */
   rejectPending(error: CarillonError): void {
     for (const message of this.#pendingRequests.expire(Number.POSITIVE_INFINITY))
-      this.#outbox.reject(message, error)
+      if (this.#deferral?.release(message.call) !== false) this.#outbox.reject(message, error)
   }
 
   // --- a handler's worker
@@ -680,8 +696,8 @@ export class Relay {
   #closeIfDone(): void {
     if (this.#session !== undefined && this.#session === this.#sessionWithRunsInTransit) return
     if (this.#state !== 'closing' || this.#runs.size > 0 || this.#awaitsReconciliation) return
-    if (!this.#pendingRequests.hasAwaited && this.#inboxWriteCount === 0 && this.#mayClose())
-      this.#startClosingHandshake()
+    const isStoring = this.#inboxWriteCount > 0 || this.#deferral?.isStoring === true
+    if (!this.#pendingRequests.hasAwaited && !isStoring && this.#mayClose()) this.#startClosingHandshake()
   }
 
   /** Whether the next gateway may still need outcomes that the previous one did not store. */
