@@ -303,6 +303,44 @@ describe('I12: calls that waited through a deploy', () => {
     }))
 })
 
+describe('plain tasks without the option', () => {
+  test.each([
+    ['wakes', 1000],
+    ['is replaced', 30_000],
+  ])('they are stored while the scheduler is frozen, and run once if it %s', (_, frozenMs) =>
+    onSharedDatabase(async db => {
+      const [node] = [await db.node(), await db.node()]
+      const web = await connected(db)
+      node.host.process.stop(true)
+      const from = db.history.now
+      expect(await web.schedule({ name: 'work', payload: 'sent' })).toBe('created')
+      expect(await web.schedule({ name: 'work', payload: 'unsent', guarantee: 'at-most-once' })).toBe(
+        'created',
+      )
+      expect(db.history.now - from).toBeLessThan(2100)
+      await db.sleep(frozenMs)
+      node.host.process.stop(false)
+      await db.sleep(3000)
+      expect([db.ran.toSorted(), db.server.inbox.size]).toEqual([['sent', 'unsent'], 0])
+    }),
+  )
+
+  test('they wait for a scheduler that delays them, but responds', () =>
+    onSharedDatabase(async db => {
+      const node = await db.node()
+      const web = await connected(db)
+      const isBehind = vi
+        .spyOn(node.host.instance.engine.storage.store, 'isBehind', 'get')
+        .mockReturnValue(true)
+      const answered = vi.fn()
+      const call = web.schedule({ name: 'work' }).then(answered)
+      await db.sleep(8000)
+      expect(answered).not.toHaveBeenCalled()
+      isBehind.mockRestore()
+      await call
+    }))
+})
+
 describe('exact answers', () => {
   test('calls wait for a frozen scheduler without the option, and for the HTTP API', () =>
     onSharedDatabase(async db => {

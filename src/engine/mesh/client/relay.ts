@@ -29,6 +29,7 @@ import { HeldPermits } from './held-permits.ts'
 import { type PendingRequest, PendingRequests } from './pending-requests.ts'
 import { type ClientAttempt, ProxiedRuns } from './proxied-runs.ts'
 import { GATEWAY_TRANSITIONS, type GatewayState, RELAY_TRANSITIONS, type RelayState } from './relay-states.ts'
+import { SilenceWatch } from './silence-watch.ts'
 import { type AppMessage, AppOutbox, readAppMessage, statusOf } from './user-channel.ts'
 
 export interface RelayOptions {
@@ -110,6 +111,7 @@ export class Relay {
   readonly #unsentRequests = new Set<number>()
   #inboxWriteCount = 0
   readonly #deferral: Deferral | undefined
+  readonly #silence: SilenceWatch | undefined
   #sessionCount = 0
   #state: RelayState = 'open'
   #gatewayState: GatewayState = 'none'
@@ -143,19 +145,8 @@ export class Relay {
       bytesMax: options.unansweredBytesMax,
     })
     this.#runs = new ProxiedRuns(clock, this.#outbox.out, attempt => this.#killIfStuck(attempt))
-    this.#deferral =
-      host.inbox &&
-      new Deferral(clock, host.inbox, {
-        session: () => this.#session,
-        processName: () => this.#hello?.worker ?? '',
-        unavailableError: waitedMs => host.unavailableError(waitedMs),
-        settle: (request, error) => {
-          this.#pendingRequests.settle(request.call)
-          if (error === undefined) this.#outbox.deferred(request.call)
-          else this.#outbox.reject(request, error)
-          this.flush()
-        },
-      })
+    this.#deferral = host.inbox && this.#createDeferral(host.inbox)
+    this.#silence = host.inbox && this.#createSilenceWatch()
   }
 
   /** Connects the application thread. */
@@ -205,6 +196,7 @@ export class Relay {
     this.#enter('stopped')
     for (const timer of [this.#deadline, this.#closeTimer, this.#farewellTimer]) timer?.cancel()
     this.#deferral?.stop()
+    this.#silence?.stop()
     this.#takeSession()?.close()
     this.#appChannel?.close()
     this.#host.stopped()
@@ -262,6 +254,7 @@ export class Relay {
     const session = this.#session
     if (session !== undefined) this.#enterGateway('none')
     this.#session = undefined
+    this.#silence?.reset()
     return session
   }
 
@@ -281,6 +274,7 @@ export class Relay {
     this.#host.greet(session)
     this.#sendHello()
     this.#permits.claimIn(session)
+    this.#silence?.watch()
     for (const { bytes } of this.#pendingRequests) {
       session.out.bytes(bytes)
       if (session.out.position >= FRAME_BYTES) session.flush()
@@ -309,6 +303,7 @@ export class Relay {
     },
     frameReceived: (session: GatewaySession): void => {
       this.#runs.gatewayCheck?.frameReceived()
+      this.#silence?.reset()
       if (this.#gatewayState === 'leaving' && this.#session === session)
         this.failOver(session, 'the node is closing')
       this.flush()
@@ -456,7 +451,7 @@ export class Relay {
     if (outage !== undefined) return this.#outbox.reject(request, outage)
     const { inbox } = this.#host
     const isDeferrable = request.isDeferrable === true && inbox?.acceptsCalls === true
-    if (!isDeferrable && inbox?.isPreferred === true && this.#storeInInbox(request, false)) return
+    if (!isDeferrable && this.#prefersInbox && this.#storeInInbox(request, false)) return
     const isStatus = decoded?.method === 'status'
     const since = this.#clock.monotonic()
     const pending = { call, kind, count, hasNoDeadline, isLongPoll, bytes, isStatus, since }
@@ -468,6 +463,7 @@ export class Relay {
           startsRun: this.#runs.remoteHandlesOf([decoded.startsRun])[0],
         })
       else this.#session?.out.bytes(bytes)
+      if (kind === 'schedule') this.#silence?.watch()
       if (isDeferrable) this.#deferral?.add(pending, decoded)
       else if (this.#session === undefined && inbox !== undefined && kind === 'schedule')
         this.#unsentRequests.add(call)
@@ -585,17 +581,47 @@ export class Relay {
     }
   }
 
+  // --- the inbox
+
+  #createDeferral(inbox: RelayInbox): Deferral {
+    return new Deferral(this.#clock, inbox, {
+      session: () => this.#session,
+      processName: () => this.#hello?.worker ?? '',
+      unavailableError: waitedMs => this.#host.unavailableError(waitedMs),
+      settle: (request, error) => {
+        this.#pendingRequests.settle(request.call)
+        if (error === undefined) this.#outbox.deferred(request.call)
+        else this.#outbox.reject(request, error)
+        this.flush()
+      },
+    })
+  }
+
+  #createSilenceWatch(): SilenceWatch {
+    return new SilenceWatch(this.#clock, {
+      isWaiting: () => this.#session !== undefined && this.#pendingRequests.hasSchedule,
+      ping: () => {
+        this.#session?.ping(undefined)
+        this.flush()
+      },
+      becameSilent: () => this.useInbox(),
+    })
+  }
+
+  get #prefersInbox(): boolean {
+    return this.#host.inbox?.isPreferred === true || this.#silence?.isSilent === true
+  }
+
   /** Moves waiting tasks to the inbox, once it is preferred. */
   useInbox(): void {
-    const { inbox } = this.#host
     this.#deferral?.update()
-    if (inbox?.isPreferred !== true) return
+    if (!this.#prefersInbox) return
     for (const call of this.#unsentRequests) {
       const request = this.#pendingRequests.get(call)
       if (request !== undefined && this.#storeInInbox(request, false)) this.#pendingRequests.settle(call)
     }
     this.#unsentRequests.clear()
-    if (!inbox.isOnlyOption) return
+    if (this.#host.inbox?.isOnlyOption !== true && this.#silence?.isSilent !== true) return
     for (const request of this.#pendingRequests)
       if (!this.#deferral?.has(request.call) && this.#storeInInbox(request, true))
         this.#pendingRequests.settle(request.call)
