@@ -63,6 +63,7 @@ import { Permits } from './limits/permits.ts'
 import { pauseQueue, resumeQueue } from './limits/queue-controls.ts'
 import { setLimit } from './limits/set-limit.ts'
 import { Listeners } from './listeners.ts'
+import { OUTBOXES, type Outboxes } from './outboxes.ts'
 import { ReadinessGate } from './readiness.ts'
 import { retryRun } from './retry-run.ts'
 import { Scheduling } from './schedule.ts'
@@ -310,6 +311,10 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     this.handlersReady?.catch(() => undefined)
     this.#readinessGate.start()
     parts.died.catch((error: CarillonError) => this.#onThreadDied(error))
+  }
+
+  get [OUTBOXES](): Outboxes {
+    return this.#sender.outboxes
   }
 
   get closed(): Promise<void> {

@@ -14,6 +14,7 @@ import {
 import { checkedCallOptions } from './call-options.ts'
 import type { EngineCalls } from './calls.ts'
 import { AUTO_KEY_PREFIX, NEVER_DEFERRED } from './contracts/constants.ts'
+import { Outboxes } from './outboxes.ts'
 import type { ReadinessGate } from './readiness.ts'
 import { checkedChangeOptions, hashRequestId } from './request-ids.ts'
 import type { CallOptions, ChangeOptions } from './types.ts'
@@ -21,6 +22,7 @@ import type { CallOptions, ChangeOptions } from './types.ts'
 const CALL_OPTIONS = ['signal'] as const
 
 export class CallSender {
+  readonly outboxes = new Outboxes()
   readonly #engineCalls: EngineCalls
   readonly #readinessGate: ReadinessGate
   /** Makes a change wait for an earlier `schedule()` of the same task that is still querying the mesh. */
@@ -45,7 +47,11 @@ export class CallSender {
     if (kind === 'question') checkId((fields as { id?: unknown }).id)
     const query = (): Promise<CallResponses[M]> =>
       this.#engineCalls.call<M>({ method, ...fields } as CallRequest<M>, signal)
-    return kind === 'node' ? query() : this.#readinessGate.runWhenReady(query, 1, signal)
+    if (kind === 'node') return query()
+    const send = (): Promise<CallResponses[M]> => this.#readinessGate.runWhenReady(query, 1, signal)
+    // A query follows a cancellation that waits for the outbox. A lookup for `schedule()` is already in line.
+    if (kind !== 'question' || !this.outboxes.hasRelay || 'isBestEffort' in fields) return send()
+    return Promise.resolve(this.#perTaskCallOrder.after([fields as unknown as { id: string }], send))
   }
 
   /** Sends a call that any mesh member can answer, even before the mesh is ready. */
@@ -81,6 +87,8 @@ export class CallSender {
       this.#engineCalls.change(method, id, signal, fields, request, isAutoKey, mayDefer)
     const send = (): Promise<CallResponses[M]> =>
       this.#readinessGate.admits(mayDefer) ? change() : this.#readinessGate.runWhenReady(change, 1, signal)
-    return Promise.resolve(this.#perTaskCallOrder.after([{ id }], send))
+    if (!isCancel || !this.outboxes.mayHave(id))
+      return Promise.resolve(this.#perTaskCallOrder.after([{ id }], send))
+    return Promise.resolve(this.#perTaskCallOrder.change([{ id }], () => this.outboxes.catchUp().then(send)))
   }
 }

@@ -34,6 +34,7 @@ import type { HostSelector } from './fan-out/plan.ts'
 import type { HandlerRegistry } from './handlers/handler-registry.ts'
 import { runOutcomeError } from './handlers/run-errors.ts'
 import { tracing } from './handlers/tracing.ts'
+import { FROM_OUTBOX } from './outboxes.ts'
 import type { ReadinessGate } from './readiness.ts'
 import { checkedChangeOptions, checkRequestId, hashRequestId, withDeterministicIds } from './request-ids.ts'
 import { type ImportedTask, type ImportParts, importEach, importedTask } from './scheduling/imports.ts'
@@ -261,6 +262,7 @@ export class Scheduling {
     if (inputs.some(hasWhen)) return this.#sendWithDependencies(inputs, call)
     const { order } = this.#parts
     if (!inputs.some(hasAutoJitter) && !order.hasPendingChange(inputs)) return this.#sendNow(inputs, call)
+    if (FROM_OUTBOX in call) return this.#sendWithJitter(inputs, call)
     return Promise.resolve(order.change(inputs, () => this.#sendWithJitter(inputs, call)))
   }
 
