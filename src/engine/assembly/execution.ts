@@ -52,10 +52,11 @@ interface ExecutionHost extends EngineBase {
    * The request-handling components. They are created after `Execution`, so do not use them before the engine starts.
    */
   readonly requests: {
-    readonly scheduleCalls: FollowUpScheduler
+    readonly followUps: FollowUpScheduler
     readonly services: { readonly results: ResultCalls; readonly queueCounter: { sampleRates(): void } }
     readonly internalCalls: InternalCalls
     readonly settings: Settings
+    readonly inbox: { readonly deferredCalls: { readonly blocksRuns: boolean } } | undefined
   }
 }
 
@@ -123,7 +124,7 @@ export class Execution implements LifecycleHost {
   }
 
   get followUps(): FollowUpScheduler {
-    return this.#engine.requests.scheduleCalls
+    return this.#engine.requests.followUps
   }
 
   get results(): ResultCalls {
@@ -314,7 +315,9 @@ export class Execution implements LifecycleHost {
   }: EngineContext): Dispatcher<LiveRun | ForwardedRun> {
     const { lifecycle, recovery, forwardedRuns, limits } = this
     const { storage, ports } = this.#engine
-    const { lease } = ports
+    const { lease, inbox } = ports
+    const mayStart = (): boolean =>
+      storage.isLeasedAndReachable && this.#engine.requests.inbox?.deferredCalls.blocksRuns !== true
     if (lease !== undefined) lease.onCurrentAgain = requestTurnEnd
     return new Dispatcher<LiveRun | ForwardedRun>({ clock }, this.#engine.options.dispatcher, {
       own: lifecycle.attempts,
@@ -324,7 +327,7 @@ export class Execution implements LifecycleHost {
       gates: [lifecycle.startRules, recovery, lifecycle.claimGate],
       forwardedGates: [new OwnerCheck(clock)],
       limits,
-      mayStart: lease && (() => storage.isLeasedAndReachable),
+      mayStart: (lease ?? inbox) && mayStart,
       weigh: this.#weigh,
       recoveryHost: {
         nameOf: (run: LiveRun) => this.takeover.attemptNameOf(run),

@@ -10,9 +10,14 @@ import { Admission } from '../requests/admission.ts'
 import { TaskCallSequencer } from '../requests/call-order.ts'
 import type { CallServices, CallsParts } from '../requests/call-services.ts'
 import { Calls } from '../requests/calls.ts'
-import { InboxReader } from '../requests/inbox-reader.ts'
+import { InboxGate } from '../requests/inbox/gate.ts'
+import { InboxReader } from '../requests/inbox/reader.ts'
 import { RequestRouter, Subscribers } from '../requests/request-router.ts'
+import { FollowUps } from '../requests/schedule/follow-ups.ts'
+import { TaskCreator } from '../requests/schedule/task-creator.ts'
+import { WaitedCalls } from '../requests/schedule/waited-calls.ts'
 import { ScheduleCalls } from '../requests/schedule.ts'
+import type { SessionHost } from '../requests/session.ts'
 import { Settings } from '../requests/settings.ts'
 import type { EngineContext } from '../runs/context.ts'
 import { RemoteStepUpdates } from '../runs/remote-step-updates.ts'
@@ -34,10 +39,12 @@ interface RequestsHost extends EngineBase {
 export class Requests {
   readonly subscribers = new Subscribers()
   readonly admission: Admission
-  readonly scheduleCalls: ScheduleCalls
+  readonly followUps: FollowUps
   readonly services: CallServices
   readonly calls: Calls
   readonly router: RequestRouter
+  /** Receives the requests of the sessions. */
+  readonly sessionHost: SessionHost
   /** Sends the engine's own calls through the router. */
   readonly internalCalls: InternalCalls
   readonly remoteStepUpdates: RemoteStepUpdates
@@ -47,25 +54,27 @@ export class Requests {
   readonly inbox: InboxReader | undefined
   readonly #engine: RequestsHost
   readonly #order = new TaskCallSequencer()
+  readonly #waitedCalls: WaitedCalls
 
   constructor(engine: RequestsHost, context: EngineContext) {
     this.#engine = engine
     const { clock, events, random } = context
     events.subscribe(this.subscribers)
     this.admission = new Admission(clock)
-    this.scheduleCalls = this.#createScheduleCalls(context)
-    const { inbox } = engine.ports
-    this.inbox =
-      inbox &&
-      new InboxReader({
-        ...context,
-        inbox,
-        schedule: (tasks, mark) => this.router.internalSchedule(tasks, mark),
-      })
+    this.#waitedCalls = new WaitedCalls(() => clock.now())
+    const { lifecycle, recordCache } = engine.execution
+    const creator = new TaskCreator({
+      ...context,
+      lifecycle,
+      stampOf: task => recordCache.orderedTasks.stampOf(task),
+    })
+    this.followUps = new FollowUps({ ...context, lifecycle, creator, refusal: () => engine.writeRefusal })
+    const scheduleCalls = this.#createScheduleCalls(context, creator)
+    this.inbox = this.#createInboxReader(context)
     const parts = this.#callsParts(context)
     this.services = createCallServices(engine.options.calls, parts)
     this.calls = new Calls(parts, this.services)
-    const { scheduleCalls, calls, subscribers } = this
+    const { calls, subscribers } = this
     this.router = new RequestRouter({
       ...context,
       scheduleCalls,
@@ -73,10 +82,20 @@ export class Requests {
       subscribers,
       peers: () => engine.mesh,
     })
+    const { router, inbox } = this
+    this.sessionHost =
+      inbox === undefined ? router : new InboxGate({ ...context, router, deferredCalls: inbox.deferredCalls })
     this.internalCalls = new InternalCalls({ random, now: () => clock.now() }, this.router)
     this.remoteStepUpdates = this.#createRemoteStepUpdates(context)
     this.settings = this.#createSettings(context)
     this.meshEvents = this.#createMeshEvents(context)
+  }
+
+  /** Called when the engine begins to accept calls. */
+  start(): void {
+    if (this.inbox === undefined) return
+    this.#waitedCalls.start()
+    void this.inbox.deferredCalls.passes.read()
   }
 
   stop(): void {
@@ -88,7 +107,30 @@ export class Requests {
     this.remoteStepUpdates.stop()
   }
 
-  #createScheduleCalls(context: EngineContext): ScheduleCalls {
+  #createInboxReader(context: EngineContext): InboxReader | undefined {
+    const engine = this.#engine
+    const { inbox } = engine.ports
+    if (inbox === undefined) return undefined
+    return new InboxReader({
+      ...context,
+      inbox,
+      schedule: (tasks, mark) => this.router.internalSchedule(tasks, mark),
+      cancel: request => {
+        context.requestTurnEnd()
+        return this.internalCalls.ask<'cancel'>(request)
+      },
+      audit: changes => this.services.audit.record(changes),
+      isSupportedIn: range => {
+        const { mesh, network } = engine
+        if (mesh === undefined) return true
+        const owner = mesh.ranges.owners.nodeFor(range)
+        if (owner === undefined) return undefined
+        return owner === network?.self || mesh.versionGate.capabilities.get(owner)?.includes('deferred-calls')
+      },
+    })
+  }
+
+  #createScheduleCalls(context: EngineContext, creator: TaskCreator): ScheduleCalls {
     const { lifecycle, dispatcher, limits, recordCache } = this.#engine.execution
     const { orderedTasks } = recordCache
     const waitingOf = (name: string, tenant?: string): number =>
@@ -96,11 +138,12 @@ export class Requests {
     return new ScheduleCalls({
       ...context,
       lifecycle,
+      creator,
+      waitedCalls: this.#waitedCalls,
       order: this.#order,
       refusal: () => this.#engine.writeRefusal,
       queueRefusal: ({ name, tenant }) =>
         limits.rejectionOf(name, tenant, recordCache.hasStarted ? waitingOf : rejectWhileLoading),
-      stampOf: definition => orderedTasks.stampOf(definition),
     })
   }
 
