@@ -182,11 +182,9 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     const now = (): number => clock.now()
     const link = new EngineLink(parts.channel)
     const { unacknowledgedBytesMax } = memoryBudget(options.maxMemory)
-    const hasHandovers = options.isDatabaseClient === true || options.autoBootstraps === true
     const engineCalls = new EngineCalls(
       { link, random: parts.random, now },
       {
-        isPaced: hasHandovers,
         outstandingMax: PENDING_CALLS_MAX,
         outstandingBytesMax: unacknowledgedBytesMax,
         keepsListsLocal: options.keepsListsLocal,
@@ -223,6 +221,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       clock,
     })
     this.calendars = new CalendarCalls({ settings: this.settings, tasks: filter => this.tasks(filter), now })
+    const hasHandovers = options.isDatabaseClient === true || options.autoBootstraps === true
     this.feed = new EventFeed({
       hasHandovers,
       query: (request, signal) => this.#engineCalls.call(request, signal),

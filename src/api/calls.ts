@@ -36,7 +36,6 @@ import {
 } from '../model/wire/frame.ts'
 import { isPlainTask } from '../model/wire/inbox-row.ts'
 import type { Random } from '../ports/random.ts'
-import { BacklogLimit, EXPECTED_WAIT_MS_MAX } from './backlog-limit.ts'
 import type { EngineLink, LinkUser } from './engine-link.ts'
 import { RetryDeduplicator } from './request-ids.ts'
 
@@ -45,8 +44,6 @@ interface CallerOptions {
   readonly outstandingMax: number
   /** Once the unacknowledged tasks use this much memory, `schedule()` rejects with TOO_MANY. Undefined means no limit. */
   readonly outstandingBytesMax?: number
-  /** If true, the engine admits tasks at its own pace, as on a shared database (engine/requests/admission.ts). */
-  readonly isPaced?: boolean | undefined
   /** If true, long lists of tasks get IDs in ranges that this node owns. */
   readonly keepsListsLocal?: boolean | undefined
   /** If true, calls that the inbox could store never share a batch with calls that need a node. */
@@ -100,8 +97,6 @@ interface PendingCall {
 /** A batch ends once it reaches this many tasks or bytes. */
 const BATCH_TASKS_MAX = 10_000
 const BATCH_BYTES_MAX = 512 * 1024
-/** An engine executes a batch in one turn. On a slow machine, a larger batch would delay the renewal of a database lease. */
-const PACED_BATCH_TASKS_MAX = 1000
 /**
  * A batch of this size is sent before the event-loop turn ends, so the engine can work in parallel. A lower value
  * causes more wake-ups and disk syncs.
@@ -128,7 +123,6 @@ export function unlessDeferred<T>(lookup: Promise<T>, { mayDefer }: SendOptions)
 export class EngineCalls implements LinkUser {
   readonly #link: EngineLink
   readonly #options: CallerOptions
-  readonly #batchTasksMax: number
   readonly #now: () => number
   readonly #onEvent: (event: EngineEvent) => void
   readonly #callerId: Uint8Array
@@ -146,7 +140,6 @@ export class EngineCalls implements LinkUser {
   /** Request numbers of in-flight writes other than `schedule()`. */
   readonly #pendingWrites = new Set<number>()
   readonly #retryDeduplicator = new RetryDeduplicator()
-  readonly #backlogLimit = new BacklogLimit()
   #isBatchPlain = true
   #isBatchDeferrable = false
   #unacknowledgedTaskCount = 0
@@ -162,7 +155,6 @@ export class EngineCalls implements LinkUser {
     this.#link = ports.link
     this.#now = ports.now
     this.#options = options
-    this.#batchTasksMax = options.isPaced === true ? PACED_BATCH_TASKS_MAX : BATCH_TASKS_MAX
     this.#onEvent = onEvent
     this.#callerId = ports.random.bytes(CALLER_BYTES)
     this.#callerHex = Buffer.from(this.#callerId).toString('hex')
@@ -185,20 +177,12 @@ export class EngineCalls implements LinkUser {
   }
 
   /**
-   * The error for further `schedule()` calls while the pending calls fill their memory, or would wait too long. The calls
-   * of a burst share one error, because their stack traces would need more memory than their tasks.
+   * The error for further `schedule()` calls while the pending calls fill their memory. The calls of a burst share one
+   * error, because their stack traces would need more memory than their tasks.
    */
   get overloadError(): CarillonError | undefined {
     const { outstandingBytesMax = Number.POSITIVE_INFINITY } = this.#options
-    if (this.#stopError !== undefined) return undefined
-    if (this.#unacknowledgedTaskCount > this.#backlogLimit.tasksMax) {
-      this.#overloadError ??= new CarillonError(
-        'TOO_MANY',
-        `Cannot schedule more tasks: the scheduler is overloaded, and needs more than ${EXPECTED_WAIT_MS_MAX} ms for the ${this.#unacknowledgedTaskCount} tasks that are waiting. Await earlier schedule() calls first.`,
-      )
-      return this.#overloadError
-    }
-    if (this.#unacknowledgedBytes < outstandingBytesMax) return undefined
+    if (this.#unacknowledgedBytes < outstandingBytesMax || this.#stopError !== undefined) return undefined
     this.#overloadError ??= new CarillonError(
       'TOO_MANY',
       `Cannot schedule more tasks: ${this.#unacknowledgedBytes} bytes of tasks are waiting for acknowledgement, and the limit is ${outstandingBytesMax}. Await earlier schedule() calls first.`,
@@ -264,7 +248,7 @@ export class EngineCalls implements LinkUser {
     let length = 0
     for (let to = 1; to <= inputs.length; to++) {
       length += inputs[to - 1]?.payload?.length ?? 0
-      if (to < inputs.length && to - from < this.#batchTasksMax && length < BATCH_BYTES_MAX) continue
+      if (to < inputs.length && to - from < BATCH_TASKS_MAX && length < BATCH_BYTES_MAX) continue
       if (parts.length > 0) this.#link.flush()
       const part = from === 0 && to === inputs.length ? inputs : inputs.slice(from, to)
       parts.push({ count: part.length, answers: this.#enqueueChunk(part) })
@@ -281,7 +265,7 @@ export class EngineCalls implements LinkUser {
     const answers = new Promise<ScheduleOutcomes>((resolve, reject) =>
       waiting.push({ count: inputs.length, resolve, reject }),
     )
-    if (count >= this.#batchTasksMax || this.#batchDefinitions.position >= BATCH_BYTES_MAX) this.#link.flush()
+    if (count >= BATCH_TASKS_MAX || this.#batchDefinitions.position >= BATCH_BYTES_MAX) this.#link.flush()
     return answers
   }
 
@@ -304,7 +288,7 @@ export class EngineCalls implements LinkUser {
       this.#batch.hasUserRequestId = true
       while (
         n < inputs.length &&
-        n - from < this.#batchTasksMax &&
+        n - from < BATCH_TASKS_MAX &&
         this.#batchDefinitions.position < BATCH_BYTES_MAX
       ) {
         this.#write(inputs[n] as DefinitionInput, request, n)
@@ -533,8 +517,6 @@ export class EngineCalls implements LinkUser {
     this.#unacknowledgedTaskCount -= batch.count
     this.#unacknowledgedBytes -= batch.bytes
     this.#overloadError = undefined
-    if (this.#options.isPaced === true)
-      this.#backlogLimit.answered(count, this.#unacknowledgedTaskCount, this.#now())
     const answers = this.#markRepeatedTasks(batch, results)
     const all = { answers, copies }
     let at = 0

@@ -6,7 +6,6 @@ import type { StatusView } from '../../model/task/views.ts'
 import type { Network } from '../../ports/network.ts'
 import { MeshEvents } from '../events/mesh-events.ts'
 import { InternalCalls } from '../mesh/peers/internal-calls.ts'
-import { Admission } from '../requests/admission.ts'
 import { TaskCallSequencer } from '../requests/call-order.ts'
 import type { CallServices, CallsParts } from '../requests/call-services.ts'
 import { Calls } from '../requests/calls.ts'
@@ -38,7 +37,6 @@ interface RequestsHost extends EngineBase {
 
 export class Requests {
   readonly subscribers = new Subscribers()
-  readonly admission: Admission
   readonly followUps: FollowUps
   readonly services: CallServices
   readonly calls: Calls
@@ -60,7 +58,6 @@ export class Requests {
     this.#engine = engine
     const { clock, events, random } = context
     events.subscribe(this.subscribers)
-    this.admission = new Admission(clock)
     this.#waitedCalls = new WaitedCalls(() => clock.now())
     const { lifecycle, recordCache } = engine.execution
     const creator = new TaskCreator({

@@ -455,7 +455,6 @@ export class Instance {
         ...SESSION_OPTIONS[kind],
         names: this.engine.mesh?.names,
         keepsPermits: true,
-        admission: this.engine.requests.admission,
         contact,
       })
     else channel.close()

@@ -8,7 +8,7 @@ import { ByteReader, CorruptBytes } from '../../lib/bytes.ts'
 import { FrameWriter } from '../../lib/frame-writer.ts'
 import { readDefinition } from '../../model/task/change.ts'
 import type { Definition } from '../../model/task/definition.ts'
-import { type CallRequest, type EngineEvent, isTaskRequest, validateRequest } from '../../model/wire/calls.ts'
+import { type CallRequest, type EngineEvent, validateRequest } from '../../model/wire/calls.ts'
 import {
   ITEMS_PER_MESSAGE_MAX,
   JSON_BYTES_MAX,
@@ -23,7 +23,6 @@ import {
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
 import type { WorkerConnection } from '../dispatch/worker-connection.ts'
-import type { Admission } from './admission.ts'
 import { NO_RETRY_ROUND, RejectedRounds, type RetryRound } from './call-order.ts'
 import type { ScheduleResults } from './schedule.ts'
 
@@ -53,8 +52,6 @@ export interface SessionOptions {
   readonly keepsPermits?: boolean | undefined
   /** The client only executes runs. It makes no calls and receives no events. */
   readonly onlyWorks?: boolean | undefined
-  /** Makes the client's new tasks wait while the engine is busy with earlier ones. */
-  readonly admission?: Admission | undefined
 }
 
 /** The worker protocol side of a session. */
@@ -115,7 +112,6 @@ export class Session {
   }
 
   scheduled(call: number, results: ScheduleResults, count: number, copies: number): void {
-    this.options.admission?.answered(this, call)
     const out = this.#out
     out.u8(MESSAGE.scheduled)
     out.varuint(call)
@@ -149,7 +145,6 @@ export class Session {
   }
 
   refuse(call: number, error: unknown): void {
-    this.options.admission?.answered(this, call)
     this.#out.u8(MESSAGE.answer)
     this.#out.varuint(call)
     this.#out.u8(0)
@@ -173,7 +168,6 @@ export class Session {
     if (!this.#open) return
     this.flush()
     this.#open = false
-    this.options.admission?.closed(this)
     this.#channel.close()
   }
 
@@ -185,7 +179,6 @@ export class Session {
   #onClosed(death?: string): void {
     if (!this.#open) return
     this.#open = false
-    this.options.admission?.closed(this)
     this.#host.closed(this, death)
   }
 
@@ -197,17 +190,11 @@ export class Session {
   }
 
   #onFrame(bytes: Uint8Array): void {
-    this.#process(() => {
-      const reader = new ByteReader(bytes)
-      while (reader.remaining > 0 && this.#open) this.#readMessage(reader)
-    })
-  }
-
-  #process(decodeAndExecute: () => void): void {
     if (!this.#open) return
     this.#host.received()
     try {
-      decodeAndExecute()
+      const reader = new ByteReader(bytes)
+      while (reader.remaining > 0) this.#readMessage(reader)
     } catch (error) {
       if (!(error instanceof CorruptBytes)) return this.#host.failed(error)
       this.event({ type: 'stopped', error: wireError(error) })
@@ -219,26 +206,15 @@ export class Session {
   #readMessage(reader: ByteReader): void {
     const type = reader.u8()
     if (type === MESSAGE.schedule) return this.#readSchedule(reader)
-    if (type === MESSAGE.call) return this.#readCall(reader)
+    if (type === MESSAGE.call) {
+      const call = reader.varuint()
+      return this.#host.call(this, call, parseRequest(reader.utf8(JSON_BYTES_MAX)))
+    }
     if (type === MESSAGE.round) {
       this.round = this.#rejectedRounds.at(reader.varuint())
       return
     }
     if (!this.connection.handleMessage(type, reader)) throw new CorruptBytes(`unknown message type ${type}`)
-  }
-
-  #readCall(reader: ByteReader): void {
-    const call = reader.varuint()
-    const request = parseRequest(reader.utf8(JSON_BYTES_MAX))
-    const { admission } = this.options
-    const execute = (): void => this.#host.call(this, call, request)
-    if (admission?.holds(this) !== true || !followsNewTasks(request)) return execute()
-    admission.submit(this, {
-      call,
-      count: 0,
-      start: () => this.#process(execute),
-      reject: error => this.refuse(call, error),
-    })
   }
 
   #readSchedule(reader: ByteReader): void {
@@ -247,30 +223,10 @@ export class Session {
     const count = reader.varuint()
     if (count === 0 || count > ITEMS_PER_MESSAGE_MAX)
       throw new CorruptBytes(`a batch has ${count} tasks (expected 1 to ${ITEMS_PER_MESSAGE_MAX})`)
-    const execute = (from: ByteReader): void => {
-      const definitions: Definition[] = []
-      for (let i = 0; i < count; i++) definitions.push(readDefinition(from, from.u32le()))
-      this.#host.schedule(this, call, definitions, mark)
-    }
-    const { admission } = this.options
-    if (admission === undefined) return execute(reader)
-    const { position } = reader
-    for (let i = 0; i < count; i++) reader.skip(reader.u32le())
-    const encoded = new ByteReader(reader.source.subarray(position, reader.position))
-    admission.submit(this, {
-      ...{ call, count },
-      start: () => this.#process(() => execute(encoded)),
-      reject: error => this.scheduled(call, new Array(count).fill(error), count, 0),
-    })
+    const definitions: Definition[] = []
+    for (let i = 0; i < count; i++) definitions.push(readDefinition(reader, reader.u32le()))
+    this.#host.schedule(this, call, definitions, mark)
   }
-}
-
-const QUERIES_OF_RUNNING_ATTEMPTS: readonly string[] = ['owned', 'news', 'attempt']
-
-/** A call about a task must not overtake the task's creation, nor may its own cancellation overtake it. Call 0 is a ping. */
-function followsNewTasks(request: CallRequest): boolean {
-  if (request.method === 'forget') return request.call !== 0
-  return isTaskRequest(request) && !QUERIES_OF_RUNNING_ATTEMPTS.includes(request.method)
 }
 
 function parseRequest(text: string): CallRequest {
