@@ -64,10 +64,10 @@ export interface CarillonDynamicModule {
  * }
  * ```
  */
-export interface Carillon<H = NoHandlers> extends Node<H> {}
+export interface Carillon<H = NoHandlers, Deferred extends 'deferred' = never> extends Node<H, Deferred> {}
 // biome-ignore lint/suspicious/noUnsafeDeclarationMerging: the class is only an injection token
 // biome-ignore lint/correctness/noUnusedVariables: the type parameter must match the interface
-export abstract class Carillon<H = NoHandlers> {}
+export abstract class Carillon<H = NoHandlers, Deferred extends 'deferred' = never> {}
 
 /**
  * A global NestJS module that starts a node. The node closes in `onApplicationShutdown`, after the HTTP
