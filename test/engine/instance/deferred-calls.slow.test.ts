@@ -228,6 +228,24 @@ describe.each([1, 3])('I10: deferred calls keep their order, with %i schedulers'
     }))
 })
 
+test('I11: a deferred call is sent to a late scheduler only if another call could overtake its row', () =>
+  onSharedDatabase(async db => {
+    const node = await db.node()
+    const web = await connected(db, DEFERS)
+    const received = vi.spyOn(node.host.instance.engine.requests.sessionHost, 'schedule')
+    node.host.process.stop(true)
+    for (const id of ['sent', 'unsent']) expect(await web.schedule(later(id))).toBe('deferred')
+    const table = db.server.inbox
+    const unseenInsert = vi.spyOn(table, 'set').mockImplementation(() => table)
+    const calls = Promise.all([web.schedule(later('paused')), web.call(api => api.pause('paused'))])
+    await db.sleep(100)
+    unseenInsert.mockRestore()
+    node.host.process.stop(false)
+    await calls
+    expect(received.mock.calls.map(([, , [task]]) => task.id)).toEqual(['sent', 'paused'])
+    expect(await web.task('paused')).toMatchObject({ state: 'paused' })
+  }))
+
 test('I11: while a deferred call cannot be executed, changes are rejected and queries are answered', () =>
   onSharedDatabase(async db => {
     const web = await db.client(DEFERS)

@@ -1,8 +1,8 @@
 /**
  * Stores a relay's calls in the database's inbox if no scheduler answers them promptly (docs/internals/inbox.md).
  *
- * A call stays among the relay's pending requests until its row is stored, and goes to every session like any other
- * request. No later call on a session can therefore overtake it. Schedulers deduplicate the two copies.
+ * A call stays among the relay's pending requests until its row is stored. Meanwhile, it also goes to the session ahead
+ * of any later request, which therefore cannot overtake it. Schedulers deduplicate the two copies.
  */
 
 import type { CarillonError } from '../../../errors.ts'
@@ -54,6 +54,8 @@ export class Deferral {
   readonly #waiting = new ChurnMap<number, WaitingRequest>()
   /** The calls whose rows are being written. */
   readonly #storing = new Set<number>()
+  /** The requests among them that the session has not received. A late scheduler must not get every call twice. */
+  readonly #unsent = new Set<PendingRequest>()
   /** Since when the first waiting request has been the first. A scheduler that works through a burst is not late. */
   #firstSince = 0
   /** True from a missed response until a scheduler has caught up with the inbox. New requests do not wait then. */
@@ -71,6 +73,18 @@ export class Deferral {
     return this.#storing.size > 0
   }
 
+  /** Whether a new request is stored without waiting. The relay does not send such a request. */
+  get isImmediate(): boolean {
+    return this.#isLate || this.#inbox.isPreferred
+  }
+
+  /** Returns the requests that the relay must send before any other request. */
+  takeUnsent(): readonly PendingRequest[] {
+    const unsent = [...this.#unsent]
+    if (unsent.length > 0) this.#unsent.clear()
+    return unsent
+  }
+
   has(call: number): boolean {
     return this.#waiting.has(call) || this.#storing.has(call)
   }
@@ -78,6 +92,7 @@ export class Deferral {
   add(request: PendingRequest, decoded: CallRequest | undefined): void {
     if (this.#waiting.size === 0) this.#firstSince = this.#clock.monotonic()
     this.#waiting.set(request.call, { request, decoded })
+    if (this.isImmediate) this.#unsent.add(request)
     this.update()
   }
 
@@ -96,7 +111,7 @@ export class Deferral {
   update(): void {
     this.#probe()
     if (this.#waiting.size === 0) return
-    if (this.#isLate || this.#inbox.isPreferred) return this.deferWaiting()
+    if (this.isImmediate) return this.deferWaiting()
     const dueInMs = this.#firstSince + DEFER_AFTER_MS - this.#clock.monotonic()
     this.#timer ??= this.#clock.setTimer(Math.max(1, dueInMs), () => this.#onTimer())
   }
@@ -129,6 +144,7 @@ export class Deferral {
     this.#storing.add(request.call)
     const settle = (error?: CarillonError): void => {
       this.#storing.delete(request.call)
+      this.#unsent.delete(request)
       this.#host.settle(request, error)
     }
     stored.then(() => settle(), settle)

@@ -268,6 +268,7 @@ export class Relay {
     this.#session = session
     this.#sessionCount++
     this.#unsentRequests.clear()
+    this.#deferral?.takeUnsent()
     this.#enterGateway('active')
     this.#isHosted = isHosted === true
     this.#runs.gatewayCheck = this.#isHosted ? undefined : new GatewayCheck(this.#clock, session)
@@ -456,13 +457,7 @@ export class Relay {
     const since = this.#clock.monotonic()
     const pending = { call, kind, count, hasNoDeadline, isLongPoll, bytes, isStatus, since }
     if (this.#pendingRequests.add(pending)) {
-      // The gateway knows the run under its own handle.
-      if (decoded?.method === 'take-permit' && decoded.startsRun !== undefined)
-        this.#session?.writeCall(call, {
-          ...decoded,
-          startsRun: this.#runs.remoteHandlesOf([decoded.startsRun])[0],
-        })
-      else this.#session?.out.bytes(bytes)
+      if (!isDeferrable || this.#deferral?.isImmediate !== true) this.#write(pending, decoded)
       if (kind === 'schedule') this.#silence?.watch()
       if (isDeferrable) this.#deferral?.add(pending, decoded)
       else if (this.#session === undefined && inbox !== undefined && kind === 'schedule')
@@ -472,6 +467,15 @@ export class Relay {
     const { size, bytes: pendingBytes } = this.#pendingRequests
     const why = `Too many requests are waiting for a response (${size} requests, ${pendingBytes} bytes). Await earlier calls first.`
     this.#outbox.reject(request, new CarillonError('TOO_MANY', why))
+  }
+
+  #write({ call, bytes }: PendingRequest, decoded: CallRequest | undefined): void {
+    const session = this.#session
+    for (const earlier of this.#deferral?.takeUnsent() ?? []) session?.out.bytes(earlier.bytes)
+    // The gateway knows the run under its own handle.
+    if (decoded?.method === 'take-permit' && decoded.startsRun !== undefined)
+      session?.writeCall(call, { ...decoded, startsRun: this.#runs.remoteHandlesOf([decoded.startsRun])[0] })
+    else session?.out.bytes(bytes)
   }
 
   #trackPermit(call: number, request: CallRequest): void {
