@@ -67,7 +67,6 @@ export type {
   DashboardOptions,
   DashboardUser,
   DebounceOptions,
-  DeferredIf,
   Duration,
   EventType,
   Handler,

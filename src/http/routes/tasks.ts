@@ -2,7 +2,6 @@
 
 import type { Role } from '../../api/contracts/access.ts'
 import type { BackfillOptions, ScheduledBody } from '../../api/contracts/common-calls.ts'
-import { NEVER_DEFERRED } from '../../api/contracts/constants.ts'
 import { CarillonError } from '../../errors.ts'
 import { Type } from '../../lib/json-schema.ts'
 import { isExported } from '../../model/task/options/export.ts'
@@ -124,7 +123,7 @@ export const TASK_ROUTES = [
     answer: Type.Object({ id: Type.String(), cancelled: Type.Boolean() }),
     handle: async (node, { id, signal, requestId }) => ({
       id,
-      cancelled: await node.cancel(id, { signal, requestId, ...{ [NEVER_DEFERRED]: true } }),
+      cancelled: await node.cancel(id, { signal, requestId }),
     }),
   }),
   route('POST /v1/tasks/{id}/pause', 'pause', {

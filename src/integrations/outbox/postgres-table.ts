@@ -13,9 +13,7 @@ import {
   CLAIM_PREFIX,
   ensureTable,
   HAS_PENDING_ROWS_SQL,
-  idsOf,
   type OutboxTable,
-  PENDING_IDS_SQL,
   type Query,
   type RelayRows,
   ROWS_PER_BATCH_MAX,
@@ -63,10 +61,6 @@ export class PostgresOutboxTable implements OutboxTable {
   async mayHaveRows(): Promise<boolean> {
     const [row] = await this.#query(`select ${HAS_PENDING_ROWS_SQL} as pending`)
     return Number(row?.pending) !== 0
-  }
-
-  async pendingIds(): Promise<readonly string[]> {
-    return idsOf(await this.#query(PENDING_IDS_SQL))
   }
 
   processBatch(relay: RelayRows): Promise<number> {
