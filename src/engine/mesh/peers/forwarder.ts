@@ -77,6 +77,8 @@ export class Forwarder {
   #round = 0
   /** The queue of parts that no longer wait for an earlier change and need routing. */
   readonly #unblocked: CallPart[] = []
+  /** A task ID in each range that `checkOwner` has come across. */
+  readonly #probeIds = new Map<number, string>()
   /** The number of retries so far. */
   retryCount = 0
   /** Called when a call that has a deadline is sent to another node. */
@@ -138,9 +140,9 @@ export class Forwarder {
    * that the first replica is still copying the range, or has handed it over.
    */
   checkOwner(range: number): void {
-    let n = 0
-    while (this.#parts.rangeOf(`probe-${n}`) !== range) n++
-    this.#probeOwner(range, `probe-${n}`, () => undefined)
+    for (let n = 0; !this.#probeIds.has(range); n++)
+      this.#probeIds.set(this.#parts.rangeOf(`probe-${n}`), `probe-${n}`)
+    this.#probeOwner(range, this.#probeIds.get(range) as string, () => undefined)
   }
 
   /** Clears the cached owners and retries the queued calls, because ownership may have changed. */
