@@ -30,7 +30,8 @@ beforeEach(() => {
     hasEnded: () => hasEnded,
     log: line => lines.push(line),
     hasListener: type => heard.has(type),
-    status: async () => (current instanceof Error ? Promise.reject(current) : ({ mesh, now, ...current } as StatusView)),
+    status: async () =>
+      current instanceof Error ? Promise.reject(current) : ({ mesh, now, ...current } as StatusView),
     waitsFor: () => missing,
     later: (act, ms) => timers.push({ act, ms }),
   })

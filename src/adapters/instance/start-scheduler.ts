@@ -168,7 +168,10 @@ function startFailover(
     log,
     named: member => engine.mesh?.names.named(member) ?? member,
     start: target =>
-      startFailoverEngine({ data, open, engine, clock, log: warn, handoverSince: watcher.handoverSince }, target),
+      startFailoverEngine(
+        { data, open, engine, clock, log: warn, handoverSince: watcher.handoverSince },
+        target,
+      ),
   })
   engine.events.subscribe({
     read: ({ type }) => {

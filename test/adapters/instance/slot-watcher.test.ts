@@ -218,9 +218,9 @@ test.for([
 })
 
 test('a handover begins no earlier than the first holder that was seen alive', async () => {
-  const now = Date.now()
-  const dead = { holder: { instance: 'a', startedAt: now - 3000 }, renewedAt: -60_000 }
+  const dead = { holder: { instance: 'a', startedAt: 1000 }, renewedAt: -60_000 }
   const { watcher, database } = await watching([dead])
+  const now = Date.now()
   expect(watcher.handoverSince).toBe(Number.POSITIVE_INFINITY)
   for (const startedAt of [now - 2000, now - 1000]) {
     database.rows = [{ holder: { instance: 'b', startedAt } }]
@@ -230,8 +230,7 @@ test('a handover begins no earlier than the first holder that was seen alive', a
 })
 
 test('a handover does not cover the time in which the previous scheduler was serving', async () => {
-  const now = Date.now()
-  const { watcher } = await watching([{ holder: { instance: 'a', startedAt: now - 40_000 } }])
-  expect(watcher.handoverSince).toBeGreaterThanOrEqual(now - 5000)
-  expect(watcher.handoverSince).toBeLessThan(now)
+  const scheduler = { holder: { instance: 'a', startedAt: Date.now() } }
+  const { watcher } = await watching([scheduler], { forMs: 40_000 })
+  expect(watcher.handoverSince).toBe(Date.now() - 5000)
 })
