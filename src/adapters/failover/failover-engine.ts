@@ -44,8 +44,8 @@ interface FailoverHost {
   readonly engine: Pick<Engine, 'relayEvent' | 'wantsRuns' | 'standIns'>
   readonly clock: SystemClock
   readonly log: (line: string) => void
-  /** Since when schedulers have been running, in epoch ms. */
-  readonly servedSince: number
+  /** When the handover of a released slot began, in epoch ms. */
+  readonly handoverSince: number
 }
 
 /**
@@ -73,7 +73,7 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
       },
     })
     if (target.known.held === undefined)
-      opened.engine.execution.lifecycle.occurrences.slotHandedOver(host.servedSince)
+      opened.engine.execution.lifecycle.occurrences.slotHandedOver(host.handoverSince)
     await startWithStoreTimeout(opened.engine, data)
     await open.shared?.announce(opened.network?.network.addresses ?? [])
     await new IncidentStore(opened.engine).open()

@@ -64,7 +64,7 @@ export class Occurrences {
   /** Runs of recurring tasks that opened while no worker had the handler. */
   readonly #openedWithoutWorker = new WeakSet<LiveRun>()
   /** In epoch ms. */
-  #slotHandover: { readonly servedSince: number; readonly until: number } | undefined
+  #slotHandover: { readonly since: number; readonly until: number } | undefined
 
   /** `openRunsMax` is the maximum number of open runs per task. Further runs are skipped. */
   constructor(openRunsMax: number, parts: OccurrenceParts) {
@@ -74,15 +74,15 @@ export class Occurrences {
 
   /**
    * Call this before startup if the previous engine released its database slot while this process was running.
-   * Schedulers have been running since `servedSince`, in epoch ms, so no later occurrence fell into a downtime.
+   * The handover began at `since`, in epoch ms. The misfire policy applies to a task that was already overdue then.
    */
-  slotHandedOver(servedSince: number): void {
-    this.#slotHandover = { servedSince, until: this.#parts.now() + SLOT_HANDOVER_MS }
+  slotHandedOver(since: number): void {
+    this.#slotHandover = { since, until: this.#parts.now() + SLOT_HANDOVER_MS }
   }
 
   #waitedForSlot(instant: number, now: number): boolean {
     const handover = this.#slotHandover
-    return handover !== undefined && instant > handover.servedSince && now < handover.until
+    return handover !== undefined && instant > handover.since && now < handover.until
   }
 
   /** Returns the task's recurrence without calendars and skips, or undefined for a one-off task. */
