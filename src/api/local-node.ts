@@ -124,8 +124,14 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
   /** Logs warnings about problems for which the application has no listener. */
   logWarningsTo(log: Log): void {
     this.#log = log
+    let hasEnded = false
+    const end = (): void => {
+      hasEnded = true
+    }
+    this.ended.then(end, end)
     const warnings = new Warnings({
       log,
+      hasEnded: () => hasEnded,
       hasListener: type => this.listeners.hasListener(type),
       status: () => this.status(),
       waitsFor: () => this.waitsFor,

@@ -16,6 +16,8 @@ interface WarningsParts {
   readonly log: Log
   hasListener(type: EngineEvent['type']): boolean
   status(): Promise<StatusView>
+  /** Whether the node has closed or failed. */
+  hasEnded(): boolean
   /** Returns why the mesh has not become ready yet, or undefined if it has or the node is standalone. */
   waitsFor(): string | undefined
   /** A timer that does not keep the process alive. */
@@ -108,13 +110,12 @@ export class Warnings {
 
   /** The event may be outdated, because the engine that would have withdrawn it may have been replaced since. */
   async #warnOfMissingHandler(name: string): Promise<void> {
-    const { hasListener, status, later, log } = this.#parts
+    const { hasListener, hasEnded, status, later, log } = this.#parts
     const isReported = (): boolean => this.#missingHandlers.has(name) && !hasListener('no-worker')
     const current = isReported() ? await status().catch(() => undefined) : undefined
-    if (!isReported()) return
-    if (current === undefined) return void this.#missingHandlers.delete(name)
-    // The workers may not have reached a new scheduler yet.
-    if (current.isReconnecting === true)
+    if (!isReported() || hasEnded()) return
+    // The scheduler may be unreachable, or the workers may not have reached a new scheduler yet.
+    if (current === undefined || current.isReconnecting === true)
       return later(() => void this.#warnOfMissingHandler(name), MISSING_HANDLER_DELAY_MS)
     const waiting = current.withoutWorker.find(queue => queue.name === name)?.waiting
     if (waiting === undefined) return void this.#missingHandlers.delete(name)

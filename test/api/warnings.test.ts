@@ -13,7 +13,8 @@ let heard: Set<string>
 let timers: Array<{ act: () => void; ms: number }>
 let mesh: unknown
 let now: number
-let current: Partial<StatusView>
+let current: Partial<StatusView> | Error
+let hasEnded: boolean
 let missing: string | undefined
 let warnings: Warnings
 
@@ -24,10 +25,13 @@ beforeEach(() => {
   mesh = null
   now = 0
   current = { withoutWorker: [] }
+  hasEnded = false
   warnings = new Warnings({
+    hasEnded: () => hasEnded,
     log: line => lines.push(line),
     hasListener: type => heard.has(type),
-    status: async () => ({ mesh, now, ...current }) as StatusView,
+    status: async () =>
+      current instanceof Error ? Promise.reject(current) : ({ mesh, now, ...current } as StatusView),
     waitsFor: () => missing,
     later: (act, ms) => timers.push({ act, ms }),
   })
@@ -94,6 +98,23 @@ describe('a missing handler', () => {
     current = { withoutWorker }
     await pass(MISSING_HANDLER_DELAY_MS)
     expect(lines).toHaveLength(1)
+  })
+
+  test('is logged after a status call has failed', async () => {
+    current = new Error('no scheduler')
+    warnings.event(waiting(1))
+    await pass(MISSING_HANDLER_DELAY_MS)
+    current = { withoutWorker: [{ name: 'mail', waiting: 1 }] }
+    await pass(MISSING_HANDLER_DELAY_MS)
+    expect(lines).toHaveLength(1)
+  })
+
+  test('is not checked again once the node has closed', async () => {
+    current = new Error('closed')
+    warnings.event(waiting(1))
+    hasEnded = true
+    await pass(MISSING_HANDLER_DELAY_MS)
+    expect(timers).toEqual([])
   })
 
   test('is not logged if it is registered soon afterwards', async () => {
