@@ -21,7 +21,7 @@ const JOURNAL_FLUSH_TIMEOUT_MS = 3000
 /** How long other nodes have to register the attempts that they keep for this engine's successor, ms. */
 const DETACH_TIMEOUT_MS = 1000
 /**
- * How long a stopping engine with a successor waits for the runs that it has forwarded, ms. The other node drops a run that
+ * How long a stopping engine with a successor waits for its forwarded runs to begin, ms. The other node drops a run that
  * has not begun when the link closes, and the successor would count that attempt as lost.
  */
 const FORWARDED_RUNS_TIMEOUT_MS = 500
@@ -199,7 +199,7 @@ export class Shutdown {
     execution.takeover.prepareShutdown()
     turns.requestTurnEnd()
     await this.#waitUntil(
-      () => dispatcher.counts().running === dispatcher.localAttemptCount,
+      () => dispatcher.unconfirmedForwardedCount === 0,
       clock.monotonic() + FORWARDED_RUNS_TIMEOUT_MS,
     )
     await this.#waitUntil(() => this.#awaitedAttempts(from) === 0, clock.monotonic() + DETACH_TIMEOUT_MS)

@@ -346,6 +346,19 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return count
   }
 
+  /**
+   * The number of attempts at gates and at other nodes that may not have begun. A worker reports a start only if the run
+   * asks for it, for example because of a timeout.
+   */
+  get unconfirmedForwardedCount(): number {
+    let count = this.#awaitingGateCount
+    for (const { isRemote, attempts } of this.workers) {
+      if (!isRemote) continue
+      for (const { isStarted } of attempts.values()) if (!isStarted) count++
+    }
+    return count
+  }
+
   /** Stops dispatching. Runs that were already sent or are at a gate continue. */
   pause(): void {
     this.#paused = true

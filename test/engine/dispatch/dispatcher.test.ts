@@ -609,6 +609,19 @@ describe('Dispatcher: local and remote workers', () => {
     expect(remote.map(worker => worker.take())).toEqual([['a7'], []])
   })
 
+  test('an attempt on another node is unconfirmed until it starts or ends', () => {
+    const bed = new DispatcherFixture()
+    const remote = bed.worker({ a: 10 }, 10, true)
+    bed.worker({ a: 1 })
+    const [, long, short] = bed.offer(3, 'a', { timeoutMs: 60_000 }) as [TestRun, TestRun, TestRun]
+    expect(bed.turn(remote)).toEqual(['a2', 'a3'])
+    expect(bed.dispatcher.unconfirmedForwardedCount).toBe(2)
+    remote.started(long.handle)
+    expect(bed.dispatcher.unconfirmedForwardedCount).toBe(1)
+    remote.outcome(short.handle)
+    expect(bed.dispatcher.unconfirmedForwardedCount).toBe(0)
+  })
+
   test('a forwarded run waits for a local worker without blocking runs for remote workers', () => {
     const bed = new DispatcherFixture()
     const local = bed.worker({ a: 1 })
