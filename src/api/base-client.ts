@@ -182,6 +182,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     const now = (): number => clock.now()
     const link = new EngineLink(parts.channel)
     const { unacknowledgedBytesMax } = memoryBudget(options.maxMemory)
+    const hasHandovers = options.isDatabaseClient === true || options.autoBootstraps === true
     const engineCalls = new EngineCalls(
       { link, random: parts.random, now },
       {
@@ -190,6 +191,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
         keepsListsLocal: options.keepsListsLocal,
         separatesPlainTasks: options.isDatabaseClient || options.autoBootstraps,
         defers: options.defers,
+        windowClock: hasHandovers ? clock : undefined,
       },
       event => this.#onEvent(event),
     )
@@ -221,7 +223,6 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       clock,
     })
     this.calendars = new CalendarCalls({ settings: this.settings, tasks: filter => this.tasks(filter), now })
-    const hasHandovers = options.isDatabaseClient === true || options.autoBootstraps === true
     this.feed = new EventFeed({
       hasHandovers,
       query: (request, signal) => this.#engineCalls.call(request, signal),
@@ -510,10 +511,18 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       // A closing client waits for its pending calls, which include long polls.
       if (this.#kind.what === 'client') this.#stopPolling(closed)
     })
+    const from = this.#clock.monotonic()
+    // The other half of the grace period is for the responses.
+    const sent = this.#engineCalls.sendWaitingCalls(graceMs / 2)
+    if (sent !== undefined) await sent
+    const leftMs =
+      sent === undefined
+        ? graceMs
+        : Math.ceil(Math.max(graceMs / 2, from + graceMs - this.#clock.monotonic()))
     const audited = this.#auditBuffer.close()
     if (audited !== undefined) await audited
     try {
-      await this.#engineCalls.call({ method: 'close', graceMs })
+      await this.#engineCalls.call({ method: 'close', graceMs: leftMs })
     } catch (error) {
       if (!(error instanceof CarillonError) || error.code !== 'ENGINE_STOPPED') throw error
     } finally {

@@ -4,12 +4,15 @@
  *
  * Every write gets a request ID (caller, n) for deduplication. Each batch reports the n below which all responses have
  * arrived, so that the engine can discard those IDs.
+ *
+ * On a shared database, calls first wait for room in a window (call-window.ts).
  */
 
 import { CarillonError, isCarillonError, withCallerStack } from '../errors.ts'
 import { type ByteReader, ByteWriter, hexOf } from '../lib/bytes.ts'
 import { rangeOf } from '../lib/hash.ts'
 import { IdGenerator } from '../lib/id-generator.ts'
+import { waitUntil } from '../lib/try-again.ts'
 import { encodeCall } from '../model/task/compatibility-codec.ts'
 import { CALLER_BYTES, type DefinitionInput, writeDefinition } from '../model/task/definition.ts'
 import { hashText } from '../model/task/derived-ids.ts'
@@ -36,6 +39,7 @@ import {
 } from '../model/wire/frame.ts'
 import { isPlainTask } from '../model/wire/inbox-row.ts'
 import type { Random } from '../ports/random.ts'
+import { CallWindow, type OnAnswer, WINDOW_TASKS_MIN, type WindowClock } from './call-window.ts'
 import type { EngineLink, LinkUser } from './engine-link.ts'
 import { RetryDeduplicator } from './request-ids.ts'
 
@@ -50,6 +54,8 @@ interface CallerOptions {
   readonly separatesPlainTasks?: boolean | undefined
   /** If true, engines remember this caller's requests after their responses, because the inbox may repeat them. */
   readonly defers?: boolean | undefined
+  /** If set, calls wait in a window that uses this clock. */
+  readonly windowClock?: WindowClock | undefined
 }
 
 /** The outcome of scheduling one task. */
@@ -88,6 +94,22 @@ interface Batch {
   tasksWithUserId: Array<{ readonly index: number; readonly id: string; readonly n: number }> | undefined
 }
 
+interface ListCall {
+  /** The hash of the call's `requestId`. */
+  readonly request?: Uint8Array
+  readonly signal: AbortSignal | undefined
+  readonly mayDefer: boolean
+}
+
+interface QueuedPart {
+  readonly count: number
+  readonly answers: Promise<ScheduleOutcomes>
+  /** The IDs whose retries must be recognized after an abort. */
+  readonly userIds: readonly string[]
+  /** Returns false if the part has already been sent. */
+  readonly withdraw: (error: CarillonError) => boolean
+}
+
 interface PendingCall {
   readonly resolve: (answer: never) => void
   readonly reject: (error: unknown) => void
@@ -97,6 +119,13 @@ interface PendingCall {
 /** A batch ends once it reaches this many tasks or bytes. */
 const BATCH_TASKS_MAX = 10_000
 const BATCH_BYTES_MAX = 512 * 1024
+/** An engine executes a batch in one turn. On a slow machine, a larger batch would delay the renewal of a database lease. */
+const WINDOWED_BATCH_TASKS_MAX = 1000
+/** Running attempts and the process itself depend on these calls, which cannot observe a waiting task. */
+const NEVER_WAITING: ReadonlySet<Method> = new Set(['owned', 'setting', 'change-setting'])
+/** These calls are not about particular tasks, but their responses or effects include the waiting tasks. */
+const WAITING_NODE_CALLS: ReadonlySet<Method> = new Set(['queues', 'drain'])
+const CLOSE_POLL_MS = 20
 /**
  * A batch of this size is sent before the event-loop turn ends, so the engine can work in parallel. A lower value
  * causes more wake-ups and disk syncs.
@@ -123,6 +152,8 @@ export function unlessDeferred<T>(lookup: Promise<T>, { mayDefer }: SendOptions)
 export class EngineCalls implements LinkUser {
   readonly #link: EngineLink
   readonly #options: CallerOptions
+  readonly #window: CallWindow | undefined
+  readonly #batchTasksMax: number
   readonly #now: () => number
   readonly #onEvent: (event: EngineEvent) => void
   readonly #callerId: Uint8Array
@@ -144,6 +175,8 @@ export class EngineCalls implements LinkUser {
   #isBatchDeferrable = false
   #unacknowledgedTaskCount = 0
   #unacknowledgedBytes = 0
+  /** The calls other than `schedule()` that wait for the window. */
+  #waitingCallCount = 0
   #overloadError: CarillonError | undefined
   #stopError: CarillonError | undefined
 
@@ -155,6 +188,8 @@ export class EngineCalls implements LinkUser {
     this.#link = ports.link
     this.#now = ports.now
     this.#options = options
+    this.#window = options.windowClock && new CallWindow(options.windowClock)
+    this.#batchTasksMax = this.#window === undefined ? BATCH_TASKS_MAX : WINDOWED_BATCH_TASKS_MAX
     this.#onEvent = onEvent
     this.#callerId = ports.random.bytes(CALLER_BYTES)
     this.#callerHex = Buffer.from(this.#callerId).toString('hex')
@@ -199,23 +234,162 @@ export class EngineCalls implements LinkUser {
     const rejection = this.#errorIfCannotSend(inputs.length, signal)
     if (rejection !== undefined) return Promise.reject(rejection)
     this.#unacknowledgedTaskCount += inputs.length
+    const window = this.#window
+    const tasks = this.#windowShareOf(inputs, mayDefer)
+    if (window?.admits(tasks) === false) return this.#queueList(window, inputs, { signal, mayDefer })
+    const sent = this.#scheduleNow(inputs, signal, mayDefer, window?.track(tasks))
+    if (signal === undefined) return sent
+    const userIds = userIdsOf(inputs)
+    return abortable(sent, signal, () => this.#recordAborted(userIds))
+  }
+
+  #recordAborted(userIds: readonly string[]): void {
+    for (const id of userIds) this.#retryDeduplicator.recordAborted(id)
+  }
+
+  /** A call that may be deferred keeps its order, so tasks that need a scheduler must not fill its window. */
+  #windowShareOf({ length }: readonly DefinitionInput[], mayDefer: boolean): number {
+    return mayDefer || this.#options.defers !== true ? length : 0
+  }
+
+  /** Queues the tasks in parts that fit into the smallest window. */
+  #queueList(
+    window: CallWindow,
+    inputs: readonly DefinitionInput[],
+    call: ListCall,
+  ): Promise<ScheduleOutcomes> {
+    const parts: QueuedPart[] = []
+    for (let from = 0; from < inputs.length; from += WINDOW_TASKS_MIN)
+      parts.push(this.#queuePart(window, inputs.slice(from, from + WINDOW_TASKS_MIN), from, call))
+    const answers = parts.length === 1 ? (parts[0] as QueuedPart).answers : mergeOutcomes(parts)
+    const { signal } = call
+    if (signal === undefined) return answers
+    return abortable(answers, signal, () => {
+      const error = abortError(signal)
+      for (const part of parts) if (!part.withdraw(error)) this.#recordAborted(part.userIds)
+    })
+  }
+
+  /** `from` is the position of the part's first task in the list. */
+  #queuePart(
+    window: CallWindow,
+    inputs: readonly DefinitionInput[],
+    from: number,
+    { request, signal, mayDefer }: ListCall,
+  ): QueuedPart {
+    const count = inputs.length
+    const payloadLength = inputs.reduce((sum, { payload = '' }) => sum + payload.length, 0)
+    const bytes = pendingMemoryOf(1, count, payloadLength)
+    const tasks = this.#windowShareOf(inputs, mayDefer)
+    const isPlain = inputs.every(isPlainInput)
+    const { promise: answers, resolve, reject } = Promise.withResolvers<ScheduleOutcomes>()
+    this.#unacknowledgedBytes += bytes
+    const withdraw = window.add({
+      tasks,
+      isPlain: isPlain && tasks > 0,
+      needsScheduler: !isPlain && !mayDefer,
+      send: onAnswer => {
+        this.#unacknowledgedBytes -= bytes
+        const madeAt = this.#now()
+        const sent =
+          request === undefined
+            ? this.#scheduleNow(inputs, signal, mayDefer, onAnswer, madeAt)
+            : this.#scheduleNowAs(
+                request,
+                from,
+                inputs.map(input => ({ ...input, madeAt })),
+                mayDefer,
+                onAnswer,
+              )
+        sent.then(resolve, reject)
+      },
+      fail: error => {
+        this.#unacknowledgedBytes -= bytes
+        this.#unacknowledgedTaskCount -= count
+        if (error.code === 'NOT_CONNECTED') resolve({ answers: new Array(count).fill(error), copies: 0 })
+        else reject(error)
+      },
+    })
+    const userIds = signal === undefined || request !== undefined ? [] : userIdsOf(inputs)
+    return { count, answers, userIds, withdraw }
+  }
+
+  /** Sends a call without tasks after the calls that wait for the window. */
+  #queueCall<T>(window: CallWindow, send: () => Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+    const rejection = this.#errorIfCannotSend(0, signal)
+    if (rejection !== undefined) return Promise.reject(rejection)
+    if (this.#waitingCallCount >= this.#options.outstandingMax)
+      return Promise.reject(
+        new CarillonError(
+          'TOO_MANY',
+          `Too many requests are waiting for a response (${this.#waitingCallCount} requests). Await earlier calls first.`,
+        ),
+      )
+    const { promise, resolve, reject } = Promise.withResolvers<T>()
+    this.#waitingCallCount++
+    const abort = (): void => void withdraw(abortError(signal as AbortSignal))
+    signal?.addEventListener('abort', abort, { once: true })
+    const release = (): void => {
+      this.#waitingCallCount--
+      signal?.removeEventListener('abort', abort)
+    }
+    const withdraw = window.add({
+      ...{ tasks: 0, isPlain: false, needsScheduler: false },
+      send: () => {
+        release()
+        send().then(resolve, reject)
+      },
+      fail: error => {
+        release()
+        reject(error)
+      },
+    })
+    return promise
+  }
+
+  /** Returns the window if a call of this method must wait in it. */
+  #windowFor(method: Method): CallWindow | undefined {
+    if (this.#window === undefined || this.#window.isEmpty || NEVER_WAITING.has(method)) return undefined
+    return CALLS[method].kind !== 'node' || WAITING_NODE_CALLS.has(method) ? this.#window : undefined
+  }
+
+  /**
+   * Gives the waiting calls up to `ms` to pass the window, and then sends the rest. No call waits afterwards. Returns
+   * undefined if no call is waiting.
+   */
+  sendWaitingCalls(ms: number): Promise<unknown> | undefined {
+    const window = this.#window
+    const clock = this.#options.windowClock
+    if (window === undefined || clock === undefined || window.isEmpty) return void window?.lift()
+    return waitUntil(clock, () => window.isEmpty, { pauseMs: CLOSE_POLL_MS, forMs: ms }).then(() =>
+      window.lift(),
+    )
+  }
+
+  /** `madeAt` is the new timestamp of tasks that have waited. */
+  #scheduleNow(
+    inputs: readonly DefinitionInput[],
+    signal: AbortSignal | undefined,
+    mayDefer: boolean,
+    onAnswer?: OnAnswer,
+    madeAt?: number,
+  ): Promise<ScheduleOutcomes> {
     if (mayDefer !== this.#isBatchDeferrable) this.#sealBatch()
     this.#isBatchDeferrable = mayDefer
     if (this.#options.separatesPlainTasks === true && inputs.every(isPlainInput) !== this.#isBatchPlain) {
       this.#sealBatch()
       this.#isBatchPlain = !this.#isBatchPlain
     }
-    const sent = inputs.length === 1 ? this.#enqueueChunk(inputs) : this.#enqueueInChunks(inputs)
+    const sent =
+      inputs.length === 1 ? this.#enqueueChunk(inputs, madeAt) : this.#enqueueInChunks(inputs, madeAt)
+    // A renewal can wait for the window, so these tasks must leave the window first.
+    if (onAnswer !== undefined) reportAnswer(sent, onAnswer)
     const promise = this.#retryDeduplicator.expectsRetries
       ? this.#renewExpiredRetries(inputs, sent, signal, mayDefer)
       : sent
     if (this.#batch.count >= EARLY_FLUSH_TASK_COUNT) this.#link.flush()
     else this.#link.flushSoon()
-    if (signal === undefined) return promise
-    const userIds = inputs.filter(({ isGenerated }) => !isGenerated).map(({ id }) => id)
-    return abortable(promise, signal, () => {
-      for (const id of userIds) this.#retryDeduplicator.recordAborted(id)
-    })
+    return promise
   }
 
   /** Sends the retries that the engine has rejected as too old again, as new requests. */
@@ -242,16 +416,19 @@ export class EngineCalls implements LinkUser {
   }
 
   /** Splits a large list into several messages, so that the first are sent while the rest are being encoded. */
-  #enqueueInChunks(inputs: readonly DefinitionInput[]): Promise<ScheduleOutcomes> {
+  #enqueueInChunks(
+    inputs: readonly DefinitionInput[],
+    madeAt: number | undefined,
+  ): Promise<ScheduleOutcomes> {
     const parts: Array<{ count: number; answers: Promise<ScheduleOutcomes> }> = []
     let from = 0
     let length = 0
     for (let to = 1; to <= inputs.length; to++) {
       length += inputs[to - 1]?.payload?.length ?? 0
-      if (to < inputs.length && to - from < BATCH_TASKS_MAX && length < BATCH_BYTES_MAX) continue
+      if (to < inputs.length && to - from < this.#batchTasksMax && length < BATCH_BYTES_MAX) continue
       if (parts.length > 0) this.#link.flush()
       const part = from === 0 && to === inputs.length ? inputs : inputs.slice(from, to)
-      parts.push({ count: part.length, answers: this.#enqueueChunk(part) })
+      parts.push({ count: part.length, answers: this.#enqueueChunk(part, madeAt) })
       from = to
       length = 0
     }
@@ -259,13 +436,15 @@ export class EngineCalls implements LinkUser {
     return parts.length === 1 && only !== undefined ? only.answers : mergeOutcomes(parts)
   }
 
-  #enqueueChunk(inputs: readonly DefinitionInput[]): Promise<ScheduleOutcomes> {
-    for (const input of inputs) this.#append(input)
+  #enqueueChunk(inputs: readonly DefinitionInput[], madeAt: number | undefined): Promise<ScheduleOutcomes> {
+    if (this.#window !== undefined && this.#batch.count + inputs.length > this.#batchTasksMax)
+      this.#sealBatch()
+    for (const input of inputs) this.#append(input, madeAt)
     const { waiting, count } = this.#batch
     const answers = new Promise<ScheduleOutcomes>((resolve, reject) =>
       waiting.push({ count: inputs.length, resolve, reject }),
     )
-    if (count >= BATCH_TASKS_MAX || this.#batchDefinitions.position >= BATCH_BYTES_MAX) this.#link.flush()
+    if (count >= this.#batchTasksMax || this.#batchDefinitions.position >= BATCH_BYTES_MAX) this.#link.flush()
     return answers
   }
 
@@ -279,6 +458,21 @@ export class EngineCalls implements LinkUser {
     const rejection = this.#errorIfCannotSend(inputs.length, signal)
     if (rejection !== undefined) return Promise.reject(rejection)
     this.#unacknowledgedTaskCount += inputs.length
+    const window = this.#window
+    const tasks = this.#windowShareOf(inputs, mayDefer)
+    if (window?.admits(tasks) === false) return this.#queueList(window, inputs, { request, signal, mayDefer })
+    const sent = this.#scheduleNowAs(request, 0, inputs, mayDefer, window?.track(tasks))
+    return signal === undefined ? sent : abortable(sent, signal, () => undefined)
+  }
+
+  /** `firstN` is the position of the first task in the call's list. */
+  #scheduleNowAs(
+    request: Uint8Array,
+    firstN: number,
+    inputs: readonly DefinitionInput[],
+    mayDefer: boolean,
+    onAnswer?: OnAnswer,
+  ): Promise<ScheduleOutcomes> {
     this.#sealBatch()
     this.#isBatchDeferrable = mayDefer
     const parts: Array<{ count: number; answers: Promise<ScheduleOutcomes> }> = []
@@ -288,10 +482,10 @@ export class EngineCalls implements LinkUser {
       this.#batch.hasUserRequestId = true
       while (
         n < inputs.length &&
-        n - from < BATCH_TASKS_MAX &&
+        n - from < this.#batchTasksMax &&
         this.#batchDefinitions.position < BATCH_BYTES_MAX
       ) {
-        this.#write(inputs[n] as DefinitionInput, request, n)
+        this.#write(inputs[n] as DefinitionInput, request, firstN + n)
         n++
       }
       const count = n - from
@@ -306,14 +500,25 @@ export class EngineCalls implements LinkUser {
     this.#link.flushSoon()
     const answers =
       parts.length === 1 ? (parts[0]?.answers as Promise<ScheduleOutcomes>) : mergeOutcomes(parts)
-    return signal === undefined ? answers : abortable(answers, signal, () => undefined)
+    if (onAnswer !== undefined) reportAnswer(answers, onAnswer)
+    return answers
   }
 
   /** With `mayDefer`, a cancellation can resolve to `{ cancelled: 'deferred' }`, and a lookup can fail early. */
-  async call<M extends Method>(
+  call<M extends Method>(
     request: CallRequest<M>,
     signal?: AbortSignal,
     mayDefer = false,
+  ): Promise<CallResponses[M]> {
+    const window = this.#windowFor(request.method)
+    if (window === undefined) return this.#callNow(request, signal, mayDefer)
+    return this.#queueCall(window, () => this.#callNow(request, signal, mayDefer), signal)
+  }
+
+  async #callNow<M extends Method>(
+    request: CallRequest<M>,
+    signal: AbortSignal | undefined,
+    mayDefer: boolean,
   ): Promise<CallResponses[M]> {
     try {
       return await this.#send(request, signal, mayDefer)
@@ -354,7 +559,7 @@ export class EngineCalls implements LinkUser {
    * Sends a write with a generated request ID, or with `explicitId` if given. `isAutoKey` means that the user did not
    * choose the ID, so a retry of the same call may arrive with a different ID.
    */
-  async change<M extends MethodOf<'change'>>(
+  change<M extends MethodOf<'change'>>(
     method: M,
     id: string,
     signal?: AbortSignal,
@@ -362,6 +567,21 @@ export class EngineCalls implements LinkUser {
     explicitId?: Uint8Array,
     isAutoKey = explicitId === undefined,
     mayDefer = false,
+  ): Promise<CallResponses[M]> {
+    const send = (): Promise<CallResponses[M]> =>
+      this.#changeNow(method, id, signal, fields, explicitId, isAutoKey, mayDefer)
+    const window = this.#windowFor(method)
+    return window === undefined ? send() : this.#queueCall(window, send, signal)
+  }
+
+  async #changeNow<M extends MethodOf<'change'>>(
+    method: M,
+    id: string,
+    signal: AbortSignal | undefined,
+    fields: Omit<CallFields<M>, 'id'> | undefined,
+    explicitId: Uint8Array | undefined,
+    isAutoKey: boolean,
+    mayDefer: boolean,
   ): Promise<CallResponses[M]> {
     // End the current batch first, because request numbers within a batch must be consecutive.
     this.#sealBatch()
@@ -381,7 +601,7 @@ export class EngineCalls implements LinkUser {
     if (isOwn) this.#pendingWrites.add(stamp.n)
     const request = { ...stamp, method, id, ...fields } as unknown as CallRequest<M>
     try {
-      const answer = await this.call<M>(request, signal, mayDefer)
+      const answer = await this.#callNow<M>(request, signal, mayDefer)
       if (fingerprint !== undefined) this.#retryDeduplicator.recordWriteOutcome(fingerprint, stamp)
       return answer
     } catch (error) {
@@ -425,6 +645,7 @@ export class EngineCalls implements LinkUser {
   stop(error: CarillonError): void {
     if (this.#stopError !== undefined) return
     this.#stopError = error
+    this.#window?.stop(error)
     this.#sealBatch()
     const waiting = [...this.#batches.values()].flatMap(batch => batch.waiting)
     for (const each of waiting) each.reject(error)
@@ -443,12 +664,17 @@ export class EngineCalls implements LinkUser {
     this.#ids.setLocalPredicate(near.size === 0 ? undefined : id => near.has(rangeOf(id, of)))
   }
 
-  #append(input: DefinitionInput): void {
+  #append(input: DefinitionInput, madeAt: number | undefined): void {
     const batch = this.#batch
     if (batch.count === 0) batch.firstN = this.#nextRequestNumber
     const index = batch.count++
-    if (input.isGenerated) this.#write(input, this.#callerId, this.#nextRequestNumber++)
-    else this.#appendWithUserId(input, index)
+    if (input.isGenerated)
+      this.#write(
+        madeAt === undefined ? input : { ...input, madeAt },
+        this.#callerId,
+        this.#nextRequestNumber++,
+      )
+    else this.#appendWithUserId(input, index, madeAt)
   }
 
   #write(input: DefinitionInput, caller: Uint8Array, n: number): void {
@@ -458,8 +684,11 @@ export class EngineCalls implements LinkUser {
     this.#batchDefinitions.patchU32(at, this.#batchDefinitions.position - at - 4)
   }
 
-  #appendWithUserId(input: DefinitionInput, index: number): void {
-    const outgoing = this.#retryDeduplicator.prepare(input)
+  #appendWithUserId(input: DefinitionInput, index: number, madeAt: number | undefined): void {
+    let outgoing = this.#retryDeduplicator.prepare(input)
+    // A retry keeps the timestamp of the request that it repeats.
+    if (madeAt !== undefined && outgoing.n === undefined)
+      outgoing = { ...outgoing, input: { ...outgoing.input, madeAt } }
     const n = outgoing.n ?? this.#nextRequestNumber++
     this.#write(outgoing.input, this.#callerId, n)
     this.#retryDeduplicator.recordSent(outgoing, n)
@@ -585,6 +814,17 @@ function isPlainInput({ isGenerated, schedule, policyText }: DefinitionInput): b
     recurring: schedule.kind !== 'at',
     policy: decodePolicy(policyText).policy,
   })
+}
+
+function userIdsOf(inputs: readonly DefinitionInput[]): string[] {
+  return inputs.filter(({ isGenerated }) => !isGenerated).map(({ id }) => id)
+}
+
+function reportAnswer(sent: Promise<ScheduleOutcomes>, onAnswer: OnAnswer): void {
+  sent.then(
+    ({ answers }) => onAnswer(isCarillonError(answers?.[0], 'NOT_CONNECTED') ? answers[0] : undefined),
+    () => onAnswer(),
+  )
 }
 
 function newBatch(firstN: number): Batch {

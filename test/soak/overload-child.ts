@@ -15,12 +15,13 @@ export interface Report {
   readonly ran: number[]
   readonly errors: string[]
   acknowledged: number
-  /** The calls that failed with TOO_MANY. */
+  /** The calls that failed with TOO_MANY at the limits on unacknowledged tasks. */
   shed: number
   slowestMs: number
 }
 
 const REPORT_MS = 100
+const AT_LIMIT = /waiting for acknowledgement, and the limit is/
 
 const emptyReport = (): Report => ({ ran: [], errors: [], acknowledged: 0, shed: 0, slowestMs: 0 })
 let report = emptyReport()
@@ -39,7 +40,9 @@ function schedule(number: number): void {
       report.slowestMs = Math.max(report.slowestMs, performance.now() - from)
     },
     error =>
-      error.code === 'TOO_MANY' ? report.shed++ : report.errors.push(`${error.code}: ${error.message}`),
+      error.code === 'TOO_MANY' && AT_LIMIT.test(error.message)
+        ? report.shed++
+        : report.errors.push(`${error.code}: ${error.message}`),
   )
 }
 
