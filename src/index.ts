@@ -67,6 +67,7 @@ export type {
   DashboardOptions,
   DashboardUser,
   DebounceOptions,
+  DeferredIf,
   Duration,
   EventType,
   Handler,

@@ -33,7 +33,9 @@ export const RULES: Rules<BaseClient & { readonly keys: AccessKeyCalls; readonly
       if (result.status === 'exists' || (result.status === 'created' && !isRecurring)) return []
       return taskChange('schedule', result.id, isExported(task) ? 'imported' : result.status)
     }),
-  cancel: ([id], cancelled) => (cancelled === false ? [] : taskChange('cancel', id)),
+  // The scheduler records a deferred call when it knows the outcome.
+  cancel: ([id], cancelled) =>
+    cancelled !== undefined && cancelled !== true ? [] : taskChange('cancel', id),
   pause: ([id]) => taskChange('pause', id),
   resume: ([id], resumed) => (resumed === false ? [] : taskChange('resume', id)),
   trigger: ([id], run) => taskChange('trigger', run ?? id),

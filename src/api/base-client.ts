@@ -32,7 +32,7 @@ import { BulkCalls } from './bulk/calls.ts'
 import { CalendarCalls } from './calendars.ts'
 import { checkedCallOptions, parseGraceMs } from './call-options.ts'
 import { CallSender } from './call-sender.ts'
-import { EngineCalls } from './calls.ts'
+import { EngineCalls, type SendOptions } from './calls.ts'
 import { ClientCalls } from './client-calls.ts'
 import type { AuditFilter } from './contracts/audit.ts'
 import type {
@@ -63,6 +63,7 @@ import { Permits } from './limits/permits.ts'
 import { pauseQueue, resumeQueue } from './limits/queue-controls.ts'
 import { setLimit } from './limits/set-limit.ts'
 import { Listeners } from './listeners.ts'
+import { OUTBOXES, type Outboxes } from './outboxes.ts'
 import { ReadinessGate } from './readiness.ts'
 import { retryRun } from './retry-run.ts'
 import { Scheduling } from './schedule.ts'
@@ -123,6 +124,8 @@ export interface BaseClientOptions {
   readonly keepsListsLocal?: boolean | undefined
   /** True for `createClient({ store })`, which may run while no node does. */
   readonly isDatabaseClient?: boolean | undefined
+  /** The `defer` option. */
+  readonly defers?: boolean | undefined
 }
 
 const WORKER_FLOW_CONTROL_WINDOW = 4000
@@ -186,6 +189,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
         outstandingBytesMax: unacknowledgedBytesMax,
         keepsListsLocal: options.keepsListsLocal,
         separatesPlainTasks: options.isDatabaseClient || options.autoBootstraps,
+        defers: options.defers,
       },
       event => this.#onEvent(event),
     )
@@ -196,7 +200,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       queuedBytesMax: unacknowledgedBytesMax,
     })
     const order = new TaskCallSequencer()
-    const sender = new CallSender(engineCalls, readyWait, order)
+    const sender = new CallSender(engineCalls, readyWait, order, options.defers)
     super(sender, clock)
     this.#link = link
     this.#engineCalls = engineCalls
@@ -264,8 +268,14 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       { ...options, ...kind },
     )
     // An owner that may lack a task still accepts its definition, so the lookups for schedule() must not fail there.
-    const task = async (id: string, signal: AbortSignal | undefined): Promise<TaskView | null> =>
-      (await sender.query('task', { id, isBestEffort: true }, { signal })).task
+    const task = async (id: string, { signal, mayDefer }: SendOptions): Promise<TaskView | null> => {
+      const fields = { id, isBestEffort: true }
+      const isDeferrable = mayDefer === true && readyWait.admits(true)
+      const response = isDeferrable
+        ? engineCalls.call({ method: 'task', ...fields }, signal, true)
+        : sender.query('task', fields, { signal })
+      return (await response).task
+    }
     const when = new DependencyScheduler({ clock, task, order })
     this.#scheduling = new Scheduling({
       ...{ engineCalls, readinessGate: readyWait, clock },
@@ -276,7 +286,8 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
         tasks: () => this.tasks(),
         calendars: () => this.calendars.list(),
       }),
-      task: (id, call) => task(id, call?.signal),
+      task,
+      defers: options.defers === true,
       status: call => this.status(call),
     })
     this.bulk = new BulkCalls({
@@ -300,6 +311,10 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     this.handlersReady?.catch(() => undefined)
     this.#readinessGate.start()
     parts.died.catch((error: CarillonError) => this.#onThreadDied(error))
+  }
+
+  get [OUTBOXES](): Outboxes {
+    return this.#sender.outboxes
   }
 
   get closed(): Promise<void> {

@@ -13,7 +13,8 @@ import {
 } from '../model/wire/calls.ts'
 import { checkedCallOptions } from './call-options.ts'
 import type { EngineCalls } from './calls.ts'
-import { AUTO_KEY_PREFIX } from './contracts/constants.ts'
+import { AUTO_KEY_PREFIX, NEVER_DEFERRED } from './contracts/constants.ts'
+import { Outboxes } from './outboxes.ts'
 import type { ReadinessGate } from './readiness.ts'
 import { checkedChangeOptions, hashRequestId } from './request-ids.ts'
 import type { CallOptions, ChangeOptions } from './types.ts'
@@ -21,12 +22,15 @@ import type { CallOptions, ChangeOptions } from './types.ts'
 const CALL_OPTIONS = ['signal'] as const
 
 export class CallSender {
+  readonly outboxes = new Outboxes()
   readonly #engineCalls: EngineCalls
   readonly #readinessGate: ReadinessGate
   /** Makes a change wait for an earlier `schedule()` of the same task that is still querying the mesh. */
   readonly #perTaskCallOrder: TaskCallSequencer
+  readonly #defers: boolean
 
-  constructor(engineCalls: EngineCalls, readyWait: ReadinessGate, order: TaskCallSequencer) {
+  constructor(engineCalls: EngineCalls, readyWait: ReadinessGate, order: TaskCallSequencer, defers = false) {
+    this.#defers = defers
     this.#engineCalls = engineCalls
     this.#readinessGate = readyWait
     this.#perTaskCallOrder = order
@@ -43,7 +47,11 @@ export class CallSender {
     if (kind === 'question') checkId((fields as { id?: unknown }).id)
     const query = (): Promise<CallResponses[M]> =>
       this.#engineCalls.call<M>({ method, ...fields } as CallRequest<M>, signal)
-    return kind === 'node' ? query() : this.#readinessGate.runWhenReady(query, 1, signal)
+    if (kind === 'node') return query()
+    const send = (): Promise<CallResponses[M]> => this.#readinessGate.runWhenReady(query, 1, signal)
+    // A query follows a cancellation that waits for the outbox. A lookup for `schedule()` is already in line.
+    if (kind !== 'question' || !this.outboxes.hasRelay || 'isBestEffort' in fields) return send()
+    return Promise.resolve(this.#perTaskCallOrder.after([fields as unknown as { id: string }], send))
   }
 
   /** Sends a call that any mesh member can answer, even before the mesh is ready. */
@@ -72,10 +80,15 @@ export class CallSender {
     const request =
       requestId === undefined ? undefined : hashRequestId(requestId, wireMethod(method, fields), [id])
     const isAutoKey = requestId === undefined || requestId.startsWith(AUTO_KEY_PREFIX)
+    // A bulk operation's cancellation has a precondition, and is about a task that exists.
+    const isCancel = method === 'cancel' && !('ifUnchanged' in fields)
+    const mayDefer = this.#defers && isCancel && !(NEVER_DEFERRED in (options ?? {}))
     const change = (): Promise<CallResponses[M]> =>
-      this.#engineCalls.change(method, id, signal, fields, request, isAutoKey)
-    return Promise.resolve(
-      this.#perTaskCallOrder.after([{ id }], () => this.#readinessGate.runWhenReady(change, 1, signal)),
-    )
+      this.#engineCalls.change(method, id, signal, fields, request, isAutoKey, mayDefer)
+    const send = (): Promise<CallResponses[M]> =>
+      this.#readinessGate.admits(mayDefer) ? change() : this.#readinessGate.runWhenReady(change, 1, signal)
+    if (!isCancel || !this.outboxes.mayHave(id))
+      return Promise.resolve(this.#perTaskCallOrder.after([{ id }], send))
+    return Promise.resolve(this.#perTaskCallOrder.change([{ id }], () => this.outboxes.catchUp().then(send)))
   }
 }

@@ -48,10 +48,18 @@ interface CallerOptions {
   readonly keepsListsLocal?: boolean | undefined
   /** If true, calls that the inbox could store never share a batch with calls that need a node. */
   readonly separatesPlainTasks?: boolean | undefined
+  /** If true, engines remember this caller's requests after their responses, because the inbox may repeat them. */
+  readonly defers?: boolean | undefined
 }
 
 /** The outcome of scheduling one task. */
-export type ScheduleOutcome = Exclude<ScheduleStatus, 'error'> | CarillonError
+export type ScheduleOutcome = Exclude<ScheduleStatus, 'error'> | 'deferred' | CarillonError
+
+export interface SendOptions {
+  readonly signal?: AbortSignal | undefined
+  /** Whether the relay may store the request in the inbox (docs/internals/inbox.md). */
+  readonly mayDefer?: boolean | undefined
+}
 
 /** The outcome of scheduling a list of tasks. */
 export interface ScheduleOutcomes {
@@ -104,6 +112,14 @@ export function pendingMemoryOf(calls: number, tasks: number, encodedBytes: numb
   return calls * CALL_OVERHEAD_BYTES + tasks * TASK_OVERHEAD_BYTES + encodedBytes
 }
 
+/** Resolves to undefined if no scheduler has answered a lookup for a call that may be deferred. */
+export function unlessDeferred<T>(lookup: Promise<T>, { mayDefer }: SendOptions): Promise<T | undefined> {
+  if (mayDefer !== true) return lookup
+  return lookup.catch((error: unknown) =>
+    isCarillonError(error, 'NOT_CONNECTED') ? undefined : Promise.reject(error),
+  )
+}
+
 export class EngineCalls implements LinkUser {
   readonly #link: EngineLink
   readonly #options: CallerOptions
@@ -125,6 +141,7 @@ export class EngineCalls implements LinkUser {
   readonly #pendingWrites = new Set<number>()
   readonly #retryDeduplicator = new RetryDeduplicator()
   #isBatchPlain = true
+  #isBatchDeferrable = false
   #unacknowledgedTaskCount = 0
   #unacknowledgedBytes = 0
   #overloadError: CarillonError | undefined
@@ -174,17 +191,23 @@ export class EngineCalls implements LinkUser {
   }
 
   /** Schedules the tasks in order. Resolves with their outcomes once the engine acknowledges them. */
-  schedule(inputs: readonly DefinitionInput[], signal?: AbortSignal): Promise<ScheduleOutcomes> {
+  schedule(
+    inputs: readonly DefinitionInput[],
+    signal?: AbortSignal,
+    mayDefer = false,
+  ): Promise<ScheduleOutcomes> {
     const rejection = this.#errorIfCannotSend(inputs.length, signal)
     if (rejection !== undefined) return Promise.reject(rejection)
     this.#unacknowledgedTaskCount += inputs.length
+    if (mayDefer !== this.#isBatchDeferrable) this.#sealBatch()
+    this.#isBatchDeferrable = mayDefer
     if (this.#options.separatesPlainTasks === true && inputs.every(isPlainInput) !== this.#isBatchPlain) {
       this.#sealBatch()
       this.#isBatchPlain = !this.#isBatchPlain
     }
     const sent = inputs.length === 1 ? this.#enqueueChunk(inputs) : this.#enqueueInChunks(inputs)
     const promise = this.#retryDeduplicator.expectsRetries
-      ? this.#renewExpiredRetries(inputs, sent, signal)
+      ? this.#renewExpiredRetries(inputs, sent, signal, mayDefer)
       : sent
     if (this.#batch.count >= EARLY_FLUSH_TASK_COUNT) this.#link.flush()
     else this.#link.flushSoon()
@@ -200,6 +223,7 @@ export class EngineCalls implements LinkUser {
     inputs: readonly DefinitionInput[],
     sent: Promise<ScheduleOutcomes>,
     signal: AbortSignal | undefined,
+    mayDefer: boolean,
   ): Promise<ScheduleOutcomes> {
     const first = await sent
     const answers = [...(first.answers ?? [])]
@@ -210,6 +234,7 @@ export class EngineCalls implements LinkUser {
     const second = await this.schedule(
       expired.map(([, input]) => input),
       signal,
+      mayDefer,
     )
     for (const [at, [i]] of expired.entries()) answers[i] = second.answers?.[at] ?? 'created'
     // A response in which every task was rejected reports no replicas.
@@ -249,11 +274,13 @@ export class EngineCalls implements LinkUser {
     request: Uint8Array,
     inputs: readonly DefinitionInput[],
     signal?: AbortSignal,
+    mayDefer = false,
   ): Promise<ScheduleOutcomes> {
     const rejection = this.#errorIfCannotSend(inputs.length, signal)
     if (rejection !== undefined) return Promise.reject(rejection)
     this.#unacknowledgedTaskCount += inputs.length
     this.#sealBatch()
+    this.#isBatchDeferrable = mayDefer
     const parts: Array<{ count: number; answers: Promise<ScheduleOutcomes> }> = []
     for (let n = 0; n < inputs.length; ) {
       const from = n
@@ -282,16 +309,25 @@ export class EngineCalls implements LinkUser {
     return signal === undefined ? answers : abortable(answers, signal, () => undefined)
   }
 
-  async call<M extends Method>(request: CallRequest<M>, signal?: AbortSignal): Promise<CallResponses[M]> {
+  /** With `mayDefer`, a cancellation can resolve to `{ cancelled: 'deferred' }`, and a lookup can fail early. */
+  async call<M extends Method>(
+    request: CallRequest<M>,
+    signal?: AbortSignal,
+    mayDefer = false,
+  ): Promise<CallResponses[M]> {
     try {
-      return await this.#send(request, signal)
+      return await this.#send(request, signal, mayDefer)
     } catch (error) {
       // Attach the caller's stack trace, except to the shutdown error, which is shared by all calls.
       throw error === this.#stopError ? error : withCallerStack(error)
     }
   }
 
-  #send<M extends Method>(request: CallRequest<M>, signal?: AbortSignal): Promise<CallResponses[M]> {
+  #send<M extends Method>(
+    request: CallRequest<M>,
+    signal: AbortSignal | undefined,
+    mayDefer: boolean,
+  ): Promise<CallResponses[M]> {
     const rejection = this.#errorIfCannotSend(0, signal)
     if (rejection !== undefined) return Promise.reject(rejection)
     const call = ++this.#lastCallId
@@ -306,6 +342,7 @@ export class EngineCalls implements LinkUser {
       const release = (): void => signal?.removeEventListener('abort', abort)
       this.#calls.set(call, { resolve: resolve as (answer: never) => void, reject, release })
       this.#sealBatch()
+      if (mayDefer) this.#messages.u8(MESSAGE.deferrable)
       this.#messages.u8(MESSAGE.call)
       this.#messages.varuint(call)
       this.#messages.utf8(encodeCall(request))
@@ -324,6 +361,7 @@ export class EngineCalls implements LinkUser {
     fields?: Omit<CallFields<M>, 'id'>,
     explicitId?: Uint8Array,
     isAutoKey = explicitId === undefined,
+    mayDefer = false,
   ): Promise<CallResponses[M]> {
     // End the current batch first, because request numbers within a batch must be consecutive.
     this.#sealBatch()
@@ -343,7 +381,7 @@ export class EngineCalls implements LinkUser {
     if (isOwn) this.#pendingWrites.add(stamp.n)
     const request = { ...stamp, method, id, ...fields } as unknown as CallRequest<M>
     try {
-      const answer = await this.call<M>(request, signal)
+      const answer = await this.call<M>(request, signal, mayDefer)
       if (fingerprint !== undefined) this.#retryDeduplicator.recordWriteOutcome(fingerprint, stamp)
       return answer
     } catch (error) {
@@ -364,7 +402,8 @@ export class EngineCalls implements LinkUser {
   }
 
   message(type: number, reader: ByteReader): boolean {
-    if (type === MESSAGE.scheduled) this.#onScheduled(reader)
+    if (type === MESSAGE.scheduled) this.#onScheduled(reader.varuint(), readScheduled(reader))
+    else if (type === MESSAGE.deferred) this.#onDeferred(reader.varuint())
     else if (type === MESSAGE.answer) this.#onResponse(reader)
     else if (type === MESSAGE.near) this.#setOwnedRanges(readOwnedRanges(reader))
     else if (type === MESSAGE.event) {
@@ -436,9 +475,10 @@ export class EngineCalls implements LinkUser {
     this.#batches.set(call, batch)
     batch.bytes = pendingMemoryOf(batch.waiting.length, batch.count, this.#batchDefinitions.position)
     this.#unacknowledgedBytes += batch.bytes
+    if (this.#isBatchDeferrable) out.u8(MESSAGE.deferrable)
     out.u8(MESSAGE.schedule)
     out.varuint(call)
-    out.varuint(batch.hasUserRequestId ? 0 : this.#lowestUnansweredRequest())
+    out.varuint(batch.hasUserRequestId || this.#options.defers === true ? 0 : this.#lowestUnansweredRequest())
     out.varuint(batch.count)
     out.borrow(this.#batchDefinitions.view())
     this.#batchDefinitions.reset()
@@ -461,13 +501,20 @@ export class EngineCalls implements LinkUser {
     return least
   }
 
-  #onScheduled(reader: ByteReader): void {
-    const call = reader.varuint()
-    const { count, copies, results } = readScheduled(reader)
+  #onDeferred(call: number): void {
+    const batch = this.#batches.get(call)
+    if (batch === undefined) this.#takeCall(call)?.resolve({ cancelled: 'deferred' } as never)
+    else this.#onScheduled(call, { copies: 1, results: new Array(batch.count).fill('deferred') })
+  }
+
+  #onScheduled(
+    call: number,
+    { copies, results }: { copies: number; results: ScheduleOutcomes['answers'] },
+  ): void {
     const batch = this.#batches.get(call)
     if (batch === undefined) return
     this.#batches.delete(call)
-    this.#unacknowledgedTaskCount -= count
+    this.#unacknowledgedTaskCount -= batch.count
     this.#unacknowledgedBytes -= batch.bytes
     this.#overloadError = undefined
     const answers = this.#markRepeatedTasks(batch, results)
@@ -503,12 +550,16 @@ export class EngineCalls implements LinkUser {
     const call = reader.varuint()
     const ok = reader.u8() === 1
     const text = reader.utf8(JSON_BYTES_MAX)
+    const pending = this.#takeCall(call)
+    if (ok) pending?.resolve(JSON.parse(text) as never)
+    else pending?.reject(fromWireError(JSON.parse(text)))
+  }
+
+  #takeCall(call: number): PendingCall | undefined {
     const pending = this.#calls.get(call)
-    if (pending === undefined) return
     this.#calls.delete(call)
-    pending.release()
-    if (ok) pending.resolve(JSON.parse(text) as never)
-    else pending.reject(fromWireError(JSON.parse(text)))
+    pending?.release()
+    return pending
   }
 
   #errorIfCannotSend(count: number, signal: AbortSignal | undefined): CarillonError | undefined {

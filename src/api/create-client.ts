@@ -7,7 +7,7 @@ import { auditOwnCalls } from './audit-own-calls.ts'
 import { LocalClient, openClient } from './local-client.ts'
 import { substituteFor } from './node-substitute.ts'
 import type { CreateClientOptions } from './options.ts'
-import type { Client, Handlers, NoHandlers } from './types.ts'
+import type { Client, DeferredIf, Handlers, NoHandlers } from './types.ts'
 
 /**
  * Connects to a mesh (a cluster of nodes) as a client. A client can schedule tasks, query them and run
@@ -27,8 +27,9 @@ import type { Client, Handlers, NoHandlers } from './types.ts'
  * await client.close()
  * ```
  */
-export async function createClient<const H extends Handlers = NoHandlers>(
-  options: CreateClientOptions<H>,
-): Promise<Client<H>> {
+export async function createClient<
+  const H extends Handlers = NoHandlers,
+  Defer extends boolean | undefined = boolean | undefined,
+>(options: CreateClientOptions<H> & { readonly defer?: Defer }): Promise<Client<H, DeferredIf<Defer>>> {
   return (substituteFor(options) ?? auditOwnCalls(await openClient(options, LocalClient))) as Client<H>
 }

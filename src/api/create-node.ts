@@ -31,6 +31,7 @@ import { meshSettings } from './mesh-options.ts'
 import {
   apiUrls,
   checkApiUrl,
+  checkDefer,
   checkedLimits,
   checkedSql,
   checkedStorePassword,
@@ -52,7 +53,7 @@ import { substituteFor } from './node-substitute.ts'
 import { type CreateNodeOptions, checkNodeShape } from './options.ts'
 import { closeOnSignals } from './process-signals.ts'
 import { HandlerWorkers, startThread } from './thread.ts'
-import type { Handlers, Node, NoHandlers } from './types.ts'
+import type { DeferredIf, Handlers, Node, NoHandlers } from './types.ts'
 import type { Log } from './warnings.ts'
 
 // This must run on import, because libuv's pool size is fixed at first use, which may precede `createNode()`.
@@ -81,9 +82,10 @@ widenThreadPool()
  * console.log(await task.result())
  * ```
  */
-export async function createNode<const H extends Handlers = NoHandlers>(
-  options: CreateNodeOptions<H> = {},
-): Promise<Node<H>> {
+export async function createNode<
+  const H extends Handlers = NoHandlers,
+  Defer extends boolean | undefined = boolean | undefined,
+>(options: CreateNodeOptions<H> & { readonly defer?: Defer } = {}): Promise<Node<H, DeferredIf<Defer>>> {
   checkOptions(options)
   const substitute = substituteFor(options)
   if (substitute !== undefined) return substitute as Node<H>
@@ -100,6 +102,8 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
   const monitor = monitorSettings(options)
   const log = createLogger(options)
   const mesh = meshSettings(options)
+  const isInstance = mesh?.schedulers !== undefined
+  checkDefer(options.defer, isInstance)
   const watchdog = watchdogSettings(options)
   const maxMemory = parseMaxMemory(options)
   startThreadPool()
@@ -123,7 +127,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
     monitor,
     commands: options.commands,
   }
-  const program = mesh?.schedulers === undefined ? 'engine-thread' : 'instance-thread'
+  const program = isInstance ? 'instance-thread' : 'engine-thread'
   const started = await startThread(program, port => ({ port, ...data }), { log, storePassword })
   await canTrace
   const { profile = 'balanced' } = options
@@ -147,6 +151,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
       meta: options.meta,
       handlers: { ...builtInHandlers, ...options.handlers },
       autoBootstraps: store !== undefined && mesh?.join.length === 0,
+      defers: options.defer,
       keepsListsLocal: mesh?.listen === DATABASE,
     },
     { ...started, commands: options.commands },

@@ -67,6 +67,7 @@ export async function openClient<C extends LocalClient>(
       meta: options.meta,
       handlers: options.handlers ?? {},
       isDatabaseClient: usesDatabase,
+      defers: options.defer,
     },
   )
   try {
@@ -96,6 +97,12 @@ function startNetworkClient(
       throw new CarillonError('INVALID', `${field} requires store. A client with join does not need it.`, {
         field,
       })
+  if (options.defer === true)
+    throw new CarillonError(
+      'INVALID',
+      'defer stores calls in a database. Set store instead of join, or remove defer.',
+      { field: 'defer' },
+    )
   const mesh = parseJoinSettings(join, withMeshSecret(options, process.env))
   return startThread('client-thread', port => ({ port, mesh, waitMs, secretDir }), { signal, log })
 }

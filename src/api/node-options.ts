@@ -142,6 +142,13 @@ export function checkedSql(sql: boolean | undefined, store: string | undefined):
   throw new CarillonError('INVALID', message, { field: 'sql' })
 }
 
+/** `isInstance` is true for a node that shares its database. Throws INVALID. */
+export function checkDefer(defer: boolean | undefined, isInstance: boolean): void {
+  if (defer !== true || isInstance) return
+  const message = "defer requires a shared database. Set store and listen: 'database', or remove defer."
+  throw new CarillonError('INVALID', message, { field: 'defer' })
+}
+
 /** Converts the `startFrozen` option to a freeze that begins now. Throws INVALID. */
 export function startupFreeze({ startFrozen }: CreateNodeOptions<Handlers>): FreezeView | undefined {
   if (startFrozen === undefined) return undefined

@@ -50,6 +50,13 @@ export interface CreateNodeOptions<H> {
    */
   readonly sql?: boolean | undefined
   /**
+   * Stores `schedule()` and `cancel()` calls in the database if no scheduler answers them within a second. Such a
+   * call reports `'deferred'` instead of its outcome, and takes effect before any later call about its task.
+   * Requires `store` and `listen`.
+   * @default false
+   */
+  readonly defer?: boolean | undefined
+  /**
    * Starts the node in maintenance mode for this long, like `freeze()` but before any run can start. Use it
    * to inspect a restored database. The freeze applies to the whole mesh, and `thaw()` ends it early.
    */
@@ -493,6 +500,13 @@ export interface CreateClientOptions<H> {
    * @default 10000
    */
   readonly waitMs?: number | undefined
+  /**
+   * Stores `schedule()` and `cancel()` calls in the database if no scheduler answers them within a second. Such a
+   * call reports `'deferred'` instead of its outcome, and takes effect before any later call about its task.
+   * Requires `store`.
+   * @default false
+   */
+  readonly defer?: boolean | undefined
   /** Aborts the wait for the first connection. */
   readonly signal?: AbortSignal | undefined
 }
@@ -585,6 +599,7 @@ export const NODE_SCHEMA = object(
     store: Type.Unknown(),
     storePassword: Type.Unknown(),
     sql: FLAG,
+    defer: FLAG,
     startFrozen: DURATION,
     slots: integer(1, 64),
     keep: Type.Union(
@@ -638,6 +653,7 @@ const CLIENT_SCHEMA = object(
     log: Type.Unknown(),
     ...WORKER_OPTIONS,
     waitMs: Type.Integer({ minimum: 1, maximum: 86_400_000, description: 'milliseconds from 1 to 86400000' }),
+    defer: FLAG,
     signal: Type.Any('an AbortSignal'),
   } satisfies Fields<CreateClientOptions<Handlers>>,
   'an object of client options',

@@ -68,6 +68,11 @@ export class ReadinessGate {
     return this.#isOpen
   }
 
+  /** Whether a call is sent now. A call that may be deferred needs no ready mesh, but must not overtake a queued call. */
+  admits(mayDefer = false): boolean {
+    return this.#isOpen || (mayDefer && this.#queue.size === 0)
+  }
+
   /** The error that further `schedule()` calls share while the queued tasks fill their memory. */
   get overloadError(): CarillonError | undefined {
     const { queuedBytesMax = Number.POSITIVE_INFINITY } = this.#options

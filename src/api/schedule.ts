@@ -22,12 +22,19 @@ import type { CallResponses } from '../model/wire/calls.ts'
 import type { Clock } from '../ports/clock.ts'
 import { type Change, isCoalesced, taskChange } from './audit-changes.ts'
 import { checkedCallOptions } from './call-options.ts'
-import { type EngineCalls, pendingMemoryOf, type ScheduleOutcome, type ScheduleOutcomes } from './calls.ts'
+import {
+  type EngineCalls,
+  pendingMemoryOf,
+  type ScheduleOutcome,
+  type ScheduleOutcomes,
+  type SendOptions,
+} from './calls.ts'
 import type { ScheduledBody } from './contracts/common-calls.ts'
 import type { HostSelector } from './fan-out/plan.ts'
 import type { HandlerRegistry } from './handlers/handler-registry.ts'
 import { runOutcomeError } from './handlers/run-errors.ts'
 import { tracing } from './handlers/tracing.ts'
+import { FROM_OUTBOX } from './outboxes.ts'
 import type { ReadinessGate } from './readiness.ts'
 import { checkedChangeOptions, checkRequestId, hashRequestId, withDeterministicIds } from './request-ids.ts'
 import { type ImportedTask, type ImportParts, importEach, importedTask } from './scheduling/imports.ts'
@@ -47,9 +54,13 @@ interface SchedulingParts {
   readonly order: TaskCallSequencer
   /** Returns the meta of the caller's context. */
   readonly meta?: (() => MetaOptions | undefined) | undefined
-  task(id: string, options: CallOptions): Promise<TaskView | null>
+  /** The `defer` option. It applies only to `schedule()`. */
+  readonly defers: boolean
+  task(id: string, options: SendOptions): Promise<TaskView | null>
   status(options: CallOptions): Promise<StatusView>
 }
+
+type Call = ScheduleOptions & SendOptions
 
 const SCHEDULE_OPTIONS = ['signal', 'requestId', 'whenFull'] as const
 /** The default `startWithin` of a broadcast task, whose target process may exit before running it. */
@@ -93,7 +104,8 @@ export class Scheduling {
     try {
       // Users of other libraries may call schedule('mail', data). Do not validate the second argument in that case, so
       // that the error points to the real mistake in the first argument.
-      const call = typeof tasks === 'object' ? checkedScheduleOptions(options) : {}
+      const given = typeof tasks === 'object' ? checkedScheduleOptions(options) : {}
+      const call = this.#parts.defers ? { ...given, mayDefer: true } : given
       if (Array.isArray(tasks)) return this.#scheduleAll(tasks as readonly AnyTaskOptions[], call)
       return this.#scheduleOne(tasks as AnyTaskOptions, call)
     } catch (error) {
@@ -219,7 +231,7 @@ export class Scheduling {
       for (const [at, i] of indices.entries()) restored[i] = answers[at] as ScheduledBody | CarillonError
     }
     const inputs = imported.map(({ input }) => input)
-    await (inputs.some(hasWhen) ? when.send(inputs, restore, call.signal) : restore([...inputs.keys()]))
+    await (inputs.some(hasWhen) ? when.send(inputs, restore, call) : restore([...inputs.keys()]))
     const answers = [restored, await this.#sendEach(defined, call, origin)]
     const [ofImported, ofOthers] = answers.map(each => each.values())
     return list.map(task => (isExported(task) ? ofImported : ofOthers)!.next().value!)
@@ -240,23 +252,23 @@ export class Scheduling {
     return inputs.map(({ id, name }, i) => {
       const answer = answers?.[i] ?? 'created'
       if (ended?.has(i) === true) return { id, name, status: 'exists', copies, ended: true }
-      return answer instanceof CarillonError ? answer : { id, name, status: answer, copies }
+      return answer instanceof CarillonError
+        ? answer
+        : { id, name, status: answer as ScheduledBody['status'], copies }
     })
   }
 
-  #send(inputs: readonly DefinitionInput[], call: ScheduleOptions): Promise<ScheduleOutcomes> {
+  #send(inputs: readonly DefinitionInput[], call: Call): Promise<ScheduleOutcomes> {
     if (inputs.some(hasWhen)) return this.#sendWithDependencies(inputs, call)
     const { order } = this.#parts
     if (!inputs.some(hasAutoJitter) && !order.hasPendingChange(inputs)) return this.#sendNow(inputs, call)
+    if (FROM_OUTBOX in call) return this.#sendWithJitter(inputs, call)
     return Promise.resolve(order.change(inputs, () => this.#sendWithJitter(inputs, call)))
   }
 
   /** Assigns automatic jitter and sends the tasks. That can be slow, so the request timestamps are refreshed. */
-  async #sendWithJitter(
-    inputs: readonly DefinitionInput[],
-    call: ScheduleOptions,
-  ): Promise<ScheduleOutcomes> {
-    const placed = await this.#parts.quietMinutes.assignJitter(inputs, call.signal)
+  async #sendWithJitter(inputs: readonly DefinitionInput[], call: Call): Promise<ScheduleOutcomes> {
+    const placed = await this.#parts.quietMinutes.assignJitter(inputs, call)
     const madeAt = this.#parts.defaults.now()
     return this.#sendNow(
       placed.map(input => withTimestamp(input, madeAt)),
@@ -264,10 +276,7 @@ export class Scheduling {
     )
   }
 
-  async #sendWithDependencies(
-    inputs: readonly DefinitionInput[],
-    call: ScheduleOptions,
-  ): Promise<ScheduleOutcomes> {
+  async #sendWithDependencies(inputs: readonly DefinitionInput[], call: Call): Promise<ScheduleOutcomes> {
     const answers: ScheduleOutcome[] = []
     let copies = Number.POSITIVE_INFINITY
     const send = async (indices: readonly number[]): Promise<void> => {
@@ -278,11 +287,11 @@ export class Scheduling {
       for (const [at, i] of indices.entries()) answers[i] = sent.answers?.[at] ?? 'created'
       copies = Math.min(copies, sent.copies)
     }
-    await this.#parts.when.send(inputs, send, call.signal)
+    await this.#parts.when.send(inputs, send, call)
     return { answers, copies }
   }
 
-  #sendNow(inputs: readonly DefinitionInput[], call: ScheduleOptions): Promise<ScheduleOutcomes> {
+  #sendNow(inputs: readonly DefinitionInput[], call: Call): Promise<ScheduleOutcomes> {
     if (call.whenFull !== 'wait') return this.#sendOnce(inputs, call)
     const datedNow = (list: readonly DefinitionInput[]): readonly DefinitionInput[] => {
       const madeAt = this.#parts.defaults.now()
@@ -300,8 +309,8 @@ export class Scheduling {
    * Sends the tasks once the mesh is ready. Tasks that had to wait get a new timestamp, because the engine rejects old
    * requests.
    */
-  #sendOnce(inputs: readonly DefinitionInput[], call: ChangeOptions): Promise<ScheduleOutcomes> {
-    if (this.#parts.readinessGate.isOpen) return this.#sendToEngine(inputs, call)
+  #sendOnce(inputs: readonly DefinitionInput[], call: Call): Promise<ScheduleOutcomes> {
+    if (this.#parts.readinessGate.admits(call.mayDefer)) return this.#sendToEngine(inputs, call)
     const fresh = (): readonly DefinitionInput[] => {
       const madeAt = this.#parts.defaults.now()
       return inputs.map(input => withTimestamp(input, madeAt))
@@ -318,12 +327,17 @@ export class Scheduling {
   /** Not a closure, because the stack trace of a rejection would keep the closure and its payloads in memory. */
   #sendToEngine(
     inputs: readonly DefinitionInput[],
-    { signal, requestId }: ChangeOptions,
+    { signal, requestId, mayDefer }: Call,
   ): Promise<ScheduleOutcomes> {
     const { engineCalls } = this.#parts
-    if (requestId === undefined) return engineCalls.schedule(inputs, signal)
+    if (requestId === undefined) return engineCalls.schedule(inputs, signal, mayDefer)
     const ids = inputs.map(({ id }) => id)
-    return engineCalls.scheduleWithRequestId(hashRequestId(requestId, 'schedule', ids), inputs, signal)
+    return engineCalls.scheduleWithRequestId(
+      hashRequestId(requestId, 'schedule', ids),
+      inputs,
+      signal,
+      mayDefer,
+    )
   }
 
   #buildDefinitions(
@@ -341,7 +355,7 @@ export class Scheduling {
     return requestId === undefined ? inputs : withDeterministicIds(requestId, inputs)
   }
 
-  async #scheduleOne(options: AnyTaskOptions, call: ScheduleOptions): Promise<Task> {
+  async #scheduleOne(options: AnyTaskOptions, call: Call): Promise<Task> {
     let inputs = this.#buildDefinitions([options], call, () => '', this.#parts.meta?.() ?? undefined)
     const sending = this.#send(inputs, call)
     const input = withoutLargePayload(inputs[0] as DefinitionInput)
@@ -356,7 +370,7 @@ export class Scheduling {
   }
 
   /** Not async, because a suspended function would keep the payloads' JSON in memory until the response arrives. */
-  #scheduleAll(list: readonly AnyTaskOptions[], call: ScheduleOptions): Promise<Task[]> {
+  #scheduleAll(list: readonly AnyTaskOptions[], call: Call): Promise<Task[]> {
     const inputs = this.#buildDefinitions(list, call, i => `[${i}]`, this.#parts.meta?.() ?? undefined)
     if (inputs.length === 0) return Promise.resolve([])
     return this.#awaitAll(this.#send(inputs, call), list, inputs.map(withoutLargePayload), call)
@@ -366,7 +380,7 @@ export class Scheduling {
     sending: Promise<ScheduleOutcomes>,
     list: readonly AnyTaskOptions[],
     inputs: readonly DefinitionInput[],
-    call: ScheduleOptions,
+    call: Call,
   ): Promise<Task[]> {
     const { answers, copies } = await sending
     for (let i = 0; i < inputs.length; i++)
@@ -435,7 +449,13 @@ export class Scheduling {
     ended: boolean | undefined,
   ): Task {
     if (answer instanceof CarillonError) throw withCallerStack(answer)
-    const task = new ScheduledTask(input, answer ?? 'created', copies, this.#parts.engineCalls)
+    // The public signature adds the status of a deferred call.
+    const task = new ScheduledTask(
+      input,
+      (answer ?? 'created') as Task['status'],
+      copies,
+      this.#parts.engineCalls,
+    )
     return ended === true ? Object.assign(task, { ended }) : task
   }
 }

@@ -84,9 +84,12 @@ export type TasksOf<H, List extends readonly unknown[]> = {
 }
 
 /** Maps a list of handler names to a list of {@link Task} handles with the matching result types. */
-type TasksNamed<H, Names extends readonly unknown[]> = {
-  -readonly [I in keyof Names]: Task<ResultOf<H, Names[I]>>
+type TasksNamed<H, Names extends readonly unknown[], Deferred extends 'deferred'> = {
+  -readonly [I in keyof Names]: Task<ResultOf<H, Names[I]>, Deferred>
 }
+
+/** The additional result of `schedule()` and `cancel()` for this value of the `defer` option. */
+export type DeferredIf<Defer> = [Defer] extends [true] ? 'deferred' : never
 
 /** The URL and token of a node's running HTTP API. */
 export interface OpenApi {
@@ -119,7 +122,7 @@ export interface ScheduleOptions extends ChangeOptions {
 }
 
 /** A handle to a scheduled task, returned by `schedule()`. */
-export interface Task<Result = unknown> {
+export interface Task<Result = unknown, Deferred extends 'deferred' = never> {
   /** The task's id. Pass it to methods such as `node.task()` and `node.cancel()`. */
   readonly id: string
   /** The name of the handler that runs the task. */
@@ -129,8 +132,9 @@ export interface Task<Result = unknown> {
    * - `'created'`: a new task was stored.
    * - `'replaced'`: an existing task was updated with the new definition.
    * - `'exists'`: the task already existed and was not changed.
+   * - `'deferred'`: the call was stored in the database, and its outcome is not known yet. Only with the `defer` option.
    */
-  readonly status: 'created' | 'replaced' | 'exists'
+  readonly status: 'created' | 'replaced' | 'exists' | Deferred
   /**
    * `true` if you scheduled a recurring task again, for example at startup, after the task with that id had
    * already reached its `max` runs or its `end` date. The call does not restart the task, and `status` is
@@ -209,8 +213,10 @@ export type NodeEvents = {
  * A running scheduler, returned by `createNode()`. A node stores tasks and runs their handlers when the tasks
  * are due. Several nodes can form a mesh (a cluster), in which any node accepts calls about any task.
  * @typeParam H - The node's handlers, from which payload and result types are inferred.
+ * @typeParam Deferred - `'deferred'` if the node has the option `defer: true`.
  */
-export interface Node<H = NoHandlers> extends CommonCalls {
+export interface Node<H = NoHandlers, Deferred extends 'deferred' = never>
+  extends Omit<CommonCalls, 'cancel'> {
   /**
    * Schedules a task, and resolves when the task is stored. A task without a time or a schedule runs
    * immediately. If no process has registered the handler yet, the task waits for the handler.
@@ -231,7 +237,7 @@ export interface Node<H = NoHandlers> extends CommonCalls {
   schedule<const Name extends string, Payload = unknown, On extends Policy['on'] = undefined>(
     task: GivenTask<H, Name, Payload> & { readonly on?: On },
     options?: ScheduleOptions,
-  ): Promise<Task<undefined extends On ? ResultOf<H, Name> : HostReport>>
+  ): Promise<Task<undefined extends On ? ResultOf<H, Name> : HostReport, Deferred>>
   /**
    * Schedules a shell command. The node that runs the command must allow it with the `commands` option.
    * @example
@@ -239,7 +245,7 @@ export interface Node<H = NoHandlers> extends CommonCalls {
    * await node.schedule({ id: 'backup', command: './backup.sh', cron: '0 3 * * *' })
    * ```
    */
-  schedule(task: CommandOptions<Dependencies>, options?: ScheduleOptions): Promise<Task>
+  schedule(task: CommandOptions<Dependencies>, options?: ScheduleOptions): Promise<Task<unknown, Deferred>>
   /**
    * Schedules several tasks in one call, which is much faster than awaiting one call per task.
    *
@@ -254,12 +260,22 @@ export interface Node<H = NoHandlers> extends CommonCalls {
   schedule<const Names extends readonly unknown[]>(
     tasks: GivenTasks<H, Names>,
     options?: ScheduleOptions,
-  ): Promise<TasksNamed<H, Names>>
+  ): Promise<TasksNamed<H, Names, Deferred>>
   /** Schedules either one task or an array of tasks, and resolves when they are stored. */
   schedule<const Name extends string, const Names extends readonly unknown[], Payload = unknown>(
     tasks: GivenTask<H, Name, Payload> | GivenTasks<H, Names>,
     options?: ScheduleOptions,
-  ): Promise<Task | Task[]>
+  ): Promise<Task<unknown, Deferred> | Task<unknown, Deferred>[]>
+  /**
+   * Cancels a task, or a single run if you pass a run id. Pending runs do not start, and running handlers are
+   * aborted. Returns `false` if the task or run had already finished. With the `defer` option, returns `'deferred'`
+   * if the call was stored in the database.
+   * @example
+   * ```ts
+   * await node.cancel('welcome-42')
+   * ```
+   */
+  cancel(id: string, options?: ChangeOptions): Promise<boolean | Deferred>
   /**
    * Runs a task once in every process that registered the handler with `broadcast: true`. Returns one task
    * handle per process. If the task has a `label`, only processes with that label are included.
@@ -524,9 +540,9 @@ export type ClientEvents = Omit<NodeEvents, 'started' | 'changed' | 'drained' | 
  * seconds, the client's runs restart elsewhere with the same `idempotencyKey`, except for at-most-once runs.
  * After 20 seconds without a node, the client aborts its handlers through `run.signal`.
  */
-export interface Client<H = NoHandlers>
+export interface Client<H = NoHandlers, Deferred extends 'deferred' = never>
   extends Omit<
-    Node<H>,
+    Node<H, Deferred>,
     | 'dashboard'
     | 'closeDashboard'
     | 'page'

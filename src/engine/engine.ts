@@ -133,6 +133,7 @@ export class Engine {
     await space.check()
     this.execution.calendars.start()
     const loading = recordCache.start()
+    this.requests.start()
     onServing?.()
     await loading
     // The engine has failed or begun to stop in the meantime.
@@ -141,7 +142,7 @@ export class Engine {
     recovery.possibleStarts.startupEnded()
     this.requests.services.queueCounter.sampleRates()
     clockRewind.check()
-    void this.requests.inbox?.read()
+    void this.requests.inbox?.plainTasks.passes.read()
     this.mirror = this.ports.startMirror?.(this.#context)
     const startMs = this.clock.monotonic() - from
     const { durable } = this.ports.store
@@ -270,7 +271,7 @@ export class Engine {
     const connection = this.execution.dispatcher.attach(engine)
     connection.contact = contact
     const direct = engine !== undefined
-    const session = new Session(channel, connection, this.requests.router, { direct, ...options })
+    const session = new Session(channel, connection, this.requests.sessionHost, { direct, ...options })
     this.requests.subscribers.add(session)
     session.start()
   }

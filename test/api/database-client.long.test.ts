@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { promisify } from 'node:util'
 import pg from 'pg'
-import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest'
+import { afterAll, afterEach, beforeAll, describe, expect, expectTypeOf, test } from 'vitest'
 import { SYSTEM_NODES } from '../../src/cli/machine.ts'
 import type { CreateClientOptions, CreateNodeOptions, Handlers, Run } from '../../src/index.ts'
 import { createClient, createNode } from '../../src/index.ts'
@@ -114,6 +114,58 @@ describe.runIf(hasPostgres)('a client on a database', () => {
     await expect.poll(() => query(store, 'select from carillon.entries where place = 0')).toEqual([])
     expect(runs.sort()).toEqual([...payloads, 'last'].sort())
     expect(await second.runs(strict.id)).toHaveLength(1)
+  })
+
+  test('defers encrypted calls while no node is running, and gets exact answers afterwards', async () => {
+    const store = await server.database()
+    const encryption = { keys: [OLD_KEY] }
+    const client = await createClient({ store, encryption, log: false, defer: true })
+    opened.push(client)
+    const payloads = Array.from({ length: 3000 }, (_, i) => `top secret ${i}`)
+    const tasks = await client.schedule(
+      payloads.map(payload => ({ name: 'note', tenant: 'acme', inOrder: true, payload })),
+    )
+    const cancelled = await client.cancel(tasks[0]!.id)
+    expectTypeOf(cancelled).toEqualTypeOf<boolean | 'deferred'>()
+    expect([tasks[0]!.status, cancelled]).toEqual(['deferred', 'deferred'])
+    await client.schedule({ id: 'odd', name: 'note', cron: '0 9 * * *', except: 'missing' })
+    expect(await query(store, `select from carillon.entries where value like '%top secret%'`)).toEqual([])
+
+    const [lines, runs]: [string[], unknown[]] = [[], []]
+    const note = (run: Run) => void runs.push(run.payload)
+    await startNode(store, { encryption, defer: true, handlers: { note }, log: line => lines.push(line) })
+    await tasks.at(-1)!.result()
+    expect(runs).toEqual(payloads.slice(1))
+    expect(lines).toContainEqual(
+      expect.stringContaining('The deferred schedule() call for task "odd" was rejected'),
+    )
+    expect(await client.cancel(tasks.at(-1)!.id)).toBe(false)
+  })
+
+  test('rejects defer without a shared database', async () => {
+    const store = await server.database()
+    const starts = [
+      createNode({ defer: true }),
+      createNode({ store, defer: true }),
+      createClient({ join: ['127.0.0.1:1'], defer: true }),
+    ]
+    const reason = { code: 'INVALID', field: 'defer' }
+    expect(await Promise.allSettled(starts)).toMatchObject(starts.map(() => ({ reason })))
+  })
+
+  test('a NestJS application that only schedules can declare its cron task without a node', async () => {
+    const options = {
+      store: await server.database(),
+      listen: 'database',
+      log: false,
+      scheduleOnly: true,
+      defer: true,
+    }
+    const client = await CarillonModule.forRoot(options).providers[0].useFactory()
+    opened.push(client)
+    expect(await client.schedule({ id: 'daily', name: 'echo', cron: '0 9 * * *' })).toMatchObject({
+      status: 'deferred',
+    })
   })
 
   test('stores a task that it has sent to a killed scheduler', async () => {

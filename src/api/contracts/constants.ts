@@ -10,3 +10,6 @@ export const WAIT_MS_MAX = 60_000
  * Marks an Idempotency-Key that Carillon's HTTP client generated. If the user repeats the call, the key will differ.
  */
 export const AUTO_KEY_PREFIX = 'made-'
+
+/** A call option for callers that need the outcome although their node has the `defer` option, such as the HTTP API. */
+export const NEVER_DEFERRED = Symbol.for('carillon.neverDeferred')

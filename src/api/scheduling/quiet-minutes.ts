@@ -12,6 +12,7 @@ import {
   delayedBy,
   jitterWindowWithinCalendars,
   keepsAutoJitter,
+  limitJitterToMinute,
 } from '../../model/task/schedule/auto-jitter.ts'
 import {
   type CalendarsByName,
@@ -28,10 +29,11 @@ import { forecastRecurrence, stableJitter } from '../../model/task/schedule/recu
 import { calendarsOf, type Schedule } from '../../model/task/schedule/schedule.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import { isDependencySchedule } from '../../model/task/when.ts'
+import { type SendOptions, unlessDeferred } from '../calls.ts'
 
 interface AutoJitterPlannerParts {
   readonly now: () => number
-  task(id: string, signal: AbortSignal | undefined): Promise<TaskView | null>
+  task(id: string, call: SendOptions): Promise<TaskView | null>
   tasks(): AsyncIterable<TaskView>
   calendars(): Promise<readonly CalendarView[]>
 }
@@ -68,16 +70,17 @@ export class AutoJitterPlanner {
   }
 
   /** Returns the definitions with a delay assigned to each task that has automatic jitter. */
-  async assignJitter(
-    inputs: readonly DefinitionInput[],
-    signal: AbortSignal | undefined,
-  ): Promise<DefinitionInput[]> {
+  async assignJitter(inputs: readonly DefinitionInput[], call: SendOptions): Promise<DefinitionInput[]> {
     const placed = new Map<DefinitionInput, Recurring>()
     const jittered = inputs.filter(hasAutoJitter)
     await inParallel(jittered, async input => {
-      const known = input.isGenerated ? undefined : (await this.#parts.task(input.id, signal))?.schedule
+      // Even the lookup of a new ID shows whether a scheduler responds.
+      const needsLookup = !input.isGenerated || call.mayDefer === true
+      const task = needsLookup ? await unlessDeferred(this.#parts.task(input.id, call), call) : null
+      const known = task?.schedule
       const schedule = input.schedule as Recurring
-      if (known !== undefined && known.kind !== 'at' && keepsAutoJitter(known, schedule))
+      if (task === undefined) placed.set(input, limitJitterToMinute(schedule, input.madeAt) as Recurring)
+      else if (known !== undefined && known.kind !== 'at' && keepsAutoJitter(known, schedule))
         placed.set(input, { ...schedule, jitterMs: known.jitterMs, autoJitter: known.autoJitter })
     })
     const snapshot = placed.size < jittered.length ? await this.#getSnapshot() : undefined

@@ -12,12 +12,13 @@ import type { DefinitionInput } from '../../model/task/definition.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import { cycleError, dependencyIdsOf, findDependencyCycle } from '../../model/task/when.ts'
 import type { Clock } from '../../ports/clock.ts'
+import { type SendOptions, unlessDeferred } from '../calls.ts'
 
 interface DependencySchedulerParts {
   /** Serializes this process's calls per task. */
   readonly order: TaskCallSequencer
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
-  task(id: string, signal: AbortSignal | undefined): Promise<TaskView | null>
+  task(id: string, call: SendOptions): Promise<TaskView | null>
 }
 
 type TaskSchedule = Pick<DefinitionInput, 'id' | 'schedule'>
@@ -47,7 +48,7 @@ export class DependencyScheduler {
   async send(
     list: readonly TaskSchedule[],
     send: (indices: readonly number[]) => Promise<void>,
-    signal: AbortSignal | undefined,
+    call: SendOptions,
   ): Promise<void> {
     const { true: first = [], false: rest = [] } = Object.groupBy(
       list.keys(),
@@ -56,21 +57,21 @@ export class DependencyScheduler {
     const waiting = list.filter(hasWhen)
     const awaited = waiting.flatMap(({ schedule }) => dependencyIdsOf(schedule) ?? []).map(id => ({ id }))
     await this.#parts.order.change([...list, ...awaited], async () => {
-      await this.#checkForCycles(list, signal)
+      await this.#checkForCycles(list, call)
       await send(first)
-      await Promise.all(waiting.map(({ id }) => this.#waitUntilSubscribed(id, signal)))
+      await Promise.all(waiting.map(({ id }) => this.#waitUntilSubscribed(id, call)))
       if (rest.length > 0) await send(rest)
     })
   }
 
-  async #checkForCycles(list: readonly TaskSchedule[], signal: AbortSignal | undefined): Promise<void> {
+  async #checkForCycles(list: readonly TaskSchedule[], call: SendOptions): Promise<void> {
     const stored = new Map<string, Promise<readonly string[] | undefined>>()
     const storedOf = (id: string): Promise<readonly string[] | undefined> => {
       const all =
         stored.get(id) ??
-        this.#parts
-          .task(id, signal)
-          .then(task => (task === null ? undefined : dependencyIdsOf(task.schedule)))
+        unlessDeferred(this.#parts.task(id, call), call).then(task =>
+          task ? dependencyIdsOf(task.schedule) : undefined,
+        )
       stored.set(id, all)
       return all
     }
@@ -88,16 +89,16 @@ export class DependencyScheduler {
     }
   }
 
-  async #waitUntilSubscribed(id: string, signal: AbortSignal | undefined): Promise<void> {
+  async #waitUntilSubscribed(id: string, call: SendOptions): Promise<void> {
     const { clock, task } = this.#parts
     const until = clock.monotonic() + SUBSCRIBE_TIMEOUT_MS
-    for (let pauses = 0; (await task(id, signal))?.isUntold === true; pauses++) {
+    for (let pauses = 0; (await unlessDeferred(task(id, call), call))?.isUntold === true; pauses++) {
       if (clock.monotonic() >= until)
         throw new CarillonError(
           'NOT_DURABLE',
           `Task "${id}" was created, but it may not notice when its dependencies complete, because the nodes responsible for them have not responded yet. Repeat the call.`,
         )
-      await sleep(clock, backoffMs(POLL_BACKOFF, pauses), signal)
+      await sleep(clock, backoffMs(POLL_BACKOFF, pauses), call.signal)
     }
   }
 }

@@ -56,6 +56,7 @@ interface ExecutionHost extends EngineBase {
     readonly services: { readonly results: ResultCalls; readonly queueCounter: { sampleRates(): void } }
     readonly internalCalls: InternalCalls
     readonly settings: Settings
+    readonly inbox: { readonly deferredCalls: { readonly blocksRuns: boolean } } | undefined
   }
 }
 
@@ -314,7 +315,9 @@ export class Execution implements LifecycleHost {
   }: EngineContext): Dispatcher<LiveRun | ForwardedRun> {
     const { lifecycle, recovery, forwardedRuns, limits } = this
     const { storage, ports } = this.#engine
-    const { lease } = ports
+    const { lease, inbox } = ports
+    const mayStart = (): boolean =>
+      storage.isLeasedAndReachable && this.#engine.requests.inbox?.deferredCalls.blocksRuns !== true
     if (lease !== undefined) lease.onCurrentAgain = requestTurnEnd
     return new Dispatcher<LiveRun | ForwardedRun>({ clock }, this.#engine.options.dispatcher, {
       own: lifecycle.attempts,
@@ -324,7 +327,7 @@ export class Execution implements LifecycleHost {
       gates: [lifecycle.startRules, recovery, lifecycle.claimGate],
       forwardedGates: [new OwnerCheck(clock)],
       limits,
-      mayStart: lease && (() => storage.isLeasedAndReachable),
+      mayStart: (lease ?? inbox) && mayStart,
       weigh: this.#weigh,
       recoveryHost: {
         nameOf: (run: LiveRun) => this.takeover.attemptNameOf(run),

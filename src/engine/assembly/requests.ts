@@ -9,11 +9,14 @@ import { InternalCalls } from '../mesh/peers/internal-calls.ts'
 import { TaskCallSequencer } from '../requests/call-order.ts'
 import type { CallServices, CallsParts } from '../requests/call-services.ts'
 import { Calls } from '../requests/calls.ts'
-import { InboxReader } from '../requests/inbox-reader.ts'
+import { InboxGate } from '../requests/inbox/gate.ts'
+import { InboxReader } from '../requests/inbox/reader.ts'
 import { RequestRouter, Subscribers } from '../requests/request-router.ts'
 import { FollowUps } from '../requests/schedule/follow-ups.ts'
 import { TaskCreator } from '../requests/schedule/task-creator.ts'
+import { WaitedCalls } from '../requests/schedule/waited-calls.ts'
 import { ScheduleCalls } from '../requests/schedule.ts'
+import type { SessionHost } from '../requests/session.ts'
 import { Settings } from '../requests/settings.ts'
 import type { EngineContext } from '../runs/context.ts'
 import { RemoteStepUpdates } from '../runs/remote-step-updates.ts'
@@ -38,6 +41,8 @@ export class Requests {
   readonly services: CallServices
   readonly calls: Calls
   readonly router: RequestRouter
+  /** Receives the requests of the sessions. */
+  readonly sessionHost: SessionHost
   /** Sends the engine's own calls through the router. */
   readonly internalCalls: InternalCalls
   readonly remoteStepUpdates: RemoteStepUpdates
@@ -47,11 +52,13 @@ export class Requests {
   readonly inbox: InboxReader | undefined
   readonly #engine: RequestsHost
   readonly #order = new TaskCallSequencer()
+  readonly #waitedCalls: WaitedCalls
 
   constructor(engine: RequestsHost, context: EngineContext) {
     this.#engine = engine
     const { clock, events, random } = context
     events.subscribe(this.subscribers)
+    this.#waitedCalls = new WaitedCalls(() => clock.now())
     const { lifecycle, recordCache } = engine.execution
     const creator = new TaskCreator({
       ...context,
@@ -60,14 +67,7 @@ export class Requests {
     })
     this.followUps = new FollowUps({ ...context, lifecycle, creator, refusal: () => engine.writeRefusal })
     const scheduleCalls = this.#createScheduleCalls(context, creator)
-    const { inbox } = engine.ports
-    this.inbox =
-      inbox &&
-      new InboxReader({
-        ...context,
-        inbox,
-        schedule: (tasks, mark) => this.router.internalSchedule(tasks, mark),
-      })
+    this.inbox = this.#createInboxReader(context)
     const parts = this.#callsParts(context)
     this.services = createCallServices(engine.options.calls, parts)
     this.calls = new Calls(parts, this.services)
@@ -79,10 +79,20 @@ export class Requests {
       subscribers,
       peers: () => engine.mesh,
     })
+    const { router, inbox } = this
+    this.sessionHost =
+      inbox === undefined ? router : new InboxGate({ ...context, router, deferredCalls: inbox.deferredCalls })
     this.internalCalls = new InternalCalls({ random, now: () => clock.now() }, this.router)
     this.remoteStepUpdates = this.#createRemoteStepUpdates(context)
     this.settings = this.#createSettings(context)
     this.meshEvents = this.#createMeshEvents(context)
+  }
+
+  /** Called when the engine begins to accept calls. */
+  start(): void {
+    if (this.inbox === undefined) return
+    this.#waitedCalls.start()
+    void this.inbox.deferredCalls.passes.read()
   }
 
   stop(): void {
@@ -94,6 +104,29 @@ export class Requests {
     this.remoteStepUpdates.stop()
   }
 
+  #createInboxReader(context: EngineContext): InboxReader | undefined {
+    const engine = this.#engine
+    const { inbox } = engine.ports
+    if (inbox === undefined) return undefined
+    return new InboxReader({
+      ...context,
+      inbox,
+      schedule: (tasks, mark) => this.router.internalSchedule(tasks, mark),
+      cancel: request => {
+        context.requestTurnEnd()
+        return this.internalCalls.ask<'cancel'>(request)
+      },
+      audit: changes => this.services.audit.record(changes),
+      isSupportedIn: range => {
+        const { mesh, network } = engine
+        if (mesh === undefined) return true
+        const owner = mesh.ranges.owners.nodeFor(range)
+        if (owner === undefined) return undefined
+        return owner === network?.self || mesh.versionGate.capabilities.get(owner)?.includes('deferred-calls')
+      },
+    })
+  }
+
   #createScheduleCalls(context: EngineContext, creator: TaskCreator): ScheduleCalls {
     const { lifecycle, dispatcher, limits, recordCache } = this.#engine.execution
     const { orderedTasks } = recordCache
@@ -103,6 +136,7 @@ export class Requests {
       ...context,
       lifecycle,
       creator,
+      waitedCalls: this.#waitedCalls,
       order: this.#order,
       refusal: () => this.#engine.writeRefusal,
       queueRefusal: ({ name, tenant }) =>

@@ -1,15 +1,25 @@
-/** Stores an instance's plain tasks in the database's inbox while no scheduler is connected (docs/internals/inbox.md). */
+/** Stores an instance's plain tasks and deferred calls in the database's inbox (docs/internals/inbox.md). */
 
 import { InvariantError, isCarillonError } from '../../errors.ts'
 import { ByteReader } from '../../lib/bytes.ts'
+import { IdGenerator } from '../../lib/id-generator.ts'
 import { tryAgain } from '../../lib/try-again.ts'
-import type { Definition } from '../../model/task/definition.ts'
+import { CALLER_BYTES, Definition } from '../../model/task/definition.ts'
 import { isStrict } from '../../model/task/policy.ts'
-import { encodeInboxRow, readPlainTasks } from '../../model/wire/inbox-row.ts'
+import {
+  DEFERRED_ROW_PREFIX,
+  type DeferredCall,
+  type DeferredCancel,
+  encodeDeferredRow,
+  encodeInboxRow,
+  isPlainTask,
+  readTasks,
+} from '../../model/wire/inbox-row.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { Inbox } from '../../ports/inbox.ts'
+import type { Inbox, InboxRow } from '../../ports/inbox.ts'
+import type { Random } from '../../ports/random.ts'
+import type { RelayInbox } from '../mesh/client/deferral.ts'
 import type { GatewaySession } from '../mesh/client/gateway-session.ts'
-import type { RelayInbox } from '../mesh/client/relay.ts'
 
 interface InboxWriterHost {
   /** Returns the session with a scheduler, if there is one. */
@@ -18,6 +28,17 @@ interface InboxWriterHost {
   isAlone(): boolean
   /** False if the database's nodes would not read this instance's rows. */
   isCompatible(): boolean
+  /** False while a connected scheduler runs a version that would not execute deferred calls. */
+  readsDeferredCalls(): boolean
+  readonly random: Random
+}
+
+/** The requests that wait for the write in flight. They share their rows. */
+interface QueuedWrite {
+  readonly tasks: Definition[][]
+  readonly calls: DeferredCall[][]
+  process: string
+  readonly stored: Promise<void>
 }
 
 /** Calls wait this long for a scheduler that is expected, because a task from the inbox costs more and skips queue limits. */
@@ -26,6 +47,8 @@ const SCHEDULER_WAIT_MS = 2000
 const QUIET_MS = 10_000
 /** A larger row has only one task. */
 const ROW_BYTES = 100 * 1024
+/** The size of a cancellation in a row, without its ID. */
+const CANCEL_BYTES = 32
 const INSERT_TRIES = {
   pauseMs: 200,
   forMs: 4000,
@@ -36,10 +59,10 @@ export class InboxWriter implements RelayInbox {
   readonly #clock: Clock
   readonly #inbox: Inbox
   readonly #host: InboxWriterHost
-  /** The tasks that wait for the write in flight. They share their rows. */
-  #queued: { readonly batches: Definition[][]; readonly stored: Promise<void> } | undefined
+  #queued: QueuedWrite | undefined
+  #rowIds: IdGenerator | undefined
   #lastWrite: Promise<unknown> = Promise.resolve()
-  /** The last stored task, until a scheduler has been asked about it. */
+  /** The last stored row, until a scheduler has been asked about it. */
   #unannouncedId: string | undefined
   #disconnectedAt: number | undefined
   #aloneSince: number | undefined
@@ -61,18 +84,26 @@ export class InboxWriter implements RelayInbox {
     return this.#aloneSince !== undefined && this.#clock.monotonic() - this.#aloneSince >= SCHEDULER_WAIT_MS
   }
 
+  get acceptsCalls(): boolean {
+    return this.#host.isCompatible() && this.#host.readsDeferredCalls()
+  }
+
   store(message: Uint8Array, wasSent: boolean): Promise<void> | undefined {
-    const tasks = plainTasksOf(message)
+    const tasks = tasksOf(message)
     // A task that a scheduler may have run and forgotten could run again.
-    if (tasks === undefined || (wasSent && tasks.some(({ policy }) => isStrict(policy)))) return undefined
-    if (this.#queued === undefined) {
-      if (!this.#host.isCompatible()) return undefined
-      const batches: Definition[][] = []
-      this.#queued = { batches, stored: this.#lastWrite.then(() => this.#write(batches.flat())) }
-      this.#lastWrite = this.#queued.stored.catch(() => undefined)
-    }
-    this.#queued.batches.push(tasks)
-    return this.#queued.stored
+    if (!tasks.every(isPlainTask) || (wasSent && tasks.some(({ policy }) => isStrict(policy))))
+      return undefined
+    if (this.#queued === undefined && !this.#host.isCompatible()) return undefined
+    const write = this.#nextWrite()
+    write.tasks.push(tasks)
+    return write.stored
+  }
+
+  defer(request: Uint8Array | DeferredCancel, process: string): Promise<void> {
+    const write = this.#nextWrite()
+    write.calls.push(request instanceof Uint8Array ? tasksOf(request) : [request])
+    write.process = process
+    return write.stored
   }
 
   /** Call this whenever the session may have changed. */
@@ -89,18 +120,25 @@ export class InboxWriter implements RelayInbox {
     this.#unannouncedId = undefined
   }
 
-  async #write(tasks: readonly Definition[]): Promise<void> {
+  #nextWrite(): QueuedWrite {
+    if (this.#queued !== undefined) return this.#queued
+    const stored = this.#lastWrite.then(() => this.#write(write))
+    const write: QueuedWrite = { tasks: [], calls: [], process: '', stored }
+    this.#queued = write
+    this.#lastWrite = stored.catch(() => undefined)
+    return write
+  }
+
+  async #write({ tasks, calls, process }: QueuedWrite): Promise<void> {
     this.#queued = undefined
-    let storedCount = 0
-    for (const some of splitIntoRows(tasks)) {
-      // Task IDs are unique and ordered by time.
-      const row = { id: (some[0] as Definition).id, bytes: encodeInboxRow(some) }
-      await tryAgain(this.#clock, () => this.#inbox.table.insert(row), INSERT_TRIES)
-      this.#unannouncedId = row.id
-      storedCount += some.length
+    // Task IDs are unique and ordered by time.
+    for (const some of splitIntoRows(tasks.flat()))
+      await this.#insert({ id: (some[0] as Definition).id, bytes: encodeInboxRow(some) })
+    for (const some of splitIntoRows(calls.flat())) {
+      this.#rowIds ??= new IdGenerator(this.#host.random.bytes(CALLER_BYTES), () => this.#clock.now())
+      const id = DEFERRED_ROW_PREFIX + this.#rowIds.next()
+      await this.#insert({ id, bytes: encodeDeferredRow({ process, calls: some }) })
     }
-    if (storedCount !== tasks.length)
-      throw new InvariantError(`the inbox stored ${storedCount} tasks, but would acknowledge ${tasks.length}`)
     this.update()
     if (!this.#host.isAlone() || this.#clock.monotonic() < this.#warnsFrom) return
     this.#warnsFrom = Number.POSITIVE_INFINITY
@@ -108,29 +146,39 @@ export class InboxWriter implements RelayInbox {
       'No node is running on this database. Scheduled tasks are stored, and wait until a node starts.',
     )
   }
+
+  async #insert(row: InboxRow): Promise<void> {
+    await tryAgain(this.#clock, () => this.#inbox.table.insert(row), INSERT_TRIES)
+    // Any query starts a pass over the deferred calls, but only a plain task's ID starts a pass over the plain tasks.
+    if (row.id.startsWith(DEFERRED_ROW_PREFIX)) this.#unannouncedId ??= row.id
+    else this.#unannouncedId = row.id
+  }
 }
 
-function plainTasksOf(message: Uint8Array): Definition[] | undefined {
+function tasksOf(message: Uint8Array): Definition[] {
   const reader = new ByteReader(message)
   // Skip the message type, the call number and the deduplication mark.
   reader.u8()
   reader.varuint()
   reader.varuint()
   const count = reader.varuint()
-  const tasks = readPlainTasks(reader)
-  if (tasks !== undefined && tasks.length !== count)
+  const tasks = readTasks(reader)
+  if (tasks.length !== count)
     throw new InvariantError(`a request for ${count} tasks would store ${tasks.length} tasks in the inbox`)
   return tasks
 }
 
-function* splitIntoRows(tasks: readonly Definition[]): Generator<readonly Definition[]> {
-  let [from, bytes] = [0, 0]
-  for (const [at, { start, end }] of tasks.entries()) {
-    bytes += end - start
-    if (bytes <= ROW_BYTES || at === from) continue
-    yield tasks.slice(from, at)
-    from = at
-    bytes = end - start
+function splitIntoRows<Call extends DeferredCall>(calls: readonly Call[]): Call[][] {
+  const rows: Call[][] = []
+  let rowBytes = Number.POSITIVE_INFINITY
+  for (const call of calls) {
+    const bytes = call instanceof Definition ? call.end - call.start : CANCEL_BYTES + call.id.length
+    if (rowBytes + bytes > ROW_BYTES) {
+      rows.push([])
+      rowBytes = 0
+    }
+    rows.at(-1)?.push(call)
+    rowBytes += bytes
   }
-  yield tasks.slice(from)
+  return rows
 }

@@ -155,6 +155,12 @@ export class Instance {
         session: () => this.#appRelay.session,
         isAlone: () => ports.launcher === undefined && this.#survey.holders.length === 0,
         isCompatible: () => ports.incompatibility?.() === undefined,
+        readsDeferredCalls: () =>
+          [...this.peers.states.values()].every(
+            ({ role, readsDeferredCalls }) =>
+              readsDeferredCalls === true || role === 'client' || role === 'standby',
+          ),
+        random: ports.random,
       },
     )
     const relayOptions = { ...RELAY_OPTIONS, callDeadlineMs }
@@ -255,6 +261,7 @@ export class Instance {
       isLoading: engine?.isLoading,
       notReadyReason: this.#isServing ? engine?.notReadyReason : undefined,
       hasReplicas: membership?.isAdmitted === true && membership.view.isKeptOnce !== true,
+      readsDeferredCalls: true,
     }
   }
 

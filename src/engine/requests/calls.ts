@@ -38,7 +38,7 @@ export class Calls {
       return this.#services.results.answer(responder, call, request.id, method === 'result', round)
     if (isCommand(request)) {
       const id = toTaskId(request.id)
-      const { inbox } = this.#parts
+      const inbox = this.#parts.inbox?.plainTasks
       const execute = () => this.#services.commands.execute(responder, call, request, round)
       return this.#parts.order.change(
         request.method === 'restore' ? orderKeysOf(request) : [{ id }],
@@ -93,9 +93,10 @@ export class Calls {
     const answered = await this.#parts.order.after(
       [{ id: toTaskId(id) }],
       () =>
-        (this.#parts.store.whenCommitDecided(toTaskId(id)) ?? this.#parts.inbox?.waitFor(toTaskId(id)))?.then(
-          handle,
-        ) ?? handle(),
+        (
+          this.#parts.store.whenCommitDecided(toTaskId(id)) ??
+          this.#parts.inbox?.plainTasks.waitFor(toTaskId(id))
+        )?.then(handle) ?? handle(),
     )
     assertOwner(this.#parts, id, round)
     this.#answer(responder, call, answered)

@@ -9,7 +9,7 @@ import { stampOfEntry, timeOfEntry } from '../runs/queue-entry.ts'
 import { INTERNAL_DEAD_LETTERS } from '../store/counts/group.ts'
 import type { ByteString } from '../store/sorted-lists.ts'
 import type { QueueParts } from './forecast/local-queues.ts'
-import type { InboxReader } from './inbox-reader.ts'
+import type { InboxReader } from './inbox/reader.ts'
 
 interface QueueCounterParts extends Pick<EngineContext, 'store' | 'clock' | 'events' | 'ownership'> {
   readonly queues: QueueParts

@@ -20,7 +20,7 @@ import { runView } from '../runs/views.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { NO_RETRY_ROUND, type RetryRound, type TaskCallSequencer } from './call-order.ts'
 import { toTaskId } from './change-tasks.ts'
-import type { InboxReader } from './inbox-reader.ts'
+import type { InboxReader } from './inbox/reader.ts'
 import { missingDataError, remoteResult } from './merge-responses.ts'
 import type { Queries } from './queries.ts'
 
@@ -184,7 +184,9 @@ export class ResultCalls {
     try {
       const run = await this.#parts.order.after(
         [{ id: toTaskId(id) }],
-        () => (proposed ?? decided() ?? this.#parts.inbox?.waitFor(toTaskId(id)))?.then(findEnd) ?? findEnd(),
+        () =>
+          (proposed ?? decided() ?? this.#parts.inbox?.plainTasks.waitFor(toTaskId(id)))?.then(findEnd) ??
+          findEnd(),
       )
       this.#parts.check(id, round)
       if (!wait && run === undefined) responder.answer(call, { run: null })

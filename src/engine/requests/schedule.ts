@@ -10,6 +10,7 @@ import { isStrict } from '../../model/task/policy.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { isBulkHandler } from '../../model/task/record-kind.ts'
 import { isTaskFinished } from '../../model/task/transitions.ts'
+import { isPlainTask } from '../../model/wire/inbox-row.ts'
 import { isCoalesced } from '../runs/coalescing.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
 import { notCommittedError } from '../runs/commit-log.ts'
@@ -39,12 +40,14 @@ export class ScheduleCalls {
 
   /** Schedules one caller's batch in order. Returns a promise only if the batch must wait for a read. */
   schedule(
-    definitions: readonly Definition[],
+    given: readonly Definition[],
     mark: number,
     round: RetryRound,
   ): ScheduledBatch | Promise<ScheduledBatch> {
-    // An earlier call about such a task waits for this batch (inbox-reader.ts).
-    if (definitions[0]?.isFromInbox === true) return this.#schedule(definitions, mark, round)
+    const isFromInbox = given[0]?.isFromInbox === true
+    // An earlier call about a plain task waits for this batch (inbox/plain-tasks.ts).
+    if (isFromInbox && given.every(isPlainTask)) return this.#schedule(given, mark, round)
+    const definitions = isFromInbox ? given.map(each => this.#parts.waitedCalls.admit(each)) : given
     return this.#parts.order.change(withFifoQueues(definitions), () =>
       definitions.some(hasCalendars)
         ? this.#withCalendars(definitions, mark, round)

@@ -89,6 +89,7 @@ const ENTRY_BYTES = 128
 export const CALLER_ENTRIES_MIN = 1000
 
 export class MeshRequestLog implements Requests {
+  agesUntil = Number.POSITIVE_INFINITY
   readonly #windowMs: number
   readonly #entriesMax: number
   readonly #callers = new LastLookupCachingMap<string, MeshClientSession>()
@@ -248,7 +249,7 @@ export class MeshRequestLog implements Requests {
   sweep(now: number): void {
     if (now - this.#sweptAt < this.#windowMs / 4 && now >= this.#sweptAt) return
     this.#sweptAt = now
-    this.#dropExpired(now)
+    this.#dropExpired(Math.min(now, this.agesUntil))
   }
 
   #dropExpired(now: number): void {
@@ -377,7 +378,7 @@ export class MeshRequestLog implements Requests {
     }
     // Callers are retained longer than their requests. If a caller has been active since, a newer value records which
     // of its requests expired.
-    const before = now - IDLE_CALLER_RETENTION_WINDOWS * this.#windowMs
+    const before = Math.min(now, this.agesUntil) - IDLE_CALLER_RETENTION_WINDOWS * this.#windowMs
     for (const { seq: old, newestAt } of this.#storedBatches)
       if (newestAt < before) ops.push({ type: 'del', key: requestsKey(old) })
     this.#storedBatches = this.#storedBatches.filter(({ newestAt }) => newestAt >= before)

@@ -33,6 +33,8 @@ export interface Requests {
   readonly callerBytes: number
   /** Returns true if no reachable replica has this change, so its request may be executed again. Only set in a mesh. */
   isLost?: (dot: RequestChangeId) => boolean
+  /** Requests age only up to this time, in epoch ms, because a deferred call in the inbox may repeat them. */
+  agesUntil: number
   /** Records that the caller has received the responses to all requests below `mark`. */
   raiseMark(caller: string, mark: number, now: number): void
   /**
@@ -85,6 +87,7 @@ export const CALLER_MEMORY_BYTES = 1024
 const CREATED_RESPONSE: KnownRequest = { answer: undefined }
 
 export class RequestLog implements Requests {
+  agesUntil = Number.POSITIVE_INFINITY
   readonly #windowMs: number
   readonly #callers = new LastLookupCachingMap<string, ClientSession>()
   #sweptAt = Number.NEGATIVE_INFINITY
@@ -141,7 +144,7 @@ export class RequestLog implements Requests {
   sweep(now: number): void {
     if (now - this.#sweptAt < this.#windowMs / 4 && now >= this.#sweptAt) return
     this.#sweptAt = now
-    const before = now - this.#windowMs
+    const before = Math.min(now, this.agesUntil) - this.#windowMs
     const hasTooManyCallers = this.#callers.size > CALLERS_MAX
     for (const [name, caller] of this.#callers) {
       let old = 0

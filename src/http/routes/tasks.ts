@@ -2,6 +2,7 @@
 
 import type { Role } from '../../api/contracts/access.ts'
 import type { BackfillOptions, ScheduledBody } from '../../api/contracts/common-calls.ts'
+import { NEVER_DEFERRED } from '../../api/contracts/constants.ts'
 import { CarillonError } from '../../errors.ts'
 import { Type } from '../../lib/json-schema.ts'
 import { isExported } from '../../model/task/options/export.ts'
@@ -123,7 +124,7 @@ export const TASK_ROUTES = [
     answer: Type.Object({ id: Type.String(), cancelled: Type.Boolean() }),
     handle: async (node, { id, signal, requestId }) => ({
       id,
-      cancelled: await node.cancel(id, { signal, requestId }),
+      cancelled: await node.cancel(id, { signal, requestId, ...{ [NEVER_DEFERRED]: true } }),
     }),
   }),
   route('POST /v1/tasks/{id}/pause', 'pause', {

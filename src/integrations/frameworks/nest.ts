@@ -64,10 +64,10 @@ export interface CarillonDynamicModule {
  * }
  * ```
  */
-export interface Carillon<H = NoHandlers> extends Node<H> {}
+export interface Carillon<H = NoHandlers, Deferred extends 'deferred' = never> extends Node<H, Deferred> {}
 // biome-ignore lint/suspicious/noUnsafeDeclarationMerging: the class is only an injection token
 // biome-ignore lint/correctness/noUnusedVariables: the type parameter must match the interface
-export abstract class Carillon<H = NoHandlers> {}
+export abstract class Carillon<H = NoHandlers, Deferred extends 'deferred' = never> {}
 
 /**
  * A global NestJS module that starts a node. The node closes in `onApplicationShutdown`, after the HTTP
@@ -155,6 +155,7 @@ async function startClient(options: CreateNodeOptions<Handlers>): Promise<Client
     limits,
     watchdog,
     log,
+    defer,
   } = options
   if (store === undefined && join.length === 0)
     throw invalid(
@@ -165,7 +166,7 @@ async function startClient(options: CreateNodeOptions<Handlers>): Promise<Client
   const client = await createClient({
     ...(store === undefined ? { join } : { store, storePassword, encryption }),
     mesh: { name: mesh.name, ...('secret' in mesh && { secret: mesh.secret }) },
-    ...{ profile, meta, limits, watchdog, log },
+    ...{ profile, meta, limits, watchdog, log, defer },
   })
   clients.add(client)
   return client

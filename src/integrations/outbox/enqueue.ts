@@ -13,7 +13,7 @@ import { escapeNonAscii, isSyncDatabase, run, statement, type Transaction, toPro
 export interface EnqueuedTask {
   /**
    * The task's id. `node.task(id)` finds the task only after your transaction has committed and
-   * `relayOutbox()` has scheduled the task.
+   * `relayOutbox()` has scheduled the task. `node.cancel(id)` waits for the node's relay.
    */
   readonly id: string
 }

@@ -5,8 +5,10 @@ import {
   type BatchOutcome,
   ensureTable,
   HAS_PENDING_ROWS_SQL,
+  idsOf,
   OLDEST_ROWS_SQL,
   type OutboxTable,
+  PENDING_IDS_SQL,
   type Query,
   type RelayRows,
   withoutOvertaking,
@@ -30,6 +32,15 @@ export class MySqlOutboxTable implements OutboxTable {
       // Without autocommit, the query has opened a transaction, whose snapshot would hide all later rows.
       if (Number(row?.autocommit) !== 1) await query('commit')
       return Number(row?.pending) !== 0
+    })
+  }
+
+  pendingIds(): Promise<readonly string[]> {
+    return this.#withConnection(async query => {
+      const rows = await query(PENDING_IDS_SQL)
+      // Without autocommit, the query has opened a transaction.
+      await query('commit')
+      return idsOf(rows)
     })
   }
 

@@ -13,7 +13,9 @@ import {
   CLAIM_PREFIX,
   ensureTable,
   HAS_PENDING_ROWS_SQL,
+  idsOf,
   type OutboxTable,
+  PENDING_IDS_SQL,
   type Query,
   type RelayRows,
   ROWS_PER_BATCH_MAX,
@@ -61,6 +63,10 @@ export class PostgresOutboxTable implements OutboxTable {
   async mayHaveRows(): Promise<boolean> {
     const [row] = await this.#query(`select ${HAS_PENDING_ROWS_SQL} as pending`)
     return Number(row?.pending) !== 0
+  }
+
+  async pendingIds(): Promise<readonly string[]> {
+    return idsOf(await this.#query(PENDING_IDS_SQL))
   }
 
   processBatch(relay: RelayRows): Promise<number> {

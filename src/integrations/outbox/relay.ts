@@ -7,12 +7,13 @@
  */
 
 import { inEmptyContext } from '../../adapters/system/async-context.ts'
-import { monotonicNow, setTimer } from '../../adapters/system/native-time.ts'
+import { monotonicNow, NATIVE_TIME, setTimer } from '../../adapters/system/native-time.ts'
+import { outboxesOf } from '../../api/outboxes.ts'
 import type { Node } from '../../api/types.ts'
 import { whenClosed } from '../../api/when-closed.ts'
 import { isCarillonError } from '../../errors.ts'
 import { printable } from '../../lib/text.ts'
-import { backoffMs } from '../../lib/try-again.ts'
+import { backoffMs, waitUntil } from '../../lib/try-again.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import type { Timer } from '../../ports/clock.ts'
@@ -74,6 +75,9 @@ const BACKOFF_MS_MAX = 5000
 const FAILURES_IN_SHUTDOWN_MAX = 6
 /** The relay polls for this long after the last row, so that a busy application sends no notifications. */
 const IDLE_AFTER_MS = 500
+/** How long a cancellation waits for the committed rows. A deferred `schedule()` call takes a second. */
+const CATCH_UP_MS = 3000
+const CATCH_UP_PAUSE_MS = 10
 
 /**
  * The object through which the outbox relay schedules tasks: the result of `createNode()`, `createClient()`
@@ -115,9 +119,7 @@ export async function relayOutbox(
   const createListener = (wake: () => void): OutboxListener | undefined =>
     listen && isPgPool(db) ? new OutboxListener({ pool: db, pollMs, wake, log }) : undefined
   // The node's `meta` function must not see the request that happened to start the relay.
-  const relay = inEmptyContext(
-    () => new Relay(rows, tasks => node.schedule(tasks), { pollMs, log, createListener }),
-  )
+  const relay = inEmptyContext(() => new Relay(rows, node, { pollMs, log, createListener }))
   whenClosed(node)?.then(
     () => relay.close(),
     () => relay.close(),
@@ -155,14 +157,16 @@ class Relay implements OutboxRelay {
   readonly #loggedErrors = new Set<string>()
   #timer: Timer | undefined
   #currentPoll: Promise<void>
+  readonly #disconnect: (() => void) | undefined
 
-  constructor(
-    rows: OutboxTable,
-    schedule: (tasks: readonly TaskOptions[]) => Promise<unknown>,
-    options: RelaySettings,
-  ) {
+  constructor(rows: OutboxTable, node: Scheduling, options: RelaySettings) {
     this.#outboxTable = rows
-    this.#schedule = schedule
+    const connection = outboxesOf(node)?.connect(() => inEmptyContext(() => this.#catchUp()))
+    this.#disconnect = connection?.disconnect
+    this.#schedule =
+      connection === undefined
+        ? tasks => node.schedule(tasks)
+        : tasks => (node as Node).schedule(tasks, connection.scheduleOptions)
     this.#options = options
     this.#listener = options.createListener(() => this.#wake())
     this.#currentPoll = this.#poll(true)
@@ -170,9 +174,41 @@ class Relay implements OutboxRelay {
 
   async close(): Promise<void> {
     this.#isClosed = true
+    this.#disconnect?.()
     this.#timer?.cancel()
     await this.#currentPoll
     await this.#listener?.close()
+  }
+
+  /** Resolves when the rows that are committed now have been relayed, or after a time limit. Never rejects. */
+  #catchUp(): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    const timer = setTimer(CATCH_UP_MS, resolve)
+    // The relay's own polls report a failure of the database.
+    this.#awaitPendingRows(monotonicNow() + CATCH_UP_MS).then(resolve, () => resolve())
+    return promise.finally(() => timer.cancel())
+  }
+
+  async #awaitPendingRows(until: number): Promise<void> {
+    for (let isFull = true; isFull && monotonicNow() < until; ) {
+      const awaited = new Set(await this.#outboxTable.pendingIds())
+      if (awaited.size === 0) return
+      const areRelayed = async (): Promise<boolean> => {
+        this.#pollNow()
+        return this.#isClosed || !(await this.#outboxTable.pendingIds()).some(id => awaited.has(id))
+      }
+      await waitUntil(NATIVE_TIME, areRelayed, { pauseMs: CATCH_UP_PAUSE_MS, forMs: until - monotonicNow() })
+      isFull = awaited.size >= ROWS_PER_BATCH_MAX && !this.#isClosed
+    }
+  }
+
+  /** Skips the pause before the next poll, unless that pause follows a failure. */
+  #pollNow(): void {
+    if (this.#timer === undefined) return this.#wake()
+    if (this.#isClosed || this.#consecutiveFailures > 0) return
+    this.#timer.cancel()
+    this.#timer = undefined
+    this.#currentPoll = this.#poll(true)
   }
 
   #wake(): void {
@@ -214,6 +250,7 @@ class Relay implements OutboxRelay {
         ? pollMs
         : backoffMs({ firstMs: pollMs, maxMs: BACKOFF_MS_MAX }, this.#consecutiveFailures)
     const poll = (): void => {
+      this.#timer = undefined
       this.#isAsleep = this.#listener?.isWaiting === true
       if (!this.#isAsleep) this.#currentPoll = this.#poll(count > 0 || this.#consecutiveFailures > 0)
     }

@@ -3,7 +3,7 @@
 import { NATIVE_TIME } from '../../adapters/system/native-time.ts'
 import { sleep } from '../../lib/try-again.ts'
 import { isWithinTransaction, type Row, type SyncDatabase } from './sql.ts'
-import { OLDEST_ROWS_SQL, type OutboxTable, type RelayRows } from './table.ts'
+import { idsOf, OLDEST_ROWS_SQL, type OutboxTable, PENDING_IDS_SQL, type RelayRows } from './table.ts'
 
 export class SqliteOutboxTable implements OutboxTable {
   readonly #db: SyncDatabase
@@ -23,6 +23,10 @@ export class SqliteOutboxTable implements OutboxTable {
 
   async mayHaveRows(): Promise<boolean> {
     return true
+  }
+
+  async pendingIds(): Promise<readonly string[]> {
+    return isWithinTransaction(this.#db) ? [] : idsOf(this.#db.prepare(PENDING_IDS_SQL).all() as Row[])
   }
 
   async processBatch(relay: RelayRows): Promise<number> {

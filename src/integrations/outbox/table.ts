@@ -9,6 +9,7 @@ export const CLAIM_PREFIX = 'claimed until '
 export const IS_PENDING_SQL = `(refused is null or refused like '${CLAIM_PREFIX}%')`
 export const HAS_PENDING_ROWS_SQL = `exists (select 1 from carillon_outbox where ${IS_PENDING_SQL})`
 export const OLDEST_ROWS_SQL = `from carillon_outbox where ${IS_PENDING_SQL} order by id limit ${ROWS_PER_BATCH_MAX}`
+export const PENDING_IDS_SQL = `select id ${OLDEST_ROWS_SQL}`
 /** Checks that the table exists, without needing more permissions than the relay already has. */
 const TABLE_EXISTS_SQL = 'select id, tasks, refused from carillon_outbox where 1 = 0'
 
@@ -20,6 +21,8 @@ export interface OutboxTable {
   prepare(): Promise<void>
   /** Returns false only if the table has no pending rows. This is cheaper than an empty batch. */
   mayHaveRows(): Promise<boolean>
+  /** Returns the IDs of the oldest batch of pending rows, including the rows that another relay holds. */
+  pendingIds(): Promise<readonly string[]>
   /**
    * Passes the oldest rows to `relay` and returns their count. Relayed rows are deleted. Rejected rows are marked and
    * skipped from then on.
@@ -57,10 +60,14 @@ function isMissingTable(error: unknown): boolean {
   return code === '42P01' || String(sqlState).endsWith('42S02')
 }
 
+export function idsOf(rows: readonly Row[]): string[] {
+  return rows.map(({ id }) => String(id))
+}
+
 /** Returns the rows of a batch that can be relayed without overtaking a row that they must follow. */
 export async function withoutOvertaking(rows: readonly Row[], query: Query): Promise<readonly Row[]> {
   if (!rows.some(isOrderSensitive)) return rows
-  const oldest = await query(`select id ${OLDEST_ROWS_SQL}`)
+  const oldest = await query(PENDING_IDS_SQL)
   return rows.filter((row, i) => String(row.id) === String(oldest[i]?.id) || !isOrderSensitive(row))
 }
 

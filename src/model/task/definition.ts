@@ -229,7 +229,7 @@ export class Definition {
     return (this.flags & GENERATED_ID_FLAG) !== 0
   }
 
-  /** True if the task came through the database's inbox (docs/internals/inbox.md). */
+  /** True if the request comes from the database's inbox (docs/internals/inbox.md). Only plain tasks are stored with the flag. */
   get isFromInbox(): boolean {
     return (this.flags & FROM_INBOX_FLAG) !== 0
   }
@@ -332,20 +332,24 @@ export function withTimes({ source, start, end }: Definition, at: number, madeAt
   return new Definition(new ByteReader(bytes), bytes.length)
 }
 
-/** Returns a copy of a task from the inbox as a new request, because the caller's request may be too old by now. */
-export function asInboxRequest(
-  { source, start, end, flags }: Definition,
-  caller: Uint8Array,
-  n: number,
-  madeAt: number,
+/** Returns a copy of a definition with another request ID, request time or inbox flag. */
+export function withRequest(
+  definition: Definition,
+  {
+    caller = definition.caller,
+    n = definition.requestNumber,
+    madeAt = definition.madeAt,
+    isFromInbox = definition.isFromInbox,
+  },
 ): Definition {
+  const { source, start, end, flags } = definition
   const reader = new ByteReader(source)
   reader.position = start
   const out = new ByteWriter(end - start + 16)
   out.u8(reader.u8())
-  out.u8(flags | FROM_INBOX_FLAG)
+  out.u8(isFromInbox ? flags | FROM_INBOX_FLAG : flags & ~FROM_INBOX_FLAG)
   out.f64(madeAt)
-  out.bytes(caller)
+  out.bytes(Buffer.from(caller, 'hex'))
   out.varuint(n)
   reader.skip(1 + 8 + CALLER_BYTES)
   reader.varuint()

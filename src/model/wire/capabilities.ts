@@ -38,6 +38,8 @@ export const CAPABILITIES = [
   'action-log',
   // The node copies a range first if a write waits for the copy.
   'urgent-copies',
+  // The node executes deferred calls from the database's inbox.
+  'deferred-calls',
 ] as const
 
 /** The last capability that version 0.5.0 added. No earlier release announces it. */

@@ -40,6 +40,8 @@ export const MESSAGE = {
   kept: 11,
   /** The response to `costQuery`: varuint query number, utf8 JSON of the costs, or null (run-costs.ts). */
   costAnswer: 12,
+  /** Precedes a `schedule` or `call` message that may be deferred. The relay removes it, so no engine receives it. */
+  deferrable: 13,
   // engine -> client
   /**
    * The response to `schedule`: varuint call, varuint count, varuint lowest replica count. Then u8 0 if all tasks were
@@ -86,6 +88,8 @@ export const MESSAGE = {
   costQuery: 51,
   /** The rate tokens that the owner has taken for a run in the next `runs` message: varuint attempt handle, utf8 JSON. */
   paidCosts: 52,
+  /** The relay's response to a request that it has stored in the inbox: varuint call. */
+  deferred: 53,
 } as const
 
 /** The maximum size of the JSON in a request, a response or an event. */

@@ -1,15 +1,40 @@
 /**
- * The format of an inbox row (ports/inbox.ts).
+ * The formats of inbox rows (ports/inbox.ts). Version 0.5.0 reads only format 1, and keeps all other rows.
  *
- *   u8 format, u32 checksum, then for each task: u32 length, definition
+ *   plain tasks:     u8 1, u32 checksum, then for each task: u32 length, definition
+ *   deferred calls:  u8 2, u32 checksum, utf8 process, then for each call:
+ *                      u8 1, u32 length, definition
+ *                      u8 2, 8 bytes caller, varuint n, f64 madeAt, utf8 id
  */
 
-import { ByteReader, ByteWriter, tryDecode } from '../../lib/bytes.ts'
+import { ByteReader, ByteWriter, CorruptBytes, readHex, tryDecode, writeHex } from '../../lib/bytes.ts'
 import { addChecksum, verifyChecksum } from '../../lib/checksum.ts'
-import { Definition } from '../task/definition.ts'
+import { CALLER_BYTES, Definition } from '../task/definition.ts'
 import type { Policy } from '../task/policy.ts'
+import type { ChangeRequest } from './calls.ts'
 
-const FORMAT = 1
+const PLAIN_FORMAT = 1
+const DEFERRED_FORMAT = 2
+const SCHEDULE_CALL = 1
+const CANCEL_CALL = 2
+const TEXT_BYTES_MAX = 4096
+
+/** Begins the ID of a row of deferred calls. These IDs sort after those of plain rows, which begin with a digit. */
+export const DEFERRED_ROW_PREFIX = 'calls_'
+
+export interface DeferredCancel extends ChangeRequest {
+  /** A task ID or a run ID. */
+  readonly id: string
+}
+
+/** A `cancel()` call, or one task of a `schedule()` call. Both keep their request ID. */
+export type DeferredCall = Definition | DeferredCancel
+
+export interface DeferredRow {
+  /** The name of the process that made the calls, for the audit log. */
+  readonly process: string
+  readonly calls: readonly DeferredCall[]
+}
 
 /** Whether the task's creation depends on nothing that a scheduler stores, so that its caller can acknowledge it. */
 export function isPlainTask(task: {
@@ -23,27 +48,72 @@ export function isPlainTask(task: {
 
 export function encodeInboxRow(tasks: readonly Definition[]): Uint8Array {
   const out = new ByteWriter()
-  for (const { source, start, end } of tasks) {
-    out.u32le(end - start)
-    out.slice(source, start, end)
-  }
-  return Buffer.concat([Uint8Array.of(FORMAT), addChecksum(out.view())])
+  for (const task of tasks) writeTask(out, task)
+  return toRow(PLAIN_FORMAT, out)
 }
 
 /** Returns undefined if the row is damaged or has another format. */
 export function decodeInboxRow(bytes: Uint8Array): Definition[] | undefined {
-  if (bytes[0] !== FORMAT) return undefined
-  return tryDecode(() => readPlainTasks(new ByteReader(verifyChecksum(bytes.subarray(1)))))
+  const tasks = readRow(PLAIN_FORMAT, bytes, readTasks)
+  return tasks?.every(isPlainTask) === true ? tasks : undefined
 }
 
-/** Reads length-prefixed definitions up to the end. Returns undefined unless all are plain. Throws CorruptBytes. */
-export function readPlainTasks(reader: ByteReader): Definition[] | undefined {
-  const tasks: Definition[] = []
-  while (reader.remaining > 0) {
-    const bytes = reader.bytes(reader.u32le())
-    const task = new Definition(new ByteReader(bytes), bytes.length)
-    if (!isPlainTask(task)) return undefined
-    tasks.push(task)
+export function encodeDeferredRow({ process, calls }: DeferredRow): Uint8Array {
+  const out = new ByteWriter()
+  out.utf8(process)
+  for (const call of calls) {
+    out.u8(call instanceof Definition ? SCHEDULE_CALL : CANCEL_CALL)
+    if (call instanceof Definition) writeTask(out, call)
+    else {
+      writeHex(out, call.caller, CALLER_BYTES)
+      out.varuint(call.n)
+      out.f64(call.madeAt)
+      out.utf8(call.id)
+    }
   }
+  return toRow(DEFERRED_FORMAT, out)
+}
+
+/** Returns undefined if the row is damaged, or has another format or an unknown kind of call. */
+export function decodeDeferredRow(bytes: Uint8Array): DeferredRow | undefined {
+  return readRow(DEFERRED_FORMAT, bytes, reader => {
+    const process = reader.utf8(TEXT_BYTES_MAX)
+    const calls: DeferredCall[] = []
+    while (reader.remaining > 0) calls.push(readCall(reader))
+    return { process, calls }
+  })
+}
+
+/** Reads length-prefixed definitions up to the end. Throws CorruptBytes. */
+export function readTasks(reader: ByteReader): Definition[] {
+  const tasks: Definition[] = []
+  while (reader.remaining > 0) tasks.push(readTask(reader))
   return tasks
+}
+
+function readCall(reader: ByteReader): DeferredCall {
+  const kind = reader.u8()
+  if (kind === SCHEDULE_CALL) return readTask(reader)
+  if (kind !== CANCEL_CALL) throw new CorruptBytes(`unknown kind ${kind} of a deferred call`)
+  const caller = readHex(reader, CALLER_BYTES)
+  return { caller, n: reader.varuint(), madeAt: reader.f64(), id: reader.utf8(TEXT_BYTES_MAX) }
+}
+
+function readTask(reader: ByteReader): Definition {
+  const bytes = reader.bytes(reader.u32le())
+  return new Definition(new ByteReader(bytes), bytes.length)
+}
+
+function writeTask(out: ByteWriter, { source, start, end }: Definition): void {
+  out.u32le(end - start)
+  out.slice(source, start, end)
+}
+
+function toRow(format: number, body: ByteWriter): Uint8Array {
+  return Buffer.concat([Uint8Array.of(format), addChecksum(body.view())])
+}
+
+function readRow<T>(format: number, bytes: Uint8Array, read: (body: ByteReader) => T): T | undefined {
+  if (bytes[0] !== format) return undefined
+  return tryDecode(() => read(new ByteReader(verifyChecksum(bytes.subarray(1)))))
 }

@@ -37,6 +37,8 @@ export interface InstanceState {
   readonly notReadyReason?: string | undefined
   /** True if the scheduler's mesh has replicas. Every node must then store tasks. */
   readonly hasReplicas?: boolean | undefined
+  /** Version 0.5.0 leaves deferred calls in the inbox, and does not send this field. */
+  readonly readsDeferredCalls?: boolean | undefined
 }
 
 const STATE: Shape<InstanceState> = object({
@@ -55,6 +57,7 @@ const STATE: Shape<InstanceState> = object({
   isLoading: optional(boolean),
   notReadyReason: optional(string),
   hasReplicas: optional(boolean),
+  readsDeferredCalls: optional(boolean),
 })
 
 /** Returns undefined if the message is malformed. */

@@ -156,6 +156,7 @@ export const RESPONSES = {
   'child-state': object({ state: FAMILY_STATE }),
   outbox: object({ ids: STRINGS }),
   setting: object({ setting: nullable(string) }),
+  cancel: object({ id: string, copies: number, cancelled: boolean, firm: boolean }),
   'change-setting': object({ version: nullable(string) }),
 
   // Listings and run history

@@ -15,7 +15,7 @@ const ran: unknown[] = []
 const lines: string[] = []
 const log = (line: string): void => void lines.push(line)
 const handlers = { mail: (run: { payload: unknown }): void => void ran.push(run.payload) }
-let node: Pick<Node, 'schedule' | 'closed' | 'close'>
+let node: Pick<Node, 'schedule' | 'closed' | 'close' | 'cancel'>
 
 beforeAll(async () => {
   node = await createNode({ handlers })
@@ -63,6 +63,18 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
     await until(() => ran.length > 0)
     await until(async () => (await count()) === 0)
     expect(ran).toEqual(['kept'])
+  })
+
+  test('cancel() waits for a committed row that another relay has locked', async () => {
+    await Promise.all(relays.splice(0).map(relay => relay.close()))
+    const { id } = await enqueue(pool, { name: 'mail', after: '1h' })
+    const other = await pool.connect()
+    await other.query('begin; select id from carillon_outbox for update')
+    for (let i = 0; i < 2; i++) relays.push(await relayOutbox(node, pool, { log }))
+    const cancelled = node.cancel(id)
+    await other.query('select pg_sleep(0.2); rollback')
+    other.release()
+    expect(await cancelled).toBe(true)
   })
 
   test('500 concurrent transactions run 500 tasks once each', async () => {
@@ -180,6 +192,15 @@ describe.runIf(hasMariaDb)('MariaDB', () => {
     )
     await relay.close()
     await pool.end()
+  })
+
+  test('cancel() finds a task whose row has committed', async () => {
+    const pool = mysql.createPool({ uri: server.url })
+    onTestFinished(() => pool.end())
+    const relay = await relayOutbox(node, pool, { log, pollMs: 60_000 })
+    for (const _ of [1, 2])
+      expect(await node.cancel((await enqueue(pool, { name: 'mail', after: '1h' })).id)).toBe(true)
+    await relay.close()
   })
 
   test('payload characters outside the character set of the table are preserved', async () => {

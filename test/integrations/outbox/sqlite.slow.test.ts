@@ -12,7 +12,7 @@ import { enqueue, relayOutbox } from '../../../src/integrations/outbox/index.ts'
 let folder: string
 let app: DatabaseSync
 let file: DatabaseSync
-let node: Pick<Node, 'schedule' | 'closed' | 'close' | 'runs' | 'task'>
+let node: Pick<Node, 'schedule' | 'closed' | 'close' | 'runs' | 'task' | 'cancel'>
 const ran: unknown[] = []
 const lines: string[] = []
 const log = (line: string): void => void lines.push(line)
@@ -60,6 +60,22 @@ test('a task is scheduled only if its transaction commits', async () => {
   expect(ran[1]).toBe('last')
   expect((await node.runs(id))[0]).toMatchObject({ state: 'completed' })
   expect(lines).toEqual([])
+})
+
+test('cancel() finds a task whose row has committed, and precedes the calls that follow it', async () => {
+  await relayOutbox(node, file, { log, pollMs: 60_000 })
+  for (let i = 0; i < 250; i++) await enqueue(app, { name: 'mail', after: '1h' })
+  const { id } = await enqueue(app, { name: 'mail', after: '1h', key: 'order-1' })
+  const calls = [node.cancel(id), node.task(id), node.schedule({ name: 'mail', after: '1h', key: 'order-1' })]
+  expect(await Promise.all(calls)).toMatchObject([true, null, { status: 'created' }])
+  expect([left(), lines]).toEqual([[], []])
+})
+
+test('cancel() works while the outbox table cannot be read', async () => {
+  await relayOutbox(node, file, { log, pollMs: 60_000 })
+  const { id } = await node.schedule({ name: 'mail', after: '1h', key: 'order-1' })
+  app.exec('drop table carillon_outbox')
+  expect(await node.cancel(id)).toBe(true)
 })
 
 test.each(['debounce', 'throttle'])('%s without a key is rejected before the row is written', option => {

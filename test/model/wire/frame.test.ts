@@ -28,6 +28,8 @@ describe('wire enum values', () => {
     expect(MESSAGE).toEqual({
       ...{ schedule: 1, call: 2, hello: 3, started: 4, outcomes: 5, progress: 6, log: 7, round: 8, steps: 9 },
       carrier: 10,
+      deferrable: 13,
+      deferred: 53,
       kept: 11,
       costAnswer: 12,
       ...{

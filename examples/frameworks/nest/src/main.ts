@@ -4,8 +4,12 @@ import { Carillon, CarillonModule } from 'carillon/nest'
 import { JobsController } from './jobs.js'
 import { Reminders, RemindersController } from './reminders.js'
 
+// With a database, `defer` lets this process start and answer requests while no scheduler responds.
+const store = process.env.DATABASE_URL
+const storage = store ? { store, listen: 'database', defer: true } : { dataDir: './data' }
+
 @Module({
-  imports: [CarillonModule.forRoot({ dataDir: './data' })],
+  imports: [CarillonModule.forRoot(storage)],
   controllers: [RemindersController, JobsController],
   providers: [Reminders],
 })

@@ -49,6 +49,11 @@ export class PendingRequests implements Iterable<PendingRequest> {
     return false
   }
 
+  get hasSchedule(): boolean {
+    for (const { kind } of this.#withDeadline.values()) if (kind === 'schedule') return true
+    return false
+  }
+
   /** Returns false without adding the request if a limit is reached or the call number is in use. */
   add(message: PendingRequest): boolean {
     const { countMax, bytesMax } = this.#options

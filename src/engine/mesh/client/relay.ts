@@ -22,12 +22,14 @@ import {
 import { ABORT_REASONS, type Hello, SHUTDOWN_HANDLE } from '../../../model/wire/worker-protocol.ts'
 import type { Clock, Timer } from '../../../ports/clock.ts'
 import type { WorkerChannel } from '../../../ports/worker-channel.ts'
+import { Deferral, type RelayInbox } from './deferral.ts'
 import { GatewayCheck } from './gateway-check.ts'
 import { type GatewayResponse, GatewaySession } from './gateway-session.ts'
 import { HeldPermits } from './held-permits.ts'
 import { type PendingRequest, PendingRequests } from './pending-requests.ts'
 import { type ClientAttempt, ProxiedRuns } from './proxied-runs.ts'
 import { GATEWAY_TRANSITIONS, type GatewayState, RELAY_TRANSITIONS, type RelayState } from './relay-states.ts'
+import { SilenceWatch } from './silence-watch.ts'
 import { type AppMessage, AppOutbox, readAppMessage, statusOf } from './user-channel.ts'
 
 export interface RelayOptions {
@@ -50,16 +52,6 @@ export interface Gateway {
   readonly channel: WorkerChannel
   /** True if the engine runs in this process. */
   readonly isHosted?: true
-}
-
-/** Stores tasks without a gateway. */
-export interface RelayInbox {
-  /** Whether tasks should go to the inbox instead of waiting for a gateway. */
-  readonly isPreferred: boolean
-  /** Whether no gateway is expected, so that even the tasks that were sent to one should stop waiting. */
-  readonly isOnlyOption: boolean
-  /** Returns undefined if the `schedule` message needs a gateway. With `wasSent`, a gateway may have executed it. */
-  store(message: Uint8Array, wasSent: boolean): Promise<void> | undefined
 }
 
 export interface RelayHost {
@@ -118,6 +110,8 @@ export class Relay {
   /** The pending `schedule` requests that neither a gateway nor the inbox has seen. */
   readonly #unsentRequests = new Set<number>()
   #inboxWriteCount = 0
+  readonly #deferral: Deferral | undefined
+  readonly #silence: SilenceWatch | undefined
   #sessionCount = 0
   #state: RelayState = 'open'
   #gatewayState: GatewayState = 'none'
@@ -151,6 +145,8 @@ export class Relay {
       bytesMax: options.unansweredBytesMax,
     })
     this.#runs = new ProxiedRuns(clock, this.#outbox.out, attempt => this.#killIfStuck(attempt))
+    this.#deferral = host.inbox && this.#createDeferral(host.inbox)
+    this.#silence = host.inbox && this.#createSilenceWatch()
   }
 
   /** Connects the application thread. */
@@ -199,6 +195,8 @@ export class Relay {
     if (this.#state === 'stopped') return
     this.#enter('stopped')
     for (const timer of [this.#deadline, this.#closeTimer, this.#farewellTimer]) timer?.cancel()
+    this.#deferral?.stop()
+    this.#silence?.stop()
     this.#takeSession()?.close()
     this.#appChannel?.close()
     this.#host.stopped()
@@ -256,6 +254,7 @@ export class Relay {
     const session = this.#session
     if (session !== undefined) this.#enterGateway('none')
     this.#session = undefined
+    this.#silence?.reset()
     return session
   }
 
@@ -269,12 +268,14 @@ export class Relay {
     this.#session = session
     this.#sessionCount++
     this.#unsentRequests.clear()
+    this.#deferral?.takeUnsent()
     this.#enterGateway('active')
     this.#isHosted = isHosted === true
     this.#runs.gatewayCheck = this.#isHosted ? undefined : new GatewayCheck(this.#clock, session)
     this.#host.greet(session)
     this.#sendHello()
     this.#permits.claimIn(session)
+    this.#silence?.watch()
     for (const { bytes } of this.#pendingRequests) {
       session.out.bytes(bytes)
       if (session.out.position >= FRAME_BYTES) session.flush()
@@ -303,6 +304,7 @@ export class Relay {
     },
     frameReceived: (session: GatewaySession): void => {
       this.#runs.gatewayCheck?.frameReceived()
+      this.#silence?.reset()
       if (this.#gatewayState === 'leaving' && this.#session === session)
         this.failOver(session, 'the node is closing')
       this.flush()
@@ -368,6 +370,7 @@ export class Relay {
     // The gateway did not execute the call, so keep it for the next gateway.
     if (codes.some(code => GATEWAY_GONE_CODES.has(code))) return this.#leaveGateway()
     this.#pendingRequests.settle(call)
+    if (this.#deferral?.release(call) === false) return
     if (message.hasNoDeadline) this.#permits.settled(call, codes[0])
     if (message.isStatus === true && codes.length === 0 && this.#host.ownStatus !== undefined)
       this.#outbox.answer(call, { status: this.#host.ownStatus(statusOf(bytes)) })
@@ -447,24 +450,32 @@ export class Relay {
     // A session can outlast an outage. A permit whose end was rejected would then stay occupied.
     const outage = hasNoDeadline || decoded?.method === 'end-permit' ? undefined : this.#host.outage?.()
     if (outage !== undefined) return this.#outbox.reject(request, outage)
-    if (this.#host.inbox?.isPreferred === true && this.#storeInInbox(request, false)) return
+    const { inbox } = this.#host
+    const isDeferrable = request.isDeferrable === true && inbox?.acceptsCalls === true
+    if (!isDeferrable && this.#prefersInbox && this.#storeInInbox(request, false)) return
     const isStatus = decoded?.method === 'status'
     const since = this.#clock.monotonic()
-    if (this.#pendingRequests.add({ call, kind, count, hasNoDeadline, isLongPoll, bytes, isStatus, since })) {
-      // The gateway knows the run under its own handle.
-      if (decoded?.method === 'take-permit' && decoded.startsRun !== undefined)
-        this.#session?.writeCall(call, {
-          ...decoded,
-          startsRun: this.#runs.remoteHandlesOf([decoded.startsRun])[0],
-        })
-      else this.#session?.out.bytes(bytes)
-      if (this.#session === undefined && this.#host.inbox !== undefined && kind === 'schedule')
+    const pending = { call, kind, count, hasNoDeadline, isLongPoll, bytes, isStatus, since }
+    if (this.#pendingRequests.add(pending)) {
+      if (!isDeferrable || this.#deferral?.isImmediate !== true) this.#write(pending, decoded)
+      if (kind === 'schedule') this.#silence?.watch()
+      if (isDeferrable) this.#deferral?.add(pending, decoded)
+      else if (this.#session === undefined && inbox !== undefined && kind === 'schedule')
         this.#unsentRequests.add(call)
       return
     }
     const { size, bytes: pendingBytes } = this.#pendingRequests
     const why = `Too many requests are waiting for a response (${size} requests, ${pendingBytes} bytes). Await earlier calls first.`
     this.#outbox.reject(request, new CarillonError('TOO_MANY', why))
+  }
+
+  #write({ call, bytes }: PendingRequest, decoded: CallRequest | undefined): void {
+    const session = this.#session
+    for (const earlier of this.#deferral?.takeUnsent() ?? []) session?.out.bytes(earlier.bytes)
+    // The gateway knows the run under its own handle.
+    if (decoded?.method === 'take-permit' && decoded.startsRun !== undefined)
+      session?.writeCall(call, { ...decoded, startsRun: this.#runs.remoteHandlesOf([decoded.startsRun])[0] })
+    else session?.out.bytes(bytes)
   }
 
   #trackPermit(call: number, request: CallRequest): void {
@@ -566,23 +577,58 @@ export class Relay {
     const expired = this.#pendingRequests.expire(this.#clock.monotonic() - ms)
     if (expired.length === 0) return
     const error = this.#host.unavailableError(ms)
-    for (const message of expired)
+    if (expired.some(({ call }) => this.#deferral?.has(call))) this.#deferral?.deferWaiting()
+    for (const message of expired) {
+      if (this.#deferral?.release(message.call) === false) continue
       if (!this.#storeInInbox(message, !this.#unsentRequests.delete(message.call)))
         this.#outbox.reject(message, error)
+    }
+  }
+
+  // --- the inbox
+
+  #createDeferral(inbox: RelayInbox): Deferral {
+    return new Deferral(this.#clock, inbox, {
+      session: () => this.#session,
+      processName: () => this.#hello?.worker ?? '',
+      unavailableError: waitedMs => this.#host.unavailableError(waitedMs),
+      settle: (request, error) => {
+        this.#pendingRequests.settle(request.call)
+        if (error === undefined) this.#outbox.deferred(request.call)
+        else this.#outbox.reject(request, error)
+        this.flush()
+      },
+    })
+  }
+
+  #createSilenceWatch(): SilenceWatch {
+    return new SilenceWatch(this.#clock, {
+      isWaiting: () => this.#session !== undefined && this.#pendingRequests.hasSchedule,
+      ping: () => {
+        this.#session?.ping(undefined)
+        this.flush()
+      },
+      becameSilent: () => this.useInbox(),
+    })
+  }
+
+  get #prefersInbox(): boolean {
+    return this.#host.inbox?.isPreferred === true || this.#silence?.isSilent === true
   }
 
   /** Moves waiting tasks to the inbox, once it is preferred. */
   useInbox(): void {
-    const { inbox } = this.#host
-    if (inbox?.isPreferred !== true) return
+    this.#deferral?.update()
+    if (!this.#prefersInbox) return
     for (const call of this.#unsentRequests) {
       const request = this.#pendingRequests.get(call)
       if (request !== undefined && this.#storeInInbox(request, false)) this.#pendingRequests.settle(call)
     }
     this.#unsentRequests.clear()
-    if (!inbox.isOnlyOption) return
+    if (this.#host.inbox?.isOnlyOption !== true && this.#silence?.isSilent !== true) return
     for (const request of this.#pendingRequests)
-      if (this.#storeInInbox(request, true)) this.#pendingRequests.settle(request.call)
+      if (!this.#deferral?.has(request.call) && this.#storeInInbox(request, true))
+        this.#pendingRequests.settle(request.call)
   }
 
   /** Returns true if the inbox has taken the request. No gateway may receive the request afterwards. */
@@ -607,7 +653,7 @@ export class Relay {
   /** Rejects the pending calls that have a deadline. */
   rejectPending(error: CarillonError): void {
     for (const message of this.#pendingRequests.expire(Number.POSITIVE_INFINITY))
-      this.#outbox.reject(message, error)
+      if (this.#deferral?.release(message.call) !== false) this.#outbox.reject(message, error)
   }
 
   // --- a handler's worker
@@ -680,8 +726,8 @@ export class Relay {
   #closeIfDone(): void {
     if (this.#session !== undefined && this.#session === this.#sessionWithRunsInTransit) return
     if (this.#state !== 'closing' || this.#runs.size > 0 || this.#awaitsReconciliation) return
-    if (!this.#pendingRequests.hasAwaited && this.#inboxWriteCount === 0 && this.#mayClose())
-      this.#startClosingHandshake()
+    const isStoring = this.#inboxWriteCount > 0 || this.#deferral?.isStoring === true
+    if (!this.#pendingRequests.hasAwaited && !isStoring && this.#mayClose()) this.#startClosingHandshake()
   }
 
   /** Whether the next gateway may still need outcomes that the previous one did not store. */

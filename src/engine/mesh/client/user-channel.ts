@@ -42,6 +42,12 @@ export class AppOutbox {
     this.out.u8(0)
   }
 
+  /** Reports that the request was stored in the inbox, and that its outcome is not known yet. */
+  deferred(call: number): void {
+    this.out.u8(MESSAGE.deferred)
+    this.out.varuint(call)
+  }
+
   /** Writes an error response in the format that this kind of call expects. */
   reject({ call, kind, count }: Pick<PendingRequest, 'call' | 'kind' | 'count'>, error: CarillonError): void {
     const { out } = this
@@ -93,6 +99,7 @@ export type AppMessage =
       readonly count: number
       readonly hasNoDeadline: boolean
       readonly isLongPoll?: boolean
+      readonly isDeferrable?: boolean
       readonly decoded?: CallRequest
       readonly bytes: Uint8Array
     }
@@ -106,6 +113,14 @@ const HELLO_BYTES_MAX = 4 * 1024 * 1024
 
 /** Throws CorruptBytes or SyntaxError. */
 export function readAppMessage(reader: ByteReader): AppMessage {
+  if (reader.source[reader.position] !== MESSAGE.deferrable) return readMessage(reader)
+  reader.skip(1)
+  const message = readMessage(reader)
+  if (message.type !== 'ask') throw new CorruptBytes('only a request can be deferred')
+  return { ...message, isDeferrable: true }
+}
+
+function readMessage(reader: ByteReader): AppMessage {
   const from = reader.position
   const type = reader.u8()
   if (type === MESSAGE.schedule) {

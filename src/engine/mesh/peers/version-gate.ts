@@ -15,6 +15,8 @@ export class VersionGate {
   readonly #onRejected: (node: string, reason: string) => void
   /** The reason for each current rejection, by node. */
   readonly rejections = new Map<string, string>()
+  /** The capabilities of each connected node that has announced them. */
+  readonly capabilities = new Map<string, readonly string[] | undefined>()
   /** The nodes that have yet to respond to `checkBeforeJoin`. */
   readonly #asked = new Set<string>()
   #events: NetworkEvents | undefined
@@ -32,6 +34,7 @@ export class VersionGate {
         if (!this.rejections.has(node)) events.frame(node, channel, frame)
       },
       disconnected: (node, why) => {
+        this.capabilities.delete(node)
         if (!this.rejections.delete(node)) events.disconnected(node, why)
       },
     }
@@ -54,6 +57,7 @@ export class VersionGate {
 
   /** Returns false if the node is rejected. */
   admit(node: string, capabilities: readonly string[] | undefined): boolean {
+    this.capabilities.set(node, capabilities)
     if (isSupportedPeer(capabilities)) return true
     if (this.rejections.has(node)) return false
     const reason = rejectionOf(node)

@@ -19,10 +19,12 @@ import { checkNewSchedule } from '../calendars.ts'
 
 import { EXISTS, REPLACED, type ScheduleResult } from './results.ts'
 import type { TaskCreator } from './task-creator.ts'
+import type { WaitedCalls } from './waited-calls.ts'
 
 export interface TaskUpsertParts extends EngineContext {
   readonly lifecycle: Lifecycle
   readonly creator: TaskCreator
+  readonly waitedCalls: WaitedCalls
   /** Returns an error if the handler's queue limit rejects another task that is due now. */
   readonly queueRefusal: (definition: Definition) => CarillonError | undefined
 }
@@ -36,7 +38,22 @@ export class TaskUpsert {
 
   /** Returns undefined if the task was created. Throws if the definition is rejected. */
   define(given: Definition, position: LogPosition): ScheduleResult | undefined {
-    const record = this.#parts.store.inMemory(given.id)
+    const { store, waitedCalls } = this.#parts
+    const record = store.inMemory(given.id)
+    if (waitedCalls.isSuperseded(given))
+      return record === undefined
+        ? this.#ignore(given, position)
+        : this.#keepExisting(record, given, position)
+    const result = this.#checkAndUpsert(given, record, position)
+    waitedCalls.executed(given)
+    return result
+  }
+
+  #checkAndUpsert(
+    given: Definition,
+    record: LiveRecord | undefined,
+    position: LogPosition,
+  ): ScheduleResult | undefined {
     if (record !== undefined && isBulkHandler(record.definition.name) && !given.ifAbsent)
       throw operationIdError(given.id)
     if (
@@ -70,7 +87,8 @@ export class TaskUpsert {
         ? this.#parts.creator.create(definition, position)
         : undefined
     if (known === undefined) {
-      const refusal = definition.at <= this.#parts.now() ? this.#parts.queueRefusal(definition) : undefined
+      const isLimited = definition.at <= this.#parts.now() && !this.#parts.waitedCalls.isDeferred(given)
+      const refusal = isLimited ? this.#parts.queueRefusal(definition) : undefined
       if (refusal !== undefined) throw refusal
       return this.#parts.creator.create(definition, position)
     }
@@ -92,6 +110,16 @@ export class TaskUpsert {
     return isFinished
       ? this.#recreate(known, definition, position)
       : this.#replace(known, definition, position)
+  }
+
+  /** Journals the response although the task has ended, so that a repetition of the request cannot create the task. */
+  #ignore({ id, caller, requestNumber: n }: Definition, position: LogPosition): typeof EXISTS {
+    const { store } = this.#parts
+    const range = store.rangeOf(id)
+    // A strict request runs within a proposal, which takes only changes to tasks.
+    if (position.strict.size === 0)
+      position.addAll(range, [store.journalRequest(range, { caller, n, answer: EXISTS })])
+    return EXISTS
   }
 
   #keepExisting(record: LiveRecord, definition: Definition, position: LogPosition): typeof EXISTS {

@@ -1,0 +1,76 @@
+/**
+ * Schedules the plain tasks in the database's inbox. Reading a row twice is harmless, because such a task keeps its ID
+ * reserved after it has ended.
+ */
+
+import { InvariantError, isCarillonError } from '../../../errors.ts'
+import { hexOf } from '../../../lib/bytes.ts'
+import { generatedAt } from '../../../lib/id-generator.ts'
+import { CALLER_BYTES, type Definition, withRequest } from '../../../model/task/definition.ts'
+import { DEFERRED_ROW_PREFIX, decodeInboxRow } from '../../../model/wire/inbox-row.ts'
+import type { EngineContext } from '../../runs/context.ts'
+import type { ScheduleResults } from '../schedule.ts'
+import { InboxPasses, type InboxPassesParts } from './passes.ts'
+
+export interface PlainTasksParts
+  extends InboxPassesParts,
+    Pick<EngineContext, 'random' | 'store' | 'ownership'> {
+  readonly schedule: (tasks: readonly Definition[], mark: number) => Promise<ScheduleResults>
+}
+
+const POLL_MS_MAX = 60_000
+
+export class PlainTasks {
+  readonly passes: InboxPasses<readonly Definition[]>
+  readonly #parts: PlainTasksParts
+  readonly #caller: string
+  #requestCount = 0
+
+  constructor(parts: PlainTasksParts) {
+    this.#parts = parts
+    this.#caller = hexOf(parts.random.bytes(CALLER_BYTES))
+    this.passes = new InboxPasses<readonly Definition[]>(parts, {
+      after: '',
+      before: DEFERRED_ROW_PREFIX,
+      pollMsMax: POLL_MS_MAX,
+      decode: decodeInboxRow,
+      execute: rows => this.#schedule(rows.flat()),
+    })
+  }
+
+  /** Reads the inbox if the task may still be there. Returns undefined if a call about the task need not wait. */
+  waitFor(id: string): Promise<void> | undefined {
+    const { store, ownership } = this.#parts
+    if (generatedAt(id) === undefined || store.lastGenerationOf(id) !== undefined) return undefined
+    if (!ownership().owns(store.rangeOf(id))) return undefined
+    return store.load([id]).then(async ([record]) => {
+      // A pass may have proposed the task during the lookup. Queries see only committed tasks.
+      await (record === undefined ? this.passes.read() : store.whenCommitDecided(id))
+    })
+  }
+
+  /** Like `waitFor`, but also waits for the deletion of a known task's row, because a cancellation frees the task's ID. */
+  waitToCancel(id: string): Promise<void> | undefined {
+    // A failure must not prevent the cancellation, which may be the remedy for a full database.
+    const rowDeleted = (): Promise<void> | undefined =>
+      this.#parts.store.inMemory(id)?.definition.isFromInbox === true
+        ? this.passes.read().catch(() => undefined)
+        : undefined
+    return this.waitFor(id)?.then(rowDeleted) ?? rowDeleted()
+  }
+
+  /** Each task becomes a new request, because the caller's request may be too old by now. */
+  async #schedule(tasks: readonly Definition[]): Promise<void> {
+    if (tasks.length === 0) return
+    const [caller, mark, madeAt] = [this.#caller, this.#requestCount, this.#parts.clock.now()]
+    const requests = tasks.map(task =>
+      withRequest(task, { caller, n: this.#requestCount++, madeAt, isFromInbox: true }),
+    )
+    const results = await this.#parts.schedule(requests, mark)
+    // An empty list means that all tasks were created.
+    if (results.length > 0 && results.length !== tasks.length)
+      throw new InvariantError(`${tasks.length} tasks from the inbox got ${results.length} results`)
+    const error = results.find(result => isCarillonError(result))
+    if (error !== undefined) throw error
+  }
+}

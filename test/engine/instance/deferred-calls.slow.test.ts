@@ -1,0 +1,455 @@
+import { beforeAll, describe, expect, test, vi } from 'vitest'
+import { NEVER_DEFERRED } from '../../../src/api/contracts/constants.ts'
+import { defineHandler } from '../../../src/api/handlers/define-handler.ts'
+import { Instance } from '../../../src/engine/instance/instance.ts'
+import { VersionGate } from '../../../src/engine/mesh/peers/version-gate.ts'
+import { CarillonError } from '../../../src/errors.ts'
+import { loadModules, type Member, onSharedDatabase, type SharedDatabase } from './shared-database.ts'
+
+const DEFERS = { defers: true }
+const MINUTE_MS = 60_000
+
+beforeAll(loadModules)
+
+const later = (id: string, payload?: unknown) => ({ id, name: 'work', after: '1d', payload })
+
+async function connected(db: SharedDatabase, options = {}): Promise<Member> {
+  const client = await db.client(options)
+  await client.call(api => api.ready())
+  return client
+}
+
+/** Makes the database keep the inbox's rows, as if the scheduler had died before it deleted them. */
+function keepRows({ server }: SharedDatabase) {
+  const rows = new Map(server.inbox)
+  return () => {
+    for (const [id, bytes] of rows) server.inbox.set(id, bytes)
+  }
+}
+
+describe('I9: a deferred call takes effect once', () => {
+  test('every kind of task is deferred without a scheduler, and exists once a node has started', () =>
+    onSharedDatabase(async db => {
+      const web = await db.client(DEFERS)
+      const from = db.history.now
+      const tasks = [
+        { name: 'work', payload: 'plain' },
+        { name: 'work', payload: 'strict', guarantee: 'exactly-once' },
+        { name: 'work', payload: 'keyed', key: 'a' },
+        { name: 'work', payload: 'repeated key', key: 'a' },
+        { name: 'work', payload: 'older', key: 'b', debounce: '1s' },
+        { name: 'work', payload: 'newer', key: 'b', debounce: '1s' },
+        { id: 'daily', name: 'other', cron: '0 9 * * *', jitter: 'auto' },
+        { id: 'dependent', name: 'other', when: { all: ['daily'] } },
+      ]
+      for (const task of tasks) expect(await web.schedule(task)).toBe('deferred')
+      for (const _ of [1, 2])
+        expect(await web.schedule({ name: 'work', payload: 'request' }, { requestId: 'r' })).toBe('deferred')
+      const list = await web.call(api => api.schedule([later('x'), { name: 'work', payload: 'listed' }]))
+      expect(list).toMatchObject([{ status: 'deferred' }, { status: 'deferred' }])
+      expect(db.history.now - from).toBeLessThan(500)
+      await web.host.close(1000)
+      await db.sleep(60 * MINUTE_MS)
+      const node = await db.node()
+      await db.sleep(5000)
+      expect(db.ran.toSorted()).toEqual(['keyed', 'listed', 'newer', 'plain', 'request', 'strict'])
+      for (const id of ['daily', 'dependent', 'x']) expect(await node.task(id)).toMatchObject({ id })
+      expect(db.server.inbox.size).toBe(0)
+    }))
+
+  test.each([
+    ['wakes', 3000],
+    ['is replaced', 30_000],
+  ])('calls that were sent to a frozen scheduler run once if it %s', (_, frozenMs) =>
+    onSharedDatabase(async db => {
+      const [node] = [await db.node(), await db.node()]
+      const web = await connected(db, DEFERS)
+      expect(await web.schedule(later('reminder'))).toBe('created')
+      node.host.process.stop(true)
+      const from = db.history.now
+      const first = [
+        web.schedule({ name: 'work', payload: 'plain', guarantee: 'at-most-once' }),
+        web.schedule({ id: 'named', name: 'work', payload: 'named' }),
+        web.cancel('reminder'),
+      ]
+      expect(await Promise.all(first)).toEqual(['deferred', 'deferred', 'deferred'])
+      expect(await web.schedule(later('reminder', 'new'))).toBe('deferred')
+      // Only the first calls wait.
+      expect(db.history.now - from).toBeLessThan(1100)
+      await db.sleep(frozenMs)
+      node.host.process.stop(false)
+      await db.sleep(5000)
+      expect(db.ran.toSorted()).toEqual(['named', 'plain'])
+      expect(await web.task('reminder')).toMatchObject({ state: 'scheduled', payload: 'new' })
+      expect(await web.cancel('reminder')).toBe(true)
+    }),
+  )
+
+  test('a call whose response was lost is not repeated by a scheduler that starts an hour later', () =>
+    onSharedDatabase(async db => {
+      const node = await db.node()
+      const web = await connected(db, DEFERS)
+      // The client's messages still arrive, but it receives none.
+      using _ = vi.spyOn(web.host.instance.peers.events, 'frame').mockReturnValue()
+      const call = web.schedule({ id: 'once', name: 'work', payload: 1 })
+      await db.sleep(800)
+      node.host.exit()
+      expect([await call, db.ran]).toEqual(['deferred', [1]])
+      await db.sleep(60 * MINUTE_MS)
+      await db.node()
+      await db.sleep(5000)
+      expect([db.ran, db.server.inbox.size]).toEqual([[1], 0])
+    }))
+
+  test('rows that are read again after a restart change nothing, even if their caller has made later calls', () =>
+    onSharedDatabase(async db => {
+      const web = await db.client(DEFERS)
+      await web.schedule({ id: 'once', name: 'work', payload: 1 })
+      await web.cancel('reminder')
+      const restoreRows = keepRows(db)
+      const node = await db.node()
+      await db.sleep(3000)
+      for (const id of ['reminder', 'other']) expect(await web.schedule(later(id))).toBe('created')
+      await node.host.close(1000)
+      restoreRows()
+      await db.sleep(60 * MINUTE_MS)
+      await db.node()
+      await db.sleep(5000)
+      expect([db.ran, db.server.inbox.size]).toEqual([[1], 0])
+      expect(await web.task('reminder')).toMatchObject({ state: 'scheduled' })
+    }))
+
+  test('a call is executed although the scheduler has forgotten later requests of its caller', () =>
+    onSharedDatabase(async db => {
+      const web = await db.client(DEFERS)
+      await web.schedule({ id: 'late', name: 'work', payload: 1 })
+      await web.cancel('reminder')
+      const restoreRows = keepRows(db)
+      db.server.inbox.clear()
+      const node = await db.node()
+      await db.sleep(3000)
+      await web.schedule(later('reminder'))
+      await db.sleep(2 * MINUTE_MS)
+      node.host.instance.engine.storage.store.requests.sweep(db.history.clock.now())
+      for (const _ of [1, 2]) {
+        restoreRows()
+        expect(await node.task('reminder')).toBeNull()
+        await db.sleep(1000)
+      }
+      expect([db.ran, db.server.inbox.size]).toEqual([[1], 0])
+    }))
+
+  test('a queue limit does not reject deferred tasks, and their IDs are free once they have run', () =>
+    onSharedDatabase(async db => {
+      const web = await db.client(DEFERS)
+      for (let i = 0; i < 5; i++) await web.schedule({ id: `t${i}`, name: 'work', payload: i })
+      const work = defineHandler(
+        { limit: { concurrency: 1, waiting: 1 } },
+        run => void db.ran.push(run.payload),
+      )
+      const restoreRows = keepRows(db)
+      db.server.inbox.clear()
+      const node = await db.node({ handlers: { work } })
+      await db.sleep(3000)
+      restoreRows()
+      await db.sleep(15_000)
+      expect(db.ran).toHaveLength(5)
+      expect(await node.task('t0')).toBeNull()
+    }))
+
+  test('a call that the scheduler rejects is dropped, and blocks no later call', () =>
+    onSharedDatabase(async db => {
+      const web = await db.client(DEFERS)
+      await web.schedule(later('x', 1))
+      await web.schedule({ ...later('x', 2), guarantee: 'at-most-once' })
+      await web.schedule(later('y'))
+      const node = await db.node()
+      expect([await node.task('x'), await node.task('y')]).toMatchObject([{ payload: 1 }, { id: 'y' }])
+      expect(db.server.inbox.size).toBe(0)
+    }))
+})
+
+describe.each([1, 3])('I10: deferred calls keep their order, with %i schedulers', schedulers => {
+  const startNodes = async (db: SharedDatabase): Promise<Member[]> => {
+    const nodes: Member[] = []
+    while (nodes.length < schedulers) nodes.push(await db.node({ schedulers }))
+    await db.sleep(5000)
+    return nodes
+  }
+
+  test('the calls of two processes take effect in order, before any overdue task runs', () =>
+    onSharedDatabase(async db => {
+      const nodes = await startNodes(db)
+      for (let i = 0; i < 8; i++)
+        await nodes[0].schedule({ id: `old${i}`, name: 'work', after: '5m', payload: 'old' })
+      await Promise.all(nodes.map(({ host }) => host.close(5000)))
+      const webs = [await db.client(DEFERS), await db.client(DEFERS)]
+      for (let i = 0; i < 8; i++) {
+        const [a, b] = i % 2 === 0 ? webs : webs.toReversed()
+        await a.schedule({ name: 'work', tenant: 'acme', inOrder: true, payload: i })
+        await a.schedule({ id: `t${i}`, name: 'work', payload: 'cancelled' })
+        expect(await b.cancel(`t${i}`)).toBe('deferred')
+        await a.schedule(later(`t${i}`, 'a'))
+        await b.schedule(later(`t${i}`, 'b'))
+        await b.cancel(`old${i}`)
+      }
+      await db.sleep(10 * MINUTE_MS)
+      const [node] = await Promise.all(nodes.map(() => db.node({ schedulers })))
+      await db.sleep(20_000)
+      expect(db.ran).toEqual([0, 1, 2, 3, 4, 5, 6, 7])
+      for (let i = 0; i < 8; i++) expect(await node.task(`t${i}`)).toMatchObject({ payload: 'b' })
+    }))
+
+  test('I11: a later call by a process without the option follows a deferred call that no scheduler has noticed', () =>
+    onSharedDatabase(async db => {
+      const script = await db.client(DEFERS)
+      const rows: Array<() => void> = []
+      for (const call of [
+        () => script.schedule(later('a')),
+        () => script.cancel('b'),
+        () => script.schedule(later('c')),
+      ]) {
+        await call()
+        rows.push(keepRows(db))
+        db.server.inbox.clear()
+      }
+      await script.host.close(1000)
+      await startNodes(db)
+      const web = await connected(db)
+      await web.schedule(later('b', 'old'))
+      rows[0]()
+      expect(await web.cancel('a')).toBe(true)
+      rows[1]()
+      expect(await web.schedule(later('b', 'new'))).toBe('created')
+      rows[2]()
+      expect(await web.task('c')).toMatchObject({ state: 'scheduled' })
+      await db.sleep(20_000)
+      expect([await web.task('a'), await web.task('b')]).toMatchObject([null, { payload: 'new' }])
+    }))
+})
+
+test('I11: a deferred call is sent to a late scheduler only if another call could overtake its row', () =>
+  onSharedDatabase(async db => {
+    const node = await db.node()
+    const web = await connected(db, DEFERS)
+    const received = vi.spyOn(node.host.instance.engine.requests.sessionHost, 'schedule')
+    node.host.process.stop(true)
+    for (const id of ['sent', 'unsent']) expect(await web.schedule(later(id))).toBe('deferred')
+    const table = db.server.inbox
+    const unseenInsert = vi.spyOn(table, 'set').mockImplementation(() => table)
+    const calls = Promise.all([web.schedule(later('paused')), web.call(api => api.pause('paused'))])
+    await db.sleep(100)
+    unseenInsert.mockRestore()
+    node.host.process.stop(false)
+    await calls
+    expect(received.mock.calls.map(([, , [task]]) => task.id)).toEqual(['sent', 'paused'])
+    expect(await web.task('paused')).toMatchObject({ state: 'paused' })
+  }))
+
+test('I11: while a deferred call cannot be executed, changes are rejected and queries are answered', () =>
+  onSharedDatabase(async db => {
+    const web = await db.client(DEFERS)
+    await web.schedule(later('x', 'deferred'))
+    const restoreRows = keepRows(db)
+    db.server.inbox.clear()
+    const node = await db.node()
+    await node.schedule(later('x', 'old'))
+    const full = new CarillonError('STORE_FULL', 'The database is full.')
+    const refusal = vi.spyOn(node.host.instance.engine, 'writeRefusal', 'get').mockReturnValue(full)
+    restoreRows()
+    await expect(node.cancel('x')).rejects.toMatchObject({ code: 'STORE_FULL' })
+    expect(await node.task('x')).toMatchObject({ payload: 'old' })
+    refusal.mockRestore()
+    expect(await node.cancel('x')).toBe(true)
+    expect([await node.task('x'), db.server.inbox.size]).toEqual([null, 0])
+  }))
+
+describe('I12: calls that waited through a deploy', () => {
+  test.each([{ debounce: '5s' }, { debounce: { wait: '5s', max: '20s' } }, { after: '5s' }])(
+    'the latest payload wins, whichever process reconnects first (%j)',
+    timing =>
+      onSharedDatabase(async db => {
+        const webs = [await db.client(), await db.client(), await db.client()]
+        const calls: Promise<string>[] = []
+        for (const version of [0, 1, 2]) {
+          for (const task of [0, 1, 2])
+            calls.push(
+              webs[(task + version) % 3].schedule({
+                id: `t${task}`,
+                name: 'work',
+                payload: version,
+                ...timing,
+              }),
+            )
+          await db.sleep(500)
+        }
+        await db.node()
+        await Promise.all(calls)
+        await db.sleep(10_000)
+        expect(db.ran).toEqual([2, 2, 2])
+      }),
+  )
+
+  test('an older deferred call does not repeat a task that has run with a later payload', () =>
+    onSharedDatabase(async db => {
+      const webs = [await db.client(DEFERS), await db.client(DEFERS)]
+      await webs[0].schedule({ id: 'x', name: 'work', payload: 'older' })
+      const restoreRows = keepRows(db)
+      db.server.inbox.clear()
+      await webs[1].schedule({ id: 'x', name: 'work', payload: 'newer' })
+      const node = await db.node()
+      await db.sleep(3000)
+      restoreRows()
+      expect(await node.task('x')).toBeNull()
+      await node.host.close(1000)
+      restoreRows()
+      await db.node()
+      await db.sleep(3000)
+      expect([db.ran, db.server.inbox.size]).toEqual([['newer'], 0])
+    }))
+
+  test('a call that has not waited replaces the task, although its clock is behind', () =>
+    onSharedDatabase(async db => {
+      const node = await db.node()
+      await db.sleep(20_000)
+      const web = await connected(db)
+      await node.schedule(later('x', 1))
+      using _ = vi
+        .spyOn(web.host.process.clock, 'now')
+        .mockImplementation(() => db.history.clock.now() - 5000)
+      expect(await web.schedule(later('x', 2))).toBe('replaced')
+    }))
+})
+
+describe('plain tasks without the option', () => {
+  test.each([
+    ['wakes', 1000],
+    ['is replaced', 30_000],
+  ])('they are stored while the scheduler is frozen, and run once if it %s', (_, frozenMs) =>
+    onSharedDatabase(async db => {
+      const [node] = [await db.node(), await db.node()]
+      const web = await connected(db)
+      node.host.process.stop(true)
+      const from = db.history.now
+      expect(await web.schedule({ name: 'work', payload: 'sent' })).toBe('created')
+      expect(await web.schedule({ name: 'work', payload: 'unsent', guarantee: 'at-most-once' })).toBe(
+        'created',
+      )
+      expect(db.history.now - from).toBeLessThan(2100)
+      await db.sleep(frozenMs)
+      node.host.process.stop(false)
+      await db.sleep(3000)
+      expect([db.ran.toSorted(), db.server.inbox.size]).toEqual([['sent', 'unsent'], 0])
+    }),
+  )
+
+  test('they wait for a scheduler that delays them, but responds', () =>
+    onSharedDatabase(async db => {
+      const node = await db.node()
+      const web = await connected(db)
+      const isBehind = vi
+        .spyOn(node.host.instance.engine.storage.store, 'isBehind', 'get')
+        .mockReturnValue(true)
+      const answered = vi.fn()
+      const call = web.schedule({ name: 'work' }).then(answered)
+      await db.sleep(8000)
+      expect(answered).not.toHaveBeenCalled()
+      isBehind.mockRestore()
+      await call
+    }))
+})
+
+describe('exact answers', () => {
+  test('calls wait for a frozen scheduler without the option, and for the HTTP API', () =>
+    onSharedDatabase(async db => {
+      const node = await db.node()
+      const [web, server] = [await connected(db), await connected(db, DEFERS)]
+      await web.schedule(later('a'))
+      node.host.process.stop(true)
+      const calls = [
+        web.schedule(later('b')),
+        server.call(api => api.scheduleEach([later('c')])),
+        server.call(api => api.cancel('a', { [NEVER_DEFERRED]: true })),
+      ]
+      await db.sleep(3000)
+      expect(db.server.inbox.size).toBe(0)
+      node.host.process.stop(false)
+      expect(await Promise.all(calls)).toMatchObject(['created', [{ status: 'created' }], true])
+    }))
+
+  test('a slow bulk cancellation is not deferred, because its precondition would be lost', () =>
+    onSharedDatabase(async db => {
+      const node = await db.node(DEFERS)
+      await node.schedule(later('x'))
+      const { commands } = node.host.instance.engine.requests.services
+      const execute = commands.execute.bind(commands)
+      commands.execute = (...args) => db.sleep(3000).then(() => execute(...args))
+      const inserts = vi.spyOn(db.server.inbox, 'set')
+      const { id } = await node.call(api => api.bulk.start('cancel', { name: 'work' }))
+      expect(await node.call(api => api.bulk.wait(id))).toMatchObject({ changed: 1 })
+      expect(inserts).not.toHaveBeenCalled()
+    }))
+
+  test('the audit log records the deferred calls that have changed something', () =>
+    onSharedDatabase(async db => {
+      const web = await db.client(DEFERS)
+      await web.schedule({ id: 'daily', name: 'work', cron: '0 9 * * *' })
+      await web.schedule(later('x'))
+      await web.cancel('x')
+      await web.cancel('missing')
+      const node = await db.node()
+      await db.sleep(5000)
+      const { entries } = await node.call(api => api.audit())
+      expect(entries.map(({ by, call, id }) => [by, call, id])).toEqual([
+        ['app:p0', 'cancel', 'x'],
+        ['app:p0', 'schedule', 'daily'],
+      ])
+    }))
+})
+
+describe('version 0.5.0', () => {
+  test('no call is deferred while its scheduler runs that version', () =>
+    onSharedDatabase(async db => {
+      const { get } = Object.getOwnPropertyDescriptor(Instance.prototype, 'state')
+      using _ = vi.spyOn(Instance.prototype, 'state', 'get').mockImplementation(function (this: Instance) {
+        return { ...get.call(this), readsDeferredCalls: undefined }
+      })
+      const node = await db.node()
+      const web = await connected(db, DEFERS)
+      node.host.process.stop(true)
+      const call = web.schedule(later('x'))
+      await db.sleep(3000)
+      node.host.process.stop(false)
+      expect(await call).toBe('created')
+    }))
+
+  test('deferred calls stay in the inbox while another scheduler runs that version, and block no other call', () =>
+    onSharedDatabase(async db => {
+      const web = await db.client(DEFERS)
+      await web.call(api =>
+        api.schedule(Array.from({ length: 20 }, (_, i) => ({ id: `t${i}`, name: 'work' }))),
+      )
+      const restoreRows = keepRows(db)
+      db.server.inbox.clear()
+      const { admit } = VersionGate.prototype
+      using oldPeers = vi
+        .spyOn(VersionGate.prototype, 'admit')
+        .mockImplementation(function (node, capabilities) {
+          return admit.call(
+            this,
+            node,
+            capabilities.filter(each => each !== 'deferred-calls'),
+          )
+        })
+      const [node, old] = [await db.node({ schedulers: 2 }), await db.node({ schedulers: 2 })]
+      await db.sleep(20_000)
+      restoreRows()
+      expect(await node.schedule(later('x'))).toBe('created')
+      expect([db.ran.length, db.server.inbox.size]).toEqual([0, 1])
+      oldPeers.mockRestore()
+      await db.node({ schedulers: 2 })
+      await old.host.close(5000)
+      await db.sleep(30_000)
+      expect([db.ran.length, db.server.inbox.size]).toEqual([20, 0])
+    }))
+})
