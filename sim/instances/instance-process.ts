@@ -58,7 +58,7 @@ export class InstanceProcess {
   /** A client has 0 schedulers. */
   async start(
     { schedulers, hasBacklog }: Pick<InstancesPlan, 'schedulers' | 'hasBacklog'>,
-    options: Pick<BaseClientOptions, 'handlers' | 'limits'>,
+    options: Pick<BaseClientOptions, 'handlers' | 'limits' | 'defers'>,
   ): Promise<BaseClient> {
     const { name, process } = this
     const { clock, random } = process
@@ -73,6 +73,7 @@ export class InstanceProcess {
       durability: 'sync',
       repair: false,
       past: {},
+      defers: options.defers,
       maxMemory: hasBacklog === true ? BUDGET_BYTES_MIN : 2 ** 30,
     }
     const { instance, launcher } = await openInstance(data as InstanceData, async () => undefined)

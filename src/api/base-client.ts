@@ -496,6 +496,8 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   }
 
   async #close(graceMs: number): Promise<void> {
+    const cancelled = this.#sender.outboxes.whenSent()
+    if (cancelled !== undefined) await cancelled
     const passed = this.#waitForQueuedCalls?.(graceMs)
     if (passed !== undefined) await passed
     const closed = new CarillonError('CLOSED', `The ${this.#kind.what} was closed.`)

@@ -89,6 +89,8 @@ export class CallSender {
       this.#readinessGate.admits(mayDefer) ? change() : this.#readinessGate.runWhenReady(change, 1, signal)
     if (!isCancel || !this.outboxes.mayHave(id))
       return Promise.resolve(this.#perTaskCallOrder.after([{ id }], send))
-    return Promise.resolve(this.#perTaskCallOrder.change([{ id }], () => this.outboxes.catchUp().then(send)))
+    return Promise.resolve(
+      this.#perTaskCallOrder.change([{ id }], () => this.outboxes.afterCatchUp(send, signal)),
+    )
   }
 }

@@ -126,6 +126,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
     mesh,
     monitor,
     commands: options.commands,
+    defers: options.defer,
   }
   const program = isInstance ? 'instance-thread' : 'engine-thread'
   const started = await startThread(program, port => ({ port, ...data }), { log, storePassword })

@@ -33,6 +33,7 @@ export function startDatabaseClient(
     keys: encryptionKeys(withEnvironment({ encryption }, process.env)),
     mesh: mesh && { ...mesh, schedulers: 0 },
     waitMs,
+    defers: options.defer,
     // The nodes decide whether the server's durability settings are acceptable.
     durability: 'interval' as const,
     dataDir: undefined,

@@ -15,6 +15,8 @@ type CatchUp = () => Promise<void>
 
 export class Outboxes {
   readonly #relays = new Set<CatchUp>()
+  /** For each waiting cancellation, a promise that resolves when the cancellation has been sent or aborted. */
+  readonly #waiting = new Set<Promise<unknown>>()
 
   get hasRelay(): boolean {
     return this.#relays.size > 0
@@ -30,8 +32,23 @@ export class Outboxes {
     return this.hasRelay && id.startsWith('key-') && parseRunId(id) === undefined
   }
 
-  catchUp(): Promise<unknown> {
-    return Promise.all([...this.#relays].map(catchUp => catchUp()))
+  /** Calls `send` when the committed rows have been relayed, or when the signal has aborted. */
+  afterCatchUp<T>(send: () => Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+    const { promise, resolve } = Promise.withResolvers<unknown>()
+    if (signal?.aborted === true) return send()
+    signal?.addEventListener('abort', resolve)
+    void Promise.all([...this.#relays].map(catchUp => catchUp())).then(resolve)
+    this.#waiting.add(promise)
+    return promise.then(() => {
+      signal?.removeEventListener('abort', resolve)
+      this.#waiting.delete(promise)
+      return send()
+    })
+  }
+
+  /** Returns undefined if no cancellation is waiting. */
+  whenSent(): Promise<unknown> | undefined {
+    return this.#waiting.size === 0 ? undefined : Promise.all(this.#waiting)
   }
 }
 

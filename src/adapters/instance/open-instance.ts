@@ -95,6 +95,7 @@ export async function openInstance(
       inbox,
       incompatibility,
       log,
+      defers: data.defers,
     }
     return { instance: new Instance(ports, nodeName, waitMs), launcher, close }
   } catch (error) {

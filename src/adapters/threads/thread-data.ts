@@ -36,6 +36,8 @@ export interface EngineThreadData {
   readonly mesh: MeshSettings | undefined
   /** How long the calls of a client wait for a scheduler. */
   readonly waitMs?: number | undefined
+  /** The `defer` option. */
+  readonly defers?: boolean | undefined
   /** Undefined if the monitoring server is disabled. */
   readonly monitor?: MonitorSettings | undefined
   /** The shell commands that alerts may run. */

@@ -13,6 +13,7 @@ import type { TaskView } from '../../model/task/views.ts'
 import { cycleError, dependencyIdsOf, findDependencyCycle } from '../../model/task/when.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { type SendOptions, unlessDeferred } from '../calls.ts'
+import { FROM_OUTBOX } from '../outboxes.ts'
 
 interface DependencySchedulerParts {
   /** Serializes this process's calls per task. */
@@ -56,7 +57,8 @@ export class DependencyScheduler {
     )
     const waiting = list.filter(hasWhen)
     const awaited = waiting.flatMap(({ schedule }) => dependencyIdsOf(schedule) ?? []).map(id => ({ id }))
-    await this.#parts.order.change([...list, ...awaited], async () => {
+    // A cancellation in that order can be waiting for the outbox relay.
+    await this.#parts.order.change(FROM_OUTBOX in call ? [] : [...list, ...awaited], async () => {
       await this.#checkForCycles(list, call)
       await send(first)
       await Promise.all(waiting.map(({ id }) => this.#waitUntilSubscribed(id, call)))

@@ -80,8 +80,9 @@ export class Requests {
       peers: () => engine.mesh,
     })
     const { router, inbox } = this
+    const gateParts = { ...context, router, waitedCalls: this.#waitedCalls }
     this.sessionHost =
-      inbox === undefined ? router : new InboxGate({ ...context, router, deferredCalls: inbox.deferredCalls })
+      inbox === undefined ? router : new InboxGate({ ...gateParts, deferredCalls: inbox.deferredCalls })
     this.internalCalls = new InternalCalls({ random, now: () => clock.now() }, this.router)
     this.remoteStepUpdates = this.#createRemoteStepUpdates(context)
     this.settings = this.#createSettings(context)
@@ -156,6 +157,7 @@ export class Requests {
       order: this.#order,
       refusal: () => engine.writeRefusal,
       inbox: this.inbox,
+      waitedCalls: this.#waitedCalls,
       status: () => engine.status,
       standIns: engine.standIns,
       auditStore: engine.storage.audit,

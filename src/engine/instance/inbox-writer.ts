@@ -20,6 +20,7 @@ import type { Inbox, InboxRow } from '../../ports/inbox.ts'
 import type { Random } from '../../ports/random.ts'
 import type { RelayInbox } from '../mesh/client/deferral.ts'
 import type { GatewaySession } from '../mesh/client/gateway-session.ts'
+import { DeferralMarker } from './deferral-marker.ts'
 
 interface InboxWriterHost {
   /** Returns the session with a scheduler, if there is one. */
@@ -30,6 +31,12 @@ interface InboxWriterHost {
   isCompatible(): boolean
   /** False while a connected scheduler runs a version that would not execute deferred calls. */
   readsDeferredCalls(): boolean
+  /** Whether every scheduler has confirmed that it knows about a process with the `defer` option. */
+  isDeferralConfirmed(): boolean
+  /** Called when calls can be deferred for the first time. */
+  changed(): void
+  /** The `defer` option. */
+  readonly defers: boolean
   readonly random: Random
 }
 
@@ -59,11 +66,15 @@ export class InboxWriter implements RelayInbox {
   readonly #clock: Clock
   readonly #inbox: Inbox
   readonly #host: InboxWriterHost
+  /** Undefined without the `defer` option. */
+  readonly #marker: DeferralMarker | undefined
   #queued: QueuedWrite | undefined
   #rowIds: IdGenerator | undefined
   #lastWrite: Promise<unknown> = Promise.resolve()
-  /** The last stored row, until a scheduler has been asked about it. */
-  #unannouncedId: string | undefined
+  /** True from a write until a scheduler has been asked to read the inbox. */
+  #isUnannounced = false
+  /** The session that has yet to answer such a request. */
+  #announcedIn: GatewaySession | undefined
   #disconnectedAt: number | undefined
   #aloneSince: number | undefined
   #warnsFrom = Number.NEGATIVE_INFINITY
@@ -72,6 +83,12 @@ export class InboxWriter implements RelayInbox {
     this.#clock = clock
     this.#inbox = inbox
     this.#host = host
+    if (!host.defers) return
+    this.#marker = new DeferralMarker(inbox.table, {
+      isConfirmed: () => host.isDeferralConfirmed(),
+      nextId: () => this.#nextId(),
+      found: () => host.changed(),
+    })
   }
 
   get isPreferred(): boolean {
@@ -85,7 +102,7 @@ export class InboxWriter implements RelayInbox {
   }
 
   get acceptsCalls(): boolean {
-    return this.#host.isCompatible() && this.#host.readsDeferredCalls()
+    return this.#marker?.exists === true && this.#host.isCompatible() && this.#host.readsDeferredCalls()
   }
 
   store(message: Uint8Array, wasSent: boolean): Promise<void> | undefined {
@@ -108,16 +125,27 @@ export class InboxWriter implements RelayInbox {
 
   /** Call this whenever the session may have changed. */
   update(): void {
+    if (!this.#host.readsDeferredCalls()) this.#marker?.forget()
+    else if (this.#host.isCompatible()) this.#marker?.update()
     const session = this.#host.session()
     const now = this.#clock.monotonic()
     this.#disconnectedAt = session === undefined ? (this.#disconnectedAt ?? now) : undefined
     this.#aloneSince = this.#host.isAlone() ? (this.#aloneSince ?? now) : undefined
     if (session === undefined || this.#host.isAlone()) return
     this.#warnsFrom = now + QUIET_MS
-    if (this.#unannouncedId === undefined) return
-    // A scheduler reads the inbox before it reports a task as missing.
-    session.sendInternalCall({ method: 'task', id: this.#unannouncedId }, undefined)
-    this.#unannouncedId = undefined
+    if (!this.#isUnannounced || this.#announcedIn === session) return
+    this.#isUnannounced = false
+    this.#announcedIn = session
+    // A scheduler reads the inbox before it reports a generated ID as missing.
+    session.sendInternalCall({ method: 'task', id: this.#nextId() }, undefined, () => {
+      this.#announcedIn = undefined
+      this.update()
+    })
+  }
+
+  #nextId(): string {
+    this.#rowIds ??= new IdGenerator(this.#host.random.bytes(CALLER_BYTES), () => this.#clock.now())
+    return this.#rowIds.next()
   }
 
   #nextWrite(): QueuedWrite {
@@ -135,8 +163,7 @@ export class InboxWriter implements RelayInbox {
     for (const some of splitIntoRows(tasks.flat()))
       await this.#insert({ id: (some[0] as Definition).id, bytes: encodeInboxRow(some) })
     for (const some of splitIntoRows(calls.flat())) {
-      this.#rowIds ??= new IdGenerator(this.#host.random.bytes(CALLER_BYTES), () => this.#clock.now())
-      const id = DEFERRED_ROW_PREFIX + this.#rowIds.next()
+      const id = DEFERRED_ROW_PREFIX + this.#nextId()
       await this.#insert({ id, bytes: encodeDeferredRow({ process, calls: some }) })
     }
     this.update()
@@ -149,9 +176,7 @@ export class InboxWriter implements RelayInbox {
 
   async #insert(row: InboxRow): Promise<void> {
     await tryAgain(this.#clock, () => this.#inbox.table.insert(row), INSERT_TRIES)
-    // Any query starts a pass over the deferred calls, but only a plain task's ID starts a pass over the plain tasks.
-    if (row.id.startsWith(DEFERRED_ROW_PREFIX)) this.#unannouncedId ??= row.id
-    else this.#unannouncedId = row.id
+    this.#isUnannounced = true
   }
 }
 

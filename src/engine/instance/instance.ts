@@ -47,6 +47,8 @@ export interface InstancePorts {
   /** Returns an error if the database's nodes cannot serve this instance, for example because it lacks their key. */
   readonly incompatibility?: () => CarillonError | undefined
   readonly log: (line: string) => void
+  /** The `defer` option. */
+  readonly defers?: boolean | undefined
 }
 
 const RELAY_OPTIONS: RelayOptions = {
@@ -160,6 +162,10 @@ export class Instance {
             ({ role, readsDeferredCalls }) =>
               readsDeferredCalls === true || role === 'client' || role === 'standby',
           ),
+        isDeferralConfirmed: () =>
+          this.#survey.holders.every(id => this.peers.states.get(id)?.usesDeferredCalls === true),
+        changed: () => this.#update(),
+        defers: ports.defers === true,
         random: ports.random,
       },
     )
@@ -262,6 +268,7 @@ export class Instance {
       notReadyReason: this.#isServing ? engine?.notReadyReason : undefined,
       hasReplicas: membership?.isAdmitted === true && membership.view.isKeptOnce !== true,
       readsDeferredCalls: true,
+      usesDeferredCalls: this.#ports.defers === true || engine?.requests.inbox?.deferredCalls.isInUse,
     }
   }
 
@@ -326,6 +333,8 @@ export class Instance {
     const { slots } = this.#ports
     const states = [...this.peers.states.values()]
     if (states.some(({ hasReplicas }) => hasReplicas === true)) slots.allowAnySlot()
+    if (this.#ports.defers === true || states.some(({ usesDeferredCalls }) => usesDeferredCalls === true))
+      this.engine?.requests.inbox?.deferredCalls.use()
     this.#updateCandidacy(states)
     this.peers.dial(this.#isServing || !this.#needsScheduler ? [] : this.#survey.holders)
     this.peers.announce(this.state)

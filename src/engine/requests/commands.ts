@@ -30,6 +30,7 @@ import { notFound } from './queries.ts'
 import { definitionOf, restore } from './restore.ts'
 import type { Responder } from './results.ts'
 import { reviveFailedRun } from './revive-run.ts'
+import type { WaitedCalls } from './schedule/waited-calls.ts'
 
 export interface CommandsParts {
   readonly store: TaskStore<LiveRun>
@@ -47,6 +48,7 @@ export interface CommandsParts {
   readonly ownership: () => Ownership
   readonly commitLog: () => CommitLog
   readonly requestTurnEnd: () => void
+  readonly waitedCalls: WaitedCalls
 }
 
 /**
@@ -180,6 +182,8 @@ export class Commands {
       if (record !== undefined) store.release(record)
       return this.#respondAfterCommit(responder, call, { id, skipped: true }, position, method)
     }
+    if (request.method === 'cancel' && !this.#admitCancel(request, record))
+      return this.#finish(responder, call, request, record, { id, cancelled: false }, position)
     const isUnknown = record === undefined && !hasEnded && store.lastGenerationOf(taskId) === undefined
     if (isUnknown && method === 'cancel')
       return this.#finish(responder, call, request, record, { id, cancelled: false, isUnknown }, position)
@@ -213,6 +217,16 @@ export class Commands {
           )
       })
     }
+  }
+
+  /** Returns false if the cancellation has waited for a scheduler, and a later call has defined the task. */
+  #admitCancel(request: CallRequest<'cancel'>, record: LiveRecord | undefined): boolean {
+    const { waitedCalls } = this.#parts
+    if (waitedCalls.isSuperseded(request)) return false
+    // A caller who learns that nothing was cancelled must not remove a task that arrives later.
+    if ((record !== undefined && !isTaskFinished(record)) || waitedCalls.isDeferred(request))
+      waitedCalls.executed(request)
+    return true
   }
 
   #finish(

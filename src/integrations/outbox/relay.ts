@@ -157,6 +157,10 @@ class Relay implements OutboxRelay {
   readonly #loggedErrors = new Set<string>()
   #timer: Timer | undefined
   #currentPoll: Promise<void>
+  /** Resolves when the queries of the latest catch-up have ended. */
+  #lastCatchUp: Promise<void> = Promise.resolve()
+  /** The catch-up that waits for the current one. */
+  #nextCatchUp: Promise<void> | undefined
   readonly #disconnect: (() => void) | undefined
 
   constructor(rows: OutboxTable, node: Scheduling, options: RelaySettings) {
@@ -176,36 +180,52 @@ class Relay implements OutboxRelay {
     this.#isClosed = true
     this.#disconnect?.()
     this.#timer?.cancel()
-    await this.#currentPoll
+    await Promise.all([this.#currentPoll, this.#lastCatchUp])
     await this.#listener?.close()
   }
 
-  /** Resolves when the rows that are committed now have been relayed, or after a time limit. Never rejects. */
+  /**
+   * Resolves when the rows that are committed now have been relayed, or after a time limit. Never rejects. Concurrent
+   * cancellations share their queries.
+   */
   #catchUp(): Promise<void> {
+    if (!this.#isWorking) return Promise.resolve()
+    if (this.#nextCatchUp !== undefined) return this.#nextCatchUp
     const { promise, resolve } = Promise.withResolvers<void>()
     const timer = setTimer(CATCH_UP_MS, resolve)
-    // The relay's own polls report a failure of the database.
-    this.#awaitPendingRows(monotonicNow() + CATCH_UP_MS).then(resolve, () => resolve())
-    return promise.finally(() => timer.cancel())
+    const until = monotonicNow() + CATCH_UP_MS
+    this.#nextCatchUp = promise.finally(() => timer.cancel())
+    this.#lastCatchUp = this.#lastCatchUp
+      .then(() => {
+        this.#nextCatchUp = undefined
+        return this.#awaitPendingRows(until)
+      })
+      // The relay's own polls report a failure of the database.
+      .then(resolve, () => resolve())
+    return this.#nextCatchUp
   }
 
   async #awaitPendingRows(until: number): Promise<void> {
-    for (let isFull = true; isFull && monotonicNow() < until; ) {
+    for (let isFull = true; isFull && this.#isWorking && monotonicNow() < until; ) {
       const awaited = new Set(await this.#outboxTable.pendingIds())
       if (awaited.size === 0) return
       const areRelayed = async (): Promise<boolean> => {
         this.#pollNow()
-        return this.#isClosed || !(await this.#outboxTable.pendingIds()).some(id => awaited.has(id))
+        return !this.#isWorking || !(await this.#outboxTable.pendingIds()).some(id => awaited.has(id))
       }
       await waitUntil(NATIVE_TIME, areRelayed, { pauseMs: CATCH_UP_PAUSE_MS, forMs: until - monotonicNow() })
-      isFull = awaited.size >= ROWS_PER_BATCH_MAX && !this.#isClosed
+      isFull = awaited.size >= ROWS_PER_BATCH_MAX
     }
+  }
+
+  get #isWorking(): boolean {
+    return !this.#isClosed && this.#consecutiveFailures === 0
   }
 
   /** Skips the pause before the next poll, unless that pause follows a failure. */
   #pollNow(): void {
     if (this.#timer === undefined) return this.#wake()
-    if (this.#isClosed || this.#consecutiveFailures > 0) return
+    if (!this.#isWorking) return
     this.#timer.cancel()
     this.#timer = undefined
     this.#currentPoll = this.#poll(true)

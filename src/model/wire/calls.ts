@@ -120,7 +120,11 @@ const PAGINATION_FIELDS = { after: optional(isString), limit: isNumber, ranges: 
 export const CALLS = {
   // --- Changes to one task. `copies` is the number of replicas that have the change. `firm` means that no replica can
   // still start the task.
-  cancel: change(PRECONDITION_FIELD, answer<ChangeResponse & { cancelled: boolean; firm: boolean }>()),
+  // `deferredAt` is the time of a call that was stored in the inbox.
+  cancel: change(
+    { ...PRECONDITION_FIELD, deferredAt: optional(isNumber) },
+    answer<ChangeResponse & { cancelled: boolean; firm: boolean }>(),
+  ),
   pause: change(PRECONDITION_FIELD, answer<ChangeResponse & { paused: boolean; firm: boolean }>()),
   resume: change(PRECONDITION_FIELD, answer<ChangeResponse & { resumed: boolean }>()),
   trigger: change({}, answer<ChangeResponse & { run: string }>(), { adds: true }),
@@ -424,8 +428,8 @@ export const CALLS = {
     answer<{ after: string; batches: readonly string[] }>(),
     { waits: 'up to waitMs' },
   ),
-  /** Cancels a waiting call. */
-  forget: defineNodeCall({ call: isCount }, answer<EmptyResponse>()),
+  /** Cancels a waiting call. `isCaughtUp` follows the calls that had waited for the session. */
+  forget: defineNodeCall({ call: isCount, isCaughtUp: optional(isBoolean) }, answer<EmptyResponse>()),
   /** Returns the addresses of the live members. The list is empty on a standalone node. */
   peers: defineNodeCall({}, answer<{ addresses: readonly string[] }>()),
   /** Creates a join token for one other node, valid for `ttlMs`. */

@@ -19,7 +19,12 @@ const SCHEDULE_CALL = 1
 const CANCEL_CALL = 2
 const TEXT_BYTES_MAX = 4096
 
-/** Begins the ID of a row of deferred calls. These IDs sort after those of plain rows, which begin with a digit. */
+/**
+ * Begins the ID of the row that shows that a process has the `defer` option. The row has no tasks, so version 0.5.0
+ * deletes it. Its ID sorts after those of plain rows, which begin with a digit.
+ */
+export const MARKER_ROW_PREFIX = 'allow_calls_'
+/** Begins the ID of a row of deferred calls. These IDs sort last. */
 export const DEFERRED_ROW_PREFIX = 'calls_'
 
 export interface DeferredCancel extends ChangeRequest {

@@ -39,6 +39,8 @@ export interface InstanceState {
   readonly hasReplicas?: boolean | undefined
   /** Version 0.5.0 leaves deferred calls in the inbox, and does not send this field. */
   readonly readsDeferredCalls?: boolean | undefined
+  /** True if the process has the `defer` option, or if its engine knows that some process has it. */
+  readonly usesDeferredCalls?: boolean | undefined
 }
 
 const STATE: Shape<InstanceState> = object({
@@ -58,6 +60,7 @@ const STATE: Shape<InstanceState> = object({
   notReadyReason: optional(string),
   hasReplicas: optional(boolean),
   readsDeferredCalls: optional(boolean),
+  usesDeferredCalls: optional(boolean),
 })
 
 /** Returns undefined if the message is malformed. */

@@ -1,6 +1,7 @@
 import { beforeAll, describe, expect, test, vi } from 'vitest'
 import { NEVER_DEFERRED } from '../../../src/api/contracts/constants.ts'
 import { defineHandler } from '../../../src/api/handlers/define-handler.ts'
+import { InboxWriter } from '../../../src/engine/instance/inbox-writer.ts'
 import { Instance } from '../../../src/engine/instance/instance.ts'
 import { VersionGate } from '../../../src/engine/mesh/peers/version-gate.ts'
 import { CarillonError } from '../../../src/errors.ts'
@@ -31,6 +32,7 @@ describe('I9: a deferred call takes effect once', () => {
   test('every kind of task is deferred without a scheduler, and exists once a node has started', () =>
     onSharedDatabase(async db => {
       const web = await db.client(DEFERS)
+      await db.sleep(100)
       const from = db.history.now
       const tasks = [
         { name: 'work', payload: 'plain' },
@@ -54,7 +56,7 @@ describe('I9: a deferred call takes effect once', () => {
       await db.sleep(5000)
       expect(db.ran.toSorted()).toEqual(['keyed', 'listed', 'newer', 'plain', 'request', 'strict'])
       for (const id of ['daily', 'dependent', 'x']) expect(await node.task(id)).toMatchObject({ id })
-      expect(db.server.inbox.size).toBe(0)
+      expect(db.rowCount).toBe(0)
     }))
 
   test.each([
@@ -98,7 +100,7 @@ describe('I9: a deferred call takes effect once', () => {
       await db.sleep(60 * MINUTE_MS)
       await db.node()
       await db.sleep(5000)
-      expect([db.ran, db.server.inbox.size]).toEqual([[1], 0])
+      expect([db.ran, db.rowCount]).toEqual([[1], 0])
     }))
 
   test('rows that are read again after a restart change nothing, even if their caller has made later calls', () =>
@@ -115,7 +117,7 @@ describe('I9: a deferred call takes effect once', () => {
       await db.sleep(60 * MINUTE_MS)
       await db.node()
       await db.sleep(5000)
-      expect([db.ran, db.server.inbox.size]).toEqual([[1], 0])
+      expect([db.ran, db.rowCount]).toEqual([[1], 0])
       expect(await web.task('reminder')).toMatchObject({ state: 'scheduled' })
     }))
 
@@ -125,7 +127,7 @@ describe('I9: a deferred call takes effect once', () => {
       await web.schedule({ id: 'late', name: 'work', payload: 1 })
       await web.cancel('reminder')
       const restoreRows = keepRows(db)
-      db.server.inbox.clear()
+      db.clearRows()
       const node = await db.node()
       await db.sleep(3000)
       await web.schedule(later('reminder'))
@@ -136,7 +138,7 @@ describe('I9: a deferred call takes effect once', () => {
         expect(await node.task('reminder')).toBeNull()
         await db.sleep(1000)
       }
-      expect([db.ran, db.server.inbox.size]).toEqual([[1], 0])
+      expect([db.ran, db.rowCount]).toEqual([[1], 0])
     }))
 
   test('a queue limit does not reject deferred tasks, and their IDs are free once they have run', () =>
@@ -148,7 +150,7 @@ describe('I9: a deferred call takes effect once', () => {
         run => void db.ran.push(run.payload),
       )
       const restoreRows = keepRows(db)
-      db.server.inbox.clear()
+      db.clearRows()
       const node = await db.node({ handlers: { work } })
       await db.sleep(3000)
       restoreRows()
@@ -165,7 +167,7 @@ describe('I9: a deferred call takes effect once', () => {
       await web.schedule(later('y'))
       const node = await db.node()
       expect([await node.task('x'), await node.task('y')]).toMatchObject([{ payload: 1 }, { id: 'y' }])
-      expect(db.server.inbox.size).toBe(0)
+      expect(db.rowCount).toBe(0)
     }))
 })
 
@@ -211,12 +213,13 @@ describe.each([1, 3])('I10: deferred calls keep their order, with %i schedulers'
       ]) {
         await call()
         rows.push(keepRows(db))
-        db.server.inbox.clear()
+        db.clearRows()
       }
       await script.host.close(1000)
       await startNodes(db)
       const web = await connected(db)
       await web.schedule(later('b', 'old'))
+      await db.sleep(2 * MINUTE_MS)
       rows[0]()
       expect(await web.cancel('a')).toBe(true)
       rows[1]()
@@ -235,33 +238,32 @@ test('I11: a deferred call is sent to a late scheduler only if another call coul
     const received = vi.spyOn(node.host.instance.engine.requests.sessionHost, 'schedule')
     node.host.process.stop(true)
     for (const id of ['sent', 'unsent']) expect(await web.schedule(later(id))).toBe('deferred')
-    const table = db.server.inbox
-    const unseenInsert = vi.spyOn(table, 'set').mockImplementation(() => table)
+    using _ = vi.spyOn(InboxWriter.prototype, 'defer').mockImplementation(() => db.sleep(500))
     const calls = Promise.all([web.schedule(later('paused')), web.call(api => api.pause('paused'))])
     await db.sleep(100)
-    unseenInsert.mockRestore()
     node.host.process.stop(false)
     await calls
     expect(received.mock.calls.map(([, , [task]]) => task.id)).toEqual(['sent', 'paused'])
     expect(await web.task('paused')).toMatchObject({ state: 'paused' })
   }))
 
-test('I11: while a deferred call cannot be executed, changes are rejected and queries are answered', () =>
+test('I11: while a deferred call cannot be executed, only the changes to its task are rejected', () =>
   onSharedDatabase(async db => {
     const web = await db.client(DEFERS)
     await web.schedule(later('x', 'deferred'))
     const restoreRows = keepRows(db)
-    db.server.inbox.clear()
+    db.clearRows()
     const node = await db.node()
-    await node.schedule(later('x', 'old'))
+    for (const id of ['x', 'other']) await node.schedule(later(id, 'old'))
     const full = new CarillonError('STORE_FULL', 'The database is full.')
     const refusal = vi.spyOn(node.host.instance.engine, 'writeRefusal', 'get').mockReturnValue(full)
     restoreRows()
     await expect(node.cancel('x')).rejects.toMatchObject({ code: 'STORE_FULL' })
     expect(await node.task('x')).toMatchObject({ payload: 'old' })
+    expect(await node.cancel('other')).toBe(true)
     refusal.mockRestore()
     expect(await node.cancel('x')).toBe(true)
-    expect([await node.task('x'), db.server.inbox.size]).toEqual([null, 0])
+    expect([await node.task('x'), db.rowCount]).toEqual([null, 0])
   }))
 
 describe('I12: calls that waited through a deploy', () => {
@@ -295,7 +297,7 @@ describe('I12: calls that waited through a deploy', () => {
       const webs = [await db.client(DEFERS), await db.client(DEFERS)]
       await webs[0].schedule({ id: 'x', name: 'work', payload: 'older' })
       const restoreRows = keepRows(db)
-      db.server.inbox.clear()
+      db.clearRows()
       await webs[1].schedule({ id: 'x', name: 'work', payload: 'newer' })
       const node = await db.node()
       await db.sleep(3000)
@@ -305,13 +307,49 @@ describe('I12: calls that waited through a deploy', () => {
       restoreRows()
       await db.node()
       await db.sleep(3000)
-      expect([db.ran, db.server.inbox.size]).toEqual([['newer'], 0])
+      expect([db.ran, db.rowCount]).toEqual([['newer'], 0])
+    }))
+
+  test.each([
+    ['cancel', 'schedule', { payload: 'new' }],
+    ['schedule', 'cancel', null],
+  ])('a %s() call precedes the later %s() call of another process', (first, second, task) =>
+    onSharedDatabase(async db => {
+      const node = await db.node()
+      const webs = [await connected(db), await connected(db)]
+      await node.schedule(later('x', 'old'))
+      await node.host.close(1000)
+      const call = (web: Member, method: string) =>
+        method === 'cancel' ? web.cancel('x') : web.schedule(later('x', 'new'))
+      const earlier = call(webs[0], first)
+      await db.sleep(500)
+      webs[0].host.process.stop(true)
+      const latest = call(webs[1], second)
+      await db.node()
+      await latest
+      webs[0].host.process.stop(false)
+      await earlier
+      expect([await webs[1].task('x')]).toMatchObject([task])
+    }),
+  )
+
+  test('a task that was cancelled and scheduled again survives an older replacement', () =>
+    onSharedDatabase(async db => {
+      const webs = [await db.client(), await db.client()]
+      const earlier = webs[0].schedule(later('x', 'oldest'))
+      await db.sleep(500)
+      webs[0].host.process.stop(true)
+      const calls = [webs[1].schedule(later('x', 1)), webs[1].cancel('x'), webs[1].schedule(later('x', 2))]
+      await db.node()
+      await Promise.all(calls)
+      webs[0].host.process.stop(false)
+      await earlier
+      expect(await webs[1].task('x')).toMatchObject({ payload: 2 })
     }))
 
   test('a call that has not waited replaces the task, although its clock is behind', () =>
     onSharedDatabase(async db => {
       const node = await db.node()
-      await db.sleep(20_000)
       const web = await connected(db)
       await node.schedule(later('x', 1))
       using _ = vi
@@ -339,9 +377,26 @@ describe('plain tasks without the option', () => {
       await db.sleep(frozenMs)
       node.host.process.stop(false)
       await db.sleep(3000)
-      expect([db.ran.toSorted(), db.server.inbox.size]).toEqual([['sent', 'unsent'], 0])
+      expect([db.ran.toSorted(), db.rowCount]).toEqual([['sent', 'unsent'], 0])
     }),
   )
+
+  test('a task that was both sent and stored stays cancelled', () =>
+    onSharedDatabase(async db => {
+      const node = await db.node()
+      const web = await connected(db)
+      await db.sleep(5 * MINUTE_MS)
+      node.host.process.stop(true)
+      const { id } = await web.call(api => api.schedule({ name: 'work', after: '5m' }))
+      const cancelled = web.cancel(id)
+      await db.sleep(500)
+      node.host.process.stop(false)
+      expect(await cancelled).toBe(true)
+      await db.sleep(1000)
+      expect(db.rowCount).toBe(0)
+      await db.sleep(10 * MINUTE_MS)
+      expect(db.ran).toEqual([])
+    }))
 
   test('they wait for a scheduler that delays them, but responds', () =>
     onSharedDatabase(async db => {
@@ -359,6 +414,64 @@ describe('plain tasks without the option', () => {
     }))
 })
 
+describe('the first process with the option', () => {
+  test('before it, calls about tasks do not read the inbox', () =>
+    onSharedDatabase(async db => {
+      const node = await db.node()
+      await db.sleep(5000)
+      const reads = vi.spyOn(node.host.instance.engine.requests.inbox.deferredCalls.passes, 'read')
+      await node.schedule(later('x'))
+      expect([await node.task('x'), await node.cancel('x')]).toMatchObject([{ id: 'x' }, true])
+      expect([reads.mock.calls.length, db.server.inbox.size]).toEqual([0, 0])
+    }))
+
+  test('it defers no call until the running scheduler knows about it', () =>
+    onSharedDatabase(async db => {
+      const node = await db.node()
+      await db.sleep(5000)
+      node.host.process.stop(true)
+      const web = await db.client(DEFERS)
+      const call = web.schedule(later('x'))
+      await db.sleep(3000)
+      expect(db.server.inbox.size).toBe(0)
+      node.host.process.stop(false)
+      await call
+      await db.sleep(1000)
+      node.host.process.stop(true)
+      const script = await db.client(DEFERS)
+      const from = db.history.now
+      expect(await script.cancel('x')).toBe('deferred')
+      expect(db.history.now - from).toBeLessThan(1100)
+    }))
+})
+
+test('I11: only the calls about its task wait for a deferred call whose scheduler is absent', () =>
+  onSharedDatabase(async db => {
+    const ids = Array.from({ length: 20 }, (_, i) => `t${i}`)
+    const web = await db.client(DEFERS)
+    for (const id of ids) await web.schedule(later(id, 'deferred'))
+    const restoreRows = keepRows(db)
+    db.clearRows()
+    const nodes = [await db.node({ schedulers: 2 }), await db.node({ schedulers: 2 })]
+    await db.sleep(20_000)
+    const engines = nodes.map(({ host }) => host.instance.engine)
+    const [{ mesh, network, storage }] = engines
+    const isOwn = (id: string) => mesh.ranges.owners.nodeFor(storage.store.rangeOf(id)) === network.self
+    const [own, foreign] = [ids.find(isOwn), ids.find(id => !isOwn(id))]
+    const absent = vi.spyOn(mesh.versionGate.capabilities, 'get').mockReturnValue(undefined)
+    const unread = vi.spyOn(engines[1].requests.inbox.deferredCalls.passes, 'read').mockResolvedValue()
+    restoreRows()
+    const replaced = nodes[0].schedule(later(foreign, 'latest'))
+    const from = db.history.now
+    expect(await nodes[0].schedule(later(own))).toBe('replaced')
+    expect(db.history.now - from).toBeLessThan(500)
+    await db.sleep(5000)
+    absent.mockRestore()
+    unread.mockRestore()
+    expect(await replaced).toBe('replaced')
+    expect([await web.task(foreign), db.rowCount]).toMatchObject([{ payload: 'latest' }, 0])
+  }))
+
 describe('exact answers', () => {
   test('calls wait for a frozen scheduler without the option, and for the HTTP API', () =>
     onSharedDatabase(async db => {
@@ -372,7 +485,7 @@ describe('exact answers', () => {
         server.call(api => api.cancel('a', { [NEVER_DEFERRED]: true })),
       ]
       await db.sleep(3000)
-      expect(db.server.inbox.size).toBe(0)
+      expect(db.rowCount).toBe(0)
       node.host.process.stop(false)
       expect(await Promise.all(calls)).toMatchObject(['created', [{ status: 'created' }], true])
     }))
@@ -430,7 +543,7 @@ describe('version 0.5.0', () => {
         api.schedule(Array.from({ length: 20 }, (_, i) => ({ id: `t${i}`, name: 'work' }))),
       )
       const restoreRows = keepRows(db)
-      db.server.inbox.clear()
+      db.clearRows()
       const { admit } = VersionGate.prototype
       using oldPeers = vi
         .spyOn(VersionGate.prototype, 'admit')
@@ -445,11 +558,13 @@ describe('version 0.5.0', () => {
       await db.sleep(20_000)
       restoreRows()
       expect(await node.schedule(later('x'))).toBe('created')
-      expect([db.ran.length, db.server.inbox.size]).toEqual([0, 1])
+      await db.sleep(5000)
+      expect(db.ran.length).toBeLessThan(20)
+      expect(db.rowCount).toBe(1)
       oldPeers.mockRestore()
       await db.node({ schedulers: 2 })
       await old.host.close(5000)
       await db.sleep(30_000)
-      expect([db.ran.length, db.server.inbox.size]).toEqual([20, 0])
+      expect([db.ran.length, db.rowCount]).toEqual([20, 0])
     }))
 })

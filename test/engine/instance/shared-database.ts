@@ -13,6 +13,7 @@ import { EVENTS_PER_YIELD, VirtualClock } from '../../../sim/virtual-clock.ts'
 import { auditOwnCalls } from '../../../src/api/audit-own-calls.ts'
 import type { BaseClient } from '../../../src/api/base-client.ts'
 import type { Run } from '../../../src/api/handlers/run.ts'
+import { MARKER_ROW_PREFIX } from '../../../src/model/wire/inbox-row.ts'
 
 const SERVER = { latencyMs: 2, seesSessions: true }
 const SIMULATED_MS_MAX = 3 * 3_600_000
@@ -42,6 +43,19 @@ export class SharedDatabase {
 
   client(options = {}): Promise<Member> {
     return this.#start(0, { handlers: {}, ...options })
+  }
+
+  /** The number of inbox rows with tasks or calls. */
+  get rowCount(): number {
+    return this.#rowIds.length
+  }
+
+  clearRows(): void {
+    for (const id of this.#rowIds) this.server.inbox.delete(id)
+  }
+
+  get #rowIds(): string[] {
+    return [...this.server.inbox.keys()].filter(id => !id.startsWith(MARKER_ROW_PREFIX))
   }
 
   sleep(ms: number): Promise<void> {

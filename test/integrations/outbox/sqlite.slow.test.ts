@@ -4,10 +4,12 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
-import { afterEach, beforeEach, expect, test } from 'vitest'
+import { setImmediate } from 'node:timers/promises'
+import { afterEach, beforeEach, expect, test, vi } from 'vitest'
 import { createHttpClient } from '../../../src/http/index.ts'
 import { CarillonError, createNode, type Node, type Run, type TaskOptions } from '../../../src/index.ts'
 import { enqueue, relayOutbox } from '../../../src/integrations/outbox/index.ts'
+import { SqliteOutboxTable } from '../../../src/integrations/outbox/sqlite-table.ts'
 
 let folder: string
 let app: DatabaseSync
@@ -69,6 +71,29 @@ test('cancel() finds a task whose row has committed, and precedes the calls that
   const calls = [node.cancel(id), node.task(id), node.schedule({ name: 'mail', after: '1h', key: 'order-1' })]
   expect(await Promise.all(calls)).toMatchObject([true, null, { status: 'created' }])
   expect([left(), lines]).toEqual([[], []])
+})
+
+test('concurrent cancellations share their queries, and close() waits for them', async () => {
+  await relayOutbox(node, file, { log, pollMs: 60_000 })
+  const tasks = []
+  for (let i = 0; i < 100; i++) tasks.push(await enqueue(app, { name: 'mail', after: '1h' }))
+  using queries = vi.spyOn(SqliteOutboxTable.prototype, 'pendingIds')
+  const cancelled = Promise.all(tasks.map(({ id }) => node.cancel(id)))
+  await node.close()
+  expect(await cancelled).toEqual(tasks.map(() => true))
+  expect(queries.mock.calls.length).toBeLessThan(tasks.length)
+})
+
+test('a signal ends the wait for the outbox relay', async () => {
+  await relayOutbox(node, file, { log, pollMs: 60_000 })
+  const { id } = await enqueue(app, { name: 'mail', after: '1h' })
+  const query = Promise.withResolvers()
+  using _ = vi.spyOn(SqliteOutboxTable.prototype, 'pendingIds').mockReturnValue(query.promise)
+  const controller = new AbortController()
+  const cancelled = node.cancel(id, { signal: controller.signal }).catch(error => error.code)
+  controller.abort()
+  expect(await Promise.race([cancelled, setImmediate('waiting')])).toBe('ABORTED')
+  query.resolve([])
 })
 
 test('cancel() works while the outbox table cannot be read', async () => {

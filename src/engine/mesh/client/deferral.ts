@@ -75,7 +75,16 @@ export class Deferral {
 
   /** Whether a new request is stored without waiting. The relay does not send such a request. */
   get isImmediate(): boolean {
-    return this.#isLate || this.#inbox.isPreferred
+    return (this.#isLate || this.#inbox.isPreferred) && this.#canDefer
+  }
+
+  /** A request is deferred only together with all earlier ones. */
+  get #canDefer(): boolean {
+    const oldest = this.#waiting.values().next().value?.request
+    return (
+      this.#inbox.acceptsCalls &&
+      (oldest === undefined || this.#clock.monotonic() - oldest.since < AGE_MS_MAX)
+    )
   }
 
   /** Returns the requests that the relay must send before any other request. */
@@ -89,11 +98,14 @@ export class Deferral {
     return this.#waiting.has(call) || this.#storing.has(call)
   }
 
-  add(request: PendingRequest, decoded: CallRequest | undefined): void {
+  /** `isSent` is false if the relay has withheld the request because of `isImmediate`. */
+  add(request: PendingRequest, decoded: CallRequest | undefined, isSent: boolean): void {
     if (this.#waiting.size === 0) this.#firstSince = this.#clock.monotonic()
     this.#waiting.set(request.call, { request, decoded })
-    if (this.isImmediate) this.#unsent.add(request)
-    this.update()
+    if (isSent) return this.update()
+    this.#unsent.add(request)
+    this.#probe()
+    this.#deferAll()
   }
 
   /**
@@ -112,21 +124,24 @@ export class Deferral {
     this.#probe()
     if (this.#waiting.size === 0) return
     if (this.isImmediate) return this.deferWaiting()
-    const dueInMs = this.#firstSince + DEFER_AFTER_MS - this.#clock.monotonic()
+    const dueInMs = this.#isLate
+      ? DEFER_AFTER_MS
+      : this.#firstSince + DEFER_AFTER_MS - this.#clock.monotonic()
     this.#timer ??= this.#clock.setTimer(Math.max(1, dueInMs), () => this.#onTimer())
   }
 
   deferWaiting(): void {
+    if (this.#canDefer) this.#deferAll()
+  }
+
+  #deferAll(): void {
     const waiting = [...this.#waiting.values()]
-    const now = this.#clock.monotonic()
     for (const { request } of waiting) this.#waiting.delete(request.call)
-    if (!this.#inbox.acceptsCalls) return
     for (const { request, decoded } of waiting) {
       // `schedule()` continues without the answer to its lookup.
       if (decoded !== undefined && decoded.method !== 'cancel')
         this.#settleAfter(request, Promise.reject(this.#host.unavailableError(DEFER_AFTER_MS)))
-      else if (now - request.since < AGE_MS_MAX)
-        this.#settleAfter(request, this.#inbox.defer(decoded ?? request.bytes, this.#host.processName()))
+      else this.#settleAfter(request, this.#inbox.defer(decoded ?? request.bytes, this.#host.processName()))
     }
   }
 

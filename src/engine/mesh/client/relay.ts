@@ -282,6 +282,8 @@ export class Relay {
       // The session closes if the resent messages overflow its buffer.
       if (this.#session !== session) return
     }
+    if (this.#host.inbox !== undefined)
+      session.sendInternalCall({ method: 'forget', call: 0, isCaughtUp: true }, undefined)
   }
 
   readonly #sessionHost = {
@@ -451,15 +453,18 @@ export class Relay {
     const outage = hasNoDeadline || decoded?.method === 'end-permit' ? undefined : this.#host.outage?.()
     if (outage !== undefined) return this.#outbox.reject(request, outage)
     const { inbox } = this.#host
-    const isDeferrable = request.isDeferrable === true && inbox?.acceptsCalls === true
-    if (!isDeferrable && this.#prefersInbox && this.#storeInInbox(request, false)) return
+    const isDeferrable = request.isDeferrable === true && inbox !== undefined
+    const isWithheld = isDeferrable && this.#deferral?.isImmediate === true
+    // A plain task needs no deferral while the schedulers would not execute deferred calls.
+    const usesDeferral = isDeferrable && inbox.acceptsCalls
+    if (!usesDeferral && this.#prefersInbox && this.#storeInInbox(request, false)) return
     const isStatus = decoded?.method === 'status'
     const since = this.#clock.monotonic()
     const pending = { call, kind, count, hasNoDeadline, isLongPoll, bytes, isStatus, since }
     if (this.#pendingRequests.add(pending)) {
-      if (!isDeferrable || this.#deferral?.isImmediate !== true) this.#write(pending, decoded)
+      if (!isWithheld) this.#write(pending, decoded)
       if (kind === 'schedule') this.#silence?.watch()
-      if (isDeferrable) this.#deferral?.add(pending, decoded)
+      if (isDeferrable) this.#deferral?.add(pending, decoded, !isWithheld)
       else if (this.#session === undefined && inbox !== undefined && kind === 'schedule')
         this.#unsentRequests.add(call)
       return
@@ -488,6 +493,7 @@ export class Relay {
   /** Cancels a pending call. */
   #cancelCall({ call, of }: AppMessage & { readonly type: 'forget' }): void {
     this.#pendingRequests.settle(of)
+    this.#deferral?.release(of)
     this.#permits.settled(of, 'ABORTED')
     this.#session?.sendInternalCall({ method: 'forget', call: of }, this.#clock.monotonic())
     this.#outbox.answer(call, {})

@@ -1,22 +1,45 @@
 /**
  * Makes a session's calls about tasks wait for a pass over the deferred calls. Any process may have deferred a call
- * without this engine's knowledge, so only a read of the inbox shows that no earlier call exists.
+ * without this engine's knowledge, so only a read of the inbox shows that no earlier call exists. The gate stays open on
+ * a database where no process has had the `defer` option.
  */
 
 import { type CarillonError, isCarillonError } from '../../../errors.ts'
 import { generatedAt } from '../../../lib/id-generator.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import { isBulkHandler } from '../../../model/task/record-kind.ts'
-import { type CallRequest, callDefinitionOf, type Method } from '../../../model/wire/calls.ts'
+import { type CallRequest, callDefinitionOf, isTaskRequest, type Method } from '../../../model/wire/calls.ts'
 import { isPlainTask } from '../../../model/wire/inbox-row.ts'
+import type { Timer } from '../../../ports/clock.ts'
 import type { EngineContext } from '../../runs/context.ts'
+import type { WaitedCalls } from '../schedule/waited-calls.ts'
 import type { Session, SessionHost } from '../session.ts'
 import type { DeferredCalls } from './deferred-calls.ts'
+import { orderKeysOf, reasonFor, reasonsOf } from './deferred-pass.ts'
+import { isTransientPassError, TRANSIENT_STUCK_MS } from './passes.ts'
 
-interface InboxGateParts extends Pick<EngineContext, 'store' | 'ownership'> {
+interface InboxGateParts extends Pick<EngineContext, 'store' | 'ownership' | 'clock'> {
   readonly router: SessionHost
   readonly deferredCalls: DeferredCalls
+  readonly waitedCalls: WaitedCalls
 }
+
+interface HeldCall {
+  readonly session: Session
+  /** The call's tasks. A call without tasks follows all earlier calls of its session. */
+  readonly tasks: ReadonlyArray<Definition | { readonly id: string }>
+  readonly route: () => void
+  /** Called if an earlier deferred call about one of the tasks cannot be executed. */
+  readonly onFailure: (error: CarillonError) => void
+  /** In monotonic ms. */
+  readonly since: number
+  /** A pass that began after the call's arrival. */
+  pass: Promise<void>
+  isBlocked?: true
+}
+
+/** The pause between passes while a call waits for an absent scheduler. */
+const RETRY_MS = 100
 
 const TASK_QUERIES: ReadonlySet<Method> = new Set([
   'task',
@@ -30,7 +53,12 @@ const TASK_QUERIES: ReadonlySet<Method> = new Set([
 
 export class InboxGate implements SessionHost {
   readonly #parts: InboxGateParts
-  #heldCount = 0
+  /** In the order of arrival. */
+  #held: HeldCall[] = []
+  /** The sessions whose relays have sent all calls that had waited for the session. */
+  readonly #caughtUp = new WeakSet<Session>()
+  #latestPass: Promise<void> | undefined
+  #retryTimer: Timer | undefined
 
   constructor(parts: InboxGateParts) {
     this.#parts = parts
@@ -38,19 +66,23 @@ export class InboxGate implements SessionHost {
 
   schedule(session: Session, call: number, definitions: readonly Definition[], mark: number): void {
     const route = (): void => this.#parts.router.schedule(session, call, definitions, mark)
+    if (this.#caughtUp.has(session)) for (const task of definitions) this.#parts.waitedCalls.markFresh(task)
+    if (!this.#applies(session) || this.#isUnreachable) return route()
     // A bulk operation reads the inbox itself, and must start even if the deferred calls are stuck.
-    const isIndependent = definitions.every(task => isPlainTask(task) || isBulkHandler(task.name))
-    if (isIndependent || !this.#applies(session) || this.#isUnreachable) return route()
-    this.#hold(session, route, error =>
+    if (definitions.every(task => isPlainTask(task) || isBulkHandler(task.name))) return route()
+    this.#hold(session, definitions, route, error =>
       session.scheduled(call, new Array(definitions.length).fill(error), definitions.length, 0),
     )
   }
 
   call(session: Session, call: number, request: CallRequest): void {
     const route = (): void => this.#parts.router.call(session, call, request)
-    if (!this.#applies(session)) route()
-    else if (isTaskChange(request)) this.#hold(session, route, error => session.refuse(call, error))
-    else if (this.#needsPass(request)) this.#hold(session, route, route)
+    if (request.method === 'forget' && request.isCaughtUp === true) this.#caughtUp.add(session)
+    if (request.method === 'cancel' && this.#caughtUp.has(session)) this.#parts.waitedCalls.markFresh(request)
+    if (!this.#applies(session)) return route()
+    const tasks = isTaskRequest(request) ? [request] : []
+    if (isTaskChange(request)) this.#hold(session, tasks, route, error => session.refuse(call, error))
+    else if (this.#needsPass(request)) this.#hold(session, tasks, route, route)
     else route()
   }
 
@@ -73,9 +105,8 @@ export class InboxGate implements SessionHost {
   /** Another node has read the inbox before it forwarded a call. No process defers a call while a standalone node runs. */
   #applies({ options }: Session): boolean {
     const { ownership, deferredCalls } = this.#parts
-    return (
-      options.direct !== true && (ownership().isShared || deferredCalls.blocksRuns || this.#heldCount > 0)
-    )
+    const mayHaveRows = deferredCalls.blocksRuns || (deferredCalls.isInUse && ownership().isShared)
+    return options.direct !== true && (mayHaveRows || this.#held.length > 0)
   }
 
   /** The engine then rejects new tasks, and answers queries from memory. */
@@ -86,29 +117,73 @@ export class InboxGate implements SessionHost {
   #needsPass(request: CallRequest): boolean {
     // These two must follow the held calls. The relay's pings forget call 0.
     if (request.method === 'close' || (request.method === 'forget' && request.call > 0))
-      return this.#heldCount > 0
+      return this.#held.length > 0
     if (!TASK_QUERIES.has(request.method) || this.#isUnreachable) return false
     // Only a cancellation can change a task with a generated ID, and that cancellation also ends a wait for the result.
     if (request.method !== 'result' || generatedAt(request.id) === undefined) return true
     return this.#parts.store.lastGenerationOf(request.id) === undefined
   }
 
-  /** Passes end in the order of their requests, so the held calls keep their order. */
-  #hold(session: Session, route: () => void, onFailure: (error: CarillonError) => void): void {
-    this.#heldCount++
-    const release = (error?: unknown): void => {
-      this.#heldCount--
-      if (!session.isOpen) return
-      // Calls must work throughout a rolling upgrade, although the deferred calls wait for its end.
-      if (error === undefined || isCarillonError(error, 'OTHER_VERSION')) route()
-      else if (isCarillonError(error)) onFailure(error)
-      this.requestTurnEnd()
-    }
-    this.#parts.deferredCalls.passes
-      .read()
-      .then(release, release)
-      .catch((error: unknown) => this.failed(error))
+  #hold(
+    session: Session,
+    tasks: HeldCall['tasks'],
+    route: () => void,
+    onFailure: HeldCall['onFailure'],
+  ): void {
+    const since = this.#parts.clock.monotonic()
+    this.#held.push({ session, tasks, route, onFailure, since, pass: this.#nextPass() })
   }
+
+  #nextPass(): Promise<void> {
+    const pass = this.#parts.deferredCalls.passes.read()
+    if (pass === this.#latestPass) return pass
+    this.#latestPass = pass
+    const release = (error?: unknown): void => this.#release(pass, error)
+    pass.then(release, release).catch((error: unknown) => this.failed(error))
+    return pass
+  }
+
+  /** Routes the calls that arrived before the pass began, except those that must follow a blocked call. */
+  #release(pass: Promise<void>, error: unknown): void {
+    // Any other error stops the engine.
+    if (error !== undefined && !isCarillonError(error)) return
+    const count = this.#held.findLastIndex(held => held.pass === pass) + 1
+    const now = this.#parts.clock.monotonic()
+    const reasons = reasonsOf(error)
+    const waiting: HeldCall[] = []
+    const waitingKeys = new Set<string>()
+    for (const held of this.#held.slice(0, count)) {
+      const { session, tasks, since } = held
+      if (!session.isOpen) continue
+      const keys = error === undefined ? [] : tasks.flatMap(orderKeysOf)
+      const reason = reasons === undefined ? error : reasonFor(keys, reasons)
+      const follows =
+        tasks.length === 0
+          ? waiting.some(earlier => earlier.session === session)
+          : keys.some(key => waitingKeys.has(key))
+      if (follows || (reason !== undefined && awaitsScheduler(reason) && now - since < TRANSIENT_STUCK_MS)) {
+        held.isBlocked = true
+        waiting.push(held)
+        for (const key of keys) waitingKeys.add(key)
+      }
+      // Calls must work throughout a rolling upgrade, although the deferred calls wait for its end.
+      else if (reason === undefined || reason.code === 'OTHER_VERSION') held.route()
+      else held.onFailure(reason)
+    }
+    this.#held = [...waiting, ...this.#held.slice(count)]
+    if (waiting.length > 0) this.#retryTimer ??= this.#parts.clock.setTimer(RETRY_MS, () => this.#retry())
+    this.requestTurnEnd()
+  }
+
+  #retry(): void {
+    this.#retryTimer = undefined
+    for (const held of this.#held) if (held.isBlocked) held.pass = this.#nextPass()
+  }
+}
+
+/** The engine rejects changes during a database outage anyway. */
+function awaitsScheduler(reason: CarillonError): boolean {
+  return isTransientPassError(reason) && reason.code !== 'STORE_UNREACHABLE'
 }
 
 /** The changes of a bulk operation have a precondition, and follow the operation's own pass. */

@@ -7,18 +7,17 @@ import { InvariantError, isCarillonError } from '../../../errors.ts'
 import { hexOf } from '../../../lib/bytes.ts'
 import { generatedAt } from '../../../lib/id-generator.ts'
 import { CALLER_BYTES, type Definition, withRequest } from '../../../model/task/definition.ts'
-import { DEFERRED_ROW_PREFIX, decodeInboxRow } from '../../../model/wire/inbox-row.ts'
+import { decodeInboxRow, MARKER_ROW_PREFIX } from '../../../model/wire/inbox-row.ts'
 import type { EngineContext } from '../../runs/context.ts'
 import type { ScheduleResults } from '../schedule.ts'
-import { InboxPasses, type InboxPassesParts } from './passes.ts'
+import { IDLE_POLL_MS_MAX, InboxPasses, type InboxPassesParts } from './passes.ts'
+import { type RowRange, rowsOf } from './rows.ts'
 
 export interface PlainTasksParts
   extends InboxPassesParts,
     Pick<EngineContext, 'random' | 'store' | 'ownership'> {
   readonly schedule: (tasks: readonly Definition[], mark: number) => Promise<ScheduleResults>
 }
-
-const POLL_MS_MAX = 60_000
 
 export class PlainTasks {
   readonly passes: InboxPasses<readonly Definition[]>
@@ -29,12 +28,20 @@ export class PlainTasks {
   constructor(parts: PlainTasksParts) {
     this.#parts = parts
     this.#caller = hexOf(parts.random.bytes(CALLER_BYTES))
+    const rows: RowRange = {
+      page: (after, max) => parts.inbox.table.page(after, max),
+      prefix: '',
+      before: MARKER_ROW_PREFIX,
+    }
+    const execute = async (batch: ReadonlyMap<string, readonly Definition[]>): Promise<string[]> => {
+      await this.#schedule([...batch.values()].flat())
+      return [...batch.keys()]
+    }
     this.passes = new InboxPasses<readonly Definition[]>(parts, {
-      after: '',
-      before: DEFERRED_ROW_PREFIX,
-      pollMsMax: POLL_MS_MAX,
+      pollMsMax: () => IDLE_POLL_MS_MAX,
+      list: beganAt => rowsOf(rows, beganAt),
       decode: decodeInboxRow,
-      execute: rows => this.#schedule(rows.flat()),
+      begin: () => ({ execute, end: () => undefined }),
     })
   }
 

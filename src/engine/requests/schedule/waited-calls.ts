@@ -1,12 +1,15 @@
 /**
- * Orders the replacements of a task by the times of their calls, if the calls have waited for a scheduler. Such calls
- * arrive in the order in which their processes reconnect or defer them.
+ * Orders the replacements and cancellations of a task by the times of their calls, if the calls have waited for a
+ * scheduler. Such calls arrive in the order in which their processes reconnect or defer them.
  *
  * The times come from the callers' clocks. A call that has not waited therefore always takes effect.
  */
 
-import { type Definition, withRequest } from '../../../model/task/definition.ts'
+import { Definition, withRequest } from '../../../model/task/definition.ts'
+import type { CallRequest } from '../../../model/wire/calls.ts'
 import { isPlainTask } from '../../../model/wire/inbox-row.ts'
+
+type Call = Definition | CallRequest<'cancel'>
 
 /** A relay resends no older call. */
 const WINDOW_MS = 60_000
@@ -15,8 +18,9 @@ const TASKS_MAX = 100_000
 
 export class WaitedCalls {
   readonly #now: () => number
-  /** When each deferred call was made, in epoch ms. */
+  /** When each deferred task was scheduled, in epoch ms. */
   readonly #deferredAt = new WeakMap<Definition, number>()
+  readonly #fresh = new WeakSet<object>()
   readonly #latestByTask = new Map<string, { readonly caller: string; readonly calledAt: number }>()
   #servingSince = Number.NEGATIVE_INFINITY
   /** The executed calls are remembered until this time. */
@@ -32,46 +36,53 @@ export class WaitedCalls {
     this.#remembersUntil = this.#servingSince + WINDOW_MS
   }
 
+  /** Records that the call was made during a session with this engine, whatever its caller's clock says. */
+  markFresh(call: { readonly madeAt: number }): void {
+    if (call.madeAt < this.#servingSince) this.#fresh.add(call)
+  }
+
   /** Dates a deferred call now, because an old request is rejected. The inbox flag must not be stored with its task. */
   admit(definition: Definition): Definition {
     if (!definition.isFromInbox || isPlainTask(definition)) return definition
-    const now = this.#now()
-    const admitted = withRequest(definition, { madeAt: Math.max(now, definition.madeAt), isFromInbox: false })
+    const madeAt = Math.max(this.#now(), definition.madeAt)
+    const admitted = withRequest(definition, { madeAt, isFromInbox: false })
     this.#deferredAt.set(admitted, definition.madeAt)
-    this.#forgetIfExpired()
-    this.#remembersUntil = now + WINDOW_MS
     return admitted
   }
 
-  isDeferred(definition: Definition): boolean {
-    return this.#deferredAt.has(definition)
+  isDeferred(call: Call): boolean {
+    return this.#deferredTimeOf(call) !== undefined
   }
 
-  /** Whether the call has waited, and another caller's later call has already defined the task. */
-  isSuperseded(definition: Definition): boolean {
-    this.#forgetIfExpired()
-    const latest = isReplacement(definition) ? this.#latestByTask.get(definition.id) : undefined
-    if (latest === undefined || latest.caller === definition.caller) return false
-    const hasWaited = this.isDeferred(definition) || definition.madeAt < this.#servingSince
-    return hasWaited && this.#calledAt(definition) < latest.calledAt
+  /** Whether the call has waited, and another caller's later call has already defined or cancelled the task. */
+  isSuperseded(call: Call): boolean {
+    if (this.#latestByTask.size === 0) return false
+    if (this.#now() > this.#remembersUntil) this.#latestByTask.clear()
+    const latest = isOrdered(call) ? this.#latestByTask.get(call.id) : undefined
+    if (latest === undefined || latest.caller === call.caller) return false
+    const hasWaited = this.isDeferred(call) || (call.madeAt < this.#servingSince && !this.#fresh.has(call))
+    return hasWaited && this.#calledAt(call) < latest.calledAt
   }
 
-  executed(definition: Definition): void {
-    if (!isReplacement(definition) || this.#now() > this.#remembersUntil) return
-    const { id, caller } = definition
-    if (this.#latestByTask.size < TASKS_MAX || this.#latestByTask.has(id))
-      this.#latestByTask.set(id, { caller, calledAt: this.#calledAt(definition) })
+  executed(call: Call): void {
+    if (!isOrdered(call)) return
+    const now = this.#now()
+    if (this.isDeferred(call)) this.#remembersUntil = now + WINDOW_MS
+    const { id, caller } = call
+    if (now <= this.#remembersUntil && (this.#latestByTask.size < TASKS_MAX || this.#latestByTask.has(id)))
+      this.#latestByTask.set(id, { caller, calledAt: this.#calledAt(call) })
   }
 
-  #calledAt(definition: Definition): number {
-    return this.#deferredAt.get(definition) ?? definition.madeAt
+  #deferredTimeOf(call: Call): number | undefined {
+    return call instanceof Definition ? this.#deferredAt.get(call) : call.deferredAt
   }
 
-  #forgetIfExpired(): void {
-    if (this.#latestByTask.size > 0 && this.#now() > this.#remembersUntil) this.#latestByTask.clear()
+  #calledAt(call: Call): number {
+    return this.#deferredTimeOf(call) ?? call.madeAt
   }
 }
 
-function isReplacement({ isGenerated, ifAbsent }: Definition): boolean {
-  return !isGenerated && !ifAbsent
+/** A bulk operation's cancellation has a precondition instead. */
+function isOrdered(call: Call): boolean {
+  return call instanceof Definition ? !call.isGenerated && !call.ifAbsent : call.ifUnchanged === undefined
 }
