@@ -182,13 +182,14 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     const now = (): number => clock.now()
     const link = new EngineLink(parts.channel)
     const { unacknowledgedBytesMax } = memoryBudget(options.maxMemory)
+    const hasHandovers = options.isDatabaseClient === true || options.autoBootstraps === true
     const engineCalls = new EngineCalls(
       { link, random: parts.random, now },
       {
         outstandingMax: PENDING_CALLS_MAX,
         outstandingBytesMax: unacknowledgedBytesMax,
         keepsListsLocal: options.keepsListsLocal,
-        separatesPlainTasks: options.isDatabaseClient || options.autoBootstraps,
+        windowClock: hasHandovers ? clock : undefined,
         defers: options.defers,
       },
       event => this.#onEvent(event),
@@ -221,7 +222,6 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       clock,
     })
     this.calendars = new CalendarCalls({ settings: this.settings, tasks: filter => this.tasks(filter), now })
-    const hasHandovers = options.isDatabaseClient === true || options.autoBootstraps === true
     this.feed = new EventFeed({
       hasHandovers,
       query: (request, signal) => this.#engineCalls.call(request, signal),
@@ -510,10 +510,13 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       // A closing client waits for its pending calls, which include long polls.
       if (this.#kind.what === 'client') this.#stopPolling(closed)
     })
+    // The other half of the grace period is for the responses.
+    const sent = this.#engineCalls.sendWaitingCalls(graceMs / 2)
+    const leftMs = sent === undefined ? graceMs : graceMs - (await this.#durationOf(sent, graceMs / 2))
     const audited = this.#auditBuffer.close()
     if (audited !== undefined) await audited
     try {
-      await this.#engineCalls.call({ method: 'close', graceMs })
+      await this.#engineCalls.call({ method: 'close', graceMs: leftMs })
     } catch (error) {
       if (!(error instanceof CarillonError) || error.code !== 'ENGINE_STOPPED') throw error
     } finally {
@@ -525,6 +528,13 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     if (this.#thread.threadId !== -1) await ended
     this.#link.close()
     this.#closedResolvers.resolve()
+  }
+
+  /** Returns how long the promise took to resolve, in whole ms up to `msMax`. */
+  async #durationOf(promise: Promise<unknown>, msMax: number): Promise<number> {
+    const from = this.#clock.monotonic()
+    await promise
+    return Math.floor(Math.min(msMax, this.#clock.monotonic() - from))
   }
 
   #stopPolling(error: CarillonError): void {

@@ -4,6 +4,8 @@
  *
  * Every write gets a request ID (caller, n) for deduplication. Each batch reports the n below which all responses have
  * arrived, so that the engine can discard those IDs.
+ *
+ * On a shared database, new tasks first wait for room in a window (call-window.ts).
  */
 
 import { CarillonError, isCarillonError, withCallerStack } from '../errors.ts'
@@ -22,6 +24,7 @@ import {
   type CallResponses,
   type ChangeRequest,
   type EngineEvent,
+  isTaskRequest,
   type Method,
   type MethodOf,
 } from '../model/wire/calls.ts'
@@ -32,12 +35,20 @@ import {
   type OwnedRanges,
   readOwnedRanges,
   readScheduled,
-  type ScheduleStatus,
 } from '../model/wire/frame.ts'
 import { isPlainTask } from '../model/wire/inbox-row.ts'
 import type { Random } from '../ports/random.ts'
+import { CallWindow, type WindowClock } from './call-window.ts'
 import type { EngineLink, LinkUser } from './engine-link.ts'
-import { RetryDeduplicator } from './request-ids.ts'
+import { RetryDeduplicator, userIdsOf } from './request-ids.ts'
+import {
+  isOutage,
+  mergeOutcomes,
+  type ScheduleOutcome,
+  type ScheduleOutcomes,
+  type SentPart,
+} from './schedule-outcomes.ts'
+import { FollowingCall, WaitingList, type WaitingListHost } from './waiting-calls.ts'
 
 interface CallerOptions {
   /** Maximum number of unacknowledged tasks. Beyond this limit, `schedule()` rejects with TOO_MANY. */
@@ -46,27 +57,16 @@ interface CallerOptions {
   readonly outstandingBytesMax?: number
   /** If true, long lists of tasks get IDs in ranges that this node owns. */
   readonly keepsListsLocal?: boolean | undefined
-  /** If true, calls that the inbox could store never share a batch with calls that need a node. */
-  readonly separatesPlainTasks?: boolean | undefined
+  /** Set on a shared database. New tasks then wait in windows that use this clock. */
+  readonly windowClock?: WindowClock | undefined
   /** If true, engines remember this caller's requests after their responses, because the inbox may repeat them. */
   readonly defers?: boolean | undefined
 }
-
-/** The outcome of scheduling one task. */
-export type ScheduleOutcome = Exclude<ScheduleStatus, 'error'> | 'deferred' | CarillonError
 
 export interface SendOptions {
   readonly signal?: AbortSignal | undefined
   /** Whether the relay may store the request in the inbox (docs/internals/inbox.md). */
   readonly mayDefer?: boolean | undefined
-}
-
-/** The outcome of scheduling a list of tasks. */
-export interface ScheduleOutcomes {
-  /** One outcome per task, or undefined if every task was created. */
-  readonly answers: readonly ScheduleOutcome[] | undefined
-  /** Every task has been synced to at least this many replicas. */
-  readonly copies: number
 }
 
 interface ScheduleWaiter {
@@ -83,6 +83,9 @@ interface Batch {
   count: number
   /** The memory of the tasks and their calls. It is set when the batch is sealed. */
   bytes: number
+  /** The window that counts the tasks, and when they were sent, in monotonic ms. Both are set when the batch is sealed. */
+  window: CallWindow | undefined
+  sentAt: number
   readonly waiting: ScheduleWaiter[]
   /** The tasks with a user-supplied ID. They are tracked because the user may repeat the call. */
   tasksWithUserId: Array<{ readonly index: number; readonly id: string; readonly n: number }> | undefined
@@ -102,6 +105,11 @@ const BATCH_BYTES_MAX = 512 * 1024
  * causes more wake-ups and disk syncs.
  */
 const EARLY_FLUSH_TASK_COUNT = 500
+
+/** As many calls as a relay accepts. */
+const WAITING_CALLS_MAX = 1_000_000
+/** A running attempt makes these queries. They do not depend on a waiting call about its task. */
+const ATTEMPT_QUERIES: ReadonlySet<Method> = new Set(['owned', 'news'])
 
 /** The memory of a pending call's promises, and of a pending task's objects in both threads. */
 const CALL_OVERHEAD_BYTES = 1000
@@ -140,7 +148,10 @@ export class EngineCalls implements LinkUser {
   /** Request numbers of in-flight writes other than `schedule()`. */
   readonly #pendingWrites = new Set<number>()
   readonly #retryDeduplicator = new RetryDeduplicator()
-  #isBatchPlain = true
+  /** The inbox can store plain tasks without a scheduler, so they share neither a window nor a batch with other tasks. */
+  readonly #plainWindow: CallWindow | undefined
+  readonly #window: CallWindow | undefined
+  #batchWindow: CallWindow | undefined
   #isBatchDeferrable = false
   #unacknowledgedTaskCount = 0
   #unacknowledgedBytes = 0
@@ -155,6 +166,8 @@ export class EngineCalls implements LinkUser {
     this.#link = ports.link
     this.#now = ports.now
     this.#options = options
+    this.#plainWindow = options.windowClock && new CallWindow(options.windowClock)
+    this.#window = options.windowClock && new CallWindow(options.windowClock)
     this.#onEvent = onEvent
     this.#callerId = ports.random.bytes(CALLER_BYTES)
     this.#callerHex = Buffer.from(this.#callerId).toString('hex')
@@ -199,23 +212,71 @@ export class EngineCalls implements LinkUser {
     const rejection = this.#errorIfCannotSend(inputs.length, signal)
     if (rejection !== undefined) return Promise.reject(rejection)
     this.#unacknowledgedTaskCount += inputs.length
-    if (mayDefer !== this.#isBatchDeferrable) this.#sealBatch()
+    const window = this.#window !== undefined && inputs.every(isPlainInput) ? this.#plainWindow : this.#window
+    if (window?.admit(inputs.length) === false)
+      return this.#scheduleLater(window, inputs, signal, part =>
+        this.#scheduleNow(window, part, signal, mayDefer),
+      )
+    const sent = this.#scheduleNow(window, inputs, signal, mayDefer)
+    if (signal === undefined) return sent
+    const userIds = userIdsOf(inputs)
+    return abortable(sent, signal, () => this.#recordAborted(userIds))
+  }
+
+  #recordAborted(userIds: readonly string[]): void {
+    for (const id of userIds) this.#retryDeduplicator.recordAborted(id)
+  }
+
+  /** With `tracksRetries`, a repeat of the aborted call is recognized by the IDs of its tasks. */
+  #scheduleLater(
+    window: CallWindow,
+    inputs: readonly DefinitionInput[],
+    signal: AbortSignal | undefined,
+    send: WaitingListHost['send'],
+    tracksRetries = true,
+  ): Promise<ScheduleOutcomes> {
+    const payloadLength = inputs.reduce((sum, { payload = '' }) => sum + payload.length, 0)
+    let bytes = pendingMemoryOf(1, inputs.length, payloadLength)
+    const bytesPerTask = Math.floor(bytes / inputs.length)
+    this.#unacknowledgedBytes += bytes
+    const list = new WaitingList(inputs, signal, {
+      now: this.#now,
+      send: (part, from) => {
+        // The part's batch counts this memory from now on.
+        bytes -= part.length * bytesPerTask
+        this.#unacknowledgedBytes -= part.length * bytesPerTask
+        const sent = send(part, from)
+        if (tracksRetries && signal?.aborted === true) this.#recordAborted(userIdsOf(part))
+        return sent
+      },
+      ended: unsent => {
+        this.#unacknowledgedBytes -= bytes
+        this.#unacknowledgedTaskCount -= unsent
+      },
+    })
+    window.add(list)
+    if (signal === undefined) return list.outcomes
+    return abortable(list.outcomes, signal, () => {
+      if (tracksRetries) this.#recordAborted(userIdsOf(inputs.slice(0, list.sentCount)))
+    })
+  }
+
+  #scheduleNow(
+    window: CallWindow | undefined,
+    inputs: readonly DefinitionInput[],
+    signal: AbortSignal | undefined,
+    mayDefer: boolean,
+  ): Promise<ScheduleOutcomes> {
+    if (mayDefer !== this.#isBatchDeferrable || window !== this.#batchWindow) this.#sealBatch()
     this.#isBatchDeferrable = mayDefer
-    if (this.#options.separatesPlainTasks === true && inputs.every(isPlainInput) !== this.#isBatchPlain) {
-      this.#sealBatch()
-      this.#isBatchPlain = !this.#isBatchPlain
-    }
+    this.#batchWindow = window
     const sent = inputs.length === 1 ? this.#enqueueChunk(inputs) : this.#enqueueInChunks(inputs)
     const promise = this.#retryDeduplicator.expectsRetries
       ? this.#renewExpiredRetries(inputs, sent, signal, mayDefer)
       : sent
     if (this.#batch.count >= EARLY_FLUSH_TASK_COUNT) this.#link.flush()
     else this.#link.flushSoon()
-    if (signal === undefined) return promise
-    const userIds = inputs.filter(({ isGenerated }) => !isGenerated).map(({ id }) => id)
-    return abortable(promise, signal, () => {
-      for (const id of userIds) this.#retryDeduplicator.recordAborted(id)
-    })
+    return promise
   }
 
   /** Sends the retries that the engine has rejected as too old again, as new requests. */
@@ -243,7 +304,7 @@ export class EngineCalls implements LinkUser {
 
   /** Splits a large list into several messages, so that the first are sent while the rest are being encoded. */
   #enqueueInChunks(inputs: readonly DefinitionInput[]): Promise<ScheduleOutcomes> {
-    const parts: Array<{ count: number; answers: Promise<ScheduleOutcomes> }> = []
+    const parts: SentPart[] = []
     let from = 0
     let length = 0
     for (let to = 1; to <= inputs.length; to++) {
@@ -255,8 +316,7 @@ export class EngineCalls implements LinkUser {
       from = to
       length = 0
     }
-    const [only] = parts
-    return parts.length === 1 && only !== undefined ? only.answers : mergeOutcomes(parts)
+    return mergeOutcomes(parts)
   }
 
   #enqueueChunk(inputs: readonly DefinitionInput[]): Promise<ScheduleOutcomes> {
@@ -279,9 +339,24 @@ export class EngineCalls implements LinkUser {
     const rejection = this.#errorIfCannotSend(inputs.length, signal)
     if (rejection !== undefined) return Promise.reject(rejection)
     this.#unacknowledgedTaskCount += inputs.length
+    const send: WaitingListHost['send'] = (part, from) => this.#scheduleNowAs(request, from, part, mayDefer)
+    if (this.#window?.admit(inputs.length) === false)
+      return this.#scheduleLater(this.#window, inputs, signal, send, false)
+    const sent = send(inputs, 0)
+    return signal === undefined ? sent : abortable(sent, signal, () => undefined)
+  }
+
+  /** `firstN` is the position of the first task in the call's list. */
+  #scheduleNowAs(
+    request: Uint8Array,
+    firstN: number,
+    inputs: readonly DefinitionInput[],
+    mayDefer: boolean,
+  ): Promise<ScheduleOutcomes> {
     this.#sealBatch()
     this.#isBatchDeferrable = mayDefer
-    const parts: Array<{ count: number; answers: Promise<ScheduleOutcomes> }> = []
+    this.#batchWindow = this.#window
+    const parts: SentPart[] = []
     for (let n = 0; n < inputs.length; ) {
       const from = n
       this.#batch = newBatch(this.#nextRequestNumber)
@@ -291,7 +366,7 @@ export class EngineCalls implements LinkUser {
         n - from < BATCH_TASKS_MAX &&
         this.#batchDefinitions.position < BATCH_BYTES_MAX
       ) {
-        this.#write(inputs[n] as DefinitionInput, request, n)
+        this.#write(inputs[n] as DefinitionInput, request, firstN + n)
         n++
       }
       const count = n - from
@@ -304,16 +379,50 @@ export class EngineCalls implements LinkUser {
       this.#sealBatch()
     }
     this.#link.flushSoon()
-    const answers =
-      parts.length === 1 ? (parts[0]?.answers as Promise<ScheduleOutcomes>) : mergeOutcomes(parts)
-    return signal === undefined ? answers : abortable(answers, signal, () => undefined)
+    return mergeOutcomes(parts)
+  }
+
+  /**
+   * Gives the calls that wait for a window up to `ms`, and then sends the rest together. No call waits afterwards.
+   * Returns undefined if no call is waiting.
+   */
+  sendWaitingCalls(ms: number): Promise<unknown> | undefined {
+    const windows = [this.#plainWindow, this.#window].filter(window => window !== undefined)
+    const lifted = Promise.all(windows.map(window => window.lift(ms)))
+    return windows.some(window => window.length > 0) ? lifted : undefined
+  }
+
+  /** Calls `send` once the earlier calls about the task or run have been sent. */
+  #inCallOrder<T>(id: string, signal: AbortSignal | undefined, send: () => Promise<T>): Promise<T> {
+    const window = this.#window
+    if (window === undefined || window.length === 0 || signal?.aborted === true) return send()
+    const taskId = parseRunId(id)?.taskId ?? id
+    if (!window.holds(taskId)) return send()
+    if (window.length >= WAITING_CALLS_MAX) return Promise.reject(tooManyCallsError(window.length))
+    const call = new FollowingCall(taskId, () =>
+      signal?.aborted === true ? Promise.reject(abortError(signal)) : send(),
+    )
+    window.add(call)
+    return signal === undefined ? call.response : abortable(call.response, signal, () => undefined)
   }
 
   /** With `mayDefer`, a cancellation can resolve to `{ cancelled: 'deferred' }`, and a lookup can fail early. */
-  async call<M extends Method>(
+  call<M extends Method>(
     request: CallRequest<M>,
     signal?: AbortSignal,
     mayDefer = false,
+  ): Promise<CallResponses[M]> {
+    const send = (): Promise<CallResponses[M]> => this.#callNow(request, signal, mayDefer)
+    const anyRequest = request as CallRequest
+    return isTaskRequest(anyRequest) && !ATTEMPT_QUERIES.has(request.method)
+      ? this.#inCallOrder(anyRequest.id, signal, send)
+      : send()
+  }
+
+  async #callNow<M extends Method>(
+    request: CallRequest<M>,
+    signal: AbortSignal | undefined,
+    mayDefer: boolean,
   ): Promise<CallResponses[M]> {
     try {
       return await this.#send(request, signal, mayDefer)
@@ -354,7 +463,7 @@ export class EngineCalls implements LinkUser {
    * Sends a write with a generated request ID, or with `explicitId` if given. `isAutoKey` means that the user did not
    * choose the ID, so a retry of the same call may arrive with a different ID.
    */
-  async change<M extends MethodOf<'change'>>(
+  change<M extends MethodOf<'change'>>(
     method: M,
     id: string,
     signal?: AbortSignal,
@@ -362,6 +471,20 @@ export class EngineCalls implements LinkUser {
     explicitId?: Uint8Array,
     isAutoKey = explicitId === undefined,
     mayDefer = false,
+  ): Promise<CallResponses[M]> {
+    return this.#inCallOrder(id, signal, () =>
+      this.#changeNow(method, id, signal, fields, explicitId, isAutoKey, mayDefer),
+    )
+  }
+
+  async #changeNow<M extends MethodOf<'change'>>(
+    method: M,
+    id: string,
+    signal: AbortSignal | undefined,
+    fields: Omit<CallFields<M>, 'id'> | undefined,
+    explicitId: Uint8Array | undefined,
+    isAutoKey: boolean,
+    mayDefer: boolean,
   ): Promise<CallResponses[M]> {
     // End the current batch first, because request numbers within a batch must be consecutive.
     this.#sealBatch()
@@ -381,7 +504,7 @@ export class EngineCalls implements LinkUser {
     if (isOwn) this.#pendingWrites.add(stamp.n)
     const request = { ...stamp, method, id, ...fields } as unknown as CallRequest<M>
     try {
-      const answer = await this.call<M>(request, signal, mayDefer)
+      const answer = await this.#callNow<M>(request, signal, mayDefer)
       if (fingerprint !== undefined) this.#retryDeduplicator.recordWriteOutcome(fingerprint, stamp)
       return answer
     } catch (error) {
@@ -425,6 +548,8 @@ export class EngineCalls implements LinkUser {
   stop(error: CarillonError): void {
     if (this.#stopError !== undefined) return
     this.#stopError = error
+    this.#plainWindow?.stop(error)
+    this.#window?.stop(error)
     this.#sealBatch()
     const waiting = [...this.#batches.values()].flatMap(batch => batch.waiting)
     for (const each of waiting) each.reject(error)
@@ -473,6 +598,8 @@ export class EngineCalls implements LinkUser {
     if (batch.count === 0) return
     const call = ++this.#lastCallId
     this.#batches.set(call, batch)
+    batch.window = this.#batchWindow
+    batch.sentAt = this.#options.windowClock?.monotonic() ?? 0
     batch.bytes = pendingMemoryOf(batch.waiting.length, batch.count, this.#batchDefinitions.position)
     this.#unacknowledgedBytes += batch.bytes
     if (this.#isBatchDeferrable) out.u8(MESSAGE.deferrable)
@@ -528,6 +655,10 @@ export class EngineCalls implements LinkUser {
       )
       at += waiting.count
     }
+    const first = results?.[0]
+    if (isOutage(first) && results?.every(isOutage) === true)
+      batch.window?.failed(batch.count, batch.sentAt, first)
+    else batch.window?.answered(batch.count)
   }
 
   /** Returns the outcomes, replacing `created` with `exists` where an earlier identical call created the task. */
@@ -588,19 +719,23 @@ function isPlainInput({ isGenerated, schedule, policyText }: DefinitionInput): b
 }
 
 function newBatch(firstN: number): Batch {
-  return { firstN, hasUserRequestId: false, count: 0, bytes: 0, waiting: [], tasksWithUserId: undefined }
+  return {
+    firstN,
+    hasUserRequestId: false,
+    count: 0,
+    bytes: 0,
+    window: undefined,
+    sentAt: 0,
+    waiting: [],
+    tasksWithUserId: undefined,
+  }
 }
 
-async function mergeOutcomes(
-  parts: ReadonlyArray<{ count: number; answers: Promise<ScheduleOutcomes> }>,
-): Promise<ScheduleOutcomes> {
-  const all = await Promise.all(parts.map(part => part.answers))
-  const copies = Math.min(...all.map(part => part.copies))
-  if (all.every(({ answers }) => answers === undefined)) return { answers: undefined, copies }
-  const answers = parts.flatMap(
-    ({ count }, i) => all[i]?.answers ?? new Array<ScheduleOutcome>(count).fill('created'),
+function tooManyCallsError(count: number): CarillonError {
+  return new CarillonError(
+    'TOO_MANY',
+    `Too many requests are waiting for a response (${count} requests). Await earlier calls first.`,
   )
-  return { answers, copies }
 }
 
 function stoppedError(cause: CarillonError): CarillonError {

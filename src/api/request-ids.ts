@@ -21,6 +21,13 @@ import type { ChangeRequest } from '../model/wire/calls.ts'
 import { checkedCallOptions } from './call-options.ts'
 import type { ChangeOptions } from './types.ts'
 
+/** A task whose `madeAt` was moved forward by `waitedMs`, because its call has waited in the caller. */
+export type DelayedInput = DefinitionInput & { readonly waitedMs?: number }
+
+export function userIdsOf(inputs: readonly DefinitionInput[]): string[] {
+  return inputs.filter(({ isGenerated }) => !isGenerated).map(({ id }) => id)
+}
+
 /** The request to send for a call. */
 interface PreparedRequest {
   readonly input: DefinitionInput
@@ -89,9 +96,9 @@ export class RetryDeduplicator {
   }
 
   /** Returns the request to send, which is the earlier request if this call retries it. */
-  prepare(input: DefinitionInput): PreparedRequest {
-    const { schedule, madeAt: calledAt } = input
-    const delayMs = schedule.kind === 'at' ? schedule.at - calledAt : Number.NaN
+  prepare(input: DelayedInput): PreparedRequest {
+    const { schedule, madeAt: calledAt, waitedMs = 0 } = input
+    const delayMs = schedule.kind === 'at' ? schedule.at - (calledAt - waitedMs) : Number.NaN
     const before = this.#unknownOutcomeRequests.get(input.id)
     if (
       before === undefined ||

@@ -22,13 +22,7 @@ import type { CallResponses } from '../model/wire/calls.ts'
 import type { Clock } from '../ports/clock.ts'
 import { type Change, isCoalesced, taskChange } from './audit-changes.ts'
 import { checkedCallOptions } from './call-options.ts'
-import {
-  type EngineCalls,
-  pendingMemoryOf,
-  type ScheduleOutcome,
-  type ScheduleOutcomes,
-  type SendOptions,
-} from './calls.ts'
+import { type EngineCalls, pendingMemoryOf, type SendOptions } from './calls.ts'
 import type { ScheduledBody } from './contracts/common-calls.ts'
 import type { HostSelector } from './fan-out/plan.ts'
 import type { HandlerRegistry } from './handlers/handler-registry.ts'
@@ -37,6 +31,7 @@ import { tracing } from './handlers/tracing.ts'
 import { FROM_OUTBOX } from './outboxes.ts'
 import type { ReadinessGate } from './readiness.ts'
 import { checkedChangeOptions, checkRequestId, hashRequestId, withDeterministicIds } from './request-ids.ts'
+import type { ScheduleOutcome, ScheduleOutcomes } from './schedule-outcomes.ts'
 import { type ImportedTask, type ImportParts, importEach, importedTask } from './scheduling/imports.ts'
 import { type AutoJitterPlanner, hasAutoJitter } from './scheduling/quiet-minutes.ts'
 import { type DependencyScheduler, hasWhen } from './scheduling/when.ts'

@@ -164,6 +164,9 @@ export class FakeEngine {
         this.heard.push({ type: 'call', call, request })
         return this.onCall(call, request)
       }
+      // Only a relay acts on this prefix.
+      case MESSAGE.deferrable:
+        return
       case MESSAGE.hello:
         this.heard.push({ type: 'hello', hello: JSON.parse(reader.utf8(1 << 20)) as Hello })
         return
