@@ -31,6 +31,7 @@ import type { EngineContext } from './runs/context.ts'
 import { STANDALONE_OWNERSHIP } from './runs/ownership.ts'
 import { type EngineState, Shutdown } from './shutdown.ts'
 import { StandIns } from './stand-ins.ts'
+import type { AgingPause } from './store/request-log.ts'
 import type { OpenedStore } from './store/task-store.ts'
 import { Turns } from './turn.ts'
 
@@ -133,9 +134,14 @@ export class Engine {
     await space.check()
     this.execution.calendars.start()
     const loading = recordCache.start()
+    const pause: AgingPause = { from: this.clock.now(), until: Number.POSITIVE_INFINITY }
+    // On a shared database, calls wait for the load, and must not be too old afterwards.
+    if (this.#mesh?.membership.view.isKeptOnce === true) store.requests.agingPause = pause
     this.requests.start()
     onServing?.()
     await loading
+    // The waiting calls are retried after the load. They get as much time again.
+    pause.until = 2 * this.clock.now() - pause.from
     // The engine has failed or begun to stop in the meantime.
     if (!recordCache.hasStarted || this.shutdown.hasBegun) return this.stopped
     dispatcher.reconciler.startDeadlines()

@@ -1,6 +1,6 @@
 /** Step 3 of the engine's assembly: the parts that answer API calls and publish events, and the parts that make calls themselves. */
 
-import { CarillonError } from '../../errors.ts'
+import type { CarillonError } from '../../errors.ts'
 import { hexOf } from '../../lib/bytes.ts'
 import type { StatusView } from '../../model/task/views.ts'
 import type { Network } from '../../ports/network.ts'
@@ -18,6 +18,7 @@ import { WaitedCalls } from '../requests/schedule/waited-calls.ts'
 import { ScheduleCalls } from '../requests/schedule.ts'
 import type { SessionHost } from '../requests/session.ts'
 import { Settings } from '../requests/settings.ts'
+import { stillLoadingError } from '../requests/still-loading.ts'
 import type { EngineContext } from '../runs/context.ts'
 import { RemoteStepUpdates } from '../runs/remote-step-updates.ts'
 import type { AuditStore } from '../store/audit-store.ts'
@@ -227,8 +228,5 @@ export class Requests {
 
 /** The length of a queue is unknown until its tasks are loaded. A call that depends on that length is retried. */
 function rejectWhileLoading(): never {
-  throw new CarillonError(
-    'NOT_OWNER',
-    'The responsible node is still counting its waiting tasks. Retry the call.',
-  )
+  throw stillLoadingError()
 }

@@ -24,6 +24,7 @@ import type { Freeze } from '../requests/freeze.ts'
 import type { QueueControls } from '../requests/queue-controls.ts'
 import type { RequestRouter } from '../requests/request-router.ts'
 import type { FollowUps } from '../requests/schedule/follow-ups.ts'
+import { isStillLoading } from '../requests/still-loading.ts'
 import type { LiveRun } from '../runs/live-run.ts'
 import { StrictRuns, type StrictRunsParts } from '../runs/strict/strict-runs.ts'
 import type { Takeover } from '../runs/takeover.ts'
@@ -318,6 +319,14 @@ export class Mesh implements MeshCalls {
         ...peers,
         router,
         rejection,
+        isOwnerBusy: (range, error) => {
+          const { isKeptOnce, stores } = this.membership.view
+          if (isKeptOnce !== true || store.writesBlockedBy !== undefined) return false
+          // The proposals of a single scheduler wait only for its own commits.
+          return (
+            isStillLoading(error) || (stores.length === 1 && this.ranges.proposals?.isStalled(range) === true)
+          )
+        },
         databaseOutage: network.databaseOutage?.bind(network),
         forgetHere: asker => services.results.forget(asker),
       },

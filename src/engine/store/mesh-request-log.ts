@@ -18,6 +18,7 @@ import { COPIED_REQUEST_LOG_BYTES_MAX } from '../../protocols/replication/messag
 import { REQUESTS_KEY, requestsKey } from './keys.ts'
 import { PackedRequests, type PackedSpan } from './packed-requests.ts'
 import {
+  type AgingPause,
   CALLER_MEMORY_BYTES,
   CALLERS_MAX,
   IDLE_CALLER_RETENTION_WINDOWS,
@@ -90,6 +91,7 @@ export const CALLER_ENTRIES_MIN = 1000
 
 export class MeshRequestLog implements Requests {
   agesUntil = Number.POSITIVE_INFINITY
+  agingPause: AgingPause | undefined
   readonly #windowMs: number
   readonly #entriesMax: number
   readonly #callers = new LastLookupCachingMap<string, MeshClientSession>()
@@ -140,7 +142,8 @@ export class MeshRequestLog implements Requests {
     if (entry !== undefined) return entry
     const known = this.#callers.get(caller)
     const isForgotten = known !== undefined && (n < known.mark || n <= known.forgotten)
-    if (isForgotten || madeAt < now - this.#windowMs) throw tooOldError(caller, n, this.#windowMs)
+    if (isForgotten || madeAt < this.#agingTime(now) - this.#windowMs)
+      throw tooOldError(caller, n, this.#windowMs)
     if (this.#standaloneLog !== undefined) this.#standaloneLog.log.find(caller, n, madeAt, now)
     return undefined
   }
@@ -249,7 +252,12 @@ export class MeshRequestLog implements Requests {
   sweep(now: number): void {
     if (now - this.#sweptAt < this.#windowMs / 4 && now >= this.#sweptAt) return
     this.#sweptAt = now
-    this.#dropExpired(Math.min(now, this.agesUntil))
+    this.#dropExpired(Math.min(this.#agingTime(now), this.agesUntil))
+  }
+
+  #agingTime(now: number): number {
+    const pause = this.agingPause
+    return pause !== undefined && now < pause.until ? Math.min(now, pause.from) : now
   }
 
   #dropExpired(now: number): void {
@@ -378,7 +386,8 @@ export class MeshRequestLog implements Requests {
     }
     // Callers are retained longer than their requests. If a caller has been active since, a newer value records which
     // of its requests expired.
-    const before = Math.min(now, this.agesUntil) - IDLE_CALLER_RETENTION_WINDOWS * this.#windowMs
+    const before =
+      Math.min(this.#agingTime(now), this.agesUntil) - IDLE_CALLER_RETENTION_WINDOWS * this.#windowMs
     for (const { seq: old, newestAt } of this.#storedBatches)
       if (newestAt < before) ops.push({ type: 'del', key: requestsKey(old) })
     this.#storedBatches = this.#storedBatches.filter(({ newestAt }) => newestAt >= before)
@@ -562,6 +571,8 @@ export function recordCopiedRequests(
   { requests: known, marks }: CopiedRequests,
   now: number,
 ): void {
+  // The sender's log has not paused, so the copy lacks the older requests.
+  requests.agingPause = undefined
   for (const { caller, n, count, at, answer, dot } of known)
     for (let i = 0; i < count; i++)
       requests.learn(caller, n + i, Math.min(at, now), answer, { ...dot, n: dot.n + i })

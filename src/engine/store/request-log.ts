@@ -27,6 +27,12 @@ export interface KnownRequest {
   readonly at?: number | undefined
 }
 
+/** Before `until`, the log neither discards nor rejects a request that was recent enough at `from`. Both are in epoch ms. */
+export interface AgingPause {
+  readonly from: number
+  until: number
+}
+
 /** The interface of both the standalone request log and the mesh request log (mesh-request-log.ts). */
 export interface Requests {
   /** The approximate memory of the remembered callers. */
@@ -35,6 +41,8 @@ export interface Requests {
   isLost?: (dot: RequestChangeId) => boolean
   /** Requests age only up to this time, in epoch ms, because a deferred call in the inbox may repeat them. */
   agesUntil: number
+  /** Only a mesh's log can pause. */
+  agingPause?: AgingPause | undefined
   /** Records that the caller has received the responses to all requests below `mark`. */
   raiseMark(caller: string, mark: number, now: number): void
   /**

@@ -155,6 +155,7 @@ export class ForwarderFixture {
     this.owners = new Array<string | undefined>(ranges).fill(undefined)
     this.forwarder = new Forwarder(
       {
+        isOwnerBusy: () => false,
         isRebalancing: () => this.isRebalancing,
         clock: this.clock,
         self: 'here',

@@ -58,3 +58,17 @@ test('many callers with few requests need little memory, and are remembered afte
   idle.sweep(60_002)
   expect(idle.callerBytes).toBe(0)
 })
+
+test('a paused log accepts and retains old requests until the pause ends or a range copy arrives', () => {
+  const caller = 'ab'.repeat(8)
+  const log = new MeshRequestLog(60_000)
+  log.learn(caller, 1, 1000, 'exists', undefined)
+  log.agingPause = { from: 2000, until: 200_000 }
+  log.sweep(100_000)
+  expect(log.find(caller, 1, 1000, 100_000)?.answer).toBe('exists')
+  expect(log.find(caller, 2, 1000, 100_000)).toBeUndefined()
+  expect(() => log.find(caller, 2, -60_000, 100_000)).toThrow('too old')
+  expect(() => log.find(caller, 2, 1000, 200_000)).toThrow('too old')
+  recordCopiedRequests(log, { requests: [], marks: [] }, 100_000)
+  expect(() => log.find(caller, 2, 1000, 100_000)).toThrow('too old')
+})

@@ -254,6 +254,8 @@ export class CallLimits {
   /** The calls whose deadline was extended, earliest first. */
   readonly #extendedCalls = new Set<ForwardedCall>()
   readonly #earliestTimer: EarliestTimer
+  /** When the owner of each range last asked its callers to wait, in monotonic ms. */
+  readonly #busyAt = new Map<number, number>()
   #items = 0
   #bytes = 0
 
@@ -289,12 +291,17 @@ export class CallLimits {
   }
 
   remove(call: ForwardedCall): void {
-    if (call.extendedMs > 0) this.#extendedCalls.delete(call)
+    this.#extendedCalls.delete(call)
     this.#calls.delete(call)
     this.#items -= call.items
     this.#bytes -= call.bytes
     call.items = 0
     call.bytes = 0
+  }
+
+  /** Records that the range's owner works, but cannot answer yet. No call for the range expires within a deadline of now. */
+  ownerIsBusy(range: number): void {
+    this.#busyAt.set(range, this.#parts.clock.monotonic())
   }
 
   stop(): void {
@@ -325,12 +332,16 @@ export class CallLimits {
     return expired
   }
 
-  /** Returns false unless all unsettled parts of the call wait for ranges that are moving. */
+  /** Returns false unless the call waits for a busy owner, or all its unsettled parts wait for ranges that are moving. */
   #extend(call: ForwardedCall, now: number): boolean {
     const isWaiting = ({ isSettled, range, missingData }: CallPart): boolean =>
       isSettled || (missingData === undefined && this.#parts.isRebalancing(range))
-    if (call.extendedMs >= EXTENDED_MS_MAX || !call.parts.every(isWaiting)) return false
-    call.extendedMs += EXTENSION_MS
+    const hasBusyOwner = ({ isSettled, range }: CallPart): boolean =>
+      !isSettled && now - (this.#busyAt.get(range) ?? Number.NEGATIVE_INFINITY) < this.#options.callDeadlineMs
+    if (!call.parts.some(hasBusyOwner)) {
+      if (call.extendedMs >= EXTENDED_MS_MAX || !call.parts.every(isWaiting)) return false
+      call.extendedMs += EXTENSION_MS
+    }
     call.deadline = now + EXTENSION_MS
     this.#calls.delete(call)
     this.#extendedCalls.delete(call)

@@ -4,7 +4,7 @@
  * The timeout excludes the pauses of this process, because confirmations wait unread during a pause.
  *
  * A mesh of two members instead commits with one copy after the timeout, so that a failed member cannot block the
- * other.
+ * other. If a database keeps the only copy, a caller waits for as long as a healthy database needs.
  */
 
 import { CarillonError } from '../../../errors.ts'
@@ -41,6 +41,8 @@ export interface CommitParts {
   readonly ownsTask: (task: OwnedTask) => boolean
   /** Returns the default acknowledgement level for the current mesh size. */
   readonly copies: () => AckLevel
+  /** Whether each change is stored once, in a shared database. */
+  readonly isKeptOnce: () => boolean
   /** Called when `nextAt` may have moved earlier. */
   readonly deadlineChanged: () => void
   readonly requestTurnEnd: () => void
@@ -59,6 +61,11 @@ interface PendingCommit {
    * commit, and says what became of it.
    */
   readonly done: (inTime: boolean, copies: number, fate?: ProposalOutcome) => void
+}
+
+/** Records whether the journal has synced all changes that it had when the watch began. */
+interface SyncWatch {
+  isDone: boolean
 }
 
 export class Commits implements CommitLog {
@@ -101,18 +108,32 @@ export class Commits implements CommitLog {
     else this.#waitForQuorum(position, copies(), done)
   }
 
-  #waitForQuorum(position: LogPosition, wanted: AckLevel, done: CommitCallback): void {
+  /** `sync` is set once the commit has timed out while its changes may have been unwritten. */
+  #waitForQuorum(position: LogPosition, wanted: AckLevel, done: CommitCallback, sync?: SyncWatch): void {
+    const wasSynced = sync?.isDone === true
     this.#wait(this.#quorumWaits, position, wanted, this.#options.patienceMs, (inTime, copies, fate) => {
       const { writesBlockedBy } = this.#parts.store
       if (inTime) done(undefined, copies)
       else if (fate !== undefined) done(notCommittedError(fate), 0)
       else if (wanted === 'up' && writesBlockedBy === undefined) this.#waitForQuorum(position, 'any', done)
+      // The wait still ends periodically, so that an outage fails the call.
+      else if (writesBlockedBy === undefined && !wasSynced && this.#parts.isKeptOnce())
+        this.#waitForQuorum(position, wanted, done, sync ?? this.#watchSync())
       else
         done(
           writesBlockedBy === undefined ? notDurableError(copies) : notYetWrittenError(writesBlockedBy),
           copies,
         )
     })
+  }
+
+  #watchSync(): SyncWatch {
+    const sync: SyncWatch = { isDone: false }
+    this.#parts.store.afterSync(() => {
+      sync.isDone = true
+    })
+    this.#parts.requestTurnEnd()
+    return sync
   }
 
   confirmed(position: LogPosition, done: (firm: boolean, copies: number) => void): void {

@@ -12,6 +12,7 @@ import type { Clock } from '../../../ports/clock.ts'
 import type { EpochHolder } from '../../../protocols/consensus/epoch-holder.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import type { Replication } from '../../../protocols/replication/replication.ts'
+import { stillLoadingError } from '../../requests/still-loading.ts'
 import type { CatchUpState, OwnedTask, Ownership } from '../../runs/ownership.ts'
 import type { Primacy } from './primacy.ts'
 import type { QuorumContact } from './quorum-contact.ts'
@@ -33,6 +34,8 @@ export interface OwnersParts {
   readonly replication: () => Replication | undefined
   /** Returns undefined until this node has joined a mesh. */
   readonly strict: () => EpochHolder | undefined
+  /** Whether the engine is still loading its tasks. No strict task can change before that load has ended. */
+  readonly isLoading: () => boolean
   readonly nodeOf: (store: string) => string | undefined
   readonly detectClockJump: () => void
   readonly changed: (range: number, owns: boolean) => void
@@ -175,10 +178,9 @@ export class Owners implements Ownership {
   rejectionOf(task: OwnedTask): CarillonError | undefined {
     const refusal = this.rejection(task.range)
     if (refusal !== undefined || !isStrict(task.definition.policy)) return refusal
-    return (
-      this.#parts.strict()?.refusal(task.range) ??
-      (isOutdated(task) ? this.#notOwnerError(undefined) : undefined)
-    )
+    const unavailable = this.#parts.strict()?.refusal(task.range)
+    if (unavailable !== undefined) return this.#parts.isLoading() ? stillLoadingError() : unavailable
+    return isOutdated(task) ? this.#notOwnerError(undefined) : undefined
   }
 
   noticeFence(range: number, fence: number): void {

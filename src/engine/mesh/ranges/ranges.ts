@@ -146,6 +146,7 @@ export class Ranges {
         incarnations: this.#incarnations,
         replication: () => this.#replication,
         strict: () => this.#strict,
+        isLoading: () => !this.#parts.strictRuns.hasStarted,
         nodeOf,
         detectClockJump: detectClockJump,
         changed: (range, owns) => {
@@ -276,6 +277,7 @@ export class Ranges {
       replication,
       ownsTask,
       copies: () => defaultAckLevel(this.#view?.stores.length ?? 0),
+      isKeptOnce: () => this.#view?.isKeptOnce === true,
       deadlineChanged: () => this.#scheduleTick(),
       requestTurnEnd,
     })

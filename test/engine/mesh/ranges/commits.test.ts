@@ -17,9 +17,11 @@ interface Asked extends Dot {
 function bed({
   writesBlockedBy = undefined as CarillonError | undefined,
   copies = 'majority' as AckLevel,
+  isKeptOnce = false,
 } = {}) {
   const asked: Asked[] = []
   const at = { now: 0, pausedMs: 0 }
+  const syncs: Array<() => void> = []
   const commits = new Commits({ patienceMs: 5000, firmMs: 500 }, {
     replication: {
       get pausedMs() {
@@ -35,10 +37,16 @@ function bed({
     },
     copies: () => copies,
     clock: { monotonic: () => at.now },
-    store: { writesBlockedBy, journal: { endLazyWait: () => undefined } },
+    isKeptOnce: () => isKeptOnce,
+    requestTurnEnd: () => undefined,
+    store: {
+      writesBlockedBy,
+      afterSync: (done: () => void) => syncs.push(done),
+      journal: { endLazyWait: () => undefined },
+    },
     deadlineChanged: () => undefined,
   } as unknown as CommitParts)
-  return { commits, asked, at }
+  return { commits, asked, at, syncs }
 }
 
 function positionOf(...dots: ReadonlyArray<readonly [range: number, n: number]>): LogPosition {
@@ -78,6 +86,23 @@ test('a commit that times out reports NOT_DURABLE once', () => {
   expect(asked.map(({ isGivenUp }) => isGivenUp)).toEqual([true, true])
   asked[1]?.done(2)
   expect(told).toHaveLength(1)
+})
+
+test('on a shared database, a commit times out only after its changes have been synced', () => {
+  const { commits, at, syncs } = bed({ isKeptOnce: true })
+  const codes: Array<string | undefined> = []
+  const waitFor = (periods: number): void => {
+    for (let i = 0; i < periods; i++) {
+      at.now += 5000
+      commits.tick()
+    }
+  }
+  commits.committed(TWO, error => codes.push(error?.code))
+  waitFor(20)
+  expect([codes, syncs.length]).toEqual([[], 1])
+  syncs[0]?.()
+  waitFor(2)
+  expect(codes).toEqual(['NOT_DURABLE'])
 })
 
 test('the timeout excludes the time for which the process was paused during the wait', () => {

@@ -1,0 +1,117 @@
+/** Calls wait for a scheduler that is slow, but whose database is healthy. */
+
+import { beforeAll, describe, expect, test, vi } from 'vitest'
+import { OrderHorizon } from '../../../src/engine/runs/order-horizon.ts'
+import { RetryingStore } from '../../../src/engine/store/retrying-store.ts'
+import { loadModules, type Member, onSharedDatabase, type SharedDatabase } from './shared-database.ts'
+
+beforeAll(loadModules)
+
+/** Delays all writes of the engines until `ms` from now. Lease renewals are not affected. */
+function delayWrites(db: SharedDatabase, ms: number) {
+  const { write } = RetryingStore.prototype
+  const until = db.history.now + ms
+  return vi.spyOn(RetryingStore.prototype, 'write').mockImplementation(async function (
+    this: RetryingStore,
+    ...args
+  ) {
+    if (db.history.now < until) await db.sleep(until - db.history.now)
+    return write.apply(this, args)
+  })
+}
+
+/** Makes the last step of an engine's load take `ms` longer. */
+function delayLoad(db: SharedDatabase, ms: number) {
+  const { start } = OrderHorizon.prototype
+  return vi.spyOn(OrderHorizon.prototype, 'start').mockImplementation(async function (
+    this: OrderHorizon,
+    ...args
+  ) {
+    await db.sleep(ms)
+    return start.apply(this, args)
+  })
+}
+
+describe('a slow commit', () => {
+  test.each(['at-least-once', 'exactly-once'])('delays the call for an %s task', guarantee =>
+    onSharedDatabase(async db => {
+      const node = await db.node()
+      await node.schedule({ name: 'work', payload: 'first', guarantee })
+      await db.sleep(60_000)
+      using _ = delayWrites(db, 40_000)
+      const from = db.history.now
+      expect(await node.schedule({ name: 'work', key: 'a', payload: 'slow', guarantee })).toBe('created')
+      expect(db.history.now - from).toBeGreaterThanOrEqual(40_000)
+      await db.sleep(10_000)
+      expect(db.ran).toEqual(['first', 'slow'])
+    }),
+  )
+
+  test('fails the call once the database is unreachable', () =>
+    onSharedDatabase(async db => {
+      const node = await db.node()
+      await node.schedule({ name: 'work' })
+      using _ = delayWrites(db, 12_000)
+      const failure = node.schedule({ name: 'work', after: '1d' }).catch(error => error.code)
+      await db.sleep(11_000)
+      db.server.connections[0]?.interrupt('refused')
+      expect(await failure).toBe('STORE_UNREACHABLE')
+    }))
+})
+
+describe.each([1, 2])('a load of 80 seconds after a takeover, with %i schedulers,', schedulers => {
+  const IDS = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h']
+
+  /** Makes the calls during the successor's load, and returns their outcomes. */
+  async function duringLoad(
+    db: SharedDatabase,
+    call: (web: Member, id: string) => Array<Promise<unknown>>,
+  ): Promise<unknown[]> {
+    const first = await db.node({ schedulers })
+    for (let i = 0; i < schedulers; i++) {
+      await db.sleep(30_000)
+      await db.node({ schedulers })
+    }
+    const web = await db.client()
+    await web.call(async api => api.handle('limited', () => undefined, { limit: { waiting: 100 } }))
+    await web.call(api => api.ready())
+    for (const id of IDS) await web.schedule({ id, name: 'work', after: '1d', guarantee: 'exactly-once' })
+    using _ = delayLoad(db, 80_000)
+    await first.host.close(1000)
+    await db.sleep(3000)
+    const from = db.history.now
+    const outcomes = await Promise.all(IDS.flatMap(id => call(web, id)))
+    expect(db.history.now - from).toBeGreaterThan(70_000)
+    return outcomes
+  }
+
+  test('delays the calls about at-most-once and exactly-once tasks', () =>
+    onSharedDatabase(async db => {
+      const outcomes = await duringLoad(db, (web, id) => [
+        web.cancel(id),
+        web.schedule({ key: id, name: 'work', payload: id, guarantee: 'at-most-once' }),
+      ])
+      expect(outcomes).toEqual(IDS.flatMap(() => [true, 'created']))
+      await db.sleep(10_000)
+      expect(db.ran.toSorted()).toEqual(IDS)
+    }))
+
+  test('delays the new tasks of a queue with a waiting limit', () =>
+    onSharedDatabase(async db => {
+      const outcomes = await duringLoad(db, (web, key) => [web.schedule({ key, name: 'limited' })])
+      expect(outcomes).toEqual(IDS.map(() => 'created'))
+    }))
+})
+
+test('close() sends the calls that wait for the window', () =>
+  onSharedDatabase(async db => {
+    const node = await db.node()
+    const web = await db.client()
+    await web.call(api => api.ready())
+    const tasks = Array.from({ length: 2500 }, (_, i) => ({ id: `t${i}`, name: 'work', after: '1d' }))
+    const list = web.call(api => api.schedule(tasks))
+    const cancelled = web.cancel('t2499')
+    await web.host.close(5000)
+    expect([(await list).length, await cancelled]).toEqual([2500, true])
+    expect(await node.task('t2498')).toMatchObject({ state: 'scheduled' })
+  }))
