@@ -23,9 +23,9 @@ const WAIT_SECONDS_MIN = 10
 /** The best rate is measured with this many unfinished tasks, which keeps all instances busy. */
 const WINDOW = 3000
 /** With a quota, compiling the hot code would take half of the CPU time for many seconds, and lower the best rate. */
-const WARM_UP_MS = 8000
+const WARM_UP_MS = 15_000
 const SETTLE_MS = 2000
-const CALIBRATION_MS = 10_000
+const CALIBRATION_MS = 20_000
 const FINISH_MS_MAX = 180_000
 const TICK_MS = 100
 
@@ -119,12 +119,14 @@ export async function overload(seconds: number): Promise<string[]> {
     load.setCores(CORES)
     await load.apply(SETTLE_MS, fillWindow)
     const best = await load.apply(CALIBRATION_MS, fillWindow)
-    const { ordered } = load
+    const [ordered, completed] = [load.ordered, load.completed.size]
     let [earlyShed, mostWaiting] = [0, 0]
     const rate = await load.apply(seconds * 1000, ms => {
       mostWaiting = Math.max(mostWaiting, load.ordered - load.acknowledged - load.shed)
       if (mostWaiting < best * WAIT_SECONDS_MIN) earlyShed = load.shed
-      return ordered + (OVERLOAD * best * ms) / 1000 - load.ordered
+      // The load must stay threefold if the calibration was too low.
+      const possible = Math.max((best * ms) / 1000, load.completed.size - completed)
+      return ordered + OVERLOAD * possible - load.ordered
     })
     console.log(
       `  ${Math.round(rate)} runs/s under overload, ${(rate / best).toFixed(2)} of the best rate of ${Math.round(best)}`,
