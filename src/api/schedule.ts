@@ -3,7 +3,7 @@
  * ready.
  */
 
-import type { TaskCallSequencer } from '../engine/requests/call-order.ts'
+import { fifoQueueOf, type TaskCallSequencer } from '../engine/requests/call-order.ts'
 import { CarillonError, isCarillonError, withCallerStack } from '../errors.ts'
 import { inParallel } from '../lib/in-parallel.ts'
 import { nodeText } from '../lib/text.ts'
@@ -15,7 +15,7 @@ import { isExported } from '../model/task/options/export.ts'
 import type { AnyTaskOptions, CommandOptions } from '../model/task/options/options.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { defineTask, type TaskDefaults } from '../model/task/options/validate.ts'
-import { type Origin, queueNameOf } from '../model/task/policy-text.ts'
+import { decodePolicy, type Origin, queueNameOf } from '../model/task/policy-text.ts'
 import { hasScheduleEnded, recurrenceOf } from '../model/task/schedule/recurrence.ts'
 import { hasPendingRuns, type StatusView, type TaskView } from '../model/task/views.ts'
 import type { CallResponses } from '../model/wire/calls.ts'
@@ -256,9 +256,13 @@ export class Scheduling {
   #send(inputs: readonly DefinitionInput[], call: Call): Promise<ScheduleOutcomes> {
     if (inputs.some(hasWhen)) return this.#sendWithDependencies(inputs, call)
     const { order } = this.#parts
-    if (!inputs.some(hasAutoJitter) && !order.hasPendingChange(inputs)) return this.#sendNow(inputs, call)
+    const hasJitter = inputs.some(hasAutoJitter)
+    if (!hasJitter && order.isIdle) return this.#sendNow(inputs, call)
+    // A task that waits for an earlier call must not be overtaken by the next task of its FIFO queue.
+    const keys = [...inputs, ...inputs.flatMap(fifoKeysOf)]
+    if (!hasJitter && !order.hasPendingChange(keys)) return this.#sendNow(inputs, call)
     if (FROM_OUTBOX in call) return this.#sendWithJitter(inputs, call)
-    return Promise.resolve(order.change(inputs, () => this.#sendWithJitter(inputs, call)))
+    return Promise.resolve(order.change(keys, () => this.#sendWithJitter(inputs, call)))
   }
 
   /** Assigns automatic jitter and sends the tasks. That can be slow, so the request timestamps are refreshed. */
@@ -453,6 +457,11 @@ export class Scheduling {
     )
     return ended === true ? Object.assign(task, { ended }) : task
   }
+}
+
+function fifoKeysOf({ name, policyText }: DefinitionInput): Array<{ readonly id: string }> {
+  const id = fifoQueueOf({ ...decodePolicy(policyText), name })
+  return id === undefined ? [] : [{ id }]
 }
 
 /** Returns the labels of the processes that a broadcast reaches. */

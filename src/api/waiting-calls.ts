@@ -6,6 +6,12 @@ import { PART_TASKS_MAX, type WaitingCall } from './call-window.ts'
 import { type DelayedInput, userIdsOf } from './request-ids.ts'
 import { isOutage, mergeOutcomes, type ScheduleOutcomes, type SentPart } from './schedule-outcomes.ts'
 
+/**
+ * Older tasks are dated when they are sent, because an engine rejects a request that is a minute old. Younger tasks keep
+ * the time of their call, which orders them among the calls of other processes.
+ */
+const AGE_MS_MAX = 15_000
+
 export interface WaitingListHost {
   now(): number
   /** `from` is the position of the part's first task in the list. */
@@ -42,11 +48,13 @@ export class WaitingList implements WaitingCall {
       this.#end()
       return 0
     }
-    // An engine rejects a request that is a minute old, so the tasks are dated now. Their due times stay.
+    // The due times stay.
     const madeAt = this.#host.now()
     const part = this.#inputs
       .slice(from, from + PART_TASKS_MAX)
-      .map(input => ({ ...input, madeAt, waitedMs: madeAt - input.madeAt }))
+      .map(input =>
+        madeAt - input.madeAt < AGE_MS_MAX ? input : { ...input, madeAt, waitedMs: madeAt - input.madeAt },
+      )
     const answers = this.#host.send(part, from)
     this.#parts.push({ count: part.length, answers })
     this.sentCount += part.length

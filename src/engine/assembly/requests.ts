@@ -59,7 +59,10 @@ export class Requests {
     this.#engine = engine
     const { clock, events, random } = context
     events.subscribe(this.subscribers)
-    this.#waitedCalls = new WaitedCalls(() => clock.now())
+    this.#waitedCalls = new WaitedCalls(
+      () => clock.now(),
+      () => this.inbox?.deferredCalls.isInUse === true,
+    )
     const { lifecycle, recordCache } = engine.execution
     const creator = new TaskCreator({
       ...context,

@@ -434,7 +434,11 @@ export class Instance {
       processIdentity: () => this.#ports.probe.self,
       isHandingOver: node => this.peers.isHandingOver(node),
       isEngineLoading: () => [this.engine, ...this.peers.states.values()].some(each => each?.isLoading),
-      greet: session => session.ping(undefined),
+      greet: session =>
+        session.sendInternalCall(
+          { method: 'forget', call: 0, sessionAt: Math.floor(this.#ports.clock.now()) },
+          undefined,
+        ),
       failed: node => this.peers.sessionFailed(node),
       hasOther: node => this.#hasBetterGateway(node),
       unavailableError: waitedMs => this.#ports.incompatibility?.() ?? this.#unavailableError(waitedMs),

@@ -12,7 +12,11 @@ type TaskRef = { readonly id: string }
  * Returns the key that orders the creations of an `inOrder` task's queue, or undefined for any other task. A large list arrives in
  * several requests, which must not overtake each other. No task ID has this form.
  */
-export function fifoQueueOf({ policy, name, tenant = '' }: Definition): string | undefined {
+export function fifoQueueOf({
+  policy,
+  name,
+  tenant = '',
+}: Pick<Definition, 'policy' | 'name' | 'tenant'>): string | undefined {
   return policy.inOrder === true ? `${name}\0${tenant}` : undefined
 }
 
@@ -31,6 +35,10 @@ export class TaskCallSequencer {
     for (const { id } of tasks) this.#lastChangeByTask.set(id, result)
     result.then(cleanUp, cleanUp)
     return result
+  }
+
+  get isIdle(): boolean {
+    return this.#lastChangeByTask.size === 0
   }
 
   /** Whether any of the tasks has a pending change. */

@@ -224,8 +224,8 @@ export class Commands {
     const { waitedCalls } = this.#parts
     if (waitedCalls.isSuperseded(request)) return false
     // A caller who learns that nothing was cancelled must not remove a task that arrives later.
-    if ((record !== undefined && !isTaskFinished(record)) || waitedCalls.isDeferred(request))
-      waitedCalls.executed(request)
+    const hasEffect = (record !== undefined && !isTaskFinished(record)) || waitedCalls.isDeferred(request)
+    waitedCalls.executed(request, hasEffect)
     return true
   }
 

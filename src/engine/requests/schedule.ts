@@ -82,7 +82,9 @@ export class ScheduleCalls {
     const at = now()
     store.requests.raiseMark(caller, mark, at)
     // The first call of a process has the mark 0 too. Its recurring tasks are exempt, so that the application can start.
-    const mayHaveRequestId = mark === 0 && !first.isGenerated && !first.recurring
+    // A deferred call is exempt too, because the remembered requests do not age while it waits.
+    const mayHaveRequestId =
+      mark === 0 && !first.isGenerated && !first.recurring && !this.#parts.waitedCalls.isDeferred(first)
     const refusal =
       this.#parts.refusal() ??
       store.memoryRefusal ??
@@ -112,7 +114,8 @@ export class ScheduleCalls {
     round: RetryRound,
     refusal: CarillonError,
   ): ScheduledBatch {
-    const { store, commitLog } = this.#parts
+    const { store, commitLog, waitedCalls } = this.#parts
+    waitedCalls.rejected()
     const position = commitLog().position()
     const results = definitions.map(definition =>
       findRequest(this.#parts, definition, false) === undefined
@@ -241,6 +244,7 @@ export class ScheduleCalls {
       return known.answer === EXISTS || known.answer === REPLACED ? known.answer : undefined
     } catch (error) {
       if (isCarillonError(error, 'TOO_OLD')) return this.#resultOfLateRetry(definition, position, error)
+      if (isCarillonError(error, 'QUEUE_FULL')) this.#parts.waitedCalls.rejected()
       if (isCarillonError(error)) return error
       if (error instanceof CorruptBytes) {
         return new CarillonError(

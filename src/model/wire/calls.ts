@@ -428,8 +428,8 @@ export const CALLS = {
     answer<{ after: string; batches: readonly string[] }>(),
     { waits: 'up to waitMs' },
   ),
-  /** Cancels a waiting call. `isCaughtUp` follows the calls that had waited for the session. */
-  forget: defineNodeCall({ call: isCount, isCaughtUp: optional(isBoolean) }, answer<EmptyResponse>()),
+  /** Cancels a waiting call. `sessionAt` is the time at which the session began, by the caller's clock. */
+  forget: defineNodeCall({ call: isCount, sessionAt: optional(isNumber) }, answer<EmptyResponse>()),
   /** Returns the addresses of the live members. The list is empty on a standalone node. */
   peers: defineNodeCall({}, answer<{ addresses: readonly string[] }>()),
   /** Creates a join token for one other node, valid for `ttlMs`. */

@@ -247,6 +247,19 @@ test('I11: a deferred call is sent to a late scheduler only if another call coul
     expect(await web.task('paused')).toMatchObject({ state: 'paused' })
   }))
 
+test('I10: a task whose direct copy was rejected does not outlive its cancellation', () =>
+  onSharedDatabase(async db => {
+    const work = defineHandler({ limit: { concurrency: 1, waiting: 1 } }, () => db.sleep(10 * MINUTE_MS))
+    const node = await db.node({ handlers: { work } })
+    const web = await connected(db, DEFERS)
+    for (const _ of [1, 2]) await web.schedule({ name: 'work' }).then(() => db.sleep(MINUTE_MS))
+    const deaf = vi.spyOn(web.host.instance.peers.events, 'frame').mockReturnValue()
+    const calls = [web.schedule({ id: 'x', name: 'work' }), web.cancel('x')]
+    expect(await Promise.all(calls)).toEqual(['deferred', 'deferred'])
+    deaf.mockRestore()
+    expect([await node.task('x'), db.rowCount]).toEqual([null, 0])
+  }))
+
 test('I11: while a deferred call cannot be executed, only the changes to its task are rejected', () =>
   onSharedDatabase(async db => {
     const web = await db.client(DEFERS)
@@ -333,6 +346,21 @@ describe('I12: calls that waited through a deploy', () => {
     }),
   )
 
+  test('a call that has waited behind a full window keeps its time', () =>
+    onSharedDatabase(async db => {
+      const webs = [await db.client(), await db.client()]
+      const list = Array.from({ length: 600 }, (_, i) => later(`t${i}`))
+      const calls = [webs[0].call(api => api.schedule(list)), webs[0].schedule(later('x', 'older'))]
+      await db.sleep(2000)
+      calls.push(webs[1].schedule(later('x', 'newer')))
+      webs[0].host.process.stop(true)
+      await db.node()
+      await calls[2]
+      webs[0].host.process.stop(false)
+      await Promise.all(calls)
+      expect(await webs[1].task('x')).toMatchObject({ payload: 'newer' })
+    }))
+
   test('a task that was cancelled and scheduled again survives an older replacement', () =>
     onSharedDatabase(async db => {
       const webs = [await db.client(), await db.client()]
@@ -351,10 +379,13 @@ describe('I12: calls that waited through a deploy', () => {
     onSharedDatabase(async db => {
       const node = await db.node()
       const web = await connected(db)
-      await node.schedule(later('x', 1))
       using _ = vi
         .spyOn(web.host.process.clock, 'now')
-        .mockImplementation(() => db.history.clock.now() - 5000)
+        .mockImplementation(() => db.history.clock.now() - 20_000)
+      await node.host.close(1000)
+      const successor = await db.node()
+      await web.task('x')
+      await successor.schedule(later('x', 1))
       expect(await web.schedule(later('x', 2))).toBe('replaced')
     }))
 })
@@ -532,6 +563,10 @@ describe('version 0.5.0', () => {
       node.host.process.stop(true)
       const call = web.schedule(later('x'))
       await db.sleep(3000)
+      expect(db.rowCount).toBe(0)
+      const from = db.history.now
+      expect(await web.schedule({ name: 'work' })).toBe('created')
+      expect(db.history.now - from).toBeLessThan(2100)
       node.host.process.stop(false)
       expect(await call).toBe('created')
     }))

@@ -84,6 +84,16 @@ test('concurrent cancellations share their queries, and close() waits for them',
   expect(queries.mock.calls.length).toBeLessThan(tasks.length)
 })
 
+test('an inOrder task that waits for a cancellation keeps its place', async () => {
+  await relayOutbox(node, file, { log, pollMs: 60_000 })
+  const { id } = await enqueue(app, { name: 'mail', after: '1h', key: 'a', tenant: 'acme', inOrder: true })
+  const inOrder = (key: string) =>
+    node.schedule({ name: 'mail', tenant: 'acme', inOrder: true, key, payload: key })
+  await Promise.all([node.cancel(id), inOrder('a'), inOrder('b')])
+  await until(() => ran.length === 2)
+  expect(ran).toEqual(['a', 'b'])
+})
+
 test('a signal ends the wait for the outbox relay', async () => {
   await relayOutbox(node, file, { log, pollMs: 60_000 })
   const { id } = await enqueue(app, { name: 'mail', after: '1h' })

@@ -94,8 +94,8 @@ export class Deferral {
     return unsent
   }
 
-  has(call: number): boolean {
-    return this.#waiting.has(call) || this.#storing.has(call)
+  willStore(call: number): boolean {
+    return this.#storing.has(call) || (this.#waiting.has(call) && this.#canDefer)
   }
 
   /** `isSent` is false if the relay has withheld the request because of `isImmediate`. */

@@ -282,8 +282,6 @@ export class Relay {
       // The session closes if the resent messages overflow its buffer.
       if (this.#session !== session) return
     }
-    if (this.#host.inbox !== undefined)
-      session.sendInternalCall({ method: 'forget', call: 0, isCaughtUp: true }, undefined)
   }
 
   readonly #sessionHost = {
@@ -465,7 +463,7 @@ export class Relay {
       if (!isWithheld) this.#write(pending, decoded)
       if (kind === 'schedule') this.#silence?.watch()
       if (isDeferrable) this.#deferral?.add(pending, decoded, !isWithheld)
-      else if (this.#session === undefined && inbox !== undefined && kind === 'schedule')
+      if (!usesDeferral && this.#session === undefined && inbox !== undefined && kind === 'schedule')
         this.#unsentRequests.add(call)
       return
     }
@@ -583,7 +581,7 @@ export class Relay {
     const expired = this.#pendingRequests.expire(this.#clock.monotonic() - ms)
     if (expired.length === 0) return
     const error = this.#host.unavailableError(ms)
-    if (expired.some(({ call }) => this.#deferral?.has(call))) this.#deferral?.deferWaiting()
+    if (expired.some(({ call }) => this.#deferral?.willStore(call))) this.#deferral?.deferWaiting()
     for (const message of expired) {
       if (this.#deferral?.release(message.call) === false) continue
       if (!this.#storeInInbox(message, !this.#unsentRequests.delete(message.call)))
@@ -633,14 +631,15 @@ export class Relay {
     this.#unsentRequests.clear()
     if (this.#host.inbox?.isOnlyOption !== true && this.#silence?.isSilent !== true) return
     for (const request of this.#pendingRequests)
-      if (!this.#deferral?.has(request.call) && this.#storeInInbox(request, true))
-        this.#pendingRequests.settle(request.call)
+      if (this.#storeInInbox(request, true)) this.#pendingRequests.settle(request.call)
   }
 
   /** Returns true if the inbox has taken the request. No gateway may receive the request afterwards. */
   #storeInInbox(request: Omit<PendingRequest, 'since'>, wasSent: boolean): boolean {
-    const stored = request.kind === 'schedule' ? this.#host.inbox?.store(request.bytes, wasSent) : undefined
+    if (request.kind !== 'schedule' || this.#deferral?.willStore(request.call) === true) return false
+    const stored = this.#host.inbox?.store(request.bytes, wasSent)
     if (stored === undefined) return false
+    this.#deferral?.release(request.call)
     this.#inboxWriteCount++
     void stored
       .then(

@@ -55,8 +55,8 @@ export class InboxGate implements SessionHost {
   readonly #parts: InboxGateParts
   /** In the order of arrival. */
   #held: HeldCall[] = []
-  /** The sessions whose relays have sent all calls that had waited for the session. */
-  readonly #caughtUp = new WeakSet<Session>()
+  /** When each session began, by its caller's clock. */
+  readonly #beganAt = new WeakMap<Session, number>()
   #latestPass: Promise<void> | undefined
   #retryTimer: Timer | undefined
 
@@ -66,7 +66,7 @@ export class InboxGate implements SessionHost {
 
   schedule(session: Session, call: number, definitions: readonly Definition[], mark: number): void {
     const route = (): void => this.#parts.router.schedule(session, call, definitions, mark)
-    if (this.#caughtUp.has(session)) for (const task of definitions) this.#parts.waitedCalls.markFresh(task)
+    this.#received(session, definitions)
     if (!this.#applies(session) || this.#isUnreachable) return route()
     // A bulk operation reads the inbox itself, and must start even if the deferred calls are stuck.
     if (definitions.every(task => isPlainTask(task) || isBulkHandler(task.name))) return route()
@@ -77,8 +77,9 @@ export class InboxGate implements SessionHost {
 
   call(session: Session, call: number, request: CallRequest): void {
     const route = (): void => this.#parts.router.call(session, call, request)
-    if (request.method === 'forget' && request.isCaughtUp === true) this.#caughtUp.add(session)
-    if (request.method === 'cancel' && this.#caughtUp.has(session)) this.#parts.waitedCalls.markFresh(request)
+    if (request.method === 'forget' && request.sessionAt !== undefined)
+      this.#beganAt.set(session, request.sessionAt)
+    if (request.method === 'cancel') this.#received(session, [request])
     if (!this.#applies(session)) return route()
     const tasks = isTaskRequest(request) ? [request] : []
     if (isTaskChange(request)) this.#hold(session, tasks, route, error => session.refuse(call, error))
@@ -100,6 +101,11 @@ export class InboxGate implements SessionHost {
 
   failed(error: unknown): void {
     this.#parts.router.failed(error)
+  }
+
+  #received(session: Session, calls: ReadonlyArray<{ readonly madeAt: number }>): void {
+    const beganAt = this.#beganAt.get(session)
+    if (beganAt !== undefined) for (const call of calls) this.#parts.waitedCalls.received(call, beganAt)
   }
 
   /** Another node has read the inbox before it forwarded a call. No process defers a call while a standalone node runs. */
@@ -177,6 +183,7 @@ export class InboxGate implements SessionHost {
 
   #retry(): void {
     this.#retryTimer = undefined
+    this.#held = this.#held.filter(({ session }) => session.isOpen)
     for (const held of this.#held) if (held.isBlocked) held.pass = this.#nextPass()
   }
 }

@@ -11,6 +11,13 @@ import { isPlainTask } from '../../../model/wire/inbox-row.ts'
 
 type Call = Definition | CallRequest<'cancel'>
 
+interface LatestCall {
+  readonly caller: string
+  readonly n: number
+  /** In epoch ms. */
+  readonly calledAt: number
+}
+
 /** A relay resends no older call. */
 const WINDOW_MS = 60_000
 /** Further tasks are ordered by the arrival of their calls. */
@@ -18,16 +25,18 @@ const TASKS_MAX = 100_000
 
 export class WaitedCalls {
   readonly #now: () => number
+  readonly #isDeferralUsed: () => boolean
   /** When each deferred task was scheduled, in epoch ms. */
   readonly #deferredAt = new WeakMap<Definition, number>()
   readonly #fresh = new WeakSet<object>()
-  readonly #latestByTask = new Map<string, { readonly caller: string; readonly calledAt: number }>()
+  readonly #latestByTask = new Map<string, LatestCall>()
   #servingSince = Number.NEGATIVE_INFINITY
   /** The executed calls are remembered until this time. */
   #remembersUntil = Number.NEGATIVE_INFINITY
 
-  constructor(now: () => number) {
+  constructor(now: () => number, isDeferralUsed: () => boolean) {
     this.#now = now
+    this.#isDeferralUsed = isDeferralUsed
   }
 
   /** Called when an engine on a database begins to accept calls. */
@@ -36,9 +45,14 @@ export class WaitedCalls {
     this.#remembersUntil = this.#servingSince + WINDOW_MS
   }
 
-  /** Records that the call was made during a session with this engine, whatever its caller's clock says. */
-  markFresh(call: { readonly madeAt: number }): void {
-    if (call.madeAt < this.#servingSince) this.#fresh.add(call)
+  /** A call has not waited if it was made after its session began. `sessionAt` is that time by the caller's clock. */
+  received(call: { readonly madeAt: number }, sessionAt: number): void {
+    if (call.madeAt < this.#servingSince && call.madeAt >= sessionAt) this.#fresh.add(call)
+  }
+
+  /** Call this after a temporary rejection. The inbox may repeat the rejected call after its caller's later calls. */
+  rejected(): void {
+    if (this.#isDeferralUsed()) this.#remembersUntil = this.#now() + WINDOW_MS
   }
 
   /** Dates a deferred call now, because an old request is rejected. The inbox flag must not be stored with its task. */
@@ -54,23 +68,27 @@ export class WaitedCalls {
     return this.#deferredTimeOf(call) !== undefined
   }
 
-  /** Whether the call has waited, and another caller's later call has already defined or cancelled the task. */
+  /** Whether the call has waited, and a later call has already defined or cancelled the task. */
   isSuperseded(call: Call): boolean {
     if (this.#latestByTask.size === 0) return false
     if (this.#now() > this.#remembersUntil) this.#latestByTask.clear()
-    const latest = isOrdered(call) ? this.#latestByTask.get(call.id) : undefined
-    if (latest === undefined || latest.caller === call.caller) return false
+    const latest = this.#latestByTask.get(call.id)
+    if (latest?.caller === call.caller) return this.isDeferred(call) && numberOf(call) < latest.n
+    if (latest === undefined || !isOrdered(call)) return false
     const hasWaited = this.isDeferred(call) || (call.madeAt < this.#servingSince && !this.#fresh.has(call))
     return hasWaited && this.#calledAt(call) < latest.calledAt
   }
 
-  executed(call: Call): void {
+  /** A call without effect supersedes only its own caller's earlier calls. */
+  executed(call: Call, hasEffect = true): void {
     if (!isOrdered(call)) return
     const now = this.#now()
     if (this.isDeferred(call)) this.#remembersUntil = now + WINDOW_MS
     const { id, caller } = call
-    if (now <= this.#remembersUntil && (this.#latestByTask.size < TASKS_MAX || this.#latestByTask.has(id)))
-      this.#latestByTask.set(id, { caller, calledAt: this.#calledAt(call) })
+    const latest = this.#latestByTask.get(id)
+    if (now > this.#remembersUntil || (latest === undefined && this.#latestByTask.size >= TASKS_MAX)) return
+    const calledAt = hasEffect ? this.#calledAt(call) : (latest?.calledAt ?? Number.NEGATIVE_INFINITY)
+    this.#latestByTask.set(id, { caller, n: numberOf(call), calledAt })
   }
 
   #deferredTimeOf(call: Call): number | undefined {
@@ -80,6 +98,10 @@ export class WaitedCalls {
   #calledAt(call: Call): number {
     return this.#deferredTimeOf(call) ?? call.madeAt
   }
+}
+
+function numberOf(call: Call): number {
+  return call instanceof Definition ? call.requestNumber : call.n
 }
 
 /** A bulk operation's cancellation has a precondition instead. */
