@@ -4,6 +4,7 @@ import type { Instance } from '../../engine/instance/instance.ts'
 import type { SchedulerLauncher } from '../../engine/instance/ports.ts'
 import { databaseOwnershipError } from '../../engine/mesh/ownership-mode.ts'
 import { DATABASE } from '../network/addresses.ts'
+import { createPause, type Pause } from './pauses.ts'
 import type { RunningScheduler, SchedulerHost } from './start-scheduler.ts'
 import { TcpPort } from './tcp-port.ts'
 
@@ -55,14 +56,17 @@ export class Launcher implements SchedulerLauncher {
   }
 
   async prepare(): Promise<void> {
-    await this.#load()
+    const pause = createPause(this.#host.clock)
+    await this.#load(pause)
+    await pause()
     const { warmUp } = await import('./warm-up.ts')
     // An engine also starts without the warm-up, only more slowly.
-    await warmUp(this.#host.clock).catch(() => undefined)
+    await warmUp(this.#host.clock, pause).catch(() => undefined)
   }
 
-  async #load(): Promise<void> {
+  async #load(pause?: Pause): Promise<void> {
     const { loadScheduler } = await import('./start-scheduler.ts')
+    await pause?.()
     await loadScheduler(this.#host.data)
     this.#host.watcher.isPrepared = true
   }

@@ -16,6 +16,7 @@ import { nodeIdOf, SEED_BYTES } from '../network/credentials.ts'
 import { FRAME_BYTES_MAX } from '../network/options.ts'
 import { MemoryStore } from '../stores/memory-store.ts'
 import { SystemRandom } from '../system/system-random.ts'
+import type { Pause } from './pauses.ts'
 
 const TASK_COUNT = 8
 const STEP_MS_MAX = 5000
@@ -46,7 +47,7 @@ class ReusableStore extends MemoryStore {
   override async close(): Promise<void> {}
 }
 
-export async function warmUp(clock: Clock): Promise<void> {
+export async function warmUp(clock: Clock, pause: Pause): Promise<void> {
   // The first use of a key loads OpenSSL's decoders.
   nodeIdOf(new Uint8Array(SEED_BYTES))
   const store = new ReusableStore()
@@ -54,15 +55,19 @@ export async function warmUp(clock: Clock): Promise<void> {
   for (const boot of [1, 2]) {
     const engine = new Engine({ clock, random: new SystemRandom(), store, network: NO_PEERS, Mesh }, OPTIONS)
     // A failed engine leaves its calls unanswered, but rejects `stopped`.
-    await Promise.race([exercise(engine, boot), engine.stopped])
+    await Promise.race([exercise(engine, boot, pause), engine.stopped])
   }
 }
 
 /** Leaves records in both the index and the journal, so that the next engine reads each kind. */
-async function exercise(engine: Engine, boot: number): Promise<void> {
+async function exercise(engine: Engine, boot: number, pause: Pause): Promise<void> {
+  await pause()
   await engine.start()
+  await pause()
   await engine.mesh?.answer({ method: 'ready', waitMs: STEP_MS_MAX })
+  await pause()
   await changeTasks(engine, `indexed-${boot}`)
+  await pause()
   await engine.shutdown.flushJournal(engine.clock.monotonic() + STEP_MS_MAX)
   await changeTasks(engine, `journaled-${boot}`)
   await engine.stop(0)
