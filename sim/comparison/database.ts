@@ -117,7 +117,7 @@ export class DatabaseDeployment implements Deployment {
       await this.#add(1)
       node.closing.abort()
       const api = node.api as LocalNode
-      const drained = node.process.run(() => api.drain().then(() => api.closed))
+      const drained = node.process.run(() => api.drain())
       await this.#ports.history.within(STEP_MS_MAX, `draining ${node.name}`, drained)
       await this.#close([node])
     },

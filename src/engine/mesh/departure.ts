@@ -111,10 +111,23 @@ export class Departure {
 
   #makeDrain(): Drain {
     const { clock, ranges, membership, replicas, audit } = this.#parts
-    const renew = (): Promise<void> => renewStoreIdAtNextStart(this.#host.store.shared)
+    const renew = async (): Promise<void> => {
+      // A member that stops before its removal keeps its identity.
+      if (!this.#isStopping) await renewStoreIdAtNextStart(this.#host.store.shared)
+    }
     const { running, pause, requestTurnEnd, store } = this.#host
     return new Drain({
-      ...{ clock, ranges, membership, running, pause, renew, audit, copies: store.historyTransfer },
+      ...{
+        clock,
+        ranges,
+        membership,
+        running,
+       
+        pause,
+        renew,
+        audit,
+        copies: store.historyTransfer,
+      },
       requestTurnEnd,
       self: store.identity.meta.store,
       isKeptOnce: () => replicas.placement.replicaCount === 1,

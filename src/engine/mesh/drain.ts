@@ -106,8 +106,8 @@ export class Drain {
     if (auditHandover !== undefined) await this.#waitFor(auditHandover, limitMs)
     this.#step = 'leaving'
     await ranges.voters.handOver('leaving', limitMs)
-    if (membership.isAdmitted) await membership.leave()
-    await renew()
+    // A removed member can never rejoin. Its next start needs a new identity, even if it stops before a peer confirms the removal.
+    await Promise.all([membership.isAdmitted && membership.leave(), renew()])
     this.#step = 'left'
   }
 

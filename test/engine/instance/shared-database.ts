@@ -15,6 +15,7 @@ import type { BaseClient } from '../../../src/api/base-client.ts'
 import type { Run } from '../../../src/api/handlers/run.ts'
 
 const SERVER = { latencyMs: 2, seesSessions: true }
+const START_MS_MAX = 60_000
 const SIMULATED_MS_MAX = 3 * 3_600_000
 
 /** Loads the modules that the adapters import on demand. Virtual time would pass during those imports. */
@@ -50,7 +51,8 @@ export class SharedDatabase {
 
   async #start(schedulers: number, options): Promise<Member> {
     const host = new InstanceProcess(this.#ports, this.server, `p${this.server.connections.length}`)
-    const api = auditOwnCalls(await host.process.run(() => host.start({ schedulers }, options)))
+    const started = host.process.run(() => host.start({ schedulers }, options))
+    const api = auditOwnCalls(await this.history.within(START_MS_MAX, `starting ${host.name}`, started))
     const call = <T>(act: (api: BaseClient) => Promise<T>): Promise<T> => host.process.run(() => act(api))
     return {
       host,
@@ -85,10 +87,11 @@ export async function onSharedDatabase(
     void Promise.allSettled([work]).then(() => {
       isDone = true
     })
-    if (!(await db.history.clock.runUntil(() => isDone, SIMULATED_MS_MAX)))
-      throw new Error('the scenario did not end')
+    const { clock, violations } = db.history
+    await clock.runUntil(() => isDone || violations.length > 0, SIMULATED_MS_MAX)
+    if (violations.length > 0) throw new Error(JSON.stringify(violations))
+    if (!isDone) throw new Error('the scenario did not end')
     await work
-    if (db.history.violations.length > 0) throw new Error(JSON.stringify(db.history.violations))
   } finally {
     replacements.restore()
   }
