@@ -187,6 +187,7 @@ export class Engine {
       },
       pause: () => this.shutdown.pauseDispatch(),
       running: () => execution.dispatcher.counts().running,
+      resumable: () => execution.dispatcher.countKeptAttempts(),
     })
     await this.#mesh.start()
   }

@@ -5,8 +5,6 @@ import type { SharedDatabase } from '../stores/databases/shared-database.ts'
 
 /** The delay after the engine's startup. A deploy that is still running or is rolled back then moves no tasks. */
 const SETTLE_MS = 60_000
-/** A drain delays the member's due tasks until its running attempts end, so it waits this long for an idle moment. */
-const IDLE_WAIT_MS = 20 * 60_000
 
 export function drainIfSurplus(
   engine: Engine,
@@ -22,8 +20,6 @@ export function drainIfSurplus(
     if (isKeptOnce !== true || stores.length <= schedulers || stores.some(({ state }) => state !== 'live'))
       return
     const highest = slots.findLast(({ store }) => stores.some(member => member.store === store))
-    const isIdle = engine.execution.dispatcher.counts().running === 0
-    if (highest?.slot === shared.slot && (isIdle || now >= settledAt + IDLE_WAIT_MS))
-      mesh.departure.beginDrain()
+    if (highest?.slot === shared.slot) mesh.departure.beginDrain()
   })
 }

@@ -135,6 +135,11 @@ export class Execution implements LifecycleHost {
     return this.#engine.mesh?.strictRuns.handover.diverts(run, event, fence) === true
   }
 
+  hasPassedOn({ record }: LiveRun): boolean {
+    const { mesh } = this.#engine
+    return mesh?.membership.isWithdrawn === true && !mesh.ranges.owners.owns(record.range)
+  }
+
   askOwner<M extends WorkflowMethod>(request: CallRequest<M> & TaskRequest): Promise<CallResponses[M]> {
     this.#engine.turns.requestTurnEnd()
     return this.#engine.requests.internalCalls.ask<M>(request)

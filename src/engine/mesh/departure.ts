@@ -19,6 +19,8 @@ export interface DepartureHost {
   readonly pause: () => void
   /** Returns the number of attempts running on this node. */
   readonly running: () => number
+  /** Returns how many of those attempts another engine can resume. */
+  readonly resumable: () => number
   readonly requestTurnEnd: () => void
   /** Reports a fatal error, which stops the engine. */
   readonly failed: (error: unknown) => void
@@ -115,14 +117,14 @@ export class Departure {
       // A member that stops before its removal keeps its identity.
       if (!this.#isStopping) await renewStoreIdAtNextStart(this.#host.store.shared)
     }
-    const { running, pause, requestTurnEnd, store } = this.#host
+    const { running, resumable, pause, requestTurnEnd, store } = this.#host
     return new Drain({
       ...{
         clock,
         ranges,
         membership,
         running,
-       
+        resumable,
         pause,
         renew,
         audit,

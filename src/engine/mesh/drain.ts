@@ -13,7 +13,8 @@
  * that wait remain eligible as the range's owner.
  *
  * With one replica per range, no member can take over before the third step. Tasks then pause while they are copied,
- * and the new owners fetch the run history before the node leaves.
+ * and the new owners fetch the run history before the node leaves. The second step would prolong that pause, so it does
+ * not wait for the attempts that clients or other nodes keep. The new owners resume those attempts.
  *
  * By default, the steps have no time limit. An `away` replica blocks the drain until it returns or becomes `gone`. If
  * the process exits during a drain, it remains a member and gets its ranges back after a restart.
@@ -40,6 +41,8 @@ const CONCURRENT_HANDOVERS = 6
 const ANNOUNCEMENT_MS = 250
 /** The time in which a member's withdrawal reaches the other draining members. */
 const HEAD_START_MS = 1000
+/** The time in which the last runs reach their workers. A worker cannot report a run that is still in transit. */
+const RUNS_IN_TRANSIT_MS = 500
 
 interface DrainParts {
   readonly clock: Clock
@@ -59,6 +62,8 @@ interface DrainParts {
   readonly requestTurnEnd: () => void
   /** Returns the number of attempts running on this node. */
   readonly running: () => number
+  /** Returns how many of those attempts another engine can resume. */
+  readonly resumable: () => number
   /** Gives the data directory a new member identity at its next start. */
   readonly renew: () => Promise<void>
 }
@@ -84,7 +89,8 @@ export class Drain {
 
   /** Resolves when the member has left. A step that exceeds `limitMs` is left unfinished. */
   async run(limitMs = Number.POSITIVE_INFINITY): Promise<void> {
-    const { ranges, membership, running, pause, renew, isKeptOnce, storedRanges, copies } = this.#parts
+    const { ranges, membership, running, resumable, pause, renew, isKeptOnce, storedRanges, copies } =
+      this.#parts
     const unreplicatedRanges = isKeptOnce() ? storedRanges() : []
     await this.#waitUntil(() => {
       // Announce the drain early, so that the leader can move the vote while the ranges are handed over.
@@ -93,7 +99,10 @@ export class Drain {
     }, limitMs)
     pause()
     this.#step = 'runs'
-    await this.#waitUntil(() => running() === 0, limitMs)
+    if (isKeptOnce()) {
+      await this.#waitUntil(() => running() === 0, Math.min(limitMs, RUNS_IN_TRANSIT_MS))
+      await this.#waitUntil(() => running() === resumable(), limitMs)
+    } else await this.#waitUntil(() => running() === 0, limitMs)
     this.#step = 'copies'
     if (!isKeptOnce()) await this.#awaitEarlierChanges(limitMs)
     copies?.servedRanges.clear()
@@ -102,6 +111,8 @@ export class Drain {
     await this.#waitUntil(() => ranges.storedRangeCount === 0, limitMs)
     if (copies !== undefined)
       await this.#awaitHistoryTransfer(copies, unreplicatedRanges, Math.min(limitMs, HISTORY_PAGE_TIMEOUT_MS))
+    // The handlers of this process reach the new owners through this member.
+    if (running() > 0 && isKeptOnce()) await this.#waitUntil(() => running() === 0, limitMs)
     const auditHandover = this.#parts.audit.handOver()
     if (auditHandover !== undefined) await this.#waitFor(auditHandover, limitMs)
     this.#step = 'leaving'

@@ -79,6 +79,8 @@ export class CrashSuspectTracker implements EventReader {
     if (event.state === 'live') this.#live.add(event.store)
     else if (this.#live.delete(event.store)) {
       this.#lastMemberLostAt = this.#now()
+      // A scheduler becomes `gone` only by draining. It still owns its ranges then, but has not crashed.
+      if (event.state === 'gone' && event.role === 'scheduler') return
       for (const range of this.#ownedBy(event.store)) {
         this.#ownerLostAt.set(range, this.#lastMemberLostAt)
         this.#ownerLostMonotonic.set(range, this.#monotonic())

@@ -207,6 +207,11 @@ export class Membership {
     return this.#admitted
   }
 
+  /** True once this member has withdrawn from all replica sets. */
+  get isWithdrawn(): boolean {
+    return this.#members?.isWithdrawn === true
+  }
+
   /** The members that bootstrapped the mesh. The list is the same on every member. */
   get founders(): readonly StoreId[] {
     return this.#mesh?.founders.map(({ store }) => store) ?? []

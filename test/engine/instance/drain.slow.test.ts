@@ -1,4 +1,5 @@
 import { beforeAll, expect, test } from 'vitest'
+import type { Run } from '../../../src/api/handlers/run.ts'
 import type { LocalNode } from '../../../src/api/local-node.ts'
 import { loadModules, type Member, onSharedDatabase, type SharedDatabase } from './shared-database.ts'
 
@@ -31,5 +32,33 @@ test.each([0, 1].flatMap(slot => [0, 100, 200, 300, 500, 800].map(ms => [slot + 
       await db.sleep(5000)
       const { stores = [] } = next.host.instance?.engine?.mesh?.membership.view ?? {}
       expect(stores.map(({ state }) => state)).toEqual(['live', 'live'])
+    }),
+)
+
+test.each(['at-least-once', 'exactly-once', 'at-most-once'])(
+  'a drain neither waits for long %s runs on a client nor repeats them',
+  guarantee =>
+    onSharedDatabase(async db => {
+      const [stayer, leaver] = await twoSchedulers(db)
+      const events: string[] = []
+      const long = async ({ signal }: Run): Promise<void> => {
+        events.push('started')
+        await db.sleep(30_000)
+        events.push(signal.aborted ? 'aborted' : 'ended')
+      }
+      await db.client({ handlers: { long } })
+      for (const id of IDS) {
+        await stayer.schedule({ id, name: 'long', guarantee })
+        await stayer.schedule({ id: `every-${id}`, name: 'work', every: '1s', max: 10 })
+      }
+      await db.sleep(2000)
+      await drain(leaver)
+      await db.sleep(10_000)
+      expect(db.ran).toHaveLength(10 * IDS.length)
+      expect(leaver.host.instance?.isStopped).toBe(true)
+      await db.sleep(40_000)
+      expect(events).toEqual([...IDS.map(() => 'started'), ...IDS.map(() => 'ended')])
+      for (const id of IDS)
+        expect(await stayer.call(async api => (await api.task(id))?.state)).toBeUndefined()
     }),
 )

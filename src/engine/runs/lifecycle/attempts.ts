@@ -171,6 +171,8 @@ export class Attempts implements OwnRunsHost<LiveRun> {
 
   lost(run: LiveRun, death?: string, disconnectedNode?: string): void {
     const { host } = this.#context
+    // A worker also reports an attempt as lost when another engine has resumed it.
+    if (host.hasPassedOn(run)) return
     if (run.record.tenure !== undefined && host.diverts(run, { kind: 'lost', death })) return
     retryLostAttempt(this.#lifecycle, run, {
       why: death ?? 'the worker disconnected while this attempt was running',

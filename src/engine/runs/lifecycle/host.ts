@@ -38,6 +38,8 @@ export interface LifecycleHost {
    * caller must not apply the event, because ownership has moved or the run is being cancelled.
    */
   diverts(run: LiveRun, event: AttemptEvent, fence?: number): boolean
+  /** True if this node is draining and has passed the run on. The new owner then resumes the attempt or declares it lost. */
+  hasPassedOn(run: LiveRun): boolean
   /** Sends a call about a workflow to the node that owns the task. */
   askOwner<M extends WorkflowMethod>(request: CallRequest<M> & TaskRequest): Promise<CallResponses[M]>
   runsAtReplicas(taskId: string): Promise<RunsAtReplicas>
