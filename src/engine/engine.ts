@@ -30,6 +30,7 @@ import { Session, type SessionOptions } from './requests/session.ts'
 import type { EngineContext } from './runs/context.ts'
 import { STANDALONE_OWNERSHIP } from './runs/ownership.ts'
 import { type EngineState, Shutdown } from './shutdown.ts'
+import { SlotHandover } from './slot-handover.ts'
 import { StandIns } from './stand-ins.ts'
 import type { OpenedStore } from './store/task-store.ts'
 import { Turns } from './turn.ts'
@@ -58,6 +59,7 @@ export class Engine {
   readonly shutdown: Shutdown = new Shutdown(this)
   /** Resolves after stop(), and rejects if the engine fails. The rejection is never unhandled. */
   readonly stopped: Promise<void> = this.shutdown.stopped
+  readonly slotHandover = new SlotHandover(this)
   /** Only `start` and `Shutdown` change the state. */
   state: EngineState = 'new'
   /** Since when at least one node has been up continuously, according to the nodes that started earlier. */
@@ -129,6 +131,7 @@ export class Engine {
     await this.#joinMesh(started)
     // If the engine has failed while it joined, startup rejects with that failure.
     if (this.state === 'stopped') return this.stopped
+    this.slotHandover.takeOver(store.identity.servedUntil)
     this.state = 'running'
     await space.check()
     this.execution.calendars.start()

@@ -8,6 +8,7 @@ import type { Execution } from './assembly/execution.ts'
 import type { Requests } from './assembly/requests.ts'
 import type { Storage } from './assembly/storage.ts'
 import type { Mirror } from './config.ts'
+import type { SlotHandover } from './slot-handover.ts'
 
 /** How long a stopping node waits for other nodes to take over its ranges and its Raft vote, ms. */
 const HANDOVER_TIMEOUT_MS = 3000
@@ -50,6 +51,7 @@ interface ShutdownHost extends EngineBase {
   readonly execution: Execution
   readonly requests: Requests
   readonly mirror: Mirror | undefined
+  readonly slotHandover: Pick<SlotHandover, 'servedUntil'>
 }
 
 export class Shutdown {
@@ -60,6 +62,7 @@ export class Shutdown {
   #stopping: Promise<void> | undefined
   /** True if a standby instance opens the store next. The clients keep their attempts for that instance. */
   #hasStandby = false
+  #servedUntil: number | undefined
 
   constructor(engine: ShutdownHost) {
     this.#engine = engine
@@ -125,7 +128,7 @@ export class Shutdown {
     await Promise.all([execution.clockRewind.stop(), execution.calendarEdits.stop()])
     await mesh?.stop()
     await execution.recordCache.stop()
-    await storage.store.stop()
+    await storage.store.stop(this.#servedUntil)
     this.#engine.state = 'stopped'
     this.#stopParts()
     this.#resolve()
@@ -148,6 +151,7 @@ export class Shutdown {
     const voteHandover = mesh?.ranges.voters.handOver('stopping', HANDOVER_TIMEOUT_MS)
     await mesh?.ranges.handOver(HANDOVER_TIMEOUT_MS)
     execution.recordTimers.stop()
+    this.#servedUntil = this.#engine.slotHandover.servedUntil
     const { detached } = execution.forwardedRuns
     // Outcomes are held until the markers are loaded.
     const isDone = (): boolean =>

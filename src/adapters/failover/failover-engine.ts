@@ -44,8 +44,8 @@ interface FailoverHost {
   readonly engine: Pick<Engine, 'relayEvent' | 'wantsRuns' | 'standIns'>
   readonly clock: SystemClock
   readonly log: (line: string) => void
-  /** When the handover of a released slot began, in epoch ms. */
-  readonly handoverSince: number
+  /** The earliest start of a scheduler that this process has seen alive, in epoch ms. */
+  readonly servedSince: number
 }
 
 /**
@@ -72,8 +72,7 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
         return host.engine.wantsRuns
       },
     })
-    if (target.known.held === undefined)
-      opened.engine.execution.lifecycle.occurrences.slotHandedOver(host.handoverSince)
+    if (target.known.held === undefined) opened.engine.slotHandover.servedSince = host.servedSince
     await startWithStoreTimeout(opened.engine, data)
     await open.shared?.announce(opened.network?.network.addresses ?? [])
     await new IncidentStore(opened.engine).open()

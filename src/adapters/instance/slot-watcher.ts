@@ -35,8 +35,6 @@ const CONNECTED_HOLDER_PATIENCE_MS = 8000
 const REPLACED_MAX = 100
 /** A timer that is this late shows that the process was suspended, as on a serverless platform. */
 const SUSPENDED_MS = 900
-/** The time from a closing engine's last run until a successor begins to acquire its slot, with a margin. */
-const HANDOVER_LEAD_MS = 5000
 
 export class SlotWatcher implements SlotDirectory {
   vacancy: Vacancy | undefined
@@ -46,6 +44,8 @@ export class SlotWatcher implements SlotDirectory {
   holders: readonly string[] = []
   /** Whether this instance has loaded the engine's code, so that it can take a slot from a failover engine quickly. */
   isPrepared = false
+  /** The earliest start of a scheduler that this instance has seen alive, in epoch ms. */
+  servedSince = Number.POSITIVE_INFINITY
   readonly #database: Pick<DatabaseSlots, 'all' | 'requestHandover' | 'watchConnection'>
   readonly #options: SlotWatcherOptions
   readonly #contact = new DatabaseContact()
@@ -57,8 +57,6 @@ export class SlotWatcher implements SlotDirectory {
   #replaced: readonly string[] = []
   #initialSlots: readonly KnownSlot[] | undefined
   #preferred: Pick<KnownSlot, 'slot' | 'epoch'> | undefined
-  /** The earliest start of a scheduler that this instance has seen alive, in epoch ms. */
-  #servedSince = Number.POSITIVE_INFINITY
   #slotCount = 0
   #schedulers: number
   #hasHadScheduler = false
@@ -81,14 +79,6 @@ export class SlotWatcher implements SlotDirectory {
     this.#options = options
     this.#schedulers = options.schedulers
     database.watchConnection?.(() => this.#contact.connectionLost())
-  }
-
-  /**
-   * The earliest start of a handover whose slot is acquired now, in epoch ms. A task that was already overdue then has
-   * waited for something else, such as a handler or the end of a downtime.
-   */
-  get handoverSince(): number {
-    return Math.max(this.#servedSince, Date.now() - HANDOVER_LEAD_MS)
   }
 
   watch(onSurvey: (survey: SlotSurvey) => void): () => void {
@@ -165,7 +155,7 @@ export class SlotWatcher implements SlotDirectory {
       else if (!isReserved) free.push(known)
     }
     for (const { holder } of live)
-      this.#servedSince = Math.min(this.#servedSince, holder.startedAt ?? Date.parse(holder.since))
+      this.servedSince = Math.min(this.servedSince, holder.startedAt ?? Date.parse(holder.since))
     const instances = live.flatMap(({ holder }) => (holder.isStandIn === true ? [] : (holder.instance ?? [])))
     this.holders = instances.filter(id => id !== this.#options.self && !this.#replaced.includes(id))
     this.vacancy = this.#findVacancy(free, live)

@@ -62,7 +62,7 @@ export async function startScheduler(
   vacancy: Vacancy,
 ): Promise<RunningScheduler | undefined> {
   const { data, clock, watcher, port, standbyAddresses } = host
-  const { handoverSince } = watcher
+  const { servedSince } = watcher
   const open = await acquire(host, vacancy)
   if (open === undefined) return undefined
   const { shared } = open
@@ -82,7 +82,7 @@ export async function startScheduler(
     const { engine, network } = opened
     const wasReleased = vacancy !== 'any' && vacancy.held === undefined
     engine.execution.dispatcher.reconciler.expectsHosted = wasReleased
-    if (wasReleased) engine.execution.lifecycle.occurrences.slotHandedOver(handoverSince)
+    if (wasReleased) engine.slotHandover.servedSince = servedSince
     await startWithStoreTimeout(engine, data, { until: 'serving' })
     if (network !== undefined) port?.bound(network)
     const { lack } = engine.status
@@ -168,10 +168,7 @@ function startFailover(
     log,
     named: member => engine.mesh?.names.named(member) ?? member,
     start: target =>
-      startFailoverEngine(
-        { data, open, engine, clock, log: warn, handoverSince: watcher.handoverSince },
-        target,
-      ),
+      startFailoverEngine({ data, open, engine, clock, log: warn, servedSince: watcher.servedSince }, target),
   })
   engine.events.subscribe({
     read: ({ type }) => {

@@ -36,8 +36,10 @@ interface OccurrenceParts {
   readonly exceptions: TaskCalendarRules
   /** Returns true if any worker has this handler. */
   readonly hasWorker: (name: string) => boolean
-  /** Returns true if the occurrence has waited for a graceful change of members. */
+  /** Returns true if the occurrence has waited for a graceful change of members or schedulers. */
   readonly wasDelayedByHandover: (range: number, instant: number) => boolean
+  /** Returns true while the previous scheduler's workers may still be connecting. A handler is then not missing yet. */
+  readonly areWorkersReconnecting: () => boolean
   /** Reports occurrences that were missed because no node or worker was available. */
   readonly missed: (record: LiveRecord, missed: MissedOccurrences) => void
   /** Called when an occurrence becomes due but its run already exists. */
@@ -52,9 +54,6 @@ export type { MissedOccurrences }
 /** Clock corrections smaller than this do not rewind a schedule. They only delay its next run. */
 export const REWIND_MS_MIN = 10_000
 
-/** How long after a slot's handover its delayed occurrences still run. The workers reconnect in this time. */
-const SLOT_HANDOVER_MS = 30_000
-
 export class Occurrences {
   readonly #openRunsMax: number
   readonly #parts: OccurrenceParts
@@ -63,26 +62,11 @@ export class Occurrences {
   readonly #waitingSince = new WeakMap<LiveRecord, number>()
   /** Runs of recurring tasks that opened while no worker had the handler. */
   readonly #openedWithoutWorker = new WeakSet<LiveRun>()
-  /** In epoch ms. */
-  #slotHandover: { readonly since: number; readonly until: number } | undefined
 
   /** `openRunsMax` is the maximum number of open runs per task. Further runs are skipped. */
   constructor(openRunsMax: number, parts: OccurrenceParts) {
     this.#openRunsMax = openRunsMax
     this.#parts = parts
-  }
-
-  /**
-   * Call this before startup if the previous engine released its database slot while this process was running.
-   * The handover began at `since`, in epoch ms. The misfire policy applies to a task that was already overdue then.
-   */
-  slotHandedOver(since: number): void {
-    this.#slotHandover = { since, until: this.#parts.now() + SLOT_HANDOVER_MS }
-  }
-
-  #waitedForSlot(instant: number, now: number): boolean {
-    const handover = this.#slotHandover
-    return handover !== undefined && instant > handover.since && now < handover.until
   }
 
   /** Returns the task's recurrence without calendars and skips, or undefined for a one-off task. */
@@ -122,7 +106,8 @@ export class Occurrences {
     // occurrences missed since.
     let waitingSince = this.#waitingSince.get(record)
     if (waitingSince !== undefined) this.#waitingSince.delete(record)
-    if (this.#waitedForSlot(record.next, now)) waitingSince = undefined
+    if (waitingSince !== undefined && this.#parts.areWorkersReconnecting() && this.#mayRunLate(record, now))
+      waitingSince = undefined
     if (recurrence !== undefined && waitingSince !== undefined && this.#runsAwaitingWorker(record).length > 0)
       return this.#catchUp(record, recurrence, now, waitingSince)
     if (recurrence === undefined) {
@@ -151,7 +136,7 @@ export class Occurrences {
     const { freeze, queuePauseEnd, wasDelayedByHandover } = this.#parts
     return (
       !isMissed(next, NEVER, now, definition.policy) &&
-      (wasDelayedByHandover(range, next) || this.#waitedForSlot(next, now)) &&
+      wasDelayedByHandover(range, next) &&
       !wasDelayedByFreeze(freeze(), next, now) &&
       queuePauseEnd(definition.name, definition.tenant) <= next
     )

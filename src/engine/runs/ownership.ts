@@ -59,6 +59,8 @@ export interface Ownership {
   readonly hasUnreachableMember: boolean
   /** Returns true if work that became due `lateMs` ago has waited for ranges to move, while this node was serving. */
   wasDelayedByRebalancing(lateMs: number): boolean
+  /** True for a short time after this engine has taken over a database slot from a scheduler that stopped gracefully. */
+  readonly areWorkersReconnecting: boolean
   /** Returns the error for a change to a named task, which needs both `mayDecide` and a write quorum. */
   decisionRejection(range: number): CarillonError | undefined
   /** Returns the error for a user's change while this node cannot reach a write quorum. */
@@ -97,6 +99,7 @@ export const STANDALONE_OWNERSHIP: Ownership = {
   mayBothSidesDecide: false,
   hasUnreachableMember: false,
   wasDelayedByRebalancing: () => false,
+  areWorkersReconnecting: false,
   decisionRejection: () => undefined,
   quorumRejection: () => undefined,
   mayLackChanges: () => false,

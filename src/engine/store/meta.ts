@@ -64,6 +64,8 @@ export interface Identity {
   readonly fresh: boolean
   /** True if the previous process crashed or was killed instead of shutting down cleanly. */
   readonly wasUncleanShutdown: boolean
+  /** The time up to which the previous engine started its occurrences, in epoch ms. Undefined after a crash or release 0.5.0. */
+  readonly servedUntil?: number | undefined
   /** The clients that may still be running attempts from the previous boot. */
   readonly registrations: readonly StoredRegistration[]
   /** The value of AUDIT_MARKER_KEY at startup. */
@@ -148,6 +150,7 @@ export async function registerBoot(
     startIds: startIdsOf(actors),
     fresh: known === undefined,
     wasUncleanShutdown,
+    servedUntil: readServedUntil(end),
     registrations: readRegistrations(registrations),
     auditMarker,
     retainedRanges: options.renew ? undefined : retainedRanges,
@@ -182,8 +185,14 @@ function readRegistrations(bytes: Uint8Array | undefined): readonly StoredRegist
 }
 
 /** Records a clean shutdown, which means that no attempt from this boot is still running. */
-export function markCleanShutdown(store: Pick<Store, 'write'>): Promise<void> {
-  return store.write([{ type: 'put', key: SHUTDOWN_MARKER_KEY, value: Buffer.from('ended') }], { sync: true })
+export function markCleanShutdown(store: Pick<Store, 'write'>, servedUntil?: number): Promise<void> {
+  const value = Buffer.from(servedUntil === undefined ? 'ended' : `ended ${Math.floor(servedUntil)}`)
+  return store.write([{ type: 'put', key: SHUTDOWN_MARKER_KEY, value }], { sync: true })
+}
+
+function readServedUntil(marker: Uint8Array | undefined): number | undefined {
+  const digits = marker && /^ended (\d+)$/.exec(Buffer.from(marker).toString())?.[1]
+  return digits === undefined ? undefined : Number(digits)
 }
 
 function runningMarker(boot: number): string {

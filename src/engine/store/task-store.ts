@@ -823,8 +823,8 @@ export class TaskStore<R extends Run> {
     this.#retryingStore.stop()
   }
 
-  /** Syncs pending changes and closes the store. */
-  async stop(): Promise<void> {
+  /** Syncs pending changes and closes the store. The next startup finds `servedUntil` in its `identity`. */
+  async stop(servedUntil?: number): Promise<void> {
     if (this.#hasStarted) {
       if (this.#retryingStore.writesBlockedBy === undefined)
         await this.#journal.drain().catch(() => undefined)
@@ -836,7 +836,7 @@ export class TaskStore<R extends Run> {
       this.#journal.stop()
       // A failure here is harmless. Without the marker, the next startup assumes a crash.
       if (this.#retryingStore.writesBlockedBy === undefined)
-        await markCleanShutdown(this.#ports.store).catch(() => undefined)
+        await markCleanShutdown(this.#ports.store, servedUntil).catch(() => undefined)
     }
     await this.#ports.store.close()
   }

@@ -221,16 +221,10 @@ test('a handover begins no earlier than the first holder that was seen alive', a
   const dead = { holder: { instance: 'a', startedAt: 1000 }, renewedAt: -60_000 }
   const { watcher, database } = await watching([dead])
   const now = Date.now()
-  expect(watcher.handoverSince).toBe(Number.POSITIVE_INFINITY)
+  expect(watcher.servedSince).toBe(Number.POSITIVE_INFINITY)
   for (const startedAt of [now - 2000, now - 1000]) {
     database.rows = [{ holder: { instance: 'b', startedAt } }]
     await watcher.read()
-    expect(watcher.handoverSince).toBe(now - 2000)
+    expect(watcher.servedSince).toBe(now - 2000)
   }
-})
-
-test('a handover does not cover the time in which the previous scheduler was serving', async () => {
-  const scheduler = { holder: { instance: 'a', startedAt: Date.now() } }
-  const { watcher } = await watching([scheduler], { forMs: 40_000 })
-  expect(watcher.handoverSince).toBe(Date.now() - 5000)
 })

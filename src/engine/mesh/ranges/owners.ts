@@ -27,7 +27,7 @@ export interface OwnersParts {
     'hasWriteQuorum' | 'hasUnreachableMember' | 'mayBePartitioned' | 'hasSpares' | 'canDiverge'
   >
   readonly primacy: Pick<Primacy, 'isPrimary' | 'minorityReason' | 'isUnconditional' | 'confirm'>
-  readonly rebalancing: Pick<Rebalancing, 'progressed' | 'resumed' | 'hasDelayed'>
+  readonly rebalancing: Pick<Rebalancing, 'progressed' | 'resumed' | 'hasDelayed' | 'areWorkersReconnecting'>
   readonly incarnations: Pick<IncarnationTracker, 'isLive'>
   /** Returns undefined until this node has joined a mesh. */
   readonly replication: () => Replication | undefined
@@ -240,6 +240,10 @@ export class Owners implements Ownership {
 
   wasDelayedByRebalancing(lateMs: number): boolean {
     return this.#parts.rebalancing.hasDelayed(lateMs)
+  }
+
+  get areWorkersReconnecting(): boolean {
+    return this.#parts.rebalancing.areWorkersReconnecting
   }
 
   get hasUnreachableMember(): boolean {

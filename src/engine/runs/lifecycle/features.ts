@@ -134,6 +134,7 @@ export function createOccurrences(lifecycle: FeatureLifecycle): Occurrences {
     wasDelayedByHandover: (range, instant) =>
       context.ownership().wasDelayedByRebalancing(context.now() - instant) &&
       !context.host.recovery.possibleStarts.wasOwnerLostSince(range, instant),
+    areWorkersReconnecting: () => context.ownership().areWorkersReconnecting,
     missed: (record, missed) => missedRuns.recordMisfires(record, missed),
     passed: record => context.store.updated(record, { times: true }),
     end: (run, state, at, why) => missedRuns.endUnstarted(run, state, at, why),

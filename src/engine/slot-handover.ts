@@ -1,0 +1,54 @@
+/**
+ * Tells a database slot's next engine which occurrences the handover has delayed. A stopping engine stores the time up to
+ * which it has served. The misfire policy applies only to a task that was already overdue at that time.
+ */
+
+import type { EngineBase } from './assembly/base.ts'
+import type { Execution } from './assembly/execution.ts'
+
+/** A run that has been queued for longer waits for something else than the shutdown, such as a limit. */
+const SHUTDOWN_DELAY_MS_MAX = 5000
+
+interface SlotHandoverHost extends Pick<EngineBase, 'clock' | 'mesh'> {
+  readonly execution: Pick<Execution, 'dispatcher' | 'recordTimers'>
+  readonly isLoading: boolean
+}
+
+export class SlotHandover {
+  /**
+   * The earliest start of a scheduler that this process has seen alive, in epoch ms. Set this before startup. An earlier
+   * time may have been downtime.
+   */
+  servedSince = Number.POSITIVE_INFINITY
+  readonly #engine: SlotHandoverHost
+  /** When the handover to this engine began, in epoch ms. */
+  #beganAt = Number.POSITIVE_INFINITY
+
+  constructor(engine: SlotHandoverHost) {
+    this.#engine = engine
+  }
+
+  /** Call this at startup with the time that the previous engine has stored. */
+  takeOver(servedUntil = Number.POSITIVE_INFINITY): void {
+    const { clock, mesh } = this.#engine
+    this.#beganAt = Math.max(servedUntil, this.servedSince)
+    if (Number.isFinite(this.#beganAt)) mesh?.ranges.rebalancing.tookOver(clock.now() - this.#beganAt)
+  }
+
+  /** The time to store when this engine stops, in epoch ms. Undefined for an engine without a database slot. */
+  get servedUntil(): number | undefined {
+    const { clock, mesh, execution, isLoading } = this.#engine
+    if (mesh?.membership.view.isKeptOnce !== true) return undefined
+    const { dispatcher, recordTimers } = execution
+    const now = clock.now()
+    let firstUnserved = Math.min(now, recordTimers.nextDueAt)
+    // A queued run is not stored, so the next engine opens it again.
+    for (const name of dispatcher.waitingRuns().keys())
+      for (const run of dispatcher.hasWorker(name) ? dispatcher.queuedRuns(name).flat() : [])
+        if (!run.isForwarded && run.instant > now - SHUTDOWN_DELAY_MS_MAX)
+          firstUnserved = Math.min(firstUnserved, run.instant)
+    // This engine may not have caught up with the previous handover yet.
+    const isCatchingUp = isLoading || mesh.ranges.rebalancing.areWorkersReconnecting
+    return Math.min(firstUnserved - 1, isCatchingUp ? this.#beganAt : now)
+  }
+}
