@@ -153,6 +153,15 @@ export class Execution implements LifecycleHost {
   /** The running attempts of this engine's own tasks. */
   readonly running = (): LiveRun[] => this.dispatcher.runningRuns().filter(run => !run.isForwarded)
 
+  /** Names the attempts of this engine's tasks that have no connection to a worker. */
+  orphanedAttempts(): string[] {
+    const { takeover, dispatcher } = this
+    const disconnected = this.running().filter(
+      ({ handle }) => dispatcher.workers.holderOf(handle)?.isOpen === false,
+    )
+    return [...takeover.watchedAttempts(), ...disconnected.map(run => takeover.attemptNameOf(run))]
+  }
+
   /** Applies the stored freeze, queue controls and handler defaults. Call this before any run can start. */
   async loadDispatchState(): Promise<void> {
     const [freeze, controls, defaults] = await this.lifecycle.context.store.shared.getMany([

@@ -11,6 +11,7 @@ import type { CallServices, CallsParts } from '../requests/call-services.ts'
 import { Calls } from '../requests/calls.ts'
 import { InboxGate } from '../requests/inbox/gate.ts'
 import { InboxReader } from '../requests/inbox/reader.ts'
+import { OutcomeReceipts } from '../requests/outcome-receipts.ts'
 import { RequestRouter, Subscribers } from '../requests/request-router.ts'
 import { FollowUps } from '../requests/schedule/follow-ups.ts'
 import { TaskCreator } from '../requests/schedule/task-creator.ts'
@@ -26,6 +27,7 @@ import { createCallServices } from './call-services.ts'
 import type { Execution } from './execution.ts'
 
 interface RequestsHost extends EngineBase {
+  readonly state: string
   readonly network: Network | undefined
   readonly execution: Execution
   readonly storage: { readonly audit: AuditStore }
@@ -167,6 +169,13 @@ export class Requests {
       rearm: record => recordCache.rearm(record),
       before: record => recordCache.orderedTasks.blockedBy(record),
       quarantine: engine.execution.recovery.quarantine,
+      outcomeReceipts: new OutcomeReceipts({
+        mesh: () => engine.mesh,
+        isReceiving: () =>
+          (engine.state === 'running' || engine.state === 'leaving') && recordCache.hasStarted,
+        reconciler: engine.execution.dispatcher.reconciler,
+        orphanedAttempts: () => engine.execution.orphanedAttempts(),
+      }),
       callPermits: engine.execution.callPermits,
       pauses: limits.pauses,
       queueControls: engine.execution.queueControls,

@@ -238,6 +238,16 @@ export class AttemptReconciler<R extends DueRun> {
     )
   }
 
+  /** True if the client has reported its attempts in this session, and none of the named attempts is among them. */
+  hasRuledOut(
+    { worker, session }: Pick<ClientRegistration, 'worker' | 'session'>,
+    names: readonly string[],
+  ): boolean {
+    const tracked = this.#clients.get(worker)
+    if (tracked?.registration.session !== session || tracked.respondedAt === undefined) return false
+    return names.every(name => this.#reportedAttempts.get(name)?.client.worker !== worker)
+  }
+
   #hasLapsed({ node }: ClientRegistration): boolean {
     return node !== undefined && !this.#parts.mayKeepAttempts(node)
   }

@@ -51,12 +51,22 @@ export class InstanceDrain {
     return this.#host.relays().reduce((sum, relay) => sum + relay.runningCount, 0)
   }
 
+  /** A drained instance closes without a grace period, so its outcomes must be confirmed first. */
+  #areOutcomesConfirmed(): boolean {
+    if (this.runningCount > 0) return false
+    const unconfirmed = this.#host.relays().filter(relay => relay.awaitsConfirmation())
+    for (const relay of unconfirmed) relay.flush()
+    return unconfirmed.length === 0
+  }
+
   #finishRuns(): void {
     this.#stage = 'runs'
     for (const relay of this.#host.relays()) relay.refuseRuns()
     const wasIdle = this.runningCount === 0
+    // The response arrives during the pause.
+    this.#areOutcomesConfirmed()
     this.#clock.setTimer(LINGER_MS, () => {
-      if (wasIdle && this.runningCount === 0) this.#host.drained()
+      if (wasIdle && this.#areOutcomesConfirmed()) this.#host.drained()
       else this.#finishRuns()
     })
   }

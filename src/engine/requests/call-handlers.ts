@@ -76,6 +76,8 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
 
     // Attempts
     owned: async request => ({ owned: await services.attempts.owned(request) }),
+    'confirm-outcomes': async request => ({ isConfirmed: await parts.outcomeReceipts.confirm(request) }),
+    'confirmed-ranges': request => ({ count: parts.outcomeReceipts.countConfirmedRanges(request) }),
     news: async request => ({ news: await services.attempts.news(request) }),
     'remote-steps': async request => ({ state: await parts.lifecycle.steps.remote.receive(request) }),
     'late-steps': async request => ({ isDone: await parts.lifecycle.steps.lateRollbacks.receive(request) }),

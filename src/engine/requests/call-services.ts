@@ -25,6 +25,7 @@ import type { AttemptHistory, HistoryQueries } from './history.ts'
 import type { HistoryBackup } from './history-backup.ts'
 import type { InboxReader } from './inbox/reader.ts'
 import type { NodeStatus } from './node-status.ts'
+import type { OutcomeReceipts } from './outcome-receipts.ts'
 import type { ProcessIncidents } from './process-incidents.ts'
 import type { QueueControls } from './queue-controls.ts'
 import type { QueueCounter } from './queue-counter.ts'
@@ -65,6 +66,7 @@ export interface CallsParts extends CommandsParts {
   /** Handles another node's message about rate and concurrency limits. */
   readonly permits: (request: PermitsRequest) => PermitsResponse
   readonly quarantine: { conflictsWith(isRemote: boolean): boolean }
+  readonly outcomeReceipts: OutcomeReceipts
   readonly callPermits: CallPermits
   readonly pauses: Pauses
   readonly queueControls: QueueControls

@@ -73,6 +73,14 @@ export class Takeover {
     return this.#remoteAttempts.size + this.#possiblyStarted.size
   }
 
+  /** Names the attempts that may be running elsewhere. */
+  watchedAttempts(): string[] {
+    return [
+      ...[...this.#remoteAttempts].map(run => this.attemptNameOf(run)),
+      ...[...this.#possiblyStarted].map(run => this.attemptNameOf(run, run.attempt + 1)),
+    ]
+  }
+
   /** Called at shutdown. Journals the running attempts, and stops resuming or restarting attempts. */
   prepareShutdown(): void {
     this.#isShuttingDown = true

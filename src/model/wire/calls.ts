@@ -477,6 +477,16 @@ export const CALLS = {
   ),
   /** Asks whether the caller must wait before it isolates a run. `isRemote` is true if the run's worker is in another process. */
   quarantine: defineNodeCall({ isRemote: isBoolean }, answer<{ hasConflict: boolean }>()),
+  /** Whether the owners of all tasks have received the outcomes that a client has sent, up to its current `session`. */
+  'confirm-outcomes': defineNodeCall(
+    { worker: isString, session: isCount },
+    answer<{ isConfirmed: boolean }>(),
+  ),
+  /** Counts the receiver's ranges. The count is null if the receiver may still need an outcome from the client. */
+  'confirmed-ranges': defineNodeCall(
+    { worker: isString, session: isCount },
+    answer<{ count: number | null }>(),
+  ),
   /** Sends the caller's freeze state, and returns the receiver's state after merging. */
   'freeze-state': defineNodeCall({ state: optional(isFreezeState) }, answer<NodeFreeze>()),
   /** Sends queue controls, and returns the receiver's controls that supersede them. */

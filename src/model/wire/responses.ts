@@ -239,6 +239,7 @@ export const RESPONSES = {
     handedOut: number,
     runs: STRINGS,
   }),
+  'confirmed-ranges': object({ count: nullable(integer) }),
   quarantine: object({ hasConflict: boolean }),
   'queue-counts': object({
     queues: list(

@@ -57,6 +57,8 @@ export class ProxiedRuns {
   readonly #onAborted: ((attempt: ClientAttempt) => void) | undefined
   /** The local numbers of the aborted attempts that still occupy the worker. */
   readonly abortedNumbers = new Set<number>()
+  /** Includes the outcomes that were sent again. */
+  sentOutcomeCount = 0
   #outcomeSentAt = Number.NEGATIVE_INFINITY
   /** True once the worker has exited. */
   #hasWorkerEnded = false
@@ -235,6 +237,7 @@ export class ProxiedRuns {
     if (attempt.outcome !== undefined) {
       writeSingleOutcome(toGateway, handle, attempt.outcome)
       if (this.#openAttempts.has(number)) this.#onOutcomeSent(attempt, this.#clock.monotonic())
+      else this.sentOutcomeCount++
       return
     }
     attempt.remoteHandle = handle
@@ -337,6 +340,7 @@ export class ProxiedRuns {
     this.#openAttempts.delete(attempt.number)
     attempt.remoteHandle = NO_REMOTE_HANDLE
     if (attempt.isAborted || !this.#gatewayReconciles) return
+    this.sentOutcomeCount++
     this.#outcomeSentAt = now
     this.kept.retainOutcome(attempt, now)
   }

@@ -26,6 +26,7 @@ import { Deferral, type RelayInbox } from './deferral.ts'
 import { GatewayCheck } from './gateway-check.ts'
 import { type GatewayResponse, GatewaySession } from './gateway-session.ts'
 import { HeldPermits } from './held-permits.ts'
+import { OutcomeConfirmation } from './outcome-confirmation.ts'
 import { type PendingRequest, PendingRequests } from './pending-requests.ts'
 import { type ClientAttempt, ProxiedRuns } from './proxied-runs.ts'
 import { GATEWAY_TRANSITIONS, type GatewayState, RELAY_TRANSITIONS, type RelayState } from './relay-states.ts'
@@ -106,6 +107,7 @@ export class Relay {
   readonly #registrationSuffix: string
   readonly #pendingRequests: PendingRequests
   readonly #runs: ProxiedRuns
+  readonly #confirmation: OutcomeConfirmation
   readonly #permits = new HeldPermits()
   /** The pending `schedule` requests that neither a gateway nor the inbox has seen. */
   readonly #unsentRequests = new Set<number>()
@@ -145,6 +147,15 @@ export class Relay {
       bytesMax: options.unansweredBytesMax,
     })
     this.#runs = new ProxiedRuns(clock, this.#outbox.out, attempt => this.#killIfStuck(attempt))
+    this.#confirmation = new OutcomeConfirmation(clock, {
+      runs: this.#runs,
+      responseMs: options.farewellMs,
+      registration: () => ({
+        worker: `${this.#hello?.worker}${registrationSuffix}`,
+        session: this.#sessionCount,
+      }),
+      changed: () => this.flush(),
+    })
     this.#deferral = host.inbox && this.#createDeferral(host.inbox)
     this.#silence = host.inbox && this.#createSilenceWatch()
   }
@@ -174,6 +185,13 @@ export class Relay {
     return this.#runs.size
   }
 
+  /** Returns true while an owner may lack one of the relay's outcomes. Call `flush` afterwards. */
+  awaitsConfirmation(): boolean {
+    if (this.#awaitsReconciliation) return true
+    const session = this.#host.outage?.() === undefined ? this.#session : undefined
+    return session !== undefined && this.#confirmation.isPending(session)
+  }
+
   /** Asks for no further runs. */
   refuseRuns(): void {
     this.#acceptsRuns = false
@@ -195,6 +213,7 @@ export class Relay {
     if (this.#state === 'stopped') return
     this.#enter('stopped')
     for (const timer of [this.#deadline, this.#closeTimer, this.#farewellTimer]) timer?.cancel()
+    this.#confirmation.stop()
     this.#deferral?.stop()
     this.#silence?.stop()
     this.#takeSession()?.close()
@@ -725,7 +744,7 @@ export class Relay {
 
   #closeIfDone(): void {
     if (this.#session !== undefined && this.#session === this.#sessionWithRunsInTransit) return
-    if (this.#state !== 'closing' || this.#runs.size > 0 || this.#awaitsReconciliation) return
+    if (this.#state !== 'closing' || this.#runs.size > 0 || this.awaitsConfirmation()) return
     const isStoring = this.#inboxWriteCount > 0 || this.#deferral?.isStoring === true
     if (!this.#pendingRequests.hasAwaited && !isStoring && this.#mayClose()) this.#startClosingHandshake()
   }

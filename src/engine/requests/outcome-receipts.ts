@@ -1,0 +1,66 @@
+/**
+ * Tells a closing client whether the owners of all tasks have received its outcomes (mesh/client/outcome-confirmation.ts).
+ * A scheduler on a shared database stops without waiting for the attempts on clients, so it can miss an outcome. Its successor
+ * then asks the client again, which requires the client to stay.
+ *
+ * The query travels behind the client's outcomes, and its response travels behind any request to send an outcome again.
+ */
+
+import type { CallRequest, MeshCalls } from '../../model/wire/calls.ts'
+import type { MemberView } from '../../protocols/membership/view.ts'
+import type { AttemptReconciler } from '../dispatch/attempt-reconciler.ts'
+import type { DueRun } from '../dispatch/due-run.ts'
+
+/** The client repeats its call if a scheduler does not respond in this time. */
+const RESPONSE_TIMEOUT_MS = 1000
+
+type ClientSession = Omit<CallRequest<'confirm-outcomes'>, 'method'>
+
+interface ReceiptsMesh extends Pick<MeshCalls, 'others'> {
+  readonly membership: { readonly view: MemberView }
+  readonly ranges: { readonly owners: { readonly count: number } }
+}
+
+interface OutcomeReceiptsParts {
+  /** Returns undefined on a standalone node. */
+  readonly mesh: () => ReceiptsMesh | undefined
+  /** Returns true if the engine has loaded its tasks, and still stores the outcomes that arrive. */
+  readonly isReceiving: () => boolean
+  readonly reconciler: Pick<AttemptReconciler<DueRun>, 'hasRuledOut'>
+  /** Names the attempts of this engine's tasks that have no connection to a worker. */
+  readonly orphanedAttempts: () => readonly string[]
+}
+
+export class OutcomeReceipts {
+  readonly #parts: OutcomeReceiptsParts
+
+  constructor(parts: OutcomeReceiptsParts) {
+    this.#parts = parts
+  }
+
+  /** Asks every scheduler. Outside a shared database, a stopping owner waits for its attempts, so nothing needs confirming. */
+  async confirm({ worker, session }: ClientSession): Promise<boolean> {
+    const mesh = this.#parts.mesh()
+    if (mesh?.membership.view.isKeptOnce !== true) return true
+    const { others } = mesh
+    const { stores, ranges } = mesh.membership.view
+    if (stores.some(({ state }) => state === 'away')) return false
+    const request = { method: 'confirmed-ranges', worker, session } as const
+    const { responses, unreachable, rejected } = await others.askAll(
+      others.live,
+      request,
+      RESPONSE_TIMEOUT_MS,
+    )
+    const counts = [this.countConfirmedRanges(request), ...[...responses.values()].map(({ count }) => count)]
+    if (unreachable.length > 0 || counts.includes(null)) return false
+    // Release 0.5.0 rejects the query, so the count of its ranges is unknown.
+    return rejected.length > 0 || counts.reduce((sum: number, count) => sum + (count ?? 0), 0) >= ranges
+  }
+
+  /** Counts the ranges that this engine owns. Returns null if the engine may still need an outcome from the client. */
+  countConfirmedRanges(client: ClientSession): number | null {
+    const { mesh, isReceiving, reconciler, orphanedAttempts } = this.#parts
+    if (!isReceiving() || !reconciler.hasRuledOut(client, orphanedAttempts())) return null
+    return mesh()?.ranges.owners.count ?? 0
+  }
+}

@@ -1,0 +1,119 @@
+import { beforeAll, describe, expect, test } from 'vitest'
+import type { Run } from '../../../src/api/handlers/run.ts'
+import type { LocalNode } from '../../../src/api/local-node.ts'
+import { loadModules, type Member, onSharedDatabase, type SharedDatabase } from './shared-database.ts'
+
+beforeAll(loadModules)
+
+const TWO_SCHEDULERS = { schedulers: 2 }
+/** Enough tasks to cover all ranges. */
+const IDS = Array.from({ length: 16 }, (_, i) => `task-${i}`)
+
+/** Starts a process whose runs last until `finish` is called. */
+async function startBlockedRuns(db: SharedDatabase, start: (options: object) => Promise<Member>) {
+  const { promise, resolve } = Promise.withResolvers<void>()
+  const worker = await start({ handlers: { blocked: () => promise } })
+  const runs = await worker.call(api =>
+    api.schedule(IDS.map(id => ({ id, name: 'blocked', guarantee: 'at-most-once' }))),
+  )
+  await db.sleep(3000)
+  expect(runs).toHaveLength(IDS.length)
+  return { worker, finish: () => worker.call(async () => resolve()) }
+}
+
+function statesOfRuns(node: Member): Promise<string[]> {
+  return node.call(async api => (await Array.fromAsync(api.runs({ since: 0 }))).map(({ state }) => state))
+}
+
+describe('a process that exits after its last runs', () => {
+  const close = (worker: Member) => worker.host.close(60_000)
+  const drain = async (worker: Member) => {
+    await worker.call(api => (api as LocalNode).drain().then(() => api.closed))
+    worker.host.exit()
+  }
+
+  test.each([
+    ['a client closes', 0, close],
+    ['a standby drains', 2, drain],
+  ])('loses no outcome if %s while another scheduler than its gateway changes', (_, schedulers, leave) =>
+    onSharedDatabase(async db => {
+      const nodes = [await db.node(TWO_SCHEDULERS), await db.node(TWO_SCHEDULERS)]
+      const { worker, finish } = await startBlockedRuns(db, options => db.node({ schedulers, ...options }))
+      const { gateway } = worker.host.instance.state
+      const gatewayName = worker.host.instance.peers.states.get(gateway).name
+      const [stayer, leaver] = nodes[0].host.name === gatewayName ? nodes : nodes.toReversed()
+      const successor = await db.node(TWO_SCHEDULERS)
+      await db.sleep(3000)
+      const { engine } = leaver.host.instance
+      const closed = leaver.host.close(60_000)
+
+      while (engine.state !== 'closing' && engine.state !== 'stopped') await db.sleep(0.5)
+      // The successor is slow to start.
+      successor.host.process.stop(true)
+      await finish()
+      await Promise.all([
+        closed,
+        leave(worker),
+        db.sleep(2500).then(() => successor.host.process.stop(false)),
+      ])
+      await db.sleep(20_000)
+      expect(await statesOfRuns(stayer)).toEqual(IDS.map(() => 'completed'))
+    }),
+  )
+
+  test('closes within milliseconds if no scheduler changes', () =>
+    onSharedDatabase(async db => {
+      const [node] = [await db.node(TWO_SCHEDULERS), await db.node(TWO_SCHEDULERS)]
+      const { worker, finish } = await startBlockedRuns(db, options => db.client(options))
+      await finish()
+      const from = db.history.now
+      await close(worker)
+      expect(db.history.now - from).toBeLessThan(100)
+      await db.sleep(1000)
+      expect(await statesOfRuns(node)).toEqual(IDS.map(() => 'completed'))
+    }))
+})
+
+describe.each(['once', 'skip'])('with the misfire policy "%s"', misfire => {
+  /** Returns the occurrences of a task that recurs every second, and a function that starts a client with its handler. */
+  async function recurring(db: SharedDatabase, node: Member) {
+    const occurrences: number[] = []
+    const tick = ({ scheduledAt }: Run): void => void occurrences.push(scheduledAt)
+    const startWorker = () => db.client({ handlers: { tick } })
+    const worker = await startWorker()
+    await node.schedule({ id: 'tick', name: 'tick', every: '1s', misfire })
+    await db.sleep(5000)
+    return { occurrences, worker, startWorker }
+  }
+
+  test('a deploy does not run the occurrences for which the handler was missing', () =>
+    onSharedDatabase(async db => {
+      const [node] = [await db.node(), await db.node()]
+      const { occurrences, worker, startWorker } = await recurring(db, node)
+      await worker.host.close(1000)
+      const from = db.history.clock.now()
+      await db.sleep(3500)
+      const until = db.history.clock.now() - 1000
+      await node.host.close(60_000)
+      await startWorker()
+      await db.sleep(5000)
+      const late = occurrences.filter(at => at > from && at < until)
+      expect(late).toHaveLength(misfire === 'once' ? 1 : 0)
+      expect(occurrences.at(-1)).toBeGreaterThan(db.history.clock.now() - 2000)
+    }))
+
+  test('a slow handover skips no occurrence', () =>
+    onSharedDatabase(async db => {
+      const [node, successor] = [await db.node(), await db.node()]
+      const { occurrences } = await recurring(db, node)
+      const { engine } = node.host.instance
+      const closed = node.host.close(60_000)
+      while (engine.state === 'running') await db.sleep(0.5)
+      successor.host.process.stop(true)
+      await Promise.all([closed, db.sleep(7000)])
+      successor.host.process.stop(false)
+      await db.sleep(5000)
+      expect(occurrences.length).toBeGreaterThan(15)
+      expect(occurrences).toEqual(occurrences.map((_, i) => occurrences[0] + 1000 * i))
+    }))
+})
