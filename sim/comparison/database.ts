@@ -21,6 +21,8 @@ const STEP_MS_MAX = 60_000
 const DOWNTIME_MS_MAX = 5000
 /** A surplus scheduler drains a minute after its engine has started. */
 const SURPLUS_DRAIN_MS = 65_000
+/** An idle scheduler's drain takes about this long. */
+const DRAIN_INTERRUPTION_MS_MAX = 1500
 
 /** One client runs the long handler and never stops. A second client only makes calls. */
 export class DatabaseDeployment implements Deployment {
@@ -117,8 +119,15 @@ export class DatabaseDeployment implements Deployment {
       await this.#add(1)
       node.closing.abort()
       const api = node.api as LocalNode
-      const drained = node.process.run(() => api.drain())
-      await this.#ports.history.within(STEP_MS_MAX, `draining ${node.name}`, drained)
+      const { history, random } = this.#ports
+      // A platform can stop the process at any step of the drain.
+      const interruption = (): Promise<void> => history.sleep(random.float() * DRAIN_INTERRUPTION_MS_MAX)
+      const end = pickOf(random, [interruption, interruption, (): Promise<unknown> => api.closed])
+      await history.within(
+        STEP_MS_MAX,
+        `draining ${node.name}`,
+        node.process.run(() => api.drain()).then(end),
+      )
       await this.#close([node])
     },
   }
