@@ -131,7 +131,6 @@ export class Engine {
     await this.#joinMesh(started)
     // If the engine has failed while it joined, startup rejects with that failure.
     if (this.state === 'stopped') return this.stopped
-    this.slotHandover.takeOver(store.identity.servedUntil)
     this.state = 'running'
     await space.check()
     this.execution.calendars.start()
@@ -192,6 +191,7 @@ export class Engine {
       running: () => execution.dispatcher.counts().running,
       resumable: () => execution.dispatcher.countKeptAttempts(),
     })
+    this.slotHandover.takeOver(this.storage.store.identity.servedUntil)
     await this.#mesh.start()
   }
 

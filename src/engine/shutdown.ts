@@ -51,7 +51,7 @@ interface ShutdownHost extends EngineBase {
   readonly execution: Execution
   readonly requests: Requests
   readonly mirror: Mirror | undefined
-  readonly slotHandover: Pick<SlotHandover, 'servedUntil'>
+  readonly slotHandover: Pick<SlotHandover, 'beginShutdown' | 'servedUntil'>
 }
 
 export class Shutdown {
@@ -62,7 +62,6 @@ export class Shutdown {
   #stopping: Promise<void> | undefined
   /** True if a standby instance opens the store next. The clients keep their attempts for that instance. */
   #hasStandby = false
-  #servedUntil: number | undefined
 
   constructor(engine: ShutdownHost) {
     this.#engine = engine
@@ -128,7 +127,7 @@ export class Shutdown {
     await Promise.all([execution.clockRewind.stop(), execution.calendarEdits.stop()])
     await mesh?.stop()
     await execution.recordCache.stop()
-    await storage.store.stop(this.#servedUntil)
+    await storage.store.stop(this.#engine.slotHandover.servedUntil)
     this.#engine.state = 'stopped'
     this.#stopParts()
     this.#resolve()
@@ -144,6 +143,7 @@ export class Shutdown {
     const isAnswered = this.#trackPendingCalls()
     const hasSuccessor = mesh?.hasFailoverNode === true
     this.#engine.state = 'leaving'
+    this.#engine.slotHandover.beginShutdown()
     if (hasSuccessor) await this.#leaveToSuccessor(until, isAnswered)
     this.pauseDispatch()
     // Other nodes take over immediately. Running attempts still finish here.
@@ -151,7 +151,6 @@ export class Shutdown {
     const voteHandover = mesh?.ranges.voters.handOver('stopping', HANDOVER_TIMEOUT_MS)
     await mesh?.ranges.handOver(HANDOVER_TIMEOUT_MS)
     execution.recordTimers.stop()
-    this.#servedUntil = this.#engine.slotHandover.servedUntil
     const { detached } = execution.forwardedRuns
     // Outcomes are held until the markers are loaded.
     const isDone = (): boolean =>

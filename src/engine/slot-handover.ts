@@ -20,6 +20,8 @@ export class SlotHandover {
    * time may have been downtime.
    */
   servedSince = Number.POSITIVE_INFINITY
+  /** The time to store when this engine stops, in epoch ms. Undefined before the shutdown, and without a database slot. */
+  servedUntil: number | undefined
   readonly #engine: SlotHandoverHost
   /** When the handover to this engine began, in epoch ms. */
   #beganAt = Number.POSITIVE_INFINITY
@@ -28,17 +30,17 @@ export class SlotHandover {
     this.#engine = engine
   }
 
-  /** Call this at startup with the time that the previous engine has stored. */
+  /** Call this before the engine acquires its ranges, with the time that the previous engine has stored. */
   takeOver(servedUntil = Number.POSITIVE_INFINITY): void {
     const { clock, mesh } = this.#engine
     this.#beganAt = Math.max(servedUntil, this.servedSince)
     if (Number.isFinite(this.#beganAt)) mesh?.ranges.rebalancing.tookOver(clock.now() - this.#beganAt)
   }
 
-  /** The time to store when this engine stops, in epoch ms. Undefined for an engine without a database slot. */
-  get servedUntil(): number | undefined {
+  /** Call this when the shutdown begins. From then on, the shutdown itself can leave a handler without a worker. */
+  beginShutdown(): void {
     const { clock, mesh, execution, isLoading } = this.#engine
-    if (mesh?.membership.view.isKeptOnce !== true) return undefined
+    if (mesh?.membership.view.isKeptOnce !== true) return
     const { dispatcher, recordTimers } = execution
     const now = clock.now()
     let firstUnserved = Math.min(now, recordTimers.nextDueAt)
@@ -49,6 +51,6 @@ export class SlotHandover {
           firstUnserved = Math.min(firstUnserved, run.instant)
     // This engine may not have caught up with the previous handover yet.
     const isCatchingUp = isLoading || mesh.ranges.rebalancing.areWorkersReconnecting
-    return Math.min(firstUnserved - 1, isCatchingUp ? this.#beganAt : now)
+    this.servedUntil = Math.min(firstUnserved - 1, isCatchingUp ? this.#beganAt : now, this.servedUntil ?? now)
   }
 }

@@ -41,7 +41,7 @@ const DRAIN_RETRY_MS = 60_000
 interface FailoverHost {
   readonly data: EngineThreadData
   readonly open: OpenDatabase
-  readonly engine: Pick<Engine, 'relayEvent' | 'wantsRuns' | 'standIns'>
+  readonly engine: Pick<Engine, 'relayEvent' | 'wantsRuns' | 'standIns' | 'slotHandover'>
   readonly clock: SystemClock
   readonly log: (line: string) => void
   /** The earliest start of a scheduler that this process has seen alive, in epoch ms. */
@@ -111,6 +111,8 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
     ended,
     stop: () => {
       stopTimer ??= setTimeout(giveUp, SHUTDOWN_TIMEOUT_MS).unref()
+      // This engine loses the workers of its host when the host begins to stop.
+      engine.slotHandover.servedUntil ??= host.engine.slotHandover.servedUntil
       engine.stop(SHUTDOWN_GRACE_MS).catch(giveUp)
       return ended
     },
