@@ -117,3 +117,20 @@ describe.each(['once', 'skip'])('with the misfire policy "%s"', misfire => {
       expect(occurrences).toEqual(occurrences.map((_, i) => occurrences[0] + 1000 * i))
     }))
 })
+
+test.each([0, 500])('replacing all schedulers %i ms after an occurrence skips no occurrence', ms =>
+  onSharedDatabase(async db => {
+    const startThree = () => Promise.all([1, 2, 3].map(() => db.node({ schedulers: 3 })))
+    const old = await startThree()
+    await db.sleep(15_000)
+    for (const id of IDS) await old[0].schedule({ id, name: 'work', every: '1s', max: 15, misfire: 'skip' })
+    const next = await startThree()
+    await db.sleep(3000 + ms)
+    await Promise.all(old.map(({ host }, i) => db.sleep(i === 2 ? 450 : 0).then(() => host.close(60_000))))
+    for (const { host } of next) host.process.stop(true)
+    await db.sleep(1000)
+    for (const { host } of next) host.process.stop(false)
+    await db.sleep(20_000)
+    expect(db.ran).toHaveLength(15 * IDS.length)
+  }),
+)
