@@ -190,6 +190,8 @@ export class Engine {
       pause: () => this.shutdown.pauseDispatch(),
       running: () => execution.dispatcher.counts().running,
       resumable: () => execution.dispatcher.countKeptAttempts(),
+      hosted: () =>
+        execution.dispatcher.countKeptAttempts(({ isHosted }, via) => isHosted === true && !via.isRemote),
     })
     this.slotHandover.takeOver(this.storage.store.identity.servedUntil)
     await this.#mesh.start()

@@ -51,6 +51,10 @@ export class SlotHandover {
           firstUnserved = Math.min(firstUnserved, run.instant)
     // This engine may not have caught up with the previous handover yet.
     const isCatchingUp = isLoading || mesh.ranges.rebalancing.areWorkersReconnecting
-    this.servedUntil = Math.min(firstUnserved - 1, isCatchingUp ? this.#beganAt : now, this.servedUntil ?? now)
+    this.servedUntil = Math.min(
+      firstUnserved - 1,
+      isCatchingUp ? this.#beganAt : now,
+      this.servedUntil ?? now,
+    )
   }
 }

@@ -20,6 +20,11 @@ export function drainIfSurplus(
     if (isKeptOnce !== true || stores.length <= schedulers || stores.some(({ state }) => state !== 'live'))
       return
     const highest = slots.findLast(({ store }) => stores.some(member => member.store === store))
-    if (highest?.slot === shared.slot) mesh.departure.beginDrain()
+    if (highest?.slot !== shared.slot) return
+    const schedulerSlots = slots.filter(({ held }) => held !== undefined && held.holder.isStandIn !== true)
+    // A draining engine passes on no runs, and a failover engine has no workers of its own. The only scheduler therefore
+    // restarts in a lower slot, and a failover engine drains this slot.
+    if (schedulerSlots.every(({ slot }) => slot === shared.slot)) void engine.stop(0)
+    else mesh.departure.beginDrain()
   })
 }

@@ -164,7 +164,8 @@ function startFailover(
 ): Failover {
   const failover = new Failover({
     shared: open.shared,
-    view: () => (engine.isLeaving ? undefined : engine.mesh?.membership.view),
+    // A draining engine needs the other members to run.
+    view: () => (engine.shutdown.hasBegun ? undefined : engine.mesh?.membership.view),
     log,
     named: member => engine.mesh?.names.named(member) ?? member,
     start: target =>

@@ -1,5 +1,6 @@
 /** Answers the `drain` call. A scheduler without a standby moves its tasks to other schedulers. Any other instance only finishes its runs. */
 
+import { waitUntil } from '../../lib/try-again.ts'
 import type { CallResponses } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Engine } from '../engine.ts'
@@ -14,6 +15,9 @@ interface DrainHost {
 
 /** How long a drained instance keeps responding, so that callers who wait for the drain see its end. */
 const LINGER_MS = 1000
+/** How long a drain waits for a member whose slot is changing its holder. */
+const RESTART_MS_MAX = 5000
+const POLL_MS = 20
 
 export class InstanceDrain {
   readonly #clock: Clock
@@ -31,6 +35,8 @@ export class InstanceDrain {
 
   /** Begins the drain, or reports its progress. */
   async request(): Promise<CallResponses['drain']> {
+    if (this.#stage === 'none' && this.#awaitsMember)
+      await waitUntil(this.#clock, () => !this.#awaitsMember, { pauseMs: POLL_MS, forMs: RESTART_MS_MAX })
     const mesh = this.#host.engine()?.mesh
     if (mesh !== undefined && this.#stage !== 'runs' && (mesh.isDraining || !this.#host.hasSuccessor())) {
       const drain = mesh.departure.beginDrain()
@@ -40,6 +46,14 @@ export class InstanceDrain {
     if (this.#stage !== 'runs') this.#finishRuns()
     const running = this.runningCount
     return { drain: { step: running === 0 ? 'left' : 'runs', acting: 0, running, holding: 0 } }
+  }
+
+  /** True if the only schedulers that could take the tasks are between two holders of their slots. */
+  get #awaitsMember(): boolean {
+    const mesh = this.#host.engine()?.mesh
+    if (mesh === undefined || mesh.hasFailoverNode || this.#host.hasSuccessor()) return false
+    const { isKeptOnce, stores } = mesh.membership.view
+    return isKeptOnce === true && stores.length > 1
   }
 
   /** An engine that fails during its drain leaves its tasks to the slot's next holder. */

@@ -21,6 +21,8 @@ export interface DepartureHost {
   readonly running: () => number
   /** Returns how many of those attempts another engine can resume. */
   readonly resumable: () => number
+  /** Returns how many of the resumable attempts run in this node's own process. */
+  readonly hosted: () => number
   readonly requestTurnEnd: () => void
   /** Reports a fatal error, which stops the engine. */
   readonly failed: (error: unknown) => void
@@ -117,7 +119,7 @@ export class Departure {
       // A member that stops before its removal keeps its identity.
       if (!this.#isStopping) await renewStoreIdAtNextStart(this.#host.store.shared)
     }
-    const { running, resumable, pause, requestTurnEnd, store } = this.#host
+    const { running, resumable, hosted, pause, requestTurnEnd, store } = this.#host
     return new Drain({
       ...{
         clock,
@@ -125,6 +127,7 @@ export class Departure {
         membership,
         running,
         resumable,
+        hosted,
         pause,
         renew,
         audit,

@@ -64,6 +64,8 @@ interface DrainParts {
   readonly running: () => number
   /** Returns how many of those attempts another engine can resume. */
   readonly resumable: () => number
+  /** Returns how many of the resumable attempts run in this node's own process. */
+  readonly hosted: () => number
   /** Gives the data directory a new member identity at its next start. */
   readonly renew: () => Promise<void>
 }
@@ -111,8 +113,8 @@ export class Drain {
     await this.#waitUntil(() => ranges.storedRangeCount === 0, limitMs)
     if (copies !== undefined)
       await this.#awaitHistoryTransfer(copies, unreplicatedRanges, Math.min(limitMs, HISTORY_PAGE_TIMEOUT_MS))
-    // The handlers of this process reach the new owners through this member.
-    if (running() > 0 && isKeptOnce()) await this.#waitUntil(() => running() === 0, limitMs)
+    // The new owners reach the handlers of this process only through this member.
+    if (this.#parts.hosted() > 0) await this.#waitUntil(() => this.#parts.hosted() === 0, limitMs)
     const auditHandover = this.#parts.audit.handOver()
     if (auditHandover !== undefined) await this.#waitFor(auditHandover, limitMs)
     this.#step = 'leaving'

@@ -62,3 +62,47 @@ test.each(['at-least-once', 'exactly-once', 'at-most-once'])(
         expect(await stayer.call(async api => (await api.task(id))?.state)).toBeUndefined()
     }),
 )
+
+test('a drained scheduler finishes its own runs before it closes', () =>
+  onSharedDatabase(async db => {
+    const events: string[] = []
+    const long = async ({ signal }: Run): Promise<void> => {
+      await db.sleep(15_000)
+      events.push(signal.aborted ? 'aborted' : 'ended')
+    }
+    const stayer = await db.node(TWO_SCHEDULERS)
+    const leaver = await db.node({ ...TWO_SCHEDULERS, handlers: { long } })
+    for (const id of IDS) await stayer.schedule({ id, name: 'long', guarantee: 'at-most-once' })
+    await db.sleep(2000)
+    await drain(leaver)
+    await leaver.call(api => api.closed)
+    leaver.host.exit()
+    expect(events).toEqual(IDS.map(() => 'ended'))
+    await db.sleep(1000)
+    const runs = await stayer.call(api => Array.fromAsync(api.runs({ since: 0 })))
+    expect(runs.map(({ state }) => state)).toEqual(IDS.map(() => 'completed'))
+  }))
+
+test('a drain waits for the other scheduler if its slot is changing its holder', () =>
+  onSharedDatabase(async db => {
+    const [stopped, leaver] = await twoSchedulers(db)
+    await stopped.host.close(60_000)
+    await expect(drain(leaver)).resolves.toHaveProperty('step')
+  }))
+
+test('the only scheduler keeps starting runs while its surplus slot is drained', () =>
+  onSharedDatabase(async db => {
+    const [first, second] = await twoSchedulers(db)
+    const work = (): void => void db.ran.push('work')
+    await db.node({ handlers: { work, long: () => db.sleep(60_000) } })
+    await second.host.close(60_000)
+    await first.host.close(60_000)
+    const client = await db.client()
+    await db.sleep(50_000)
+    await client.schedule({ name: 'long' })
+    for (const id of IDS) await client.schedule({ id, name: 'work', every: '1s', max: 30 })
+    await db.sleep(35_000)
+    expect(db.ran).toHaveLength(30 * IDS.length)
+    await db.sleep(55_000)
+    expect((await client.call(api => api.status())).mesh?.stores).toHaveLength(1)
+  }))

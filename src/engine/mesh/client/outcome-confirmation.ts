@@ -5,7 +5,6 @@
 
 import type { CallResponses } from '../../../model/wire/calls.ts'
 import type { Clock, Timer } from '../../../ports/clock.ts'
-import { DETACHED_RETENTION_MS } from '../../dispatch/kept-attempts.ts'
 import type { GatewaySession } from './gateway-session.ts'
 import type { ProxiedRuns } from './proxied-runs.ts'
 
@@ -13,7 +12,7 @@ import type { ProxiedRuns } from './proxied-runs.ts'
 const RETRY_MS = 50
 
 interface ConfirmationHost {
-  readonly runs: Pick<ProxiedRuns, 'sentOutcomeCount' | 'hasSentOutcomeWithin'>
+  readonly runs: Pick<ProxiedRuns, 'sentOutcomeCount'>
   /** How long the gateway may take to respond, in ms. The relay does not wait for a silent gateway. */
   readonly responseMs: number
   /** Identifies the relay's current registration. */
@@ -42,7 +41,6 @@ export class OutcomeConfirmation {
   /** Returns true if an owner may lack a retained outcome. Queries the gateway if necessary, so flush the session afterwards. */
   isPending(session: GatewaySession): boolean {
     const { runs } = this.#host
-    if (!runs.hasSentOutcomeWithin(DETACHED_RETENTION_MS)) return false
     if (this.#query?.session !== session || this.#query.outcomeCount !== runs.sentOutcomeCount)
       this.#ask(session)
     return this.#query?.isSettled !== true

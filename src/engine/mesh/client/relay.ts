@@ -22,6 +22,7 @@ import {
 import { ABORT_REASONS, type Hello, SHUTDOWN_HANDLE } from '../../../model/wire/worker-protocol.ts'
 import type { Clock, Timer } from '../../../ports/clock.ts'
 import type { WorkerChannel } from '../../../ports/worker-channel.ts'
+import { DETACHED_RETENTION_MS } from '../../dispatch/kept-attempts.ts'
 import { Deferral, type RelayInbox } from './deferral.ts'
 import { GatewayCheck } from './gateway-check.ts'
 import { type GatewayResponse, GatewaySession } from './gateway-session.ts'
@@ -187,6 +188,7 @@ export class Relay {
 
   /** Returns true while an owner may lack one of the relay's outcomes. Call `flush` afterwards. */
   awaitsConfirmation(): boolean {
+    if (!this.#runs.hasSentOutcomeWithin(DETACHED_RETENTION_MS)) return false
     if (this.#awaitsReconciliation) return true
     const session = this.#host.outage?.() === undefined ? this.#session : undefined
     return session !== undefined && this.#confirmation.isPending(session)
@@ -744,7 +746,8 @@ export class Relay {
 
   #closeIfDone(): void {
     if (this.#session !== undefined && this.#session === this.#sessionWithRunsInTransit) return
-    if (this.#state !== 'closing' || this.#runs.size > 0 || this.awaitsConfirmation()) return
+    if (this.#state !== 'closing' || this.#runs.size > 0 || this.#awaitsReconciliation) return
+    if (this.awaitsConfirmation()) return
     const isStoring = this.#inboxWriteCount > 0 || this.#deferral?.isStoring === true
     if (!this.#pendingRequests.hasAwaited && !isStoring && this.#mayClose()) this.#startClosingHandshake()
   }
