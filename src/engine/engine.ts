@@ -30,6 +30,7 @@ import { Session, type SessionOptions } from './requests/session.ts'
 import type { EngineContext } from './runs/context.ts'
 import { STANDALONE_OWNERSHIP } from './runs/ownership.ts'
 import { type EngineState, Shutdown } from './shutdown.ts'
+import { SlotHandover } from './slot-handover.ts'
 import { StandIns } from './stand-ins.ts'
 import type { AgingPause } from './store/request-log.ts'
 import type { OpenedStore } from './store/task-store.ts'
@@ -59,6 +60,7 @@ export class Engine {
   readonly shutdown: Shutdown = new Shutdown(this)
   /** Resolves after stop(), and rejects if the engine fails. The rejection is never unhandled. */
   readonly stopped: Promise<void> = this.shutdown.stopped
+  readonly slotHandover = new SlotHandover(this)
   /** Only `start` and `Shutdown` change the state. */
   state: EngineState = 'new'
   /** Since when at least one node has been up continuously, according to the nodes that started earlier. */
@@ -193,7 +195,11 @@ export class Engine {
       },
       pause: () => this.shutdown.pauseDispatch(),
       running: () => execution.dispatcher.counts().running,
+      resumable: () => execution.dispatcher.countKeptAttempts(),
+      hosted: () =>
+        execution.dispatcher.countKeptAttempts(({ isHosted }, via) => isHosted === true && !via.isRemote),
     })
+    this.slotHandover.takeOver(this.storage.store.identity.servedUntil)
     await this.#mesh.start()
   }
 

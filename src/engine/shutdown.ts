@@ -8,6 +8,7 @@ import type { Execution } from './assembly/execution.ts'
 import type { Requests } from './assembly/requests.ts'
 import type { Storage } from './assembly/storage.ts'
 import type { Mirror } from './config.ts'
+import type { SlotHandover } from './slot-handover.ts'
 
 /** How long a stopping node waits for other nodes to take over its ranges and its Raft vote, ms. */
 const HANDOVER_TIMEOUT_MS = 3000
@@ -50,6 +51,7 @@ interface ShutdownHost extends EngineBase {
   readonly execution: Execution
   readonly requests: Requests
   readonly mirror: Mirror | undefined
+  readonly slotHandover: Pick<SlotHandover, 'beginShutdown' | 'servedUntil'>
 }
 
 export class Shutdown {
@@ -125,7 +127,7 @@ export class Shutdown {
     await Promise.all([execution.clockRewind.stop(), execution.calendarEdits.stop()])
     await mesh?.stop()
     await execution.recordCache.stop()
-    await storage.store.stop()
+    await storage.store.stop(this.#engine.slotHandover.servedUntil)
     this.#engine.state = 'stopped'
     this.#stopParts()
     this.#resolve()
@@ -141,6 +143,7 @@ export class Shutdown {
     const isAnswered = this.#trackPendingCalls()
     const hasSuccessor = mesh?.hasFailoverNode === true
     this.#engine.state = 'leaving'
+    this.#engine.slotHandover.beginShutdown()
     if (hasSuccessor) await this.#leaveToSuccessor(until, isAnswered)
     this.pauseDispatch()
     // Other nodes take over immediately. Running attempts still finish here.

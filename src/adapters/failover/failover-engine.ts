@@ -41,11 +41,11 @@ const DRAIN_RETRY_MS = 60_000
 interface FailoverHost {
   readonly data: EngineThreadData
   readonly open: OpenDatabase
-  readonly engine: Pick<Engine, 'relayEvent' | 'wantsRuns' | 'standIns'>
+  readonly engine: Pick<Engine, 'relayEvent' | 'wantsRuns' | 'standIns' | 'slotHandover'>
   readonly clock: SystemClock
   readonly log: (line: string) => void
-  /** When the handover of a released slot began, in epoch ms. */
-  readonly handoverSince: number
+  /** The earliest start of a scheduler that this process has seen alive, in epoch ms. */
+  readonly servedSince: number
 }
 
 /**
@@ -72,8 +72,7 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
         return host.engine.wantsRuns
       },
     })
-    if (target.known.held === undefined)
-      opened.engine.execution.lifecycle.occurrences.slotHandedOver(host.handoverSince)
+    if (target.known.held === undefined) opened.engine.slotHandover.servedSince = host.servedSince
     await startWithStoreTimeout(opened.engine, data)
     await open.shared?.announce(opened.network?.network.addresses ?? [])
     await new IncidentStore(opened.engine).open()
@@ -112,6 +111,8 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
     ended,
     stop: () => {
       stopTimer ??= setTimeout(giveUp, SHUTDOWN_TIMEOUT_MS).unref()
+      // This engine loses the workers of its host when the host begins to stop.
+      engine.slotHandover.servedUntil ??= host.engine.slotHandover.servedUntil
       engine.stop(SHUTDOWN_GRACE_MS).catch(giveUp)
       return ended
     },

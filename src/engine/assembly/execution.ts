@@ -135,6 +135,11 @@ export class Execution implements LifecycleHost {
     return this.#engine.mesh?.strictRuns.handover.diverts(run, event, fence) === true
   }
 
+  hasPassedOn({ record }: LiveRun): boolean {
+    const { mesh } = this.#engine
+    return mesh?.membership.isWithdrawn === true && !mesh.ranges.owners.owns(record.range)
+  }
+
   askOwner<M extends WorkflowMethod>(request: CallRequest<M> & TaskRequest): Promise<CallResponses[M]> {
     this.#engine.turns.requestTurnEnd()
     return this.#engine.requests.internalCalls.ask<M>(request)
@@ -147,6 +152,15 @@ export class Execution implements LifecycleHost {
 
   /** The running attempts of this engine's own tasks. */
   readonly running = (): LiveRun[] => this.dispatcher.runningRuns().filter(run => !run.isForwarded)
+
+  /** Names the attempts of this engine's tasks that have no connection to a worker. */
+  orphanedAttempts(): string[] {
+    const { takeover, dispatcher } = this
+    const disconnected = this.running().filter(
+      ({ handle }) => dispatcher.workers.holderOf(handle)?.isOpen === false,
+    )
+    return [...takeover.watchedAttempts(), ...disconnected.map(run => takeover.attemptNameOf(run))]
+  }
 
   /** Applies the stored freeze, queue controls and handler defaults. Call this before any run can start. */
   async loadDispatchState(): Promise<void> {

@@ -19,6 +19,10 @@ export interface DepartureHost {
   readonly pause: () => void
   /** Returns the number of attempts running on this node. */
   readonly running: () => number
+  /** Returns how many of those attempts another engine can resume. */
+  readonly resumable: () => number
+  /** Returns how many of the resumable attempts run in this node's own process. */
+  readonly hosted: () => number
   readonly requestTurnEnd: () => void
   /** Reports a fatal error, which stops the engine. */
   readonly failed: (error: unknown) => void
@@ -111,10 +115,24 @@ export class Departure {
 
   #makeDrain(): Drain {
     const { clock, ranges, membership, replicas, audit } = this.#parts
-    const renew = (): Promise<void> => renewStoreIdAtNextStart(this.#host.store.shared)
-    const { running, pause, requestTurnEnd, store } = this.#host
+    const renew = async (): Promise<void> => {
+      // A member that stops before its removal keeps its identity.
+      if (!this.#isStopping) await renewStoreIdAtNextStart(this.#host.store.shared)
+    }
+    const { running, resumable, hosted, pause, requestTurnEnd, store } = this.#host
     return new Drain({
-      ...{ clock, ranges, membership, running, pause, renew, audit, copies: store.historyTransfer },
+      ...{
+        clock,
+        ranges,
+        membership,
+        running,
+        resumable,
+        hosted,
+        pause,
+        renew,
+        audit,
+        copies: store.historyTransfer,
+      },
       requestTurnEnd,
       self: store.identity.meta.store,
       isKeptOnce: () => replicas.placement.replicaCount === 1,

@@ -1,0 +1,111 @@
+import { beforeAll, expect, test } from 'vitest'
+import type { Run } from '../../../src/api/handlers/run.ts'
+import type { LocalNode } from '../../../src/api/local-node.ts'
+import { loadModules, type Member, onSharedDatabase, type SharedDatabase } from './shared-database.ts'
+
+beforeAll(loadModules)
+
+const TWO_SCHEDULERS = { schedulers: 2 }
+/** Enough tasks to cover all ranges. */
+const IDS = Array.from({ length: 16 }, (_, i) => `task-${i}`)
+
+const drain = (node: Member) => node.call(api => (api as LocalNode).drain())
+
+async function twoSchedulers(db: SharedDatabase): Promise<[Member, Member]> {
+  const nodes: [Member, Member] = [await db.node(TWO_SCHEDULERS), await db.node(TWO_SCHEDULERS)]
+  await db.sleep(2000)
+  return nodes
+}
+
+test.each([0, 1].flatMap(slot => [0, 100, 200, 300, 500, 800].map(ms => [slot + 1, ms])))(
+  'the next instance serves slot %i if its scheduler closed %i ms into a drain',
+  (slot, ms) =>
+    onSharedDatabase(async db => {
+      const nodes = await twoSchedulers(db)
+      const leaver = nodes[slot - 1] as Member
+      for (const id of IDS) await leaver.schedule({ id, name: 'work', after: '1d' })
+      await drain(leaver)
+      await db.sleep(ms)
+      await leaver.host.close(60_000)
+      const next = await db.node(TWO_SCHEDULERS)
+      for (const id of IDS) expect(await next.task(id)).toMatchObject({ id })
+      await db.sleep(5000)
+      const { stores = [] } = next.host.instance?.engine?.mesh?.membership.view ?? {}
+      expect(stores.map(({ state }) => state)).toEqual(['live', 'live'])
+    }),
+)
+
+test.each(['at-least-once', 'exactly-once', 'at-most-once'])(
+  'a drain neither waits for long %s runs on a client nor repeats them',
+  guarantee =>
+    onSharedDatabase(async db => {
+      const [stayer, leaver] = await twoSchedulers(db)
+      const events: string[] = []
+      const long = async ({ signal }: Run): Promise<void> => {
+        events.push('started')
+        await db.sleep(30_000)
+        events.push(signal.aborted ? 'aborted' : 'ended')
+      }
+      await db.client({ handlers: { long } })
+      for (const id of IDS) {
+        await stayer.schedule({ id, name: 'long', guarantee })
+        await stayer.schedule({ id: `every-${id}`, name: 'work', every: '1s', max: 10 })
+      }
+      await db.sleep(2000)
+      await drain(leaver)
+      await db.sleep(10_000)
+      expect(db.ran).toHaveLength(10 * IDS.length)
+      expect(leaver.host.instance?.isStopped).toBe(true)
+      await db.sleep(40_000)
+      expect(events).toEqual([...IDS.map(() => 'started'), ...IDS.map(() => 'ended')])
+      for (const id of IDS)
+        expect(await stayer.call(async api => (await api.task(id))?.state)).toBeUndefined()
+    }),
+)
+
+test('a drained scheduler finishes its own runs before it closes', () =>
+  onSharedDatabase(async db => {
+    const events: string[] = []
+    const long = async ({ signal }: Run): Promise<void> => {
+      await db.sleep(15_000)
+      events.push(signal.aborted ? 'aborted' : 'ended')
+    }
+    const stayer = await db.node(TWO_SCHEDULERS)
+    const leaver = await db.node({ ...TWO_SCHEDULERS, handlers: { long } })
+    for (const id of IDS) await stayer.schedule({ id, name: 'long', guarantee: 'at-most-once' })
+    await db.sleep(2000)
+    await drain(leaver)
+    await leaver.call(api => api.closed)
+    leaver.host.exit()
+    expect(events).toEqual(IDS.map(() => 'ended'))
+    await db.sleep(1000)
+    const runs = await stayer.call(api => Array.fromAsync(api.runs({ since: 0 })))
+    expect(runs.map(({ state }) => state)).toEqual(IDS.map(() => 'completed'))
+  }))
+
+test('a drain waits for the other scheduler if its slot is changing its holder', () =>
+  onSharedDatabase(async db => {
+    const [stopped, leaver] = await twoSchedulers(db)
+    await stopped.host.close(60_000)
+    await expect(drain(leaver)).resolves.toHaveProperty('step')
+  }))
+
+test('the only scheduler keeps starting runs while its surplus slot is drained', () =>
+  onSharedDatabase(async db => {
+    const [first, second] = await twoSchedulers(db)
+    const work = (): void => void db.ran.push('work')
+    await db.node({ handlers: { work, long: () => db.sleep(60_000) } })
+    await db.sleep(3000)
+    await second.host.close(60_000)
+    await db.sleep(1000)
+    await first.host.close(60_000)
+    const client = await db.client()
+    await db.sleep(50_000)
+    expect(db.server.slots.get(1)?.holder.isStandIn).toBe(true)
+    await client.schedule({ name: 'long' })
+    for (const id of IDS) await client.schedule({ id, name: 'work', every: '1s', max: 30 })
+    await db.sleep(35_000)
+    expect(db.ran).toHaveLength(30 * IDS.length)
+    await db.sleep(55_000)
+    expect((await client.call(api => api.status())).mesh?.stores).toHaveLength(1)
+  }))
