@@ -199,6 +199,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       isOpen: kind.isStandalone || options.isDatabaseClient === true,
       queuedMax: PENDING_CALLS_MAX,
       queuedBytesMax: unacknowledgedBytesMax,
+      onSharedDatabase: () => engineCalls.useWindow(clock),
     })
     const order = new TaskCallSequencer()
     const sender = new CallSender(engineCalls, readyWait, order, options.defers)

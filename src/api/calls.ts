@@ -57,7 +57,7 @@ interface CallerOptions {
   readonly outstandingBytesMax?: number
   /** If true, long lists of tasks get IDs in ranges that this node owns. */
   readonly keepsListsLocal?: boolean | undefined
-  /** Set on a shared database. New tasks then wait in windows that use this clock. */
+  /** Set if the caller is connected to a shared database. New tasks then wait in windows that use this clock. */
   readonly windowClock?: WindowClock | undefined
   /** If true, engines remember this caller's requests after their responses, because the inbox may repeat them. */
   readonly defers?: boolean | undefined
@@ -150,7 +150,8 @@ export class EngineCalls implements LinkUser {
   readonly #retryDeduplicator = new RetryDeduplicator()
   /** The inbox can store plain tasks without a scheduler, so they share neither a window nor a batch with other tasks. */
   readonly #plainWindow: CallWindow | undefined
-  readonly #window: CallWindow | undefined
+  #window: CallWindow | undefined
+  #windowClock: WindowClock | undefined
   #batchWindow: CallWindow | undefined
   #isBatchDeferrable = false
   #unacknowledgedTaskCount = 0
@@ -168,10 +169,17 @@ export class EngineCalls implements LinkUser {
     this.#options = options
     this.#plainWindow = options.windowClock && new CallWindow(options.windowClock)
     this.#window = options.windowClock && new CallWindow(options.windowClock)
+    this.#windowClock = options.windowClock
     this.#onEvent = onEvent
     this.#callerId = ports.random.bytes(CALLER_BYTES)
     this.#callerHex = Buffer.from(this.#callerId).toString('hex')
     this.#ids = new IdGenerator(this.#callerId, ports.now)
+  }
+
+  /** Makes new tasks wait in a window from now on. A caller without a database has no inbox, so one window is enough. */
+  useWindow(clock: WindowClock): void {
+    this.#windowClock ??= clock
+    this.#window ??= new CallWindow(clock)
   }
 
   /**
@@ -212,7 +220,8 @@ export class EngineCalls implements LinkUser {
     const rejection = this.#errorIfCannotSend(inputs.length, signal)
     if (rejection !== undefined) return Promise.reject(rejection)
     this.#unacknowledgedTaskCount += inputs.length
-    const window = this.#window !== undefined && inputs.every(isPlainInput) ? this.#plainWindow : this.#window
+    const window =
+      this.#plainWindow !== undefined && inputs.every(isPlainInput) ? this.#plainWindow : this.#window
     if (window?.admit(inputs.length) === false)
       return this.#scheduleLater(window, inputs, signal, part =>
         this.#scheduleNow(window, part, signal, mayDefer),
@@ -599,7 +608,7 @@ export class EngineCalls implements LinkUser {
     const call = ++this.#lastCallId
     this.#batches.set(call, batch)
     batch.window = this.#batchWindow
-    batch.sentAt = this.#options.windowClock?.monotonic() ?? 0
+    batch.sentAt = this.#windowClock?.monotonic() ?? 0
     batch.bytes = pendingMemoryOf(batch.waiting.length, batch.count, this.#batchDefinitions.position)
     this.#unacknowledgedBytes += batch.bytes
     if (this.#isBatchDeferrable) out.u8(MESSAGE.deferrable)

@@ -24,6 +24,8 @@ interface ReadinessGateOptions {
   readonly queuedMax: number
   /** Once the queued tasks use this much memory, further tasks are rejected. Undefined means no limit. */
   readonly queuedBytesMax?: number
+  /** Called before the queued calls are sent, if the mesh stores its tasks once in a shared database. */
+  readonly onSharedDatabase?: () => void
 }
 
 /** Long-polls the engine, which responds when the mesh is ready or after `waitMs`. */
@@ -236,6 +238,7 @@ export class ReadinessGate {
     this.#isolatedSince = response.isIsolated
       ? Math.min(this.#isolatedSince, this.#options.clock.monotonic())
       : Number.POSITIVE_INFINITY
+    if (response.isKeptOnce === true) this.#options.onSharedDatabase?.()
     if (response.ready) this.#open()
     return response
   }

@@ -145,3 +145,10 @@ test('calls on the first node wait for the other nodes, even if they start much 
   expect(await bed.done((await task).result(), 10_000)).toBe('done')
   expect((await bed.done(first.api.status())).mesh).toMatchObject({ ready: true, missing: null })
 })
+
+test.each([true, undefined] as const)('the response reports that isKeptOnce is %s', async isKeptOnce => {
+  const { clock, readiness } = made({ view: { stores: [], isKeptOnce } })
+  const answer = readiness.waitUntilReady(0)
+  await clock.advanceBy(1)
+  expect((await answer).isKeptOnce).toBe(isKeptOnce)
+})

@@ -28,6 +28,7 @@ export interface MembershipStatus {
       readonly state: string
       readonly addresses: readonly string[]
     }>
+    readonly isKeptOnce?: true | undefined
   }
 }
 
@@ -215,6 +216,7 @@ export class Readiness {
       missing,
       isShutOut: this.#isPermanentlyRejected,
       ...(this.#isIsolated && { isIsolated: true }),
+      ...(this.#parts.membership.view.isKeptOnce === true && { isKeptOnce: true }),
     }
   }
 

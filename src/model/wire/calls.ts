@@ -420,7 +420,13 @@ export const CALLS = {
    */
   ready: defineNodeCall(
     { waitMs: isNumber },
-    answer<{ ready: boolean; missing: string | null; isShutOut: boolean; isIsolated?: true }>(),
+    answer<{
+      ready: boolean
+      missing: string | null
+      isShutOut: boolean
+      isIsolated?: true
+      isKeptOnce?: true
+    }>(),
   ),
   /** Long-polls for event batches on these topics (events.ts), after the cursor `after`. */
   watch: defineNodeCall(

@@ -33,3 +33,23 @@ test('client calls wait for the mesh to be ready, and an aborted call reports wh
   await bed.advance(10_000)
   expect(waiting.length, 'once it is ready nobody asks any more').toBe(asked)
 })
+
+test.each([
+  ['a shared database', { isKeptOnce: true }, 1000],
+  ['a replicated mesh', {}, 3000],
+])('a client limits its unanswered tasks only on a shared database: %s', async (_, flag, unanswered) => {
+  const bed = new ClientFixture()
+  await bed.add()
+  bed.onReady = ({ engine }, call) =>
+    bed.clock.setTimer(500, () => engine.answer(call, true, { ready: true, missing: null, ...flag }))
+  const take = bed.onSchedule
+  bed.onSchedule = (session, message) => {
+    bed.carryOut(message)
+    bed.clock.setTimer(5000, () => take(session, message))
+  }
+  await bed.open()
+  const burst = bed.client.schedule(Array.from({ length: 3000 }, () => ({ name: 'x' })))
+  await bed.advance(3000)
+  expect(bed.carriedOut.size).toBe(unanswered)
+  expect(await bed.done(burst, 20_000)).toHaveLength(3000)
+})
