@@ -19,12 +19,12 @@ import { RelayNetwork, type RelayPorts } from '../../protocols/relay/relay-netwo
 import type { ForwardedRuns } from '../dispatch/forwarded-runs.ts'
 import type { RecordedEvent } from '../events/event-types.ts'
 import type { Events } from '../events/events.ts'
+import { isBusyOwnerError } from '../requests/busy-owner.ts'
 import type { CallServices } from '../requests/call-services.ts'
 import type { Freeze } from '../requests/freeze.ts'
 import type { QueueControls } from '../requests/queue-controls.ts'
 import type { RequestRouter } from '../requests/request-router.ts'
 import type { FollowUps } from '../requests/schedule/follow-ups.ts'
-import { isStillLoading } from '../requests/still-loading.ts'
 import type { LiveRun } from '../runs/live-run.ts'
 import { StrictRuns, type StrictRunsParts } from '../runs/strict/strict-runs.ts'
 import type { Takeover } from '../runs/takeover.ts'
@@ -314,19 +314,17 @@ export class Mesh implements MeshCalls {
     this.clockSkews = this.#peerStatus.clockSkews
     const { services, requestRouter: router } = host
     const rejection = (): string | undefined => this.#meshRejection.why
+    const hasHealthyDatabase = (): boolean =>
+      this.membership.view.isKeptOnce === true && store.writesBlockedBy === undefined
     this.forwarder = new Forwarder(
       {
         ...peers,
         router,
         rejection,
-        isOwnerBusy: (range, error) => {
-          const { isKeptOnce, stores } = this.membership.view
-          if (isKeptOnce !== true || store.writesBlockedBy !== undefined) return false
-          // The proposals of a single scheduler wait only for its own commits.
-          return (
-            isStillLoading(error) || (stores.length === 1 && this.ranges.proposals?.isStalled(range) === true)
-          )
-        },
+        isOwnerBusy: error => hasHealthyDatabase() && isBusyOwnerError(error),
+        isWorking: node =>
+          hasHealthyDatabase() &&
+          this.membership.view.stores.some(each => each.node === node && each.state === 'live'),
         databaseOutage: network.databaseOutage?.bind(network),
         forgetHere: asker => services.results.forget(asker),
       },

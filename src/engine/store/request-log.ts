@@ -33,6 +33,13 @@ export interface AgingPause {
   until: number
 }
 
+/** Returns a pause that lasts at least until `until`. A pause that has ended cannot continue, because the log has aged. */
+export function extendedPause(pause: AgingPause | undefined, now: number, until: number): AgingPause {
+  if (pause === undefined || now >= pause.until) return { from: now, until }
+  pause.until = Math.max(pause.until, until)
+  return pause
+}
+
 /** The interface of both the standalone request log and the mesh request log (mesh-request-log.ts). */
 export interface Requests {
   /** The approximate memory of the remembered callers. */

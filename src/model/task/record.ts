@@ -467,6 +467,7 @@ export type ProposalOutcome = 'committed' | 'void' | 'unknown' | 'stalled'
  * One uninterrupted period (an epoch) in which this node may change the at-most-once and exactly-once tasks of a range.
  */
 export interface OwnershipPeriod {
+  readonly range: number
   readonly isOpen: boolean
   /**
    * Calls `done` with the commit outcome of all changes proposed up to the end of this event-loop turn. The outcome

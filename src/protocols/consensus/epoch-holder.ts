@@ -135,6 +135,11 @@ export class EpochHolder {
     return this.#rangesNeedingEpoch.size > 0 && this.#parts.missed().length > 0
   }
 
+  /** Whether the range needs only time to commit. A majority of the voters is reachable, and no changes are missing. */
+  canCommit(range: number): boolean {
+    return this.#ranges.get(range)?.state !== 'lacking' && this.#parts.missed().length === 0
+  }
+
   /** A commit entry is in flight, and Raft can still answer it. */
   get isCommitting(): boolean {
     return this.#commitsInFlight > 0 && this.#parts.missed().length === 0

@@ -20,6 +20,17 @@ function delayWrites(db: SharedDatabase, ms: number) {
   })
 }
 
+function delayEachWrite(db: SharedDatabase, ms: number) {
+  const { write } = RetryingStore.prototype
+  return vi.spyOn(RetryingStore.prototype, 'write').mockImplementation(async function (
+    this: RetryingStore,
+    ...args
+  ) {
+    await db.sleep(ms)
+    return write.apply(this, args)
+  })
+}
+
 /** Makes the last step of an engine's load take `ms` longer. */
 function delayLoad(db: SharedDatabase, ms: number) {
   const { start } = OrderHorizon.prototype
@@ -57,6 +68,83 @@ describe('a slow commit', () => {
       db.server.connections[0]?.interrupt('refused')
       expect(await failure).toBe('STORE_UNREACHABLE')
     }))
+})
+
+describe.each([1, 2, 3])('with %i schedulers,', schedulers => {
+  const KEYS = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h']
+  const GUARANTEES = ['at-least-once', 'exactly-once']
+
+  async function startSchedulers(db: SharedDatabase, guarantee: string): Promise<Member[]> {
+    const nodes: Member[] = []
+    for (let i = 0; i < schedulers; i++) {
+      nodes.push(await db.node({ schedulers }))
+      await db.sleep(30_000)
+    }
+    for (const id of KEYS) await nodes[0].schedule({ id, name: 'work', after: '1d', guarantee })
+    await db.sleep(10_000)
+    return nodes
+  }
+
+  /** Resolves to the status or the error code of each call. */
+  function scheduleAll(node: Member, prefix: string, guarantee: string): Promise<string[]> {
+    return Promise.all(
+      KEYS.map(key =>
+        node
+          .schedule({ name: 'work', key: prefix + key, payload: prefix + key, guarantee })
+          .catch(error => error.code),
+      ),
+    )
+  }
+
+  test.each(GUARANTEES)('a commit of 100 seconds delays the calls for %s tasks', guarantee =>
+    onSharedDatabase(async db => {
+      const [node] = await startSchedulers(db, guarantee)
+      using _ = delayWrites(db, 100_000)
+      const early = scheduleAll(node, 'early-', guarantee)
+      await db.sleep(8000)
+      const late = scheduleAll(node, 'late-', guarantee)
+      expect([...(await early), ...(await late)]).toEqual(Array(16).fill('created'))
+      await db.sleep(20_000)
+      expect(db.ran.toSorted()).toEqual(['early-', 'late-'].flatMap(prefix => KEYS.map(key => prefix + key)))
+    }),
+  )
+
+  test('an exactly-once call succeeds while every commit takes 7 seconds', () =>
+    onSharedDatabase(async db => {
+      const [node] = await startSchedulers(db, 'exactly-once')
+      using _ = delayEachWrite(db, 7000)
+      expect(await scheduleAll(node, '', 'exactly-once')).toEqual(KEYS.map(() => 'created'))
+    }))
+
+  test.skipIf(schedulers === 1).each(GUARANTEES)(
+    'a frozen owner fails the waiting calls for %s tasks',
+    guarantee =>
+      onSharedDatabase(async db => {
+        const [node, ...others] = await startSchedulers(db, guarantee)
+        using _ = delayWrites(db, 300_000)
+        const codes: string[] = []
+        for (const key of KEYS)
+          node.schedule({ name: 'work', key, guarantee }).catch(error => codes.push(error.code))
+        await db.sleep(21_000)
+        expect(codes).toEqual([])
+        for (const { host } of others) host.process.stop(true)
+        await db.sleep(40_000)
+        expect(codes).toContain('NOT_DURABLE')
+      }),
+  )
+
+  test.each(GUARANTEES)('an outage fails the waiting calls for %s tasks', guarantee =>
+    onSharedDatabase(async db => {
+      const [node] = await startSchedulers(db, guarantee)
+      using _ = delayWrites(db, 22_000)
+      const outcomes = scheduleAll(node, '', guarantee)
+      await db.sleep(21_000)
+      for (const connection of db.server.connections) connection.interrupt('refused')
+      const from = db.history.now
+      expect(await outcomes).not.toContain('created')
+      expect(db.history.now - from).toBeLessThan(30_000)
+    }),
+  )
 })
 
 describe.each([1, 2])('a load of 80 seconds after a takeover, with %i schedulers,', schedulers => {

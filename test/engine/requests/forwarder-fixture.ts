@@ -129,6 +129,8 @@ export class ForwarderFixture {
   readonly owners: Array<string | undefined>
   /** Nodes that do not answer. */
   readonly mute = new Set<string>()
+  /** The live nodes that share a healthy database with the local node. */
+  readonly working = new Set<string>()
   /** Nodes that reject new tasks because they are closing. */
   readonly closing = new Set<string>()
   /** Nodes whose stores have no room. */
@@ -156,6 +158,7 @@ export class ForwarderFixture {
     this.forwarder = new Forwarder(
       {
         isOwnerBusy: () => false,
+        isWorking: node => this.working.has(node),
         isRebalancing: () => this.isRebalancing,
         clock: this.clock,
         self: 'here',

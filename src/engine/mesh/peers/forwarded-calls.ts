@@ -33,6 +33,16 @@ export interface TaskBatch {
   readonly mark: number
 }
 
+/** One unanswered try of a part. */
+interface CallTry {
+  readonly node: string
+  /** The retry round (engine/requests/call-order.ts). */
+  readonly round: number
+  /** In monotonic ms. */
+  readonly sentAt: number
+  readonly forget: () => void
+}
+
 /**
  * The part of a call that affects one range. A part is queued or in flight until it gets a response or is abandoned.
  */
@@ -41,8 +51,7 @@ export interface CallPart {
   readonly range: number
   /** The positions of this part's tasks in the batch. */
   readonly indexes: readonly number[]
-  /** The destination and the retry round (engine/requests/call-order.ts) while the part is in flight. */
-  inFlight: { readonly node: string; readonly round: number; readonly forget: () => void } | undefined
+  inFlight: CallTry | undefined
   /** The number of failed sends. */
   tries: number
   /** The last node that received the part but did not respond. That node may have executed it. */
@@ -243,6 +252,7 @@ interface CallLimitsParts {
   readonly clock: Clock
   readonly expired: (calls: readonly ForwardedCall[]) => void
   readonly isRebalancing: (range: number) => boolean
+  readonly isWorking: (node: string) => boolean
   readonly databaseOutage?: (() => Error | undefined) | undefined
 }
 
@@ -332,13 +342,20 @@ export class CallLimits {
     return expired
   }
 
-  /** Returns false unless the call waits for a busy owner, or all its unsettled parts wait for ranges that are moving. */
+  /** Returns false unless the call waits for a working owner, or all its unsettled parts wait for ranges that are moving. */
   #extend(call: ForwardedCall, now: number): boolean {
     const isWaiting = ({ isSettled, range, missingData }: CallPart): boolean =>
       isSettled || (missingData === undefined && this.#parts.isRebalancing(range))
     const hasBusyOwner = ({ isSettled, range }: CallPart): boolean =>
       !isSettled && now - (this.#busyAt.get(range) ?? Number.NEGATIVE_INFINITY) < this.#options.callDeadlineMs
-    if (!call.parts.some(hasBusyOwner)) {
+    let isAtWorkingOwner = false
+    for (const { range, inFlight } of call.parts) {
+      if (inFlight === undefined || !this.#parts.isWorking(inFlight.node)) continue
+      isAtWorkingOwner = true
+      // A recent try proves nothing, because the owner may reject every try.
+      if (now - inFlight.sentAt >= EXTENSION_MS) this.ownerIsBusy(range)
+    }
+    if (!isAtWorkingOwner && !call.parts.some(hasBusyOwner)) {
       if (call.extendedMs >= EXTENDED_MS_MAX || !call.parts.every(isWaiting)) return false
       call.extendedMs += EXTENSION_MS
     }

@@ -5,7 +5,7 @@
  * - A call is resent unchanged after NOT_OWNER or a lost link. The receiver deduplicates it. Retries end at a deadline,
  *   except for calls that wait for a result. Those calls end only if the owner lacks the task's data for that long.
  * - While ranges move between reachable members, the deadline is extended and NOT_DURABLE is retried too.
- * - On a shared database, no deadline ends while the owner is loading its tasks or waiting for a slow commit.
+ * - On a shared database, no deadline ends while a live owner is loading its tasks or waiting for a slow commit.
  * - If an earlier try may have succeeded, the caller never gets an error that implies that nothing changed. For
  *   example, a full store could reject the retry of a change that has already taken effect.
  * - Calls from other nodes are never forwarded again (engine/requests/request-router.ts), which prevents loops.
@@ -55,7 +55,9 @@ interface ForwarderParts extends OwnerLookupParts {
   /** Returns true if members are changing, and enough of them are reachable to serve the range. */
   readonly isRebalancing: (range: number) => boolean
   /** Returns true if the rejection means only that the range's owner needs more time. */
-  readonly isOwnerBusy: (range: number, rejection: CarillonError) => boolean
+  readonly isOwnerBusy: (rejection: CarillonError) => boolean
+  /** Returns true if the node is a live member, and shares a healthy database with this node. */
+  readonly isWorking: (node: string) => boolean
   /** Describes the range's unreachable replicas for an error message, if there are any. */
   readonly away?: ((range: number) => string | undefined) | undefined
   /** Set if calls reach other nodes through a database (ports/network.ts). */
@@ -228,7 +230,8 @@ export class Forwarder {
       else if (error !== undefined) for (const part of parts) this.#rejectAtLimit(part, error)
       if (error !== undefined) return
     }
-    const at = { node, round: this.#round, forget: (): void => undefined }
+    const sentAt = this.#parts.clock.monotonic()
+    const at = { node, round: this.#round, sentAt, forget: (): void => undefined }
     for (const part of parts) part.inFlight = at
     if (peer !== undefined && !call.hasNoDeadline) this.onForwarded?.(node, parts[0] as CallPart)
     const responder = this.#responder(parts, at)
@@ -356,7 +359,7 @@ export class Forwarder {
       this.retryCount++
       part.inFlight = undefined
       if (error === undefined) part.missingData = undefined
-      else if (this.#parts.isOwnerBusy(part.range, error)) this.#limits.ownerIsBusy(part.range)
+      else if (this.#parts.isOwnerBusy(error)) this.#limits.ownerIsBusy(part.range)
       if (error === undefined || isUndecided(error) || error.code === 'NOT_DURABLE')
         part.unresponsiveNode = node
       const isRedirected = this.#owners.recordRejection(part.range, node, error?.owner)

@@ -8,7 +8,7 @@
  */
 
 import { CarillonError } from '../../../errors.ts'
-import type { ProposalOutcome } from '../../../model/task/record.ts'
+import type { OwnershipPeriod, ProposalOutcome } from '../../../model/task/record.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { AckLevel } from '../../../protocols/replication/acknowledgements.ts'
 import type { Replication } from '../../../protocols/replication/replication.ts'
@@ -43,6 +43,8 @@ export interface CommitParts {
   readonly copies: () => AckLevel
   /** Whether each change is stored once, in a shared database. */
   readonly isKeptOnce: () => boolean
+  /** Returns true if a call may keep waiting for the range's Raft commit, because a shared database is only slow. */
+  readonly admitWait: (range: number) => boolean
   /** Called when `nextAt` may have moved earlier. */
   readonly deadlineChanged: () => void
   readonly requestTurnEnd: () => void
@@ -50,7 +52,9 @@ export interface CommitParts {
 
 interface PendingCommit {
   /** The deadline in monotonic ms, minus `pausedMs`. */
-  readonly until: number
+  until: number
+  /** The ranges whose proposals have not been published yet. Undefined if the changes need no Raft commit. */
+  unpublished?: Set<OwnershipPeriod>
   /** The number of unconfirmed changes. */
   unconfirmed: number
   /** The lowest replica count among the confirmed changes. */
@@ -206,8 +210,9 @@ export class Commits implements CommitLog {
       })
       waiting.cancelWaits.push(cancel)
     }
-    let unpublished = position.strict.size
-    if (unpublished === 0) return awaitCopies()
+    if (position.strict.size === 0) return awaitCopies()
+    const unpublished = new Set(position.strict)
+    waiting.unpublished = unpublished
     for (const tenure of position.strict)
       tenure.after(fate => {
         if (!queue.has(waiting)) return
@@ -216,7 +221,7 @@ export class Commits implements CommitLog {
           // If the changes span several ranges, report the outcome as unknown, because the other ranges may have
           // committed theirs.
           done(false, 0, position.dots.size > 1 ? 'unknown' : fate)
-        } else if (--unpublished === 0) awaitCopies()
+        } else if (unpublished.delete(tenure) && unpublished.size === 0) awaitCopies()
       })
   }
 
@@ -228,11 +233,22 @@ export class Commits implements CommitLog {
       for (const waiting of queue) {
         if (waiting.until + pausedMs > now) break
         queue.delete(waiting)
+        // A new wait would include the later proposals, and might never end while all commits are slow.
+        if (this.#awaitsSlowProposal(waiting)) {
+          waiting.until = now + this.#options.patienceMs - pausedMs
+          queue.add(waiting)
+          continue
+        }
         for (const end of waiting.cancelWaits) end()
         const { copies } = waiting
         waiting.done(false, Number.isFinite(copies) ? copies : 0)
       }
     }
+  }
+
+  #awaitsSlowProposal({ unpublished }: PendingCommit): boolean {
+    if (unpublished === undefined || unpublished.size === 0) return false
+    return [...unpublished].every(({ range }) => this.#parts.admitWait(range))
   }
 }
 

@@ -12,7 +12,7 @@ import type { Clock } from '../../../ports/clock.ts'
 import type { EpochHolder } from '../../../protocols/consensus/epoch-holder.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import type { Replication } from '../../../protocols/replication/replication.ts'
-import { stillLoadingError } from '../../requests/still-loading.ts'
+import { slowCommitError, stillLoadingError } from '../../requests/busy-owner.ts'
 import type { CatchUpState, OwnedTask, Ownership } from '../../runs/ownership.ts'
 import type { Primacy } from './primacy.ts'
 import type { QuorumContact } from './quorum-contact.ts'
@@ -36,6 +36,8 @@ export interface OwnersParts {
   readonly strict: () => EpochHolder | undefined
   /** Whether the engine is still loading its tasks. No strict task can change before that load has ended. */
   readonly isLoading: () => boolean
+  /** Returns true if a strict call may wait for the range without a deadline. The call then cannot become too old. */
+  readonly admitWait: (range: number) => boolean
   readonly nodeOf: (store: string) => string | undefined
   readonly detectClockJump: () => void
   readonly changed: (range: number, owns: boolean) => void
@@ -179,8 +181,9 @@ export class Owners implements Ownership {
     const refusal = this.rejection(task.range)
     if (refusal !== undefined || !isStrict(task.definition.policy)) return refusal
     const unavailable = this.#parts.strict()?.refusal(task.range)
-    if (unavailable !== undefined) return this.#parts.isLoading() ? stillLoadingError() : unavailable
-    return isOutdated(task) ? this.#notOwnerError(undefined) : undefined
+    if (unavailable === undefined) return isOutdated(task) ? this.#notOwnerError(undefined) : undefined
+    if (this.#parts.isLoading()) return stillLoadingError()
+    return this.#parts.admitWait(task.range) ? slowCommitError() : unavailable
   }
 
   noticeFence(range: number, fence: number): void {

@@ -27,6 +27,7 @@ import type { LiveRun } from '../../runs/live-run.ts'
 import type { OwnedTask } from '../../runs/ownership.ts'
 import type { StrictRuns } from '../../runs/strict/strict-runs.ts'
 import type { Takeover } from '../../runs/takeover.ts'
+import { extendedPause } from '../../store/request-log.ts'
 import type { OpenedStore, TaskStore } from '../../store/task-store.ts'
 import { type CommitOptions, Commits } from './commits.ts'
 import { followUpHost } from './follow-ups.ts'
@@ -82,6 +83,8 @@ interface RangesParts {
 }
 
 const SWEEP_MS = 1000
+/** How long the request log pauses for a waiting call, ms. The call is retried or has expired within this time. */
+const AGING_PAUSE_MS = 30_000
 /** How long a closing node waits for its last strict commits, ms. */
 const SHUTDOWN_COMMIT_TIMEOUT_MS = 2000
 
@@ -147,6 +150,7 @@ export class Ranges {
         replication: () => this.#replication,
         strict: () => this.#strict,
         isLoading: () => !this.#parts.strictRuns.hasStarted,
+        admitWait: range => this.#admitWait(range),
         nodeOf,
         detectClockJump: detectClockJump,
         changed: (range, owns) => {
@@ -278,6 +282,7 @@ export class Ranges {
       ownsTask,
       copies: () => defaultAckLevel(this.#view?.stores.length ?? 0),
       isKeptOnce: () => this.#view?.isKeptOnce === true,
+      admitWait: range => this.#admitWait(range),
       deadlineChanged: () => this.#scheduleTick(),
       requestTurnEnd,
     })
@@ -314,6 +319,19 @@ export class Ranges {
     store.requests.isLost = dot => replication.replica(dot.range)?.orphans.isLost(dot) === true
     replication.stepDown(this.#isSteppedDown)
     this.#scheduleTick()
+  }
+
+  /**
+   * Returns true if a strict call may keep waiting for the range, because a healthy shared database is only slow. The call
+   * may be retried later, so the request log stops aging.
+   */
+  #admitWait(range: number): boolean {
+    const { store, clock } = this.#parts
+    if (this.#view?.isKeptOnce !== true || store.writesBlockedBy !== undefined) return false
+    if (this.#strict?.canCommit(range) !== true) return false
+    const now = clock.now()
+    store.requests.agingPause = extendedPause(store.requests.agingPause, now, now + AGING_PAUSE_MS)
+    return true
   }
 
   get strict(): EpochHolder | undefined {

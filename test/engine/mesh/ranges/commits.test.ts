@@ -18,6 +18,7 @@ function bed({
   writesBlockedBy = undefined as CarillonError | undefined,
   copies = 'majority' as AckLevel,
   isKeptOnce = false,
+  admitWait = (): boolean => false,
 } = {}) {
   const asked: Asked[] = []
   const at = { now: 0, pausedMs: 0 }
@@ -38,6 +39,7 @@ function bed({
     copies: () => copies,
     clock: { monotonic: () => at.now },
     isKeptOnce: () => isKeptOnce,
+    admitWait,
     requestTurnEnd: () => undefined,
     store: {
       writesBlockedBy,
@@ -180,4 +182,19 @@ test('with two members, a commit succeeds with one copy if the peer does not ack
   ])
   asked[1]?.done(1)
   expect(told).toEqual([[undefined, 1]])
+})
+
+test('a commit waits for the same slow proposal for as long as the range admits the wait', () => {
+  let isAdmitted = true
+  const { commits, at } = bed({ admitWait: () => isAdmitted })
+  const position = positionOf([1, 4])
+  let proposalWaits = 0
+  position.strict.add({ range: 1, isOpen: true, after: () => void proposalWaits++ })
+  const codes: Array<string | undefined> = []
+  commits.committed(position, error => codes.push(error?.code))
+  for (at.now = 5000; at.now < 100_000; at.now += 5000) commits.tick()
+  expect([codes, proposalWaits]).toEqual([[], 1])
+  isAdmitted = false
+  commits.tick()
+  expect(codes).toEqual(['NOT_DURABLE'])
 })
