@@ -86,8 +86,7 @@ export class DatabaseDeployment implements Deployment {
   readonly operations: Deployment['operations'] = {
     'a restart': async () => {
       if (this.#upNodes.length === 1 && !this.hasDowntime) return this.#deploy()
-      await this.#close([pickOf(this.random, this.#upNodes)])
-      await this.#add(1)
+      await this.#startAfter(this.#close([pickOf(this.random, this.#upNodes)]), () => this.#add(1))
     },
     'a rolling deploy': () => this.#deploy(),
     'a blue-green deploy': () => {
@@ -99,11 +98,11 @@ export class DatabaseDeployment implements Deployment {
       return this.#start(this.#clients, 0, {}).then(() => this.#close(old))
     },
     scaling: () => this.#scaleTo(pickOf(this.random, [1, 2, 3, 6])),
-    'scaling to the minimum': async () => {
-      await this.#scaleTo(this.hasDowntime ? 0 : 1)
-      await this.#ports.history.sleep(this.random.float() * DOWNTIME_MS_MAX)
-      await this.#scaleTo(pickOf(this.random, [1, 3]))
-    },
+    'scaling to the minimum': () =>
+      this.#startAfter(this.#scaleTo(this.hasDowntime ? 0 : 1), async () => {
+        await this.#ports.history.sleep(this.random.float() * DOWNTIME_MS_MAX)
+        await this.#scaleTo(pickOf(this.random, [1, 3]))
+      }),
     'a change of mesh.schedulers': async () => {
       const before = this.#schedulers
       this.#schedulers = pickOf(
@@ -134,6 +133,13 @@ export class DatabaseDeployment implements Deployment {
 
   get #upNodes(): InstanceProcess[] {
     return this.#nodes.filter(({ isUp }) => isUp)
+  }
+
+  /** Some platforms start the next process while the previous one is still finishing its shutdown. */
+  async #startAfter(closed: Promise<void>, start: () => Promise<void>): Promise<void> {
+    const { history, random } = this.#ports
+    await (random.float() < 0.5 ? closed : Promise.race([closed, history.sleep(DOWNTIME_MS_MAX)]))
+    await Promise.all([closed, start()])
   }
 
   async #deploy(): Promise<void> {

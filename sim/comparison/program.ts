@@ -144,8 +144,8 @@ export const STORIES: Readonly<Record<string, Story>> = {
 
   recurring(context) {
     const start = Math.ceil(context.now() / 1000) * 1000 + 30_000
-    // The default policy asks to skip the occurrences of a downtime.
-    const misfire = context.hasDowntime ? { misfire: 'all' } : {}
+    // The default policy asks to skip the occurrences of a downtime. A downtime includes the last node's grace period.
+    const misfire = context.hasDowntime ? { misfire: { kind: 'all', max: 1000 } } : {}
     const options = { id: context.tag, every: '1s', start: new Date(start), max: 30, ...misfire }
     return schedule(context, taskOf(context, 'tick', { value: start }, options))
   },

@@ -84,8 +84,13 @@ export class Shutdown {
 
   /** Stops without waiting for the attempts on clients. Call `flushJournal` first to shorten the standby's startup. */
   stopForStandby(graceMs: number): Promise<void> {
-    this.#hasStandby = true
+    this.standbyArrived()
     return this.stop(graceMs)
+  }
+
+  /** Ends a shutdown's wait for the attempts on clients. */
+  standbyArrived(): void {
+    this.#hasStandby = true
   }
 
   /** Resolves just before the engine stops, so that the client receives a response before its channel closes. */

@@ -78,6 +78,15 @@ export async function handOver(
     successor() === undefined
       ? engine.stop(graceMs)
       : engine.shutdown.stopForStandby(Math.max(graceMs, ENGINE_GRACE_MS_MIN))
-  await Promise.race([stopped.catch(error => engine.failed(error)), scheduler.ended])
+  const ended = Promise.race([stopped.catch(error => engine.failed(error)), scheduler.ended])
+  if (successor() === undefined) {
+    // A standby that starts during the wait for the clients' attempts must not wait for the rest of the grace period.
+    const polling = new AbortController()
+    const isPrepared = (): boolean => successor()?.isPrepared === true
+    const prepared = waitUntil(clock, isPrepared, { pauseMs: POLL_MS, signal: polling.signal })
+    await Promise.race([ended, prepared]).finally(() => polling.abort())
+    if (isPrepared()) engine.shutdown.standbyArrived()
+  }
+  await ended
   if (engine.state === 'stopped') await scheduler.ended
 }

@@ -134,3 +134,23 @@ test.each([0, 500])('replacing all schedulers %i ms after an occurrence skips no
     expect(db.ran).toHaveLength(15 * IDS.length)
   }),
 )
+
+test.each([1, 2])(
+  'a node that starts while %i closing schedulers wait for a client takes over at once',
+  schedulers =>
+    onSharedDatabase(async db => {
+      const nodes: Member[] = []
+      while (nodes.length < schedulers) nodes.push(await db.node({ schedulers }))
+      const { worker, finish } = await startBlockedRuns(db, options => db.client(options))
+      const closed = Promise.all(nodes.map(({ host }) => host.close(60_000)))
+      await db.sleep(5000)
+      const from = db.history.now
+      const successor = await db.node({ schedulers })
+      await closed
+      expect(db.history.now - from).toBeLessThan(5000)
+      await db.sleep(30_000)
+      await finish()
+      await worker.host.close(60_000)
+      expect(await statesOfRuns(successor)).toEqual(IDS.map(() => 'completed'))
+    }),
+)
