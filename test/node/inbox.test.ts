@@ -1,10 +1,11 @@
 import fc from 'fast-check'
 import { expect, test, vi } from 'vitest'
+import { SeededRandom } from '../../sim/seeded-random.ts'
 import { InboxWriter } from '../../src/engine/instance/inbox-writer.ts'
 import { CarillonError } from '../../src/errors.ts'
 import { ByteWriter } from '../../src/lib/bytes.ts'
 import { addChecksum } from '../../src/lib/checksum.ts'
-import { IdGenerator } from '../../src/lib/id-generator.ts'
+import { generatedAt, IdGenerator } from '../../src/lib/id-generator.ts'
 import { type DefinitionInput, writeDefinition } from '../../src/model/task/definition.ts'
 import { MESSAGE } from '../../src/model/wire/frame.ts'
 import { decodeInboxRow } from '../../src/model/wire/inbox-row.ts'
@@ -33,7 +34,13 @@ function setUp(bed = new NodeFixture()) {
   }
   bed.inbox = { table, log: line => lines.push(line) }
   bed.handle('mail')
-  const host = { session: (): unknown => undefined, isAlone: () => false, isCompatible: () => true }
+  const host = {
+    session: (): unknown => undefined,
+    isAlone: () => false,
+    isCompatible: () => true,
+    readsDeferredCalls: () => true,
+    random: new SeededRandom('writer'),
+  }
   const writer = new InboxWriter(bed.clock, bed.inbox, host)
   const caller = new Uint8Array(8)
   const ids = new IdGenerator(caller, () => bed.clock.now())
@@ -188,15 +195,16 @@ test('a list is rejected if only its first row was stored', async () => {
   await expect(leave([large, large])).rejects.toBe(FULL)
 })
 
-test('a writer that reconnects asks once about its last row', async () => {
+test('a writer that reconnects asks once about an ID that no task has', async () => {
   const { leave, host, writer } = setUp()
-  await leave()
-  const id = await leave()
+  const ids = [await leave(), await leave()]
   const sendInternalCall = vi.fn()
   host.session = () => ({ sendInternalCall })
   writer.update()
   writer.update()
-  expect(sendInternalCall.mock.calls).toEqual([[{ method: 'task', id }, undefined]])
+  expect(sendInternalCall).toHaveBeenCalledOnce()
+  const [{ method, id }] = sendInternalCall.mock.calls[0]
+  expect([method, generatedAt(id) !== undefined, ids.includes(id)]).toEqual(['task', true, false])
 })
 
 test.each(['one task', 'the request'])(
@@ -227,7 +235,7 @@ test('a cancellation first deletes the row of its task, so that the task does no
   const id = (await leave({ schedule: { kind: 'at', at: bed.clock.now() + 10_000 } })) as string
   vi.spyOn(table, 'delete').mockImplementationOnce(unreachable)
   await bed.start()
-  await bed.clock.advanceBy(100)
+  await bed.clock.advanceBy(20)
   expect(rows.size).toBe(1)
   expect(await bed.done(bed.node.cancel(id))).toBe(true)
   await bed.clock.advanceBy(20_000)
