@@ -21,7 +21,7 @@ import type { CallsOptions } from './requests/call-services.ts'
 import type { EngineContext } from './runs/context.ts'
 import type { LifecycleOptions } from './runs/lifecycle/core.ts'
 import { RUN_HISTORY_DEFAULTS } from './store/history/options.ts'
-import type { TaskStoreOptions } from './store/task-store.ts'
+import type { TaskStoreOptions } from './store/task-store-contract.ts'
 import type { DueLoaderOptions } from './timers/due-loader.ts'
 import type { RecordTimersOptions } from './timers/record-timers.ts'
 

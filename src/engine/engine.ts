@@ -33,7 +33,7 @@ import { type EngineState, Shutdown } from './shutdown.ts'
 import { SlotHandover } from './slot-handover.ts'
 import { StandIns } from './stand-ins.ts'
 import type { AgingPause } from './store/request-log.ts'
-import type { OpenedStore } from './store/task-store.ts'
+import type { OpenedStore } from './store/task-store-contract.ts'
 import { Turns } from './turn.ts'
 
 /** The status counts a run as late if it started this long after its due time, ms. */

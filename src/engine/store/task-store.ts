@@ -5,36 +5,26 @@
  * index (index-flush.ts). Its record is then evicted from memory unless it has a timer, is running or is pinned.
  *
  * To change a record, modify it and then call `created` or `updated`, which journal the change. `afterSync` reports
- * when the change is durable. This file handles local writes, startup and shutdown. Reads are in index-reader.ts, and
- * replication support is in mesh-records.ts.
+ * when the change is durable. This file connects the parts, and starts and stops them. Local writes are in
+ * record-writer.ts, reads are in index-reader.ts, and replication support is in mesh-records.ts.
  *
  * In a mesh, lookups return the draft of a strict task, and its changes are proposed instead of journaled (drafts.ts).
  * User queries must not see uncommitted changes, so they use `stored`, `loadStored` and `visible`.
  */
 
-import { CarillonError, InvariantError, invariant } from '../../errors.ts'
+import { CarillonError, invariant } from '../../errors.ts'
 import { compactBytes } from '../../lib/bytes.ts'
 import { idTimePrefix } from '../../lib/id-generator.ts'
-import {
-  type RequestDedupEntry,
-  type Update,
-  writeCreated,
-  writeEnded,
-  writeRequestOnly,
-  writeUpdate,
-} from '../../model/task/change.ts'
+import type { RequestDedupEntry, Update } from '../../model/task/change.ts'
 import { hashText, isFollowUpId } from '../../model/task/derived-ids.ts'
-import type { Lack } from '../../model/task/lost-changes.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import type { ProposalOutcome, Run, TaskRecord } from '../../model/task/record.ts'
 import { stagedItems } from '../../model/task/staged.ts'
-import { isRunEnd } from '../../model/task/states.ts'
 import { expiryOf, isTaskFinished } from '../../model/task/transitions.ts'
 import type { Actors, Dot } from '../../model/task/versions.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { Store, StoreCursor, StoreOp } from '../../ports/store.ts'
-import type { RangeState } from '../../protocols/replication/replica-host.ts'
 import { TaskCounts } from './counts/task-counts.ts'
 import { DeadLetters } from './dead-letters/dead-letters.ts'
 import type { DeadLetter } from './dead-letters/entry.ts'
@@ -43,8 +33,6 @@ import type { EndedRun } from './history/ended-run.ts'
 import { FinishedGenerations } from './history/finished-generations.ts'
 import { HistoryReader } from './history/history-reader.ts'
 import { HistoryTransfer } from './history/history-transfer.ts'
-import type { RunHistoryOptions } from './history/options.ts'
-import type { RecentResultsOptions } from './history/recent-results.ts'
 import { RecentResults } from './history/recent-results.ts'
 import { RunHistoryStore } from './history/run-history.ts'
 import { IndexedIdBounds, NextDueBounds } from './index-bounds.ts'
@@ -56,90 +44,20 @@ import {
   IndexReader,
   type RecordKey,
 } from './index-reader.ts'
-import type { JournalOptions } from './journal.ts'
 import { type AfterSync, Journal, REPLAYED_SEGMENT } from './journal.ts'
 import { type ChangeSink, type LocalChanges, MeshChanges, StandaloneChanges } from './local-changes.ts'
-import { inheritIndexState, Memtable, type Tombstone } from './memtable.ts'
-import type { MeshRecordsHost } from './mesh-records.ts'
+import { Memtable } from './memtable.ts'
 import { MeshRecords } from './mesh-records.ts'
 import { MeshRequestLog } from './mesh-request-log.ts'
 import { actorOps, type Identity, markCleanShutdown, registerBoot } from './meta.ts'
+import { RecordWriter } from './record-writer.ts'
 import { hasGap } from './replay.ts'
 import { RequestLog, type Requests } from './request-log.ts'
 import { MeshRestartData, type RestartData, StandaloneRestartData } from './restart-data.ts'
 import { ApiReadTimeouts, RetryingStore, type SharedStore } from './retrying-store.ts'
 import { Snapshots } from './snapshots.ts'
+import type { OpenedStore, TaskStoreHost, TaskStoreOptions } from './task-store-contract.ts'
 import { UnflushedRecords } from './unflushed-records.ts'
-
-export interface TaskStoreOptions {
-  readonly ranges: number
-  readonly journal: JournalOptions
-  readonly history: RecentResultsOptions & {
-    /** The most dead tasks that the store retains, or Infinity (engine/runs/dead-letter-limit.ts). */
-    readonly deadMax: number
-  }
-  /** The run history's limits. Undefined disables the run history. */
-  readonly past?: RunHistoryOptions | undefined
-  /** How long a requestId is remembered, ms. */
-  readonly requestWindowMs: number
-  /** The memory for the requests of busy callers on a mesh member. Undefined means no limit. */
-  readonly requestLogBytesMax?: number
-  /** The interval between write retries while the disk is full. */
-  readonly fullRetryMs: number
-  /**
-   * The number of unflushed segments above which callers must wait. A higher limit absorbs longer bursts but uses more
-   * memory.
-   */
-  readonly segmentsWaitingMax: number
-  /** A segment is closed when the records that wait for its flush use this much memory. */
-  readonly segmentMemoryMax: number
-  /** New tasks are rejected while the unflushed records, or the request IDs, use this much memory. Undefined means no limit. */
-  readonly unflushedBytesMax?: number
-  /** The overwritten records that a backup's snapshot may retain. */
-  readonly snapshotBytesMax?: number
-  /** The memory for records during replay. With less, a large replay writes to the index more often. */
-  readonly replayBytesMax: number
-  /** If true, startup skips corrupt journal blobs and takes a new store ID. */
-  readonly repair: boolean
-  /** True if the backend is a database server, which may have lost journal blobs. */
-  readonly isInDatabase: boolean
-  /** True for a mesh member. An existing standalone store is converted permanently. */
-  readonly replicated: boolean
-  /**
-   * How long a mesh member retains a finished record for replicas that have not seen it finish. This must not change
-   * between restarts.
-   */
-  readonly endedKeepMs: number
-  /** The memory limit for finished records. Beyond it, the oldest are dropped without waiting for all replicas. */
-  readonly endedBytesMax: number
-}
-
-export interface TaskStoreHost<R extends Run> extends MeshRecordsHost<R> {
-  /** The name of this node. Undefined on a standalone node, which uses its store ID. */
-  readonly node?: string | undefined
-  /** True while the record must stay in memory though the index has it. */
-  holds(record: TaskRecord<R>): boolean
-  /** Called when a live record has been read from the index into memory. */
-  loaded?(record: TaskRecord<R>): void
-  /** Called with the error when writes become blocked, and with undefined when they resume. */
-  full(why: CarillonError | undefined): void
-  /** In a mesh: the present state of every saved range. Called when a journal segment is closed. */
-  rangeStates?(): Iterable<readonly [range: number, state: RangeState]>
-}
-
-export interface OpenedStore {
-  readonly replayedChanges: number
-  /** The sequence numbers of torn, corrupt and missing journal blobs. */
-  readonly cut: readonly number[]
-  /** The period whose changes are missing from the journal, if any. */
-  readonly lack: Lack | undefined
-  /** True if this startup created the store. */
-  readonly fresh: boolean
-  /** In a mesh: the ranges' states on disk. */
-  readonly states: ReadonlyMap<number, RangeState>
-  /** In a mesh, the ranges that have records, whether or not they have a saved state. */
-  readonly withRecords: ReadonlySet<number>
-}
 
 interface Ports {
   readonly store: Store
@@ -174,6 +92,7 @@ export class TaskStore<R extends Run> {
   #journal!: Journal
   #identity!: Identity
   #changes!: LocalChanges
+  #writer!: RecordWriter<R>
   #mesh: MeshRecords<R> | undefined
   #reader!: IndexReader<R>
   #flusher!: IndexFlusher<R>
@@ -328,6 +247,10 @@ export class TaskStore<R extends Run> {
         release: record => this.release(record),
       })
     } else this.#changes = new StandaloneChanges(journal, identity)
+    this.#writer = new RecordWriter<R>({
+      ...{ journal, memory, changes: this.#changes, mesh: this.#mesh, unflushed: this.#unflushed },
+      ...{ history: this.history, requests: this.requests, clock: this.#ports.clock },
+    })
   }
 
   #prepareFlushes(identity: Identity): void {
@@ -683,100 +606,16 @@ export class TaskStore<R extends Run> {
     if (this.#mesh?.drafts.for(record) === undefined) this.history.remove(record.id)
   }
 
-  /** Journals a new record, or a new definition of an existing record. */
   created(record: TaskRecord<R>): void {
-    const drafts = this.#mesh?.drafts.for(record)
-    if (drafts !== undefined) return this.mesh.drafts.created(drafts, record)
-    if (this.#mesh !== undefined) this.#mesh.place(record)
-    else {
-      const { live, tombstones } = this.#memory
-      const current = live.get(record.id)
-      if (current !== record) {
-        // A tombstone is not in the unflushed list. Its `segment` only says when it can be removed.
-        if (current?.gone === false) this.#unflushed.remove(current)
-        const before = current ?? (tombstones.size === 0 ? undefined : tombstones.get(record.id))
-        if (before !== undefined) this.#replaceGeneration(before, record)
-        live.set(record.id, record)
-      }
-    }
-    writeCreated(this.#changes.begin(record.range), record)
-    this.#finishChange(record)
-    record.definedN = record.dotN
-    if (record.rev === 1 && Number.isNaN(record.indexedDue)) record.createdSegment = record.segment
-    this.#mesh?.created(record)
+    this.#writer.created(record)
   }
 
-  /**
-   * Journals the parts of a modified record that `update` lists. With `update.dropped`, the task has finished and its
-   * record is removed.
-   */
   updated(record: TaskRecord<R>, update: Update<R>): void {
-    if (record.gone) throw new InvariantError(`task "${record.id}" was changed after it had ended`)
-    const drafts = this.#mesh?.drafts.for(record)
-    // Propose changes to strict tasks, and removals that are part of a strict transaction. Other changes are journaled
-    // directly, even within such a transaction.
-    if (drafts !== undefined && (update.dropped === true || isStrict(record.definition.policy))) {
-      const timed = update.dropped === true ? withTimes(update) : update
-      if (timed.times === true) record.advanceClosedWatermark()
-      return this.mesh.drafts.updated(drafts, record, withOpenRuns(record, timed))
-    }
-    if (update.dropped === true) return this.#journalEnd(record, update)
-    if (update.times === true) record.advanceClosedWatermark()
-    const fullUpdate = withOpenRuns(record, update)
-    writeUpdate(this.#changes.begin(record.range), record, fullUpdate, this.#changes.writer)
-    this.#finishChange(record)
-    for (const run of fullUpdate.runs ?? []) {
-      run.actor = record.dotActor
-      run.n = record.dotN
-    }
-    if (this.#mesh !== undefined) this.#mesh.updated(record, update)
-    else if (update.request !== undefined) {
-      const { caller, n, answer } = update.request
-      this.requests.add(caller, n, n, this.#ports.clock.now(), answer)
-    }
+    this.#writer.updated(record, update)
   }
 
-  /** Journals a request that found no task, and returns the ID of that change. */
   journalRequest(range: number, request: RequestDedupEntry): Dot {
-    const dot = { range, actor: 0, n: 0 }
-    writeRequestOnly(this.#changes.begin(range), request)
-    this.#changes.end({
-      range,
-      pastDots: [],
-      markChangeApplied: (actor, n) => Object.assign(dot, { actor, n }),
-    })
-    this.requests.learn(request.caller, request.n, this.#ports.clock.now(), request.answer, dot)
-    return dot
-  }
-
-  #journalEnd(record: TaskRecord<R>, update: Update<R>): void {
-    const { runs = [] } = update
-    const mesh = this.#mesh
-    if (mesh !== undefined && !(isSingleRunEnd(update) && mesh.canDropImmediately(record))) {
-      // Include the schedule position, because the record is retained and must be identical on every replica.
-      record.advanceClosedWatermark()
-      const fullUpdate = withOpenRuns(record, withTimes(update))
-      writeUpdate(this.#changes.begin(record.range), record, fullUpdate, this.#changes.writer)
-      this.#finishChange(record)
-      return mesh.ended(record, fullUpdate)
-    }
-    const out = this.#changes.begin(record.range)
-    if (isSingleRunEnd(update)) writeEnded(out, record, runs[0] as R, this.#changes.writer)
-    else writeUpdate(out, record, update, this.#changes.writer)
-    this.#changes.end(record)
-    for (const run of runs) run.actor = record.dotActor
-    if (mesh !== undefined) return mesh.dropFinished(record, runs[0] as R)
-    this.#unflushed.remove(record)
-    this.#memory.live.delete(record.id)
-    record.gone = true
-    this.#memory.onChanged?.(record)
-    // If the task ended with a run, its earlier runs are retained along with that run (History.add).
-    if (record.kept.length > 0 && runs.length === 0) this.history.removeEarlierRuns(record)
-    if (record.definition.recurring) this.history.runHistory?.successes.forget(record)
-    if (!Number.isNaN(record.indexedDue)) {
-      record.segment = this.#journal.segment
-      this.#memory.addTombstone(record)
-    }
+    return this.#writer.journalRequest(range, request)
   }
 
   /**
@@ -897,47 +736,4 @@ export class TaskStore<R extends Run> {
     this.#actorsStored = startIds.count
     return ops
   }
-
-  /** Replaces the previous generation of an ID, whose record is still in memory or in the index. */
-  #replaceGeneration(before: Tombstone, record: TaskRecord<R>): void {
-    inheritIndexState(record, before)
-    this.#memory.tombstones.delete(before.id)
-    before.gone = true
-  }
-
-  #finishChange(record: TaskRecord<R>): void {
-    this.#changes.end(record)
-    this.#unflushed.add(record, this.#journal.segment)
-    this.#memory.onChanged?.(record)
-  }
-}
-
-/** Detects the most common change: one run ends, and its task finishes with it. */
-function isSingleRunEnd({ runs, times, register, request }: Update): boolean {
-  return runs?.length === 1 && times !== true && register === undefined && request === undefined
-}
-
-/** Adds the schedule position to the update that ends a task. */
-function withTimes<R extends Run>(end: Update<R>): Update<R> {
-  const { runs, news } = end
-  // Avoid an object spread in the common case. It would cost more than encoding the change.
-  if (runs !== undefined && news === undefined && isSingleRunEnd(end))
-    return { runs, times: true, dropped: true }
-  return { ...end, times: true }
-}
-
-/**
- * Adds unjournaled, unfinished runs to an update that writes the schedule position. The position says that their
- * occurrences were reached, so crash recovery would otherwise treat them as finished.
- */
-function withOpenRuns<R extends Run>(record: TaskRecord<R>, update: Update<R>): Update<R> {
-  if (update.times !== true || !record.runs.some(isUnwritten)) return update
-  const named = update.runs ?? []
-  const unnamed = record.runs.filter(run => isUnwritten(run) && !named.includes(run))
-  if (unnamed.length === 0) return update
-  return { ...update, runs: [...unnamed, ...named].sort((a, b) => a.instant - b.instant) }
-}
-
-function isUnwritten(run: Run): boolean {
-  return run.n === 0 && !isRunEnd(run.state)
 }

@@ -2,7 +2,7 @@
 
 import { SimulatedNode } from '../../../sim/node.ts'
 import type { CrashOptions } from '../../../sim/simulated-store.ts'
-import type { TaskStoreOptions } from '../../../src/engine/store/task-store.ts'
+import type { TaskStoreOptions } from '../../../src/engine/store/task-store-contract.ts'
 import { Crashed, StoreFixture } from './fixture.ts'
 
 interface Way {

@@ -3,7 +3,7 @@
 import { describe, expect, test, vi } from 'vitest'
 import { UNFETCHED_RANGES_KEY } from '../../../src/engine/store/history/history-format.ts'
 import { RUN_HISTORY_DEFAULTS } from '../../../src/engine/store/history/options.ts'
-import type { TaskStoreOptions } from '../../../src/engine/store/task-store.ts'
+import type { TaskStoreOptions } from '../../../src/engine/store/task-store-contract.ts'
 import { ByteWriter } from '../../../src/lib/bytes.ts'
 import { type Run, TaskRecord } from '../../../src/model/task/record.ts'
 import { VersionVector } from '../../../src/protocols/replication/version-vector.ts'

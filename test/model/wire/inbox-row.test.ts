@@ -26,8 +26,16 @@ const CANCEL = { caller: '0123456789abcdef', n: 2 ** 40, madeAt: 1.5, id: 'a' }
 const ROW = encodeDeferredRow({ process: 'wéb', calls: [task('a'), CANCEL, task('b')] })
 const withBody = (body: Uint8Array): Uint8Array => Uint8Array.of(2, ...addChecksum(body))
 
-test('a row of deferred calls keeps their order and their request IDs', () => {
-  expect(decodeDeferredRow(ROW)).toMatchObject({
+/** The same row as release 0.6.0 stores it. Every later release must read these bytes. */
+const STORED_ROW = new Uint8Array(
+  Buffer.from(
+    'AhCM06cEd8OpYgE1AAAAASQAAAAAAADwPwAAAAAAAAAAAwFhBG1haWwAAAAAAAAAQA57InByaW9yaXR5IjoxfSLDqSICASNFZ4mrze+AgICAgCAAAAAAAAD4PwFhATUAAAABJAAAAAAAAPA/AAAAAAAAAAADAWIEbWFpbAAAAAAAAABADnsicHJpb3JpdHkiOjF9IsOpIg==',
+    'base64',
+  ),
+)
+
+test.each([ROW, STORED_ROW])('a row of deferred calls keeps their order and their request IDs (%#)', row => {
+  expect(decodeDeferredRow(row)).toMatchObject({
     process: 'wéb',
     calls: [{ id: 'a', requestNumber: 3 }, CANCEL, { id: 'b', name: 'mail' }],
   })
