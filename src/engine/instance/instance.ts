@@ -75,7 +75,7 @@ const SETTLE_MS = 5000
  * - `running`: the instance serves its application.
  * - `closing`: the application has called `close()`, and its handlers are finishing.
  * - `releasing`: the handlers have ended. An engine in this process still serves the other instances.
- * - `handing-over`: that engine accepts no more sessions, and keeps its successor once it has one.
+ * - `handing-over`: that engine accepts no more sessions, and keeps a successor that is prepared.
  */
 type Phase = 'starting' | 'running' | 'closing' | 'releasing' | 'handing-over' | 'stopped'
 
@@ -360,7 +360,7 @@ export class Instance {
     const candidacy = this.#candidacy
     if (candidacy === undefined) return
     const isClosing = this.#isClosing
-    if (this.#phase !== 'handing-over' || this.#successor === undefined)
+    if (this.#phase !== 'handing-over' || this.peers.states.get(this.#successor ?? '')?.isPrepared !== true)
       this.#successor =
         this.engine && chooseSuccessor(this.peers.states, isClosing ? undefined : this.#successor)
     invariant(this.#successor !== this.#ports.network.self, 'a scheduler chose itself as its successor')

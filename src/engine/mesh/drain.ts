@@ -13,8 +13,8 @@
  * that wait remain eligible as the range's owner.
  *
  * With one replica per range, no member can take over before the third step. Tasks then pause while they are copied,
- * and the new owners fetch the run history before the node leaves. The second step would prolong that pause, so it does
- * not wait for the attempts that clients or other nodes keep. The new owners resume those attempts.
+ * and the new owners fetch the run history before the node leaves. The second step would prolong that pause. On a shared
+ * database, it therefore does not wait for the attempts that clients or other nodes keep. The new owners resume those attempts.
  *
  * By default, the steps have no time limit. An `away` replica blocks the drain until it returns or becomes `gone`. If
  * the process exits during a drain, it remains a member and gets its ranges back after a restart.
@@ -101,7 +101,7 @@ export class Drain {
     }, limitMs)
     pause()
     this.#step = 'runs'
-    if (isKeptOnce()) {
+    if (membership.view.isKeptOnce === true) {
       await this.#waitUntil(() => running() === 0, Math.min(limitMs, RUNS_IN_TRANSIT_MS))
       await this.#waitUntil(() => running() === resumable(), limitMs)
     } else await this.#waitUntil(() => running() === 0, limitMs)

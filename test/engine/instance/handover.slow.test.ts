@@ -1,6 +1,8 @@
-import { beforeAll, describe, expect, test } from 'vitest'
+import { beforeAll, describe, expect, test, vi } from 'vitest'
+import { InstanceProcess } from '../../../sim/instances/instance-process.ts'
 import type { Run } from '../../../src/api/handlers/run.ts'
 import type { LocalNode } from '../../../src/api/local-node.ts'
+import { Candidacy } from '../../../src/engine/instance/candidacy.ts'
 import { loadModules, type Member, onSharedDatabase, type SharedDatabase } from './shared-database.ts'
 
 beforeAll(loadModules)
@@ -144,6 +146,14 @@ test.each([1, 2])(
       const { worker, finish } = await startBlockedRuns(db, options => db.client(options))
       const closed = Promise.all(nodes.map(({ host }) => host.close(60_000)))
       await db.sleep(5000)
+      // The first candidate dies before it is prepared.
+      const stuck = vi.spyOn(Candidacy.prototype, 'prepare').mockReturnValue()
+      const candidate = new InstanceProcess(db.ports, db.server, 'candidate')
+      void candidate.process.run(() => candidate.start({ schedulers }, { handlers: {} }))
+      await db.sleep(2000)
+      candidate.exit()
+      stuck.mockRestore()
+      await db.sleep(15_000)
       const from = db.history.now
       const successor = await db.node({ schedulers })
       await closed

@@ -29,12 +29,12 @@ export class SharedDatabase {
   /** The payloads that the handler `work` has received, in order. */
   readonly ran: unknown[] = []
   readonly history = new InstancesHistory(new VirtualClock({ loopEvery: EVENTS_PER_YIELD }))
-  readonly #ports
+  readonly ports
 
   constructor(seed: string) {
     const { history } = this
-    this.#ports = { history, random: new SeededRandom(seed), trace: new Trace(history.clock, {}) }
-    this.server = new DatabaseServer(this.#ports, SERVER)
+    this.ports = { history, random: new SeededRandom(seed), trace: new Trace(history.clock, {}) }
+    this.server = new DatabaseServer(this.ports, SERVER)
   }
 
   node({ schedulers = 1, ...options } = {}): Promise<Member> {
@@ -64,7 +64,7 @@ export class SharedDatabase {
   }
 
   async #start(schedulers: number, options): Promise<Member> {
-    const host = new InstanceProcess(this.#ports, this.server, `p${this.server.connections.length}`)
+    const host = new InstanceProcess(this.ports, this.server, `p${this.server.connections.length}`)
     const started = host.process.run(() => host.start({ schedulers }, options))
     const api = auditOwnCalls(await this.history.within(START_MS_MAX, `starting ${host.name}`, started))
     const call = <T>(act: (api: BaseClient) => Promise<T>): Promise<T> => host.process.run(() => act(api))
