@@ -18,7 +18,7 @@ type ClientSession = Omit<CallRequest<'confirm-outcomes'>, 'method'>
 
 interface ReceiptsMesh extends Pick<MeshCalls, 'others'> {
   readonly membership: { readonly view: MemberView }
-  readonly ranges: { readonly owners: { readonly count: number } }
+  readonly ranges: { readonly owners: { readonly count: number; readonly isAcquiringEpochs: boolean } }
 }
 
 interface OutcomeReceiptsParts {
@@ -60,7 +60,8 @@ export class OutcomeReceipts {
   /** Counts the ranges that this engine owns. Returns null if the engine may still need an outcome from the client. */
   countConfirmedRanges(client: ClientSession): number | null {
     const { mesh, isReceiving, reconciler, orphanedAttempts } = this.#parts
-    if (!isReceiving() || !reconciler.hasRuledOut(client, orphanedAttempts())) return null
-    return mesh()?.ranges.owners.count ?? 0
+    const owners = mesh()?.ranges.owners
+    if (!isReceiving() || owners?.isAcquiringEpochs === true) return null
+    return reconciler.hasRuledOut(client, orphanedAttempts()) ? (owners?.count ?? 0) : null
   }
 }

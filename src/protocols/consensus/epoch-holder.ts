@@ -131,6 +131,12 @@ export class EpochHolder {
     return known?.state === 'lacking' ? this.#parts.clock.monotonic() - known.grantedAt : 0
   }
 
+  /** True while this node owns a range whose epoch it has requested, but does not hold yet. */
+  get isAcquiring(): boolean {
+    if (this.#rangesNeedingEpoch.size > 0) return true
+    return this.#ranges.values().some(({ state }) => state === 'asked' || state === 'lacking')
+  }
+
   get waitsForVoters(): boolean {
     return this.#rangesNeedingEpoch.size > 0 && this.#parts.missed().length > 0
   }

@@ -247,6 +247,11 @@ export class Owners implements Ownership {
     return this.#parts.rebalancing.hasDelayed(lateMs)
   }
 
+  /** True while the strict tasks of an owned range are not adopted yet, so their attempts are unknown. */
+  get isAcquiringEpochs(): boolean {
+    return this.#parts.strict()?.isAcquiring === true
+  }
+
   get areWorkersReconnecting(): boolean {
     return this.#parts.rebalancing.areWorkersReconnecting
   }
