@@ -3,6 +3,7 @@ import { InstanceProcess } from '../../../sim/instances/instance-process.ts'
 import type { Run } from '../../../src/api/handlers/run.ts'
 import type { LocalNode } from '../../../src/api/local-node.ts'
 import { Candidacy } from '../../../src/engine/instance/candidacy.ts'
+import { EpochHolder } from '../../../src/protocols/consensus/epoch-holder.ts'
 import { loadModules, type Member, onSharedDatabase, type SharedDatabase } from './shared-database.ts'
 
 beforeAll(loadModules)
@@ -50,13 +51,15 @@ describe('a process that exits after its last runs', () => {
       const closed = leaver.host.close(60_000)
 
       while (engine.state !== 'closing' && engine.state !== 'stopped') await db.sleep(0.5)
-      // The successor is slow to start.
+      // The successor is slow to start, and even slower to acquire its epochs.
+      const noEpochs = vi.spyOn(EpochHolder.prototype, 'flush').mockReturnValue()
       successor.host.process.stop(true)
       await finish()
       await Promise.all([
         closed,
         leave(worker),
         db.sleep(2500).then(() => successor.host.process.stop(false)),
+        db.sleep(6000).then(() => noEpochs.mockRestore()),
       ])
       await db.sleep(20_000)
       expect(await statesOfRuns(stayer)).toEqual(IDS.map(() => 'completed'))
