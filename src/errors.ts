@@ -149,7 +149,7 @@ export type ErrorCode =
   /**
    * The outcome of the call is unknown. Too few replicas confirmed the write within 5 seconds, or the task's owner did not
    * respond within 10 seconds. While tasks move between reachable nodes, Carillon first repeats the call for about 30
-   * seconds. Repeat the call with the same `key`. The same `id` also prevents a duplicate,
+   * seconds. On a healthy shared database, a call waits for a slow commit instead. Repeat the call with the same `key`. The same `id` also prevents a duplicate,
    * if the same node or client repeats the call within 15 minutes.
    */
   | 'NOT_DURABLE'
