@@ -10,6 +10,8 @@ import type { Storage } from './assembly/storage.ts'
 import type { Mirror } from './config.ts'
 import type { SlotHandover } from './slot-handover.ts'
 
+/** A shutdown that waits for no attempt ends within this time, ms. */
+const LINGERING_MS = 2500
 /** How long a stopping node waits for other nodes to take over its ranges and its Raft vote, ms. */
 const HANDOVER_TIMEOUT_MS = 3000
 /**
@@ -62,6 +64,8 @@ export class Shutdown {
   #stopping: Promise<void> | undefined
   /** True if a standby instance opens the store next. The clients keep their attempts for that instance. */
   #hasStandby = false
+  /** When the engine began to leave, in monotonic ms. */
+  #beganAt = Number.POSITIVE_INFINITY
 
   constructor(engine: ShutdownHost) {
     this.#engine = engine
@@ -75,6 +79,12 @@ export class Shutdown {
   get hasBegun(): boolean {
     const { state } = this.#engine
     return state === 'leaving' || state === 'closing' || this.#stopping !== undefined
+  }
+
+  /** True while the shutdown keeps waiting for attempts, and no standby will take over. The engine still serves its sessions. */
+  get isLingering(): boolean {
+    const { state, clock } = this.#engine
+    return state === 'leaving' && !this.#hasStandby && clock.monotonic() - this.#beganAt >= LINGERING_MS
   }
 
   stop(graceMs: number): Promise<void> {
@@ -145,6 +155,7 @@ export class Shutdown {
     const { dispatcher } = execution
     const from = clock.monotonic()
     const until = from + graceMs
+    this.#beganAt = from
     const isAnswered = this.#trackPendingCalls()
     const hasSuccessor = mesh?.hasFailoverNode === true
     this.#engine.state = 'leaving'

@@ -164,8 +164,9 @@ function startFailover(
 ): Failover {
   const failover = new Failover({
     shared: open.shared,
-    // A draining engine needs the other members to run.
-    view: () => (engine.shutdown.hasBegun ? undefined : engine.mesh?.membership.view),
+    // A draining or lingering engine needs the other members to run.
+    view: () =>
+      engine.shutdown.hasBegun && !engine.shutdown.isLingering ? undefined : engine.mesh?.membership.view,
     log,
     named: member => engine.mesh?.names.named(member) ?? member,
     start: target =>

@@ -30,12 +30,11 @@ interface MissingDataParts {
 /** How many members of each replica set must have passed their data to this node. */
 type Evidence = 'quorum' | 'one replica'
 
+const HISTORY_LISTS: ReadonlySet<CallRequest['method']> = new Set(['history', 'run-counts', 'search-runs'])
 /** The lists that must cover all requested ranges. A page of `tasks` names the ranges that it covers, and a backup warns. */
 const COMPLETE_LISTS: ReadonlySet<CallRequest['method']> = new Set([
-  'history',
-  'run-counts',
+  ...HISTORY_LISTS,
   'search-tasks',
-  'search-runs',
   'scan-tasks',
 ])
 /** If a confirmed owner still lacks a commit after this long, the commit was lost together with forgotten members. */
@@ -71,10 +70,21 @@ export class MissingData implements MissingDataChecks {
     if (!COMPLETE_LISTS.has(request.method) || !('ranges' in request) || request.ranges === undefined)
       return undefined
     for (const range of decodeRangeSet(request.ranges)) {
-      const rejection = this.rangeRejection(range)
+      const rejection = this.rangeRejection(range) ?? this.#historyRejection(request, range)
       if (rejection !== undefined) return rejection
     }
     return undefined
+  }
+
+  /** On a shared database, a range has no other replica that could answer until its history has followed it. */
+  #historyRejection({ method }: CallRequest, range: number): CarillonError | undefined {
+    const { store, view } = this.#parts
+    if (view().isKeptOnce !== true || !HISTORY_LISTS.has(method)) return undefined
+    if (store.historyTransfer?.arrivedRanges.has(range) !== true) return undefined
+    return new CarillonError(
+      'NOT_OWNER',
+      'The run history is still moving to another scheduler. Retry the call.',
+    )
   }
 
   lacksCurrentCopy(range: number): boolean {

@@ -167,3 +167,30 @@ test.each([1, 2])(
       expect(await statesOfRuns(successor)).toEqual(IDS.map(() => 'completed'))
     }),
 )
+
+test('the last scheduler serves all tasks while its shutdown waits for a client', () =>
+  onSharedDatabase(async db => {
+    const nodes = [await db.node(TWO_SCHEDULERS), await db.node(TWO_SCHEDULERS)]
+    const { worker, finish } = await startBlockedRuns(db, options => db.client(options))
+    await Promise.all(nodes.map(({ host }) => host.close(1000)))
+    // The new node closes before it has taken over the second slot.
+    const last = await db.node(TWO_SCHEDULERS)
+    await db.sleep(300)
+    const closed = last.host.close(60_000)
+    for (const id of IDS) expect(await worker.task(id)).toMatchObject({ id })
+    await finish()
+    await closed
+  }))
+
+test('the run history is complete while it moves to a new scheduler', () =>
+  onSharedDatabase(async db => {
+    const node = await db.node(TWO_SCHEDULERS)
+    for (const id of IDS) await node.schedule({ id, name: 'work' })
+    await db.sleep(3000)
+    const joined = db.node(TWO_SCHEDULERS)
+    for (let i = 0; i < 50; i++) {
+      expect(await statesOfRuns(node)).toHaveLength(IDS.length)
+      await db.sleep(100)
+    }
+    await joined
+  }))

@@ -53,6 +53,8 @@ export class HistoryTransfer {
   readonly missingSince = new Map<number, number>()
   /** The ranges that this store has held continuously since it was opened. */
   readonly #heldRanges = new Set<number>()
+  /** The ranges that have moved to this store, and whose history has not followed yet. */
+  readonly arrivedRanges = new Set<number>()
   /** The ranges whose history another replica has fetched completely. */
   readonly servedRanges = new Set<number>()
   /** The number of pages that other replicas have fetched. */
@@ -78,6 +80,7 @@ export class HistoryTransfer {
     past.onRangeDeleted = range => {
       generations.retainRange(range)
       this.#heldRanges.delete(range)
+      this.arrivedRanges.delete(range)
       if (this.missingSince.delete(range)) this.saveBeforeCommit(this.#save)
     }
   }
@@ -92,8 +95,10 @@ export class HistoryTransfer {
       )
     const missingSince =
       value === undefined ? {} : parseChecksummedJson(value, 'the copied ranges', read => read as object)
-    for (const [range, since] of Object.entries(missingSince))
+    for (const [range, since] of Object.entries(missingSince)) {
       this.missingSince.set(Number(range), since as number)
+      if (since === 0) this.arrivedRanges.add(Number(range))
+    }
     for (const kind of this.#history.classes.keys()) {
       const cursor = this.#store.cursor({ ...historyKeysOlderThan(kind), values: false })
       const [newest] = await cursor.next(1).finally(() => cursor.close())
@@ -115,6 +120,7 @@ export class HistoryTransfer {
 
   #markMissing(range: number): void {
     const since = this.#heldRanges.has(range) ? this.#completeUntil : 0
+    if (!this.#heldRanges.has(range)) this.arrivedRanges.add(range)
     this.#heldRanges.add(range)
     if (since < (this.missingSince.get(range) ?? Number.POSITIVE_INFINITY)) {
       this.missingSince.set(range, since)
@@ -135,7 +141,10 @@ export class HistoryTransfer {
 
   /** Marks the history of these ranges as complete. */
   markFetched(ranges: Iterable<number>): void {
-    for (const range of ranges) this.missingSince.delete(range)
+    for (const range of ranges) {
+      this.missingSince.delete(range)
+      this.arrivedRanges.delete(range)
+    }
     this.#save()
   }
 
