@@ -134,7 +134,7 @@ export class EpochHolder {
   /** True while this node owns a range whose epoch it has requested, but does not hold yet. */
   get isAcquiring(): boolean {
     if (this.#rangesNeedingEpoch.size > 0) return true
-    return this.#ranges.values().some(({ state }) => state === 'asked' || state === 'lacking')
+    return [...this.#ranges.values()].some(({ state }) => state === 'asked' || state === 'lacking')
   }
 
   get waitsForVoters(): boolean {
