@@ -9,6 +9,7 @@ import {
   type Plugin,
   rolldown,
 } from 'rolldown'
+import { minifySync } from 'rolldown/utils'
 import { cronFieldsOnly } from '../cron-parser-plugin.ts'
 import {
   COMMANDS,
@@ -36,6 +37,9 @@ const STARTS = {
 }
 /** Pairs of startup paths that get their own chunk, because they share much code that no other path needs. */
 const PAIRS = ['user-worker', 'engine-client']
+
+/** A chunk with a smaller share of Carillon's own code gets shorter local names, which keeps the installation small. */
+const OWN_SHARE_MAX = 0.1
 
 export function writeEsModules(): Promise<OutputChunk[]> {
   const plugins = [...ownPlaces('esm'), optionalImports(Object.keys(peerDependencies))]
@@ -86,7 +90,10 @@ async function writeModules(
   })
   await bundle.close()
   const chunks = output.filter(file => file.type === 'chunk')
-  for (const { fileName, code } of chunks) writeToDist(fileName, inLatin1(withRuntimeImports(code)))
+  for (const chunk of chunks) {
+    const code = options.format === 'esm' && isThirdParty(chunk) ? withShortLocalNames(chunk) : chunk.code
+    writeToDist(chunk.fileName, inLatin1(withRuntimeImports(code)))
+  }
   return chunks
 }
 
@@ -126,6 +133,19 @@ function filesOfStarts(): CodeSplittingGroup[] {
       return fileOf(startsOf.get(id)) === file ? file : null
     },
   }))
+}
+
+function isThirdParty({ modules, code, isEntry }: OutputChunk): boolean {
+  if (isEntry || Object.keys(modules).length === 0) return false
+  const own = Object.entries(modules).filter(([id]) => !id.includes('node_modules'))
+  return own.reduce((sum, [, { renderedLength }]) => sum + renderedLength, 0) < OWN_SHARE_MAX * code.length
+}
+
+function withShortLocalNames({ fileName, code }: OutputChunk): string {
+  const codegen = { ...SHORT_LOCAL_NAMES.codegen, legalComments: 'inline' } as const
+  const minified = minifySync(fileName, code, { ...SHORT_LOCAL_NAMES, codegen })
+  if (minified.errors.length > 0) throw new Error(`Cannot minify ${fileName}: ${minified.errors[0]?.message}`)
+  return minified.code
 }
 
 /** Stops Turbopack and webpack from looking for a handler's file in the bundle. Rolldown would strip the comment. */
