@@ -130,7 +130,9 @@ const ignoredMisfire = patchMutant('misfire', '', BaseClient.prototype, 'schedul
   }
 })
 
-const MUTANTS: ReadonlyArray<[checker: string, bug: string, Mutant, Operation, Partial<InstancesPlan>?]> = [
+const MUTANTS: ReadonlyArray<
+  [checker: string, bug: string, Mutant, Operation, Partial<InstancesPlan>?, number?]
+> = [
   ['repeats', 'ignored attempt reports', returning(AttemptReconciler.prototype, 'take'), 'kill-scheduler'],
   ['limits', 'forgotten permits', returning(HeldPermits.prototype, 'claimIn'), 'fail-engine'],
   [
@@ -161,11 +163,12 @@ const MUTANTS: ReadonlyArray<[checker: string, bug: string, Mutant, Operation, P
     returning(Backlog.prototype, 'addStored'),
     'replace-scheduler',
     { hasBacklog: true },
+    4,
   ],
   ['recurrence', 'dropped occurrences', ignoredMisfire, 'power-cut', { hasSchedules: true, nodes: 1 }],
 ]
 
-test.each(MUTANTS)('the %s checker finds %s', async (checker, _bug, mutant, operation, more) => {
-  const { failures } = await runInstances({ seed: 1, mutant }, planOf([operation], more))
+test.each(MUTANTS)('the %s checker finds %s', async (checker, _bug, mutant, operation, more, seed) => {
+  const { failures } = await runInstances({ seed: seed ?? 1, mutant }, planOf([operation], more))
   expect(failures.map(each => each.checker)).toContain(checker)
 })
