@@ -9,10 +9,12 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { buildPage } from '../../scripts/dashboard.ts'
+import { HttpClient } from '../../src/http/client.ts'
 import { createNode, type Handlers, type Node, type Run } from '../../src/index.ts'
 import { Chromium, chromiumPath } from '../support/chromium.ts'
 import { checkCount, click, expectAccessible, holds, signIn, write } from '../support/dashboard-helpers.ts'
 import { freePort } from '../support/free-port.ts'
+import { eventually } from '../support/loopback-nodes.ts'
 import '../support/bundled-threads.ts'
 
 const TOKEN = 'a-token-that-only-this-test-knows'
@@ -72,6 +74,7 @@ async function mesh(page: Chromium): Promise<void> {
     { id: 'thumb-1', name: 'thumbnail' },
   ])
   const url = node.http?.url as string
+  await untilApisAreKnown(url, open.length)
   page.origins.push(url)
   await page.show(url)
   await expectAccessible(page, 'signing in')
@@ -176,6 +179,15 @@ async function manyTasks(page: Chromium): Promise<void> {
   await holds(page, `document.querySelectorAll('tbody tr').length < ${ROWS_MAX}`)
   await holds(page, `document.querySelector('tbody tr:last-child').ariaRowIndex === '${MANY + 1}'`)
   console.log(`${Math.round(Number(frameMs))} ms a frame while ${MANY} tasks are scrolled through`)
+}
+
+/** The dashboard reloads itself if its node learns of another API later. A reload would interrupt the checks. */
+async function untilApisAreKnown(url: string, count: number): Promise<void> {
+  const client = new HttpClient({ url, token: TOKEN, timeoutMs: 60_000 })
+  await eventually(
+    async () => (await client.members()).filter(({ urls }) => urls.length > 0).length === count,
+    'the node knows every API',
+  )
 }
 
 async function start(options: Parameters<typeof createNode<Handlers>>[0]): Promise<Node<Handlers>> {
