@@ -345,6 +345,7 @@ export class Execution implements LifecycleHost {
       weigh: this.#weigh,
       recoveryHost: {
         nameOf: (run: LiveRun) => this.takeover.attemptNameOf(run),
+        hasPassedOn: (run: LiveRun) => this.hasPassedOn(run),
         onAttemptsReported: () => this.takeover.restartLost(),
         relayAttemptList: (question, attempts) => forwardedRuns.relayAttemptList(question, attempts),
         onRegistrationsChanged: registrations => {

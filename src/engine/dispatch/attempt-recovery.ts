@@ -13,6 +13,8 @@ import type { Workers } from './workers.ts'
 export interface RecoveryHost<R extends DueRun> {
   /** Returns the identifier of the run's current attempt (see `attemptName`). This engine must own the run. */
   nameOf(run: R): string
+  /** True if only the run's new owner may resume its attempt. A resumption by this engine would take the attempt from that owner. */
+  hasPassedOn(run: R): boolean
   /** Called after workers have reported attempts that they still hold. */
   onAttemptsReported(): void
   /** Relays a client's list of attempts to the engine that requested it. */
@@ -119,7 +121,8 @@ export class AttemptRecovery<R extends DueRun> {
       this.#parts.reconciler.isEmpty ||
       host === undefined ||
       run.isForwarded ||
-      attempt.endedLabel !== undefined
+      attempt.endedLabel !== undefined ||
+      host.hasPassedOn(run)
     )
       return false
     const { via, state, client } = this.#parts.reconciler.take(host.nameOf(run), isLast) ?? {}
