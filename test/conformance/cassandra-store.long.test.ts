@@ -108,6 +108,19 @@ describe.runIf(hasCassandra)('on a server that syncs each write', () => {
     expect(server.warnings.filter(line => /tombstone|batch for/i.test(line))).toEqual([])
   })
 
+  test('a deleted row of deferred calls stays deleted although a lagging replica restores it', async () => {
+    const { inbox } = await opened(await server.empty())
+    const ids = ['calls_1', 'calls_2', 'calls_3']
+    for (const id of ids) await inbox.insert({ id, bytes: new Uint8Array(1) })
+    await inbox.delete(['calls_1'])
+    // A newer timestamp has the same effect as a purged tombstone. It also outlasts the repeated deletion.
+    await server.cql(
+      "update emptied.carillon_messages using ttl 0 and timestamp 3 set body = 0x00 where box = 'inbox' and page = '' and key = 'calls_1'",
+    )
+    expect((await inbox.page('', 2)).map(({ id }) => id)).toEqual(['calls_2', 'calls_3'])
+    expect((await inbox.page('', 1)).map(({ id }) => id)).toEqual(['calls_2'])
+  })
+
   test('a write that is in flight when its lease is lost has no effect on later slot holders', async () => {
     const url = await server.empty()
     const proxy = await TcpProxy.to(server.port)

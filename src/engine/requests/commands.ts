@@ -5,7 +5,6 @@
 
 import { type CarillonError, isCarillonError } from '../../errors.ts'
 import { waitUntil } from '../../lib/try-again.ts'
-import type { RequestDedupEntry } from '../../model/task/change.ts'
 import { parseRunId, runIdOf } from '../../model/task/ids.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { mismatchBeingRechecked, NOTE, noteOf } from '../../model/task/steps/notes.ts'
@@ -25,6 +24,7 @@ import { hasCalendars } from './calendars.ts'
 import type { RetryRound } from './call-order.ts'
 import { applyCommand, type Command, toTaskId } from './change-tasks.ts'
 import type { HistoryQueries } from './history.ts'
+import { journalResponse } from './journal-response.ts'
 import { isOpenRemotely, notReplicatedYet } from './merge-responses.ts'
 import { notFound } from './queries.ts'
 import { definitionOf, restore } from './restore.ts'
@@ -238,25 +238,16 @@ export class Commands {
     position: LogPosition,
   ): void {
     const request = { caller, n, answer: JSON.stringify(answer) }
-    if (record === undefined && method === 'cancel') this.#journalWithoutTask(toTaskId(id), request, position)
+    // Without a stored response, a repetition after a crash or a failover would cancel a newer task.
+    if (record === undefined && method === 'cancel')
+      journalResponse(this.#parts, toTaskId(id), request, position)
+    for (const overtaken of this.#parts.waitedCalls.takeOvertaken({ id, caller }))
+      journalResponse(this.#parts, id, overtaken, position)
     // Store the response for deduplication. Skip that for an at-most-once or exactly-once task whose record is gone,
     // because the removal may not be committed yet.
     if (position.strict.size === 0 || record?.gone === false) this.#recordRequest(record, request, madeAt)
     if (record !== undefined) position.addAll(record.range, record.dots)
     this.#respondAfterCommit(responder, call, answer, position, method)
-  }
-
-  /** Journals a cancel that found no task. Otherwise, a repetition after a crash or a failover would cancel a newer task. */
-  #journalWithoutTask(taskId: string, request: RequestDedupEntry, position: LogPosition): void {
-    const { store, ownership, commitLog, requestTurnEnd } = this.#parts
-    const range = store.rangeOf(taskId)
-    if (store.writesBlockedBy !== undefined) return
-    if (position.strict.size === 0) return position.addAll(range, [store.journalRequest(range, request)])
-    // The response is valid only if the end of the strict task commits.
-    commitLog().committed(position, error => {
-      if (error === undefined && ownership().owns(range)) store.journalRequest(range, request)
-      requestTurnEnd()
-    })
   }
 
   /**

@@ -20,6 +20,7 @@ import { withExistingJitter } from '../runs/replace-definition.ts'
 import type { DefiningCall } from '../store/history/recent-results.ts'
 import { hasCalendars } from './calendars.ts'
 import { fifoQueueOf, type RetryRound, type TaskCallSequencer } from './call-order.ts'
+import { journalResponse } from './journal-response.ts'
 import { EXISTS, findRequest, REPLACED, type ScheduleResult } from './schedule/results.ts'
 import { sameDefinition, TaskUpsert, type TaskUpsertParts } from './schedule/upsert.ts'
 
@@ -115,7 +116,7 @@ export class ScheduleCalls {
     refusal: CarillonError,
   ): ScheduledBatch {
     const { store, commitLog, waitedCalls } = this.#parts
-    waitedCalls.rejected()
+    waitedCalls.rejected(definitions)
     const position = commitLog().position()
     const results = definitions.map(definition =>
       findRequest(this.#parts, definition, false) === undefined
@@ -236,15 +237,13 @@ export class ScheduleCalls {
       // A creation overrides no task, so the lease is enough and the voters need no ping.
       if (!definition.isGenerated && store.inMemory(definition.id) !== undefined)
         position.needsMajority = true
-      if (known === undefined && task !== undefined && task.definition !== definition)
-        return store.mesh.drafts.together(task, () => this.#upsert.define(definition, position))
-      if (known === undefined) return this.#upsert.define(definition, position)
+      if (known === undefined) return this.#define(definition, task, position)
       // This is a repeated request, and the original change may not be committed yet.
       if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
       return known.answer === EXISTS || known.answer === REPLACED ? known.answer : undefined
     } catch (error) {
       if (isCarillonError(error, 'TOO_OLD')) return this.#resultOfLateRetry(definition, position, error)
-      if (isCarillonError(error, 'QUEUE_FULL')) this.#parts.waitedCalls.rejected()
+      if (isCarillonError(error, 'QUEUE_FULL')) this.#parts.waitedCalls.rejected([definition])
       if (isCarillonError(error)) return error
       if (error instanceof CorruptBytes) {
         return new CarillonError(
@@ -254,6 +253,21 @@ export class ScheduleCalls {
       }
       throw error
     }
+  }
+
+  #define(
+    definition: Definition,
+    task: OwnedTask | undefined,
+    position: LogPosition,
+  ): ScheduleResult | undefined {
+    const { store, waitedCalls } = this.#parts
+    const result =
+      task !== undefined && task.definition !== definition
+        ? store.mesh.drafts.together(task, () => this.#upsert.define(definition, position))
+        : this.#upsert.define(definition, position)
+    for (const overtaken of waitedCalls.takeOvertaken(definition))
+      journalResponse(this.#parts, definition.id, overtaken, position)
+    return result
   }
 
   /**

@@ -260,6 +260,31 @@ test('I10: a task whose direct copy was rejected does not outlive its cancellati
     expect([await node.task('x'), db.rowCount]).toEqual([null, 0])
   }))
 
+test.each([
+  ['cancellation', 'at-least-once'],
+  ['replacement', 'at-least-once'],
+  ['replacement', 'exactly-once'],
+])('I10: the next engine does not undo the %s that overtook a rejected %s task', (kind, guarantee) =>
+  onSharedDatabase(async db => {
+    const work = defineHandler({ limit: { concurrency: 1, waiting: 1 } }, () => db.sleep(10 * MINUTE_MS))
+    const node = await db.node({ handlers: { work } })
+    const web = await connected(db, DEFERS)
+    for (const _ of [1, 2]) await web.schedule({ name: 'work' }).then(() => db.sleep(MINUTE_MS))
+    const deaf = vi.spyOn(web.host.instance.peers.events, 'frame').mockReturnValue()
+    const calls = [
+      web.schedule({ id: 'x', name: 'work', payload: 'old', guarantee }),
+      kind === 'cancellation' ? web.cancel('x') : web.schedule({ ...later('x', 'new'), guarantee }),
+    ]
+    await db.sleep(500)
+    node.host.process.stop(true)
+    expect(await Promise.all(calls)).toEqual(['deferred', 'deferred'])
+    node.host.exit()
+    deaf.mockRestore()
+    const next = await db.node({ handlers: {} })
+    expect((await next.task('x'))?.payload).toBe(kind === 'cancellation' ? undefined : 'new')
+  }),
+)
+
 test('I11: while a deferred call cannot be executed, only the changes to its task are rejected', () =>
   onSharedDatabase(async db => {
     const web = await db.client(DEFERS)

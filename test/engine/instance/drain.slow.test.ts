@@ -1,4 +1,4 @@
-import { beforeAll, expect, test } from 'vitest'
+import { beforeAll, expect, test, vi } from 'vitest'
 import type { Run } from '../../../src/api/handlers/run.ts'
 import type { LocalNode } from '../../../src/api/local-node.ts'
 import { loadModules, type Member, onSharedDatabase, type SharedDatabase } from './shared-database.ts'
@@ -62,6 +62,43 @@ test.each(['at-least-once', 'exactly-once', 'at-most-once'])(
         expect(await stayer.call(async api => (await api.task(id))?.state)).toBeUndefined()
     }),
 )
+
+test('a draining scheduler that hears late from a moved client leaves the attempts to their new owner', () =>
+  onSharedDatabase(async db => {
+    const leaver = await db.node(TWO_SCHEDULERS)
+    let starts = 0
+    const long = (): Promise<void> => {
+      starts++
+      return db.sleep(30_000)
+    }
+    const client = await db.client({ handlers: { long } })
+    await client.call(api => api.ready())
+    await db.node(TWO_SCHEDULERS)
+    await db.sleep(2000)
+    for (const id of IDS) await leaver.schedule({ id, name: 'long' })
+    await db.sleep(1000)
+    const { mesh, execution, turns } = leaver.host.instance.engine
+    const { dispatcher } = execution
+    // The client stays with the draining scheduler until the withdrawal, and its reports to that scheduler are slow.
+    const pause = vi.spyOn(dispatcher, 'pause').mockReturnValue()
+    await drain(leaver)
+    while (!mesh.membership.isWithdrawn) await db.sleep(1)
+    const onAttemptList = dispatcher.onAttemptList.bind(dispatcher)
+    vi.spyOn(dispatcher, 'onAttemptList').mockImplementation((...report) => {
+      void leaver.host.process.run(async () => {
+        await db.sleep(300)
+        onAttemptList(...report)
+        turns.requestTurnEnd()
+      })
+    })
+    pause.mockRestore()
+    await leaver.host.process.run(async () => {
+      dispatcher.pause()
+      turns.requestTurnEnd()
+    })
+    await db.sleep(15_000)
+    expect([leaver.host.instance?.isStopped, starts]).toEqual([true, IDS.length])
+  }))
 
 test('a drained scheduler finishes its own runs before it closes', () =>
   onSharedDatabase(async db => {

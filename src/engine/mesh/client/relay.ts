@@ -390,8 +390,9 @@ export class Relay {
       throw new CorruptBytes(`the response to call ${call} does not match the request`)
     // The gateway did not execute the call, so keep it for the next gateway.
     if (codes.some(code => GATEWAY_GONE_CODES.has(code))) return this.#leaveGateway()
-    this.#pendingRequests.settle(call)
+    // Until its row is stored, a call still precedes the later requests at the next gateway.
     if (this.#deferral?.release(call) === false) return
+    this.#pendingRequests.settle(call)
     if (message.hasNoDeadline) this.#permits.settled(call, codes[0])
     if (message.isStatus === true && codes.length === 0 && this.#host.ownStatus !== undefined)
       this.#outbox.answer(call, { status: this.#host.ownStatus(statusOf(bytes)) })

@@ -5,9 +5,12 @@
  * The times come from the callers' clocks. A call that has not waited therefore always takes effect.
  */
 
+import { RecentValues } from '../../../lib/recent-values.ts'
 import { Definition, withRequest } from '../../../model/task/definition.ts'
 import type { CallRequest } from '../../../model/wire/calls.ts'
 import { isPlainTask } from '../../../model/wire/inbox-row.ts'
+import type { RequestDedupEntry } from '../../../model/task/change.ts'
+import { EXISTS } from './results.ts'
 
 type Call = Definition | CallRequest<'cancel'>
 
@@ -22,6 +25,7 @@ interface LatestCall {
 const WINDOW_MS = 60_000
 /** Further tasks are ordered by the arrival of their calls. */
 const TASKS_MAX = 100_000
+const NO_REQUESTS: readonly RequestDedupEntry[] = []
 
 export class WaitedCalls {
   readonly #now: () => number
@@ -29,14 +33,18 @@ export class WaitedCalls {
   /** When each deferred task was scheduled, in epoch ms. */
   readonly #deferredAt = new WeakMap<Definition, number>()
   readonly #fresh = new WeakSet<object>()
-  readonly #latestByTask = new Map<string, LatestCall>()
+  readonly #latestByTask: RecentValues<LatestCall>
+  /** The numbers of the temporarily rejected requests, by caller and task. */
+  readonly #rejectedNumbers: RecentValues<number[]>
   #servingSince = Number.NEGATIVE_INFINITY
-  /** The executed calls are remembered until this time. */
+  /** A call that is executed after this time cannot overtake a waiting call. */
   #remembersUntil = Number.NEGATIVE_INFINITY
 
   constructor(now: () => number, isDeferralUsed: () => boolean) {
     this.#now = now
     this.#isDeferralUsed = isDeferralUsed
+    this.#latestByTask = new RecentValues(now, WINDOW_MS, TASKS_MAX)
+    this.#rejectedNumbers = new RecentValues(now, WINDOW_MS, TASKS_MAX)
   }
 
   /** Called when an engine on a database begins to accept calls. */
@@ -51,8 +59,33 @@ export class WaitedCalls {
   }
 
   /** Call this after a temporary rejection. The inbox may repeat the rejected call after its caller's later calls. */
-  rejected(): void {
-    if (this.#isDeferralUsed()) this.#remembersUntil = this.#now() + WINDOW_MS
+  rejected(definitions: readonly Definition[]): void {
+    if (!this.#isDeferralUsed()) return
+    this.#remembersUntil = this.#now() + WINDOW_MS
+    for (const definition of definitions) {
+      // A rejected row blocks the later calls about its task.
+      if (definition.isFromInbox || this.isDeferred(definition)) continue
+      const key = definition.caller + definition.id
+      const numbers = this.#rejectedNumbers.get(key) ?? []
+      numbers.push(definition.requestNumber)
+      this.#rejectedNumbers.set(key, numbers)
+    }
+  }
+
+  /**
+   * Returns the responses to the caller's rejected requests that its executed calls about the task have overtaken. The
+   * engine must store them, because the next engine could otherwise execute such a request from the inbox.
+   */
+  takeOvertaken({ id, caller }: Pick<Call, 'id' | 'caller'>): readonly RequestDedupEntry[] {
+    if (this.#rejectedNumbers.isEmpty) return NO_REQUESTS
+    const latest = this.#latestByTask.get(id)
+    const numbers = this.#rejectedNumbers.get(caller + id)
+    if (latest?.caller !== caller || numbers === undefined) return NO_REQUESTS
+    this.#rejectedNumbers.set(
+      caller + id,
+      numbers.filter(n => n > latest.n),
+    )
+    return numbers.filter(n => n < latest.n).map(n => ({ caller, n, answer: EXISTS }))
   }
 
   /** Dates a deferred call now, because an old request is rejected. The inbox flag must not be stored with its task. */
@@ -70,8 +103,7 @@ export class WaitedCalls {
 
   /** Whether the call has waited, and a later call has already defined or cancelled the task. */
   isSuperseded(call: Call): boolean {
-    if (this.#latestByTask.size === 0) return false
-    if (this.#now() > this.#remembersUntil) this.#latestByTask.clear()
+    if (this.#latestByTask.isEmpty) return false
     const latest = this.#latestByTask.get(call.id)
     if (latest?.caller === call.caller) return this.isDeferred(call) && numberOf(call) < latest.n
     if (latest === undefined || !isOrdered(call)) return false
@@ -86,7 +118,7 @@ export class WaitedCalls {
     if (this.isDeferred(call)) this.#remembersUntil = now + WINDOW_MS
     const { id, caller } = call
     const latest = this.#latestByTask.get(id)
-    if (now > this.#remembersUntil || (latest === undefined && this.#latestByTask.size >= TASKS_MAX)) return
+    if (now > this.#remembersUntil && latest === undefined) return
     const calledAt = hasEffect ? this.#calledAt(call) : (latest?.calledAt ?? Number.NEGATIVE_INFINITY)
     this.#latestByTask.set(id, { caller, n: numberOf(call), calledAt })
   }
