@@ -77,25 +77,18 @@ test('a draining scheduler that hears late from a moved client leaves the attemp
     await db.sleep(2000)
     for (const id of IDS) await leaver.schedule({ id, name: 'long' })
     await db.sleep(1000)
-    const { mesh, execution, turns } = leaver.host.instance.engine
+    const { execution, turns } = leaver.host.instance.engine
     const { dispatcher } = execution
-    // The client stays with the draining scheduler until the withdrawal, and its reports to that scheduler are slow.
-    const pause = vi.spyOn(dispatcher, 'pause').mockReturnValue()
-    await drain(leaver)
-    while (!mesh.membership.isWithdrawn) await db.sleep(1)
     const onAttemptList = dispatcher.onAttemptList.bind(dispatcher)
     vi.spyOn(dispatcher, 'onAttemptList').mockImplementation((...report) => {
       void leaver.host.process.run(async () => {
-        await db.sleep(300)
+        // The new owner resumes the attempts in this time.
+        await db.sleep(1000)
         onAttemptList(...report)
         turns.requestTurnEnd()
       })
     })
-    pause.mockRestore()
-    await leaver.host.process.run(async () => {
-      dispatcher.pause()
-      turns.requestTurnEnd()
-    })
+    await drain(leaver)
     await db.sleep(15_000)
     expect([leaver.host.instance?.isStopped, starts]).toEqual([true, IDS.length])
   }))
