@@ -10,7 +10,7 @@ import type { Execution } from './assembly/execution.ts'
 const SHUTDOWN_DELAY_MS_MAX = 5000
 
 interface SlotHandoverHost extends Pick<EngineBase, 'clock' | 'mesh'> {
-  readonly execution: Pick<Execution, 'dispatcher' | 'recordTimers'>
+  readonly execution: Pick<Execution, 'dispatcher' | 'lifecycle' | 'recordTimers'>
   readonly isLoading: boolean
 }
 
@@ -41,20 +41,20 @@ export class SlotHandover {
   beginShutdown(): void {
     const { clock, mesh, execution, isLoading } = this.#engine
     if (mesh?.membership.view.isKeptOnce !== true) return
-    const { dispatcher, recordTimers } = execution
+    const { dispatcher, lifecycle, recordTimers } = execution
     const now = clock.now()
     let firstUnserved = Math.min(now, recordTimers.nextDueAt)
+    // A failover engine has lost its workers when its host began to stop.
+    const beganAt = this.servedUntil ?? now
     // A queued run is not stored, so the next engine opens it again.
     for (const name of dispatcher.waitingRuns().keys())
-      for (const run of dispatcher.hasWorker(name) ? dispatcher.queuedRuns(name).flat() : [])
-        if (!run.isForwarded && run.instant > now - SHUTDOWN_DELAY_MS_MAX)
+      for (const run of dispatcher.queuedRuns(name).flat()) {
+        const hadWorker = dispatcher.hasWorker(name) || !lifecycle.occurrences.wasOpenedWithoutWorker(run)
+        if (hadWorker && !run.isForwarded && run.instant > beganAt - SHUTDOWN_DELAY_MS_MAX)
           firstUnserved = Math.min(firstUnserved, run.instant)
+      }
     // This engine may not have caught up with the previous handover yet.
     const isCatchingUp = isLoading || mesh.ranges.rebalancing.areWorkersReconnecting
-    this.servedUntil = Math.min(
-      firstUnserved - 1,
-      isCatchingUp ? this.#beganAt : now,
-      this.servedUntil ?? now,
-    )
+    this.servedUntil = Math.min(firstUnserved - 1, isCatchingUp ? this.#beganAt : now, beganAt)
   }
 }

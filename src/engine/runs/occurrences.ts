@@ -19,6 +19,7 @@ import {
 } from '../../model/task/transitions.ts'
 import { isDependencySchedule } from '../../model/task/when.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
+import type { DueRun } from '../dispatch/due-run.ts'
 import { isQuarantined } from './crash-marks.ts'
 import { isCreatedEarly, type LiveRecord, LiveRun } from './live-run.ts'
 import type { TaskCalendarRules } from './schedule-exceptions.ts'
@@ -61,7 +62,7 @@ export class Occurrences {
   /** For each due record whose handler has no worker, the time when this node started waiting for one. */
   readonly #waitingSince = new WeakMap<LiveRecord, number>()
   /** Runs of recurring tasks that opened while no worker had the handler. */
-  readonly #openedWithoutWorker = new WeakSet<LiveRun>()
+  readonly #openedWithoutWorker = new WeakSet<DueRun>()
 
   /** `openRunsMax` is the maximum number of open runs per task. Further runs are skipped. */
   constructor(openRunsMax: number, parts: OccurrenceParts) {
@@ -281,6 +282,10 @@ export class Occurrences {
   }
 
   /** Runs that opened while no worker had the handler, and that have not been started since. */
+  wasOpenedWithoutWorker(run: DueRun): boolean {
+    return this.#openedWithoutWorker.has(run)
+  }
+
   #runsAwaitingWorker({ runs }: LiveRecord): LiveRun[] {
     return runs.filter(
       run => run.state === 'queued' && run.attempt === 0 && this.#openedWithoutWorker.has(run),
