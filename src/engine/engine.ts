@@ -32,7 +32,7 @@ import { STANDALONE_OWNERSHIP } from './runs/ownership.ts'
 import { type EngineState, Shutdown } from './shutdown.ts'
 import { SlotHandover } from './slot-handover.ts'
 import { StandIns } from './stand-ins.ts'
-import type { AgingPause } from './store/request-log.ts'
+import { AGING_PAUSE_MS } from './store/request-log.ts'
 import type { OpenedStore } from './store/task-store-contract.ts'
 import { Turns } from './turn.ts'
 
@@ -136,14 +136,16 @@ export class Engine {
     await space.check()
     this.execution.calendars.start()
     const loading = recordCache.start()
-    const pause: AgingPause = { from: this.clock.now(), until: Number.POSITIVE_INFINITY }
-    // On a shared database, calls wait for the load, and must not be too old afterwards.
-    if (this.#mesh?.membership.view.isKeptOnce === true) store.requests.agingPause = pause
+    const loadFrom = this.clock.now()
+    // On a shared database, calls have waited for the previous engine, and wait for the load.
+    const hasWaitingCalls = this.#mesh?.membership.view.isKeptOnce === true
+    if (hasWaitingCalls) store.requests.pausedUntil = Number.POSITIVE_INFINITY
     this.requests.start()
     onServing?.()
     await loading
-    // The waiting calls are retried after the load. They get as much time again.
-    pause.until = 2 * this.clock.now() - pause.from
+    // The waiting calls are retried after the load. They get at least as much time again.
+    const loadedAt = this.clock.now()
+    if (hasWaitingCalls) store.requests.pausedUntil = loadedAt + Math.max(loadedAt - loadFrom, AGING_PAUSE_MS)
     // The engine has failed or begun to stop in the meantime.
     if (!recordCache.hasStarted || this.shutdown.hasBegun) return this.stopped
     dispatcher.reconciler.startDeadlines()

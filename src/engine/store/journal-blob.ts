@@ -23,7 +23,7 @@ const BLANK_HEADER = new Uint8Array(BLOB_HEADER_BYTES)
  * - `change`: a change by this boot's actor.
  * - `remoteChange`: another actor's start ID, followed by its change.
  * - `remoteBatch`: another actor's changes from number `n` on, each prefixed with its length.
- * - `record`, `extras`: a record, or the request IDs, from a range copy.
+ * - `record`, `extras`: a record, or the request IDs, from a range copy. In `extras`, `n` is the time of the copy, or 0.
  * - `state`, `stateDeleted`: a range's replication state, or its deletion.
  * - `recordsDeleted`, `dropped`: the deletion of all records of a range, or of one record (id, f64 life).
  */

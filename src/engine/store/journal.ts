@@ -269,17 +269,17 @@ export class Journal {
   }
 
   /** Starts an entry that is not a change. */
-  beginNonChangeEntry(kind: number, range: number): ByteWriter {
+  beginNonChangeEntry(kind: number, range: number, n = 0): ByteWriter {
     if (this.#openEntryOffset >= 0)
       throw new InvariantError(
         `a journal entry for range ${range} was started before the previous entry was finished`,
       )
-    this.#openEntryOffset = beginEntry(this.#out, kind, range, 0)
+    this.#openEntryOffset = beginEntry(this.#out, kind, range, n)
     return this.#out
   }
 
-  append(kind: number, range: number, body: Uint8Array = NO_BODY): void {
-    this.beginNonChangeEntry(kind, range).bytes(body)
+  append(kind: number, range: number, body: Uint8Array = NO_BODY, n = 0): void {
+    this.beginNonChangeEntry(kind, range, n).bytes(body)
     this.endEntry()
   }
 

@@ -453,8 +453,9 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   adoptExtras(range: number, bytes: Uint8Array): void {
     const { journal, requests, clock } = this.#parts
     const extras = decodeCopiedRequests(range, bytes, this.#actors)
-    journal.append(JOURNAL_ENTRY_KIND.extras, range, bytes)
-    recordCopiedRequests(requests, extras, clock.now())
+    const now = clock.now()
+    journal.append(JOURNAL_ENTRY_KIND.extras, range, bytes, requests.storesAge ? Math.ceil(now) : 0)
+    recordCopiedRequests(requests, extras, now)
     // The requests arrive with the last chunk of the copy, so the run history can be fetched now.
     this.#parts.history.runHistory?.onIncomplete(range)
   }

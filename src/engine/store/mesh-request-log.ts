@@ -5,7 +5,8 @@
  *
  * The rules for expiry and rejection are those of request-log.ts. The log from before the store joined the mesh serves
  * as a fallback. Each flushed journal segment adds one value on disk, which is deleted after its newest request has
- * expired.
+ * expired. In a database, that value also records how far the log has aged, so that the next engine can accept the calls
+ * that have waited.
  */
 
 import { ByteReader, ByteWriter, CorruptBytes, readCount, readHex, writeHex } from '../../lib/bytes.ts'
@@ -18,7 +19,6 @@ import { COPIED_REQUEST_LOG_BYTES_MAX } from '../../protocols/replication/messag
 import { REQUESTS_KEY, requestsKey } from './keys.ts'
 import { PackedRequests, type PackedSpan } from './packed-requests.ts'
 import {
-  type AgingPause,
   CALLER_MEMORY_BYTES,
   CALLERS_MAX,
   IDLE_CALLER_RETENTION_WINDOWS,
@@ -88,10 +88,17 @@ const REQUESTS_BYTES_MAX =
 const ENTRY_BYTES = 128
 /** A caller keeps at least this many spans and single requests, even if the log exceeds its memory limit. */
 export const CALLER_ENTRIES_MIN = 1000
+/** The name of a stored caller whose `seenAt` is the time up to which the log has aged. Version 0.5.0 sees an idle caller. */
+const AGE_RECORD = 'aged'
 
 export class MeshRequestLog implements Requests {
   agesUntil = Number.POSITIVE_INFINITY
-  agingPause: AgingPause | undefined
+  pausedUntil = Number.NEGATIVE_INFINITY
+  readonly storesAge: boolean
+  /** The log has every executed request that had not expired at this time, in epoch ms. */
+  #agedUntil = 0
+  /** The `seq` of the last loaded value that has an age record. */
+  #ageRecordSeq: number | undefined
   readonly #windowMs: number
   readonly #entriesMax: number
   readonly #callers = new LastLookupCachingMap<string, MeshClientSession>()
@@ -114,7 +121,8 @@ export class MeshRequestLog implements Requests {
 
   isLost: (dot: RequestChangeId) => boolean = () => false
 
-  constructor(windowMs: number, bytesMax = Number.POSITIVE_INFINITY) {
+  constructor(windowMs: number, bytesMax = Number.POSITIVE_INFINITY, storesAge = false) {
+    this.storesAge = storesAge
     this.#entriesMax = bytesMax / ENTRY_BYTES
     this.#windowMs = windowMs
   }
@@ -142,8 +150,8 @@ export class MeshRequestLog implements Requests {
     if (entry !== undefined) return entry
     const known = this.#callers.get(caller)
     const isForgotten = known !== undefined && (n < known.mark || n <= known.forgotten)
-    if (isForgotten || madeAt < this.#agingTime(now) - this.#windowMs)
-      throw tooOldError(caller, n, this.#windowMs)
+    const agedUntil = now < this.pausedUntil ? Math.min(now, this.#agedUntil) : now
+    if (isForgotten || madeAt < agedUntil - this.#windowMs) throw tooOldError(caller, n, this.#windowMs)
     if (this.#standaloneLog !== undefined) this.#standaloneLog.log.find(caller, n, madeAt, now)
     return undefined
   }
@@ -252,15 +260,21 @@ export class MeshRequestLog implements Requests {
   sweep(now: number): void {
     if (now - this.#sweptAt < this.#windowMs / 4 && now >= this.#sweptAt) return
     this.#sweptAt = now
-    this.#dropExpired(Math.min(this.#agingTime(now), this.agesUntil))
+    // The clock may have jumped back.
+    this.#agedUntil = Math.min(this.#agedUntil, now)
+    this.#dropExpired(this.#agingTime(now))
+  }
+
+  markAged(at: number): void {
+    this.#agedUntil = Math.max(this.#agedUntil, at)
   }
 
   #agingTime(now: number): number {
-    const pause = this.agingPause
-    return pause !== undefined && now < pause.until ? Math.min(now, pause.from) : now
+    return Math.min(now, this.agesUntil, now < this.pausedUntil ? this.#agedUntil : now)
   }
 
   #dropExpired(now: number): void {
+    this.markAged(now)
     const before = now - this.#windowMs
     const hasTooManyCallers = this.#callers.size > CALLERS_MAX || !this.#packed.isEmpty
     this.#packed.dropBefore(before)
@@ -319,7 +333,14 @@ export class MeshRequestLog implements Requests {
       return value
     })
     let newestAt = 0
+    let agedUntil = now
     for (const [name, mark, forgotten, seenAt, entries, spans = []] of callers) {
+      if (name === AGE_RECORD) {
+        agedUntil = Math.min(now, seenAt)
+        this.markAged(agedUntil)
+        this.#ageRecordSeq = seq
+        continue
+      }
       const caller = this.#getOrCreateSession(name, seenAt)
       caller.mark = Math.max(caller.mark, mark)
       caller.forgotten = Math.max(caller.forgotten, forgotten)
@@ -338,13 +359,22 @@ export class MeshRequestLog implements Requests {
     }
     this.#storedBatches.push({ seq, newestAt })
     // The stored values cover many request windows, and need not fit in memory together.
-    if (newestAt < now - this.#windowMs && this.#callers.size > CALLERS_MAX) this.#dropExpired(now)
+    if (newestAt < agedUntil - this.#windowMs && this.#callers.size > CALLERS_MAX)
+      this.#dropExpired(agedUntil)
     this.#enforceMemoryLimit()
     // Everything read is on disk already.
     this.#unflushedRequests = []
     this.#unstoredSpans = []
     this.#dirtyCallers.clear()
     this.#packCallers(now)
+  }
+
+  /**
+   * Call this after the last stored value, unless the store has never been flushed. `seq` is the last flushed blob. A flush
+   * without an age record may have discarded any expired request.
+   */
+  endLoad(seq: number, now: number): void {
+    if (this.#ageRecordSeq !== seq) this.markAged(now)
   }
 
   /**
@@ -375,19 +405,20 @@ export class MeshRequestLog implements Requests {
     this.#unflushedRequests = []
     this.#unstoredSpans = []
     this.#dirtyCallers.clear()
-    if (byCaller.size > 0) {
-      const stored = [...byCaller].map(
-        ([{ name, mark, forgotten, seenAt }, { entries, spans }]): StoredCaller =>
-          // biome-ignore format: one value
-          [name, mark, forgotten, seenAt, entries, spans],
-      )
+    const stored = [...byCaller].map(
+      ([{ name, mark, forgotten, seenAt }, { entries, spans }]): StoredCaller =>
+        // biome-ignore format: one value
+        [name, mark, forgotten, seenAt, entries, spans],
+    )
+    // Callers are retained longer than their requests. If a caller has been active since, a newer value records which
+    // of its requests expired.
+    const before = this.#agingTime(now) - IDLE_CALLER_RETENTION_WINDOWS * this.#windowMs
+    this.markAged(before + this.#windowMs)
+    if (this.storesAge) stored.push([AGE_RECORD, 0, -1, this.#agedUntil, []])
+    if (stored.length > 0) {
       ops.push({ type: 'put', key: requestsKey(seq), value: toChecksummedJson(stored) })
       this.#storedBatches.push({ seq, newestAt: now })
     }
-    // Callers are retained longer than their requests. If a caller has been active since, a newer value records which
-    // of its requests expired.
-    const before =
-      Math.min(this.#agingTime(now), this.agesUntil) - IDLE_CALLER_RETENTION_WINDOWS * this.#windowMs
     for (const { seq: old, newestAt } of this.#storedBatches)
       if (newestAt < before) ops.push({ type: 'del', key: requestsKey(old) })
     this.#storedBatches = this.#storedBatches.filter(({ newestAt }) => newestAt >= before)
@@ -565,14 +596,14 @@ export function decodeCopiedRequests(range: number, bytes: Uint8Array, actors: A
   return { requests, marks }
 }
 
-/** Adds the requests from a range copy to the request log. */
+/** Adds the requests from a range copy to the request log. `now` is when the copy arrived, or any later time. */
 export function recordCopiedRequests(
   requests: Requests,
   { requests: known, marks }: CopiedRequests,
   now: number,
 ): void {
-  // The sender's log has not paused, so the copy lacks the older requests.
-  requests.agingPause = undefined
+  // The copy lacks the requests that have expired from the sender's log.
+  requests.markAged?.(now)
   for (const { caller, n, count, at, answer, dot } of known)
     for (let i = 0; i < count; i++)
       requests.learn(caller, n + i, Math.min(at, now), answer, { ...dot, n: dot.n + i })

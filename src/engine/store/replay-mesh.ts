@@ -41,7 +41,7 @@ type ReplayStep<R extends Run> = { readonly range: number } & (
   | { readonly kind: 'state deleted' }
   | { readonly kind: 'records deleted' }
   | { readonly kind: 'dropped'; readonly id: string; readonly life: number }
-  | { readonly kind: 'extras'; readonly extras: CopiedRequests }
+  | { readonly kind: 'extras'; readonly extras: CopiedRequests; readonly at: number }
 )
 
 export class MeshBlobReader<R extends Run> implements BlobReader {
@@ -127,8 +127,10 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
         return { kind: 'records deleted', range }
       case JOURNAL_ENTRY_KIND.dropped:
         return { kind: 'dropped', range, id: body.ascii(), life: body.f64() }
-      case JOURNAL_ENTRY_KIND.extras:
-        return { kind: 'extras', range, extras: decodeCopiedRequests(range, remainingBytes(body), startIds) }
+      case JOURNAL_ENTRY_KIND.extras: {
+        const extras = decodeCopiedRequests(range, remainingBytes(body), startIds)
+        return { kind: 'extras', range, extras, at: n === 0 ? this.#input.now : Math.min(n, this.#input.now) }
+      }
       default:
         throw new CorruptBytes(`entry of kind ${kind}, which this version doesn't know`)
     }
@@ -166,7 +168,7 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
         return
       }
       case 'extras':
-        recordCopiedRequests(requests, step.extras, this.#input.now)
+        recordCopiedRequests(requests, step.extras, step.at)
     }
   }
 

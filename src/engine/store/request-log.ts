@@ -27,18 +27,8 @@ export interface KnownRequest {
   readonly at?: number | undefined
 }
 
-/** Before `until`, the log neither discards nor rejects a request that was recent enough at `from`. Both are in epoch ms. */
-export interface AgingPause {
-  readonly from: number
-  until: number
-}
-
-/** Returns a pause that lasts at least until `until`. A pause that has ended cannot continue, because the log has aged. */
-export function extendedPause(pause: AgingPause | undefined, now: number, until: number): AgingPause {
-  if (pause === undefined || now >= pause.until) return { from: now, until }
-  pause.until = Math.max(pause.until, until)
-  return pause
-}
+/** How long the request log pauses for a waiting call, ms. The call is retried or has expired within this time. */
+export const AGING_PAUSE_MS = 30_000
 
 /** The interface of both the standalone request log and the mesh request log (mesh-request-log.ts). */
 export interface Requests {
@@ -48,8 +38,13 @@ export interface Requests {
   isLost?: (dot: RequestChangeId) => boolean
   /** Requests age only up to this time, in epoch ms, because a deferred call in the inbox may repeat them. */
   agesUntil: number
-  /** Only a mesh's log can pause. */
-  agingPause?: AgingPause | undefined
+  /**
+   * Before this time, in epoch ms, the log discards nothing, and rejects only the requests that it may have discarded
+   * earlier. Only a mesh's log can pause.
+   */
+  pausedUntil?: number
+  /** Reports that the log may lack the requests that had expired at `at`, in epoch ms. Only a mesh's log tracks that. */
+  markAged?(at: number): void
   /** Records that the caller has received the responses to all requests below `mark`. */
   raiseMark(caller: string, mark: number, now: number): void
   /**

@@ -111,6 +111,8 @@ export class MeshRestartData implements RestartData {
       const vector = decodeVector(await store.get(INDEX_VECTOR_KEY), identity.meta.ranges)
       stored = await convertToMesh(store, vector, identity.meta, actors)
     }
+    const { journalFrom } = identity.meta
+    if (journalFrom > 1 || stored.size > 0) this.#requests.endLoad(journalFrom - 1, input.now)
     this.#flushedStates = stored
     const states = new RangeStates(stored)
     const fold = new ChangeApplier<R>({

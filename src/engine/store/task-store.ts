@@ -110,7 +110,11 @@ export class TaskStore<R extends Run> {
     this.options = options
     this.#host = host
     if (options.replicated) {
-      const requests = new MeshRequestLog(options.requestWindowMs, options.requestLogBytesMax)
+      const requests = new MeshRequestLog(
+        options.requestWindowMs,
+        options.requestLogBytesMax,
+        options.isInDatabase,
+      )
       this.requests = requests
       this.#restartData = new MeshRestartData(requests)
     } else {

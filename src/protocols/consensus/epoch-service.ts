@@ -49,6 +49,8 @@ interface EpochServiceParts {
   readonly copies: () => number
   readonly firstVoters: () => readonly string[]
   readonly send: (store: string, bytes: Uint8Array) => void
+  /** True if all members write to one database, and this member's writes do not fail. */
+  readonly hasHealthyDatabase: () => boolean
   readonly failed: (error: unknown) => void
 }
 
@@ -111,10 +113,11 @@ export class EpochService {
     this.#parts = parts
     this.#options = options
     this.#earliestTimer = new EarliestTimer(parts.clock, () => this.#resendExpired())
-    const { clock, random, store, self, copies, firstVoters, failed } = parts
+    const { clock, random, store, self, copies, firstVoters, hasHealthyDatabase, failed } = parts
     this.group = new Group(
       {
         ...{ clock, random, self, copies, firstVoters, failed, disk: new RaftStorage(store, self) },
+        hasHealthyDatabase,
         stores: () => this.#members(),
         votersChanged: () => this.#announceVoters(),
         send: (to, bytes) => this.#sendMessage(to, { kind: 'group', bytes }),
@@ -295,10 +298,16 @@ export class EpochService {
     // A read or proposal can complete synchronously, so its callback registers the request first.
     if (!group.isReadyLeader) return this.#redirect(request)
     if (isRead) group.read(read => this.#requestsByReadNumber.set(read, request))
-    else
+    else if (!this.#isWaitingForWrite(request))
       group.propose(encode(EPOCH_STEPS_LAYOUT, request.steps), index =>
         this.#requestsByLogIndex.set(index, request),
       )
+  }
+
+  /** Returns true for a resent request whose entry is not applied yet. Another entry would only add slow writes. */
+  #isWaitingForWrite({ store, number }: IncomingRequest): boolean {
+    if (!this.#parts.hasHealthyDatabase()) return false
+    return [...this.#requestsByLogIndex.values()].some(each => each.store === store && each.number === number)
   }
 
   #respond(

@@ -69,6 +69,8 @@ interface GroupParts {
   readonly leaderChanged: (store: string | undefined) => void
   /** Called when this member's log has a new configuration, and again when that configuration is committed. */
   readonly votersChanged: () => void
+  /** True if all members write to one database, and this member's writes do not fail. */
+  readonly hasHealthyDatabase: () => boolean
   readonly failed: (error: unknown) => void
 }
 
@@ -370,6 +372,8 @@ export class Group {
     if (raft === undefined || this.#isStopped) return
     const now = this.#parts.clock.monotonic()
     this.#tickedAt = now
+    // A member with its own slow disk stays silent, so that the others replace it. On a shared database, they are as slow.
+    if (this.#isProcessingOutput && this.#parts.hasHealthyDatabase()) return this.#keepAlive(raft, now)
     raft.tick(now)
     for (const [store, since] of this.#snapshotSentAt) {
       if (now - since < this.#options.copyMs) continue
@@ -378,6 +382,12 @@ export class Group {
     }
     if (raft.role === 'leader') this.#reconcileVoters(raft)
     this.#processOutput()
+  }
+
+  /** Replaces a tick while a write holds back Raft's output. */
+  #keepAlive(raft: Raft, now: number): void {
+    for (const { to, message } of raft.tickDuringWrite(now)) this.#send(to, RAFT_MESSAGE, message)
+    this.#earliestTimer.set(now + this.#options.heartbeatMs)
   }
 
   /** Adjusts the voters to the current mesh membership. */

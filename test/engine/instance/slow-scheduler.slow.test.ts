@@ -1,6 +1,8 @@
 /** Calls wait for a scheduler that is slow, but whose database is healthy. */
 
 import { beforeAll, describe, expect, test, vi } from 'vitest'
+import { SeededRandom } from '../../../sim/seeded-random.ts'
+import { Relay } from '../../../src/engine/mesh/client/relay.ts'
 import { OrderHorizon } from '../../../src/engine/runs/order-horizon.ts'
 import { RetryingStore } from '../../../src/engine/store/retrying-store.ts'
 import { loadModules, type Member, onSharedDatabase, type SharedDatabase } from './shared-database.ts'
@@ -20,14 +22,15 @@ function delayWrites(db: SharedDatabase, ms: number) {
   })
 }
 
-/** Delays each write of the engines by `ms`, until the simulated time `until`. */
-function delayEachWrite(db: SharedDatabase, ms: number, until: number) {
+/** Delays each write of the engines by the time that `delayMs` returns. */
+function delayEachWrite(db: SharedDatabase, delayMs: () => number) {
   const { write } = RetryingStore.prototype
   return vi.spyOn(RetryingStore.prototype, 'write').mockImplementation(async function (
     this: RetryingStore,
     ...args
   ) {
-    if (db.history.now < until) await db.sleep(ms)
+    const ms = delayMs()
+    if (ms > 0) await db.sleep(ms)
     return write.apply(this, args)
   })
 }
@@ -110,14 +113,69 @@ describe.each([1, 2, 3])('with %i schedulers,', schedulers => {
     }),
   )
 
-  test('an exactly-once call succeeds although every commit takes 7 seconds', () =>
+  test.each([
+    ['at-most-once', 7, 7],
+    ['exactly-once', 1, 10],
+    ['exactly-once', 20, 20],
+  ])('%s tasks run although every write takes %i to %i seconds', (guarantee, from, to) =>
     onSharedDatabase(async db => {
-      const [node] = await startSchedulers(db, 'exactly-once')
-      // Three schedulers commit only once the writes are faster again (docs/reference/known-bugs.md).
-      const until = schedulers < 3 ? Number.POSITIVE_INFINITY : db.history.now + 60_000
-      using _ = delayEachWrite(db, 7000, until)
-      expect(await scheduleAll(node, '', 'exactly-once')).toEqual(KEYS.map(() => 'created'))
-    }))
+      const [node] = await startSchedulers(db, guarantee)
+      const random = new SeededRandom('writes')
+      using _ = delayEachWrite(db, () => 1000 * (from + (to - from) * random.float()))
+      const outcomes = scheduleAll(node, '', guarantee)
+      expect(await Promise.race([outcomes, db.sleep(20_000 * to)])).toEqual(KEYS.map(() => 'created'))
+      for (let i = 0; i < 20 && db.ran.length < KEYS.length; i++) await db.sleep(1000 * to)
+      expect(db.ran.toSorted()).toEqual(KEYS)
+    }),
+  )
+
+  test.runIf(schedulers === 3).each([0, 1, 2])(
+    'exactly-once tasks run if scheduler %i crashes while every write takes 7 seconds',
+    victim =>
+      onSharedDatabase(async db => {
+        const nodes = await startSchedulers(db, 'exactly-once')
+        await db.node({ schedulers })
+        const web = await db.client()
+        await web.call(api => api.ready())
+        using _ = delayEachWrite(db, () => 7000)
+        nodes[victim].host.exit()
+        await db.sleep(120_000)
+        const outcomes = scheduleAll(web, '', 'exactly-once')
+        expect(await Promise.race([outcomes, db.sleep(150_000)])).toEqual(KEYS.map(() => 'created'))
+        for (let i = 0; i < 20 && db.ran.length < KEYS.length; i++) await db.sleep(7000)
+        expect(db.ran.toSorted()).toEqual(KEYS)
+      }),
+  )
+
+  describe.each(GUARANTEES)('calls for %s tasks that have waited', guarantee => {
+    const cases = Array.from({ length: schedulers }, (_, victim) => [70, victim])
+    // The stored requests of an engine that keeps aging cover ten minutes.
+    test.each(schedulers === 1 ? [...cases, [700, 0]] : cases)(
+      'for %i seconds survive a crash of scheduler %i',
+      (seconds, victim) =>
+        onSharedDatabase(async db => {
+          const nodes = await startSchedulers(db, guarantee)
+          await db.node({ schedulers })
+          const web = await db.client()
+          await web.call(api => api.ready())
+          // The victim's own pause ends.
+          await db.sleep(40_000)
+          using _ = delayWrites(db, seconds * 1000 + 1000)
+          // Without a key, only the request log prevents a second task.
+          const outcomes = [
+            ...KEYS.map(payload =>
+              web.schedule({ name: 'work', payload, guarantee, after: `${seconds + 20}s` }),
+            ),
+            ...KEYS.map(id => web.cancel(id)),
+          ].map(outcome => outcome.catch(error => error.code))
+          await db.sleep(seconds * 1000)
+          nodes[victim].host.exit()
+          expect(await Promise.all(outcomes)).toEqual([...KEYS.map(() => 'created'), ...KEYS.map(() => true)])
+          await db.sleep(30_000)
+          expect(db.ran.toSorted()).toEqual(KEYS)
+        }),
+    )
+  })
 
   test.skipIf(schedulers === 1).each(GUARANTEES)(
     'a frozen owner fails the waiting calls for %s tasks',
@@ -193,6 +251,46 @@ describe.each([1, 2])('a load of 80 seconds after a takeover, with %i schedulers
       expect(outcomes).toEqual(IDS.map(() => 'created'))
     }))
 })
+
+test.each(['journal', 'index'])(
+  'a waiting call survives the crash of a scheduler whose %s has range copies',
+  place =>
+    onSharedDatabase(async db => {
+      const ids = Array.from({ length: 20 }, (_, i) => `t${i}`)
+      const first = await db.node({ schedulers: 2 })
+      for (const id of ids) await first.schedule({ id, name: 'work', after: '1d' })
+      const second = await db.node({ schedulers: 2 })
+      await db.sleep(60_000)
+      // An idle journal with this many changes is flushed.
+      const fillers = Array.from({ length: 3000 }, (_, i) => ({ id: `f${i}`, name: 'work', after: '1d' }))
+      if (place === 'index') await first.call(api => api.schedule(fillers))
+      await db.node({ schedulers: 2 })
+      await db.sleep(10_000)
+      using _ = delayWrites(db, 71_000)
+      const outcomes = Promise.all(ids.map(id => first.cancel(id).catch(error => error.code)))
+      await db.sleep(70_000)
+      second.host.exit()
+      expect(await outcomes).toEqual(ids.map(() => true))
+    }),
+)
+
+test('a waiting call fails once its sessions have kept ending for a minute', () =>
+  onSharedDatabase(async db => {
+    await db.node()
+    using attach = vi.spyOn(Relay.prototype, 'attach')
+    const web = await db.client()
+    await web.schedule({ id: 'a', name: 'work', after: '1d' })
+    const relay = attach.mock.contexts[0] as Relay
+    using _ = delayWrites(db, 300_000)
+    const outcome = web.cancel('a').catch(error => error.code)
+    await db.sleep(70_000)
+    const outcomes: unknown[] = []
+    for (let i = 0; i < 4; i++) {
+      await web.call(async () => relay.session && relay.failOver(relay.session, 'the test ended the session'))
+      outcomes.push(await Promise.race([outcome, db.sleep(25_000)]))
+    }
+    expect(outcomes).toEqual([undefined, undefined, undefined, 'NOT_CONNECTED'])
+  }))
 
 test('close() sends the calls that wait for the window', () =>
   onSharedDatabase(async db => {

@@ -1,4 +1,5 @@
-import { expect, test } from 'vitest'
+import { describe, expect, test } from 'vitest'
+import { numberFromKey } from '../../../src/engine/store/keys.ts'
 import {
   CALLER_ENTRIES_MIN,
   decodeCopiedRequests,
@@ -6,6 +7,7 @@ import {
   recordCopiedRequests,
 } from '../../../src/engine/store/mesh-request-log.ts'
 import { CALLERS_MAX } from '../../../src/engine/store/request-log.ts'
+import type { StoreOp } from '../../../src/ports/store.ts'
 import { StoreFixture } from './fixture.ts'
 
 const COUNT = 3 * CALLER_ENTRIES_MIN
@@ -63,7 +65,8 @@ test('a paused log accepts and retains old requests until the pause ends or a ra
   const caller = 'ab'.repeat(8)
   const log = new MeshRequestLog(60_000)
   log.learn(caller, 1, 1000, 'exists', undefined)
-  log.agingPause = { from: 2000, until: 200_000 }
+  log.sweep(2000)
+  log.pausedUntil = 200_000
   log.sweep(100_000)
   expect(log.find(caller, 1, 1000, 100_000)?.answer).toBe('exists')
   expect(log.find(caller, 2, 1000, 100_000)).toBeUndefined()
@@ -71,4 +74,48 @@ test('a paused log accepts and retains old requests until the pause ends or a ra
   expect(() => log.find(caller, 2, 1000, 200_000)).toThrow('too old')
   recordCopiedRequests(log, { requests: [], marks: [] }, 100_000)
   expect(() => log.find(caller, 2, 1000, 100_000)).toThrow('too old')
+})
+
+describe('the log of the next engine', () => {
+  const caller = 'ab'.repeat(8)
+  const NOW = 5_000_000
+
+  /** Loads the flushes that `act` returns, the last of which ends at blob `seq`. */
+  function successorOf(act: (log: MeshRequestLog) => StoreOp[], seq: number): MeshRequestLog {
+    const next = new MeshRequestLog(60_000)
+    for (const op of act(new MeshRequestLog(60_000, undefined, true)))
+      if (op.type === 'put') next.loadStoredBatch(numberFromKey(op.key), op.value, NOW)
+    next.endLoad(seq, NOW)
+    next.pausedUntil = NOW + 30_000
+    return next
+  }
+
+  function flushDuringPause(log: MeshRequestLog): StoreOp[] {
+    log.sweep(100_000)
+    log.pausedUntil = Number.POSITIVE_INFINITY
+    log.learn(caller, 1, 100_000, 'exists', undefined)
+    log.sweep(4_000_000)
+    return log.takeOps(7, 4_000_000)
+  }
+
+  test('accepts exactly the requests that the previous engine could not have discarded', () => {
+    const next = successorOf(flushDuringPause, 7)
+    next.sweep(NOW)
+    expect(next.find(caller, 1, 100_000, NOW)?.answer).toBe('exists')
+    expect(next.find(caller, 2, 40_000, NOW)).toBeUndefined()
+    expect(() => next.find(caller, 2, 39_999, NOW)).toThrow('too old')
+  })
+
+  test('rejects old requests after a later flush by version 0.5.0', () => {
+    expect(() => successorOf(flushDuringPause, 8).find(caller, 2, 100_000, NOW)).toThrow('too old')
+  })
+
+  test('rejects the requests that a range copy may lack', () => {
+    const next = successorOf(log => {
+      recordCopiedRequests(log, { requests: [], marks: [] }, 200_000)
+      return log.takeOps(7, 200_000)
+    }, 7)
+    expect(next.find(caller, 2, 140_000, NOW)).toBeUndefined()
+    expect(() => next.find(caller, 2, 139_999, NOW)).toThrow('too old')
+  })
 })

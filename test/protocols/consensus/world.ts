@@ -85,6 +85,7 @@ export class EpochWorld {
               return { store, boot, zone: '', isLive, isConnected: isLive, isGone: false }
             }),
         copies: () => 3,
+        hasHealthyDatabase: () => false,
         firstVoters: () => firstVotersOf(this.#founders),
         send: (to, bytes) => this.#send(id, to, bytes),
         failed: error => {

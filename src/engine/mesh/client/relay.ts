@@ -42,7 +42,7 @@ export interface RelayOptions {
   readonly unansweredBytesMax: number
   /** How long a closing client waits for the gateway to acknowledge its last messages, in ms. */
   readonly farewellMs: number
-  /** An older call is rejected instead of resent, because the call itself may be what ends each session. */
+  /** Once sessions have kept ending for this long, an older call is rejected, because it may be what ends them. */
   readonly resendMsMax?: number
   /** Whether permits outlive their session. Nodes support that only for sessions through a database. */
   readonly keepsPermits?: boolean
@@ -124,6 +124,8 @@ export class Relay {
   #hello: Hello | undefined
   /** When a working gateway was last lost unexpectedly, in monotonic ms. */
   #gatewayLostAt = Number.NEGATIVE_INFINITY
+  /** When the last session that lasted for `resendMsMax` ended, in monotonic ms. */
+  #longSessionEndedAt = Number.NEGATIVE_INFINITY
   #isHosted = false
   #acceptsRuns = true
   /** The session that may still deliver runs that were dispatched before the relay began to close. */
@@ -350,8 +352,7 @@ export class Relay {
       this.#gatewayLostAt = this.#clock.monotonic()
     this.#takeSession()
     this.#runs.onSessionLost()
-    const { resendMsMax } = this.#options
-    if (resendMsMax !== undefined) this.#rejectOlderThan(Math.max(resendMsMax, this.#options.callDeadlineMs))
+    this.#limitResends(session)
     this.#host.failed(session.node, why, drop)
     session.close()
     if (
@@ -597,6 +598,16 @@ export class Relay {
     const { callDeadlineMs } = this.#options
     if (this.#gatewayLostAt <= this.#clock.monotonic() - callDeadlineMs) this.#rejectOlderThan(callDeadlineMs)
     this.flush()
+  }
+
+  /** The time for which a call has waited in a working session does not count, because the call did not end that session. */
+  #limitResends(ended: GatewaySession): void {
+    const { resendMsMax, callDeadlineMs } = this.#options
+    if (resendMsMax === undefined) return
+    const now = this.#clock.monotonic()
+    if (ended.hasResponded && now - ended.openedAt >= resendMsMax) this.#longSessionEndedAt = now
+    if (now - this.#longSessionEndedAt >= resendMsMax)
+      this.#rejectOlderThan(Math.max(resendMsMax, callDeadlineMs))
   }
 
   #rejectOlderThan(ms: number): void {

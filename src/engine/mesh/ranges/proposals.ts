@@ -44,6 +44,8 @@ interface ProposalsParts {
   readonly commits: CommitLog
   readonly strict: () => EpochHolder
   readonly host: TenureHost
+  /** Returns true if the range's commits are late only because a healthy shared database is slow. */
+  readonly needsOnlyTime: (range: number) => boolean
 }
 
 interface OpenTenure {
@@ -311,6 +313,8 @@ export class Proposals implements EpochLifecycle {
       }
       tenure.isStalled = true
       this.#resetStallTimer(tenure)
+      // A run that gave up its claim would wait just as long for the next one, and would never start.
+      if (this.#parts.needsOnlyTime(tenure.drafts.range)) continue
       for (const proposal of [...sealed, current]) {
         const { waiters } = proposal
         proposal.waiters = waiters.filter(({ isImpatient }) => !isImpatient)

@@ -27,7 +27,7 @@ import type { LiveRun } from '../../runs/live-run.ts'
 import type { OwnedTask } from '../../runs/ownership.ts'
 import type { StrictRuns } from '../../runs/strict/strict-runs.ts'
 import type { Takeover } from '../../runs/takeover.ts'
-import { extendedPause } from '../../store/request-log.ts'
+import { AGING_PAUSE_MS } from '../../store/request-log.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import type { OpenedStore } from '../../store/task-store-contract.ts'
 import { type CommitOptions, Commits } from './commits.ts'
@@ -84,8 +84,6 @@ interface RangesParts {
 }
 
 const SWEEP_MS = 1000
-/** How long the request log pauses for a waiting call, ms. The call is retried or has expired within this time. */
-const AGING_PAUSE_MS = 30_000
 /** How long a closing node waits for its last strict commits, ms. */
 const SHUTDOWN_COMMIT_TIMEOUT_MS = 2000
 
@@ -272,6 +270,7 @@ export class Ranges {
         copies: () => this.#view?.replicas ?? 0,
         firstVoters: () => firstVotersOf(founders()),
         send: (to, bytes) => this.voters.send(to, bytes),
+        hasHealthyDatabase: () => this.#hasHealthyDatabase,
       },
       this.#options.epochs,
     )
@@ -295,6 +294,7 @@ export class Ranges {
         commits,
         strict: () => strict,
         host: this.#parts.strictRuns,
+        needsOnlyTime: range => this.#needsOnlyTime(range),
       },
       this.#options.patienceMs,
     )
@@ -327,12 +327,18 @@ export class Ranges {
    * may be retried later, so the request log stops aging.
    */
   #admitWait(range: number): boolean {
-    const { store, clock } = this.#parts
-    if (this.#view?.isKeptOnce !== true || store.writesBlockedBy !== undefined) return false
-    if (this.#strict?.canCommit(range) !== true) return false
-    const now = clock.now()
-    store.requests.agingPause = extendedPause(store.requests.agingPause, now, now + AGING_PAUSE_MS)
+    if (!this.#needsOnlyTime(range)) return false
+    const { requests } = this.#parts.store
+    requests.pausedUntil = Math.max(requests.pausedUntil ?? 0, this.#parts.clock.now() + AGING_PAUSE_MS)
     return true
+  }
+
+  #needsOnlyTime(range: number): boolean {
+    return this.#hasHealthyDatabase && this.#strict?.canCommit(range) === true
+  }
+
+  get #hasHealthyDatabase(): boolean {
+    return this.#view?.isKeptOnce === true && this.#parts.store.writesBlockedBy === undefined
   }
 
   get strict(): EpochHolder | undefined {

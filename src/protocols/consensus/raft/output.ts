@@ -14,7 +14,7 @@ export interface HardState {
   readonly vote: string | undefined
 }
 
-interface AddressedMessage {
+export interface AddressedMessage {
   readonly to: string
   readonly message: RaftMessage
 }

@@ -15,6 +15,8 @@
  * - A leader syncs a voter change before sending or using it. Other entries are sent immediately. Otherwise, a sole
  *   voter could crash and elect itself under the old configuration, unaware of elections and commits under the new one.
  * - Time during which this process was suspended does not count towards election timeouts.
+ * - A member that waits for a slow write can send keep-alives, which hold off the timeouts of the members that wait for
+ *   it. Otherwise, no leader could be elected or kept while writes take longer than the election timeout.
  * - A group without work goes idle. The leader then sends a heartbeat only every `restMs`, and followers extend their
  *   timeouts. A request wakes the receiving member, and a pre-vote wakes all members, including the leader. A dead
  *   leader is thus detected when the group is needed, and a healthy leader is not disrupted.
@@ -25,7 +27,7 @@ import type { Random } from '../../../ports/random.ts'
 import { Followers, majorityOf } from './followers.ts'
 import type { RaftLog } from './log.ts'
 import type { Entry, LogBase, RaftMessage, Voters } from './messages.ts'
-import { type HardState, OutputBuffer, type RaftOutput } from './output.ts'
+import { type AddressedMessage, type HardState, OutputBuffer, type RaftOutput } from './output.ts'
 
 export interface RaftOptions {
   /**
@@ -65,6 +67,8 @@ export class Raft {
   #leaderContactAt = Number.NEGATIVE_INFINITY
   /** Time from which a leader that was reported unreachable is considered lost. */
   #leaderLostAt = Number.POSITIVE_INFINITY
+  /** Until this time, a candidate expects a vote that its voter is still writing. */
+  #voteExpectedUntil = Number.NEGATIVE_INFINITY
   #electionAt = 0
   #heartbeatAt = 0
   #votes = new Map<string, boolean>()
@@ -297,13 +301,39 @@ export class Raft {
     }
   }
 
+  /**
+   * Replaces `tick` while the host waits for a write, and returns keep-alives to send immediately. They make no claim about
+   * the log, so they need no sync. The leader's is an empty append at index 0, and a follower's is a rejection of index 0.
+   */
+  tickDuringWrite(now: number): AddressedMessage[] {
+    this.advanceTime(now)
+    const awaitsElection = this.#role !== 'trial' && this.#leader === undefined
+    // An election cannot end before this member has written its vote.
+    if (awaitsElection) this.#resetElectionTimer()
+    this.tick(now)
+    if (this.#role === 'leader') {
+      const message: RaftMessage = {
+        type: 'append',
+        term: this.#term,
+        index: 0,
+        before: 0,
+        entries: [],
+        commit: 0,
+        round: 0,
+      }
+      return this.#followers.ids().map(to => ({ to, message }))
+    }
+    const to = this.#role === 'follower' ? (this.#leader ?? this.#votedFor) : undefined
+    return to === undefined || to === this.id ? [] : [{ to, message: this.#ack(false, 0, 0) }]
+  }
+
   receive(from: string, message: RaftMessage): void {
     const { term, type } = message
     if (type === 'ask') this.wake()
     if (term > this.#term) {
       // A member that requests votes is no longer the leader.
       if (type === 'ask' && this.#leader === from) this.#leader = undefined
-      if (type === 'ask' && !message.handed && this.#hasLiveLeader) return
+      if (type === 'ask' && !message.handed && (this.#hasLiveLeader || this.#expectsVote)) return
       const isPreVote =
         (type === 'ask' || type === 'vote') && message.trial && !(type === 'vote' && !message.granted)
       if (!isPreVote) this.#becomeFollower(term, type === 'append' || type === 'rest' ? from : undefined)
@@ -315,6 +345,7 @@ export class Raft {
     if (type === 'ask') this.#onVoteRequest(from, message)
     else if (type === 'vote') this.#onVote(from, message)
     else if (type === 'append') this.#onAppend(from, message)
+    else if (type === 'ack' && this.#role === 'candidate') this.#awaitVote()
     else if (type === 'ack') this.#onAck(from, message)
     else if (type === 'rest') this.#onIdleHeartbeat(from, message.index)
     else if (type === 'now' && this.#mayCampaign && this.#role !== 'leader') this.#campaign(false, true)
@@ -326,6 +357,16 @@ export class Raft {
     if (this.#role === 'leader') return true
     const missedAt = Math.min(this.#leaderLostAt, this.#leaderContactAt + this.leaderTimeoutMs)
     return this.#leader !== undefined && this.#now < missedAt
+  }
+
+  get #expectsVote(): boolean {
+    return this.#role === 'candidate' && this.#now < this.#voteExpectedUntil
+  }
+
+  /** Keeps the election open for a voter that is writing its vote for this candidate. */
+  #awaitVote(): void {
+    this.#voteExpectedUntil = this.#now + this.#options.electionMs
+    this.#resetElectionTimer()
   }
 
   get #mayCampaign(): boolean {
