@@ -7,6 +7,7 @@ import { CarillonError } from '../../errors.ts'
 import { hexOf } from '../../lib/bytes.ts'
 import { FREEZE_UNKNOWN_CODE, freezeUnknownText } from '../../model/task/freeze.ts'
 import type { MeshView } from '../../model/task/views.ts'
+import { BusyOwnerError } from '../../model/wire/busy-owner-error.ts'
 import type { CallResponses, KnownVoters, MeshCalls, MeshRequest } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { type Random, streamOf } from '../../ports/random.ts'
@@ -19,7 +20,6 @@ import { RelayNetwork, type RelayPorts } from '../../protocols/relay/relay-netwo
 import type { ForwardedRuns } from '../dispatch/forwarded-runs.ts'
 import type { RecordedEvent } from '../events/event-types.ts'
 import type { Events } from '../events/events.ts'
-import { isBusyOwnerError } from '../requests/busy-owner.ts'
 import type { CallServices } from '../requests/call-services.ts'
 import type { Freeze } from '../requests/freeze.ts'
 import type { QueueControls } from '../requests/queue-controls.ts'
@@ -322,7 +322,7 @@ export class Mesh implements MeshCalls {
         ...peers,
         router,
         rejection,
-        isOwnerBusy: error => hasHealthyDatabase() && isBusyOwnerError(error),
+        isOwnerBusy: error => hasHealthyDatabase() && error instanceof BusyOwnerError,
         isWorking: node =>
           hasHealthyDatabase() &&
           this.membership.view.stores.some(each => each.node === node && each.state === 'live'),

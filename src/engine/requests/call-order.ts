@@ -5,6 +5,7 @@
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import type { Definition } from '../../model/task/definition.ts'
+import { BusyOwnerError } from '../../model/wire/busy-owner-error.ts'
 
 type TaskRef = { readonly id: string }
 
@@ -136,10 +137,7 @@ class NumberedRound implements RetryRound {
   checkQuery(range: number, rejection: CarillonError | undefined): CarillonError | undefined {
     const earlier = rejection === undefined ? this.#rejectionIn(range) : undefined
     if (earlier === undefined) return rejection
-    earlier.laterCallError ??= new CarillonError(
-      'NOT_OWNER',
-      `The call must wait for an earlier call, which was rejected: ${earlier.reason.message}`,
-    )
+    earlier.laterCallError ??= laterCallErrorOf(earlier.reason)
     return earlier.laterCallError
   }
 
@@ -147,4 +145,11 @@ class NumberedRound implements RetryRound {
     const latest = this.#rejectedRounds.size === 0 ? undefined : this.#rejectedRounds.get(range)
     return latest !== undefined && this.#number <= latest.number ? latest : undefined
   }
+}
+
+function laterCallErrorOf(reason: CarillonError): CarillonError {
+  const message = `The call must wait for an earlier call, which was rejected: ${reason.message}`
+  return reason instanceof BusyOwnerError
+    ? new BusyOwnerError(message)
+    : new CarillonError('NOT_OWNER', message)
 }

@@ -9,6 +9,7 @@
 import { CarillonError, type ErrorCode } from '../../errors.ts'
 import { type ByteReader, type ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import { RANGES_MAX } from '../../lib/hash.ts'
+import { BusyOwnerError } from './busy-owner-error.ts'
 import { typeText } from './shapes.ts'
 
 export const MESSAGE = {
@@ -139,6 +140,7 @@ export function wireError(error: unknown): WireError {
       code: error.code,
       field: error.field,
       owner: error.owner,
+      ...(error instanceof BusyOwnerError && { isOwnerBusy: true }),
       stack: error.stack,
     }
   }
@@ -147,7 +149,8 @@ export function wireError(error: unknown): WireError {
 }
 
 /** Rebuilds a CarillonError from its serialized form. */
-export function fromWireError(error: WireError): CarillonError {
+export function fromWireError(error: WireError & { readonly isOwnerBusy?: unknown }): CarillonError {
+  if (error.code === 'NOT_OWNER' && error.isOwnerBusy === true) return new BusyOwnerError(error.message)
   return new CarillonError((error.code ?? 'ENGINE_STOPPED') as ErrorCode, error.message, {
     field: error.field,
     owner: error.owner,
