@@ -5,6 +5,7 @@
 
 import { type CarillonError, isCarillonError } from '../../errors.ts'
 import { waitUntil } from '../../lib/try-again.ts'
+import type { RequestDedupEntry } from '../../model/task/change.ts'
 import { parseRunId, runIdOf } from '../../model/task/ids.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { mismatchBeingRechecked, NOTE, noteOf } from '../../model/task/steps/notes.ts'

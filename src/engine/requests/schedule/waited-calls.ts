@@ -6,10 +6,10 @@
  */
 
 import { RecentValues } from '../../../lib/recent-values.ts'
+import type { RequestDedupEntry } from '../../../model/task/change.ts'
 import { Definition, withRequest } from '../../../model/task/definition.ts'
 import type { CallRequest } from '../../../model/wire/calls.ts'
 import { isPlainTask } from '../../../model/wire/inbox-row.ts'
-import type { RequestDedupEntry } from '../../../model/task/change.ts'
 import { EXISTS } from './results.ts'
 
 type Call = Definition | CallRequest<'cancel'>
