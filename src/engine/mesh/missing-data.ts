@@ -70,16 +70,18 @@ export class MissingData implements MissingDataChecks {
     if (!COMPLETE_LISTS.has(request.method) || !('ranges' in request) || request.ranges === undefined)
       return undefined
     for (const range of decodeRangeSet(request.ranges)) {
-      const rejection = this.rangeRejection(range) ?? this.#historyRejection(request, range)
+      const rejection =
+        this.rangeRejection(range) ??
+        (HISTORY_LISTS.has(request.method) ? this.historyRejection(range) : undefined)
       if (rejection !== undefined) return rejection
     }
     return undefined
   }
 
   /** On a shared database, a range has no other replica that could answer until its history has followed it. */
-  #historyRejection({ method }: CallRequest, range: number): CarillonError | undefined {
+  historyRejection(range: number): CarillonError | undefined {
     const { store, view } = this.#parts
-    if (view().isKeptOnce !== true || !HISTORY_LISTS.has(method)) return undefined
+    if (view().isKeptOnce !== true) return undefined
     if (store.historyTransfer?.arrivedRanges.has(range) !== true) return undefined
     return new CarillonError(
       'NOT_OWNER',

@@ -42,7 +42,12 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
         () => services.details.task(id),
         ({ task }) => task === null && isBestEffort !== true,
       ),
-    runs: ({ id, limit }) => readTask(parts, id, () => services.details.runs(id, limit)),
+    runs: ({ id, limit }) => {
+      const rejection = parts.mesh()?.missingData.historyRejection(parts.store.rangeOf(toTaskId(id)))
+      return readTask(parts, id, () => services.details.runs(id, limit)).catch((error: unknown) => {
+        throw isCarillonError(error, 'NOT_FOUND') ? (rejection ?? error) : error
+      })
+    },
     logs: async ({ id }) => ({
       logs: await readTask(
         parts,

@@ -200,7 +200,10 @@ export class ResultCalls {
   /** Looks up the result locally, and then on the other replicas. Returns undefined if the run has not finished. */
   async #findResult(id: string, wait: boolean, position: LogPosition): Promise<RunView | undefined> {
     const mesh = this.#parts.mesh()
-    const rejection = mesh?.missingData.absenceRejection(toTaskId(id))
+    const taskId = toTaskId(id)
+    const rejection =
+      mesh?.missingData.absenceRejection(taskId) ??
+      mesh?.missingData.historyRejection(this.#parts.store.rangeOf(taskId))
     try {
       return await this.#parts.queries.result(id, position)
     } catch (error) {

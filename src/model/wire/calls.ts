@@ -922,6 +922,8 @@ export interface MissingDataChecks {
   absenceRejection(taskId: string): CarillonError | undefined
   /** Returns the error to send instead of listing the range. */
   rangeRejection(range: number): CarillonError | undefined
+  /** Returns the error to send instead of reporting a finished run as missing. Call it before the read. */
+  historyRejection(range: number): CarillonError | undefined
   /** Like `rangeRejection`, for all ranges of a search, a count or a page of the run history. */
   listRejection(request: CallRequest): CarillonError | undefined
   /** Whether this node is cut off from the majority, or from all replicas of the range. */

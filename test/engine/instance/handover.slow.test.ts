@@ -194,3 +194,22 @@ test('the run history is complete while it moves to a new scheduler', () =>
     }
     await joined
   }))
+
+test('a finished task keeps its result while the run history moves from a draining scheduler', () =>
+  onSharedDatabase(async db => {
+    const [node, leaver] = [await db.node(TWO_SCHEDULERS), await db.node(TWO_SCHEDULERS)]
+    await db.sleep(3000)
+    const ids = await node.call(async api =>
+      (await api.schedule(IDS.map(() => ({ name: 'work' })))).map(({ id }) => id),
+    )
+    await db.sleep(3000)
+    await leaver.call(api => (api as LocalNode).drain())
+    const states: Promise<string>[] = []
+    for (let i = 0; i < 150; i++) {
+      const id = ids[i % ids.length]
+      states.push(node.call(api => api.result(id)).then(({ state }) => state, String))
+      states.push(node.call(api => api.runs(id)).then(([{ state }]) => state, String))
+      await db.sleep(20)
+    }
+    expect(new Set(await Promise.all(states))).toEqual(new Set(['completed']))
+  }))
