@@ -17,7 +17,7 @@ import type { CommitLog, LogPosition } from '../runs/commit-log.ts'
 import { notCommittedError } from '../runs/commit-log.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
-import type { Ownership } from '../runs/ownership.ts'
+import type { OwnedTask, Ownership } from '../runs/ownership.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { meetsPrecondition } from './bulk/precondition.ts'
 import { checkBulkRules } from './bulk/rejections.ts'
@@ -25,7 +25,7 @@ import { hasCalendars } from './calendars.ts'
 import type { RetryRound } from './call-order.ts'
 import { applyCommand, type Command, toTaskId } from './change-tasks.ts'
 import type { HistoryQueries } from './history.ts'
-import { journalResponse } from './journal-response.ts'
+import { journalOvertaken, journalResponse } from './journal-response.ts'
 import { isOpenRemotely, notReplicatedYet } from './merge-responses.ts'
 import { notFound } from './queries.ts'
 import { definitionOf, restore } from './restore.ts'
@@ -186,8 +186,10 @@ export class Commands {
     if (request.method === 'cancel' && !this.#admitCancel(request, record))
       return this.#finish(responder, call, request, record, { id, cancelled: false }, position)
     const isUnknown = record === undefined && !hasEnded && store.lastGenerationOf(taskId) === undefined
-    if (isUnknown && method === 'cancel')
-      return this.#finish(responder, call, request, record, { id, cancelled: false, isUnknown }, position)
+    if (isUnknown && method === 'cancel') {
+      const answer = this.#withOvertaken(request, task, () => ({ id, cancelled: false, isUnknown }))
+      return this.#finish(responder, call, request, record, answer, position)
+    }
     const parts = {
       lifecycle,
       ownership,
@@ -203,7 +205,8 @@ export class Commands {
         const restored = restore({ ...parts, events: this.#parts.events }, request, record)
         return this.#finish(responder, call, request, restored.record, restored.answer, position)
       }
-      this.#finish(responder, call, request, record, applyCommand(parts, request, record), position)
+      const answer = this.#withOvertaken(request, task, () => applyCommand(parts, request, record))
+      this.#finish(responder, call, request, record, answer, position)
     } catch (error) {
       // A bulk operation can be rejected for more tasks than fit into memory.
       if (record !== undefined && 'ifUnchanged' in request) store.release(record)
@@ -218,6 +221,18 @@ export class Commands {
           )
       })
     }
+  }
+
+  /** Commits a command together with the responses to the rejected requests that it has overtaken. */
+  #withOvertaken(request: CallRequest<Command>, task: OwnedTask, apply: () => object): object {
+    const overtaken = this.#parts.waitedCalls.takeOvertaken(request)
+    if (overtaken.length === 0) return apply()
+    let answer!: object
+    this.#parts.commitLog().atomically(task, () => {
+      journalOvertaken(this.#parts, request.id, overtaken)
+      answer = apply()
+    })
+    return answer
   }
 
   /** Returns false if the cancellation has waited for a scheduler, and a later call has defined the task. */
@@ -242,8 +257,6 @@ export class Commands {
     // Without a stored response, a repetition after a crash or a failover would cancel a newer task.
     if (record === undefined && method === 'cancel')
       journalResponse(this.#parts, toTaskId(id), request, position)
-    for (const overtaken of this.#parts.waitedCalls.takeOvertaken({ id, caller }))
-      journalResponse(this.#parts, id, overtaken, position)
     // Store the response for deduplication. Skip that for an at-most-once or exactly-once task whose record is gone,
     // because the removal may not be committed yet.
     if (position.strict.size === 0 || record?.gone === false) this.#recordRequest(record, request, madeAt)

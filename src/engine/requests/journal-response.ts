@@ -1,12 +1,13 @@
 /** Stores the response to a request that changes no task, so that a repetition of the request has no effect either. */
 
 import type { RequestDedupEntry } from '../../model/task/change.ts'
+import { isStrict } from '../../model/task/policy.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
 import type { EngineContext } from '../runs/context.ts'
 
 type JournalParts = Pick<EngineContext, 'store' | 'ownership' | 'commitLog' | 'requestTurnEnd'>
 
-/** The response depends on the changes at `position`. */
+/** For a cancellation that has found no task. The response depends on the changes at `position`. */
 export function journalResponse(
   { store, ownership, commitLog, requestTurnEnd }: JournalParts,
   taskId: string,
@@ -16,9 +17,22 @@ export function journalResponse(
   const range = store.rangeOf(taskId)
   if (store.writesBlockedBy !== undefined) return
   if (position.strict.size === 0) return position.addAll(range, [store.journalRequest(range, request)])
-  // The response is valid only if the change to the strict task commits.
+  // The response is valid only if the end of the strict task commits.
   commitLog().committed(position, error => {
     if (error === undefined && ownership().owns(range)) store.journalRequest(range, request)
     requestTurnEnd()
   })
+}
+
+/** For requests that a later call has overtaken. Call this in that call's transaction, so that both commit together. */
+export function journalOvertaken(
+  { store }: Pick<JournalParts, 'store'>,
+  taskId: string,
+  requests: readonly RequestDedupEntry[],
+): void {
+  for (const request of requests) {
+    const record = store.inMemory(taskId)
+    if (record !== undefined && isStrict(record.definition.policy)) store.updated(record, { request })
+    else store.journalRequest(store.rangeOf(taskId), request)
+  }
 }

@@ -20,7 +20,7 @@ import { withExistingJitter } from '../runs/replace-definition.ts'
 import type { DefiningCall } from '../store/history/recent-results.ts'
 import { hasCalendars } from './calendars.ts'
 import { fifoQueueOf, type RetryRound, type TaskCallSequencer } from './call-order.ts'
-import { journalResponse } from './journal-response.ts'
+import { journalOvertaken } from './journal-response.ts'
 import { EXISTS, findRequest, REPLACED, type ScheduleResult } from './schedule/results.ts'
 import { sameDefinition, TaskUpsert, type TaskUpsertParts } from './schedule/upsert.ts'
 
@@ -261,13 +261,15 @@ export class ScheduleCalls {
     position: LogPosition,
   ): ScheduleResult | undefined {
     const { store, waitedCalls } = this.#parts
-    const result =
-      task !== undefined && task.definition !== definition
-        ? store.mesh.drafts.together(task, () => this.#upsert.define(definition, position))
-        : this.#upsert.define(definition, position)
-    for (const overtaken of waitedCalls.takeOvertaken(definition))
-      journalResponse(this.#parts, definition.id, overtaken, position)
-    return result
+    const mayOvertake = waitedCalls.hasRejected(definition)
+    if (!mayOvertake && (task === undefined || task.definition === definition))
+      return this.#upsert.define(definition, position)
+    const define = (): ScheduleResult | undefined => {
+      const result = this.#upsert.define(definition, position)
+      journalOvertaken(this.#parts, definition.id, waitedCalls.takeOvertaken(definition))
+      return result
+    }
+    return task === undefined ? define() : store.mesh.drafts.together(task, define)
   }
 
   /**

@@ -264,6 +264,7 @@ test.each([
   ['cancellation', 'at-least-once'],
   ['replacement', 'at-least-once'],
   ['replacement', 'exactly-once'],
+  ['cancellation', 'exactly-once'],
 ])('I10: the next engine does not undo the %s that overtook a rejected %s task', (kind, guarantee) =>
   onSharedDatabase(async db => {
     const work = defineHandler({ limit: { concurrency: 1, waiting: 1 } }, () => db.sleep(10 * MINUTE_MS))

@@ -99,6 +99,8 @@ const GATEWAY_GONE_CODES: ReadonlySet<string> = new Set(['CLOSED', 'ENGINE_STOPP
 const OUTCOME_AT_RISK_MS = 2000
 /** How long a closing relay gives a new gateway to ask for those outcomes. */
 const RECONCILIATION_MS = 1000
+/** A call that has seen this many working sessions end is rejected too, because it may end each of them late. */
+const LONG_SESSIONS_MAX = 3
 
 export class Relay {
   readonly #clock: Clock
@@ -124,8 +126,8 @@ export class Relay {
   #hello: Hello | undefined
   /** When a working gateway was last lost unexpectedly, in monotonic ms. */
   #gatewayLostAt = Number.NEGATIVE_INFINITY
-  /** When the last session that lasted for `resendMsMax` ended, in monotonic ms. */
-  #longSessionEndedAt = Number.NEGATIVE_INFINITY
+  /** When the latest sessions that lasted for `resendMsMax` ended, newest first, in monotonic ms. */
+  #longSessionEnds: number[] = []
   #isHosted = false
   #acceptsRuns = true
   /** The session that may still deliver runs that were dispatched before the relay began to close. */
@@ -605,9 +607,12 @@ export class Relay {
     const { resendMsMax, callDeadlineMs } = this.#options
     if (resendMsMax === undefined) return
     const now = this.#clock.monotonic()
-    if (ended.hasResponded && now - ended.openedAt >= resendMsMax) this.#longSessionEndedAt = now
-    if (now - this.#longSessionEndedAt >= resendMsMax)
-      this.#rejectOlderThan(Math.max(resendMsMax, callDeadlineMs))
+    if (ended.hasResponded && now - ended.openedAt >= resendMsMax)
+      this.#longSessionEnds = [now, ...this.#longSessionEnds].slice(0, LONG_SESSIONS_MAX)
+    const [latest = Number.NEGATIVE_INFINITY] = this.#longSessionEnds
+    const oldest = this.#longSessionEnds[LONG_SESSIONS_MAX - 1]
+    if (now - latest >= resendMsMax) this.#rejectOlderThan(Math.max(resendMsMax, callDeadlineMs))
+    else if (oldest !== undefined) this.#rejectOlderThan(now - oldest)
   }
 
   #rejectOlderThan(ms: number): void {

@@ -21,6 +21,12 @@ interface LatestCall {
   readonly calledAt: number
 }
 
+interface RejectedRequest {
+  readonly n: number
+  /** In epoch ms. */
+  readonly at: number
+}
+
 /** A relay resends no older call. */
 const WINDOW_MS = 60_000
 /** Further tasks are ordered by the arrival of their calls. */
@@ -34,8 +40,8 @@ export class WaitedCalls {
   readonly #deferredAt = new WeakMap<Definition, number>()
   readonly #fresh = new WeakSet<object>()
   readonly #latestByTask: RecentValues<LatestCall>
-  /** The numbers of the temporarily rejected requests, by caller and task. */
-  readonly #rejectedNumbers: RecentValues<number[]>
+  /** The temporarily rejected requests, by caller and task. */
+  readonly #rejectedRequests: RecentValues<RejectedRequest[]>
   #servingSince = Number.NEGATIVE_INFINITY
   /** A call that is executed after this time cannot overtake a waiting call. */
   #remembersUntil = Number.NEGATIVE_INFINITY
@@ -44,7 +50,7 @@ export class WaitedCalls {
     this.#now = now
     this.#isDeferralUsed = isDeferralUsed
     this.#latestByTask = new RecentValues(now, WINDOW_MS, TASKS_MAX)
-    this.#rejectedNumbers = new RecentValues(now, WINDOW_MS, TASKS_MAX)
+    this.#rejectedRequests = new RecentValues(now, WINDOW_MS, TASKS_MAX)
   }
 
   /** Called when an engine on a database begins to accept calls. */
@@ -61,15 +67,21 @@ export class WaitedCalls {
   /** Call this after a temporary rejection. The inbox may repeat the rejected call after its caller's later calls. */
   rejected(definitions: readonly Definition[]): void {
     if (!this.#isDeferralUsed()) return
-    this.#remembersUntil = this.#now() + WINDOW_MS
+    const now = this.#now()
+    this.#remembersUntil = now + WINDOW_MS
     for (const definition of definitions) {
-      // A rejected row blocks the later calls about its task.
-      if (definition.isFromInbox || this.isDeferred(definition)) continue
+      // A rejected row blocks the later calls about its task. A caller does not know a generated ID before the response.
+      if (definition.isGenerated || this.isDeferred(definition)) continue
       const key = definition.caller + definition.id
-      const numbers = this.#rejectedNumbers.get(key) ?? []
-      numbers.push(definition.requestNumber)
-      this.#rejectedNumbers.set(key, numbers)
+      const requests = this.#rejectedRequests.get(key) ?? []
+      while ((requests[0]?.at ?? now) < now - WINDOW_MS) requests.shift()
+      requests.push({ n: definition.requestNumber, at: now })
+      this.#rejectedRequests.set(key, requests)
     }
+  }
+
+  hasRejected(call: Call): boolean {
+    return !this.#rejectedRequests.isEmpty && this.#rejectedRequests.get(call.caller + call.id) !== undefined
   }
 
   /**
@@ -77,15 +89,15 @@ export class WaitedCalls {
    * engine must store them, because the next engine could otherwise execute such a request from the inbox.
    */
   takeOvertaken({ id, caller }: Pick<Call, 'id' | 'caller'>): readonly RequestDedupEntry[] {
-    if (this.#rejectedNumbers.isEmpty) return NO_REQUESTS
+    if (this.#rejectedRequests.isEmpty) return NO_REQUESTS
     const latest = this.#latestByTask.get(id)
-    const numbers = this.#rejectedNumbers.get(caller + id)
-    if (latest?.caller !== caller || numbers === undefined) return NO_REQUESTS
-    this.#rejectedNumbers.set(
+    const requests = this.#rejectedRequests.get(caller + id)
+    if (latest?.caller !== caller || requests === undefined) return NO_REQUESTS
+    this.#rejectedRequests.set(
       caller + id,
-      numbers.filter(n => n > latest.n),
+      requests.filter(({ n }) => n > latest.n),
     )
-    return numbers.filter(n => n < latest.n).map(n => ({ caller, n, answer: EXISTS }))
+    return requests.filter(({ n }) => n < latest.n).map(({ n }) => ({ caller, n, answer: EXISTS }))
   }
 
   /** Dates a deferred call now, because an old request is rejected. The inbox flag must not be stored with its task. */

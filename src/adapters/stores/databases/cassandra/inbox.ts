@@ -41,7 +41,8 @@ export function cassandraInbox(cluster: Cluster): InboxTable {
     insert: ({ id, bytes }) => cluster.write([{ query: INSERT_CQL, params: [bytes, id] }], INSERTED_AT),
     page,
     delete: async ids => {
-      if (ids.some(needsReceipt)) await write(INSERT_RECEIPT_CQL, ids.filter(needsReceipt))
+      // A batch may write to only one partition.
+      await Promise.all(ids.filter(needsReceipt).map(id => write(INSERT_RECEIPT_CQL, [id])))
       await write(DELETE_CQL, ids)
     },
   }
