@@ -3,7 +3,7 @@
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import { omitUndefined } from '../src/lib/omit-undefined.ts'
-import type { BulkAction, BulkFilter } from '../src/model/task/bulk.ts'
+import { type BulkAction, type BulkFilter, deletedSchedulesText } from '../src/model/task/bulk.ts'
 import { BULK_WORDS, filterText } from './bulk-texts.ts'
 import { FormDialog, type FormFields } from './dialog.tsx'
 import { pluralize } from './format.ts'
@@ -43,14 +43,16 @@ function BulkDialog({
 }: BulkProps & { closed: () => void }): JSX.Element {
   const { bulk } = useMesh().calls
   const {
-    value: count,
+    value: preview,
     error,
     again,
   } = useLoaded(
     `count ${action} ${JSON.stringify(filter)}`,
-    signal => bulk.count(action, omitUndefined(filter), { signal }),
+    signal => bulk.preview(action, omitUndefined(filter), { signal }),
     LOAD_ONCE,
   )
+  const count = preview?.count
+  const warning = action === 'cancel' && preview !== undefined ? deletedSchedulesText(preview) : undefined
   const { verb, done } = BULK_WORDS[action]
   const start = async ({ rate, merge = '' }: FormFields): Promise<string> => {
     await bulk.start(action, omitUndefined(filter), {
@@ -78,6 +80,11 @@ function BulkDialog({
         Filter: {filterText(filter)}.
       </p>
       <ErrorBanner error={error} again={again} />
+      {warning !== undefined && (
+        <p>
+          <b>{warning}</b>
+        </p>
+      )}
       {action === 'cancel' && <p>These tasks will not run again. You cannot undo this.</p>}
       {action === 'cancel' && omitsDeadTasks(filter) && (
         <p class="soft">Dead tasks are not included. To cancel them, filter by the state dead.</p>

@@ -100,7 +100,14 @@ export type {
 } from './api/types.ts'
 export { CarillonError, type ErrorCode, isCarillonError } from './errors.ts'
 export { createHttpClient, type HttpClientOptions, type HttpNode } from './http/index.ts'
-export type { BulkAction, BulkFilter, BulkRejection, BulkState, BulkView } from './model/task/bulk.ts'
+export type {
+  BulkAction,
+  BulkFilter,
+  BulkPreview,
+  BulkRejection,
+  BulkState,
+  BulkView,
+} from './model/task/bulk.ts'
 export {
   type Crontab,
   type CrontabEntry,

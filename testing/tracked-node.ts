@@ -107,6 +107,7 @@ export function trackedNode(node: Node, tracker: CallTracker): Node {
 
   const bulk: Node['bulk'] = {
     count: (...args) => tracker.call(node.bulk.count(...args)),
+    preview: (...args) => tracker.call(node.bulk.preview(...args)),
     start: (...args) => tracker.call(node.bulk.start(...args)),
     get: (...args) => tracker.call(node.bulk.get(...args)),
     list: (...args) => tracker.call(node.bulk.list(...args)),

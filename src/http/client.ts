@@ -292,7 +292,8 @@ export class HttpClient implements CommonCalls {
   }
 
   readonly bulk: Bulk = {
-    count: async (action, filter, { signal, ...options } = {}) => {
+    count: async (...args) => (await this.bulk.preview(...args)).count,
+    preview: async (action, filter, { signal, ...options } = {}) => {
       checkFilterValues(filter)
       return sumOfPages(after =>
         this.#call('POST /v1/bulk/count', {

@@ -4,6 +4,7 @@ import { afterEach, expect, test, vi } from 'vitest'
 import { Queries } from '../../src/engine/requests/queries.ts'
 import { TaskStore } from '../../src/engine/store/task-store.ts'
 import { CarillonError } from '../../src/errors.ts'
+import { sumOfPreviews } from '../../src/model/task/bulk.ts'
 import { listed } from '../node/fixture.ts'
 import { meshOf } from './meshes.ts'
 
@@ -64,6 +65,21 @@ test('each action selects only the tasks to which it applies', async () => {
   expect(await bulk.count('resume', {})).toBe(1)
   expect(await bulk.count('cancel', {})).toBe(3)
   expect(await bulk.count('cancel', { state: 'paused' })).toBe(1)
+})
+
+test.each([1, 3])('the preview on %i nodes counts the schedules that a cancellation deletes', async nodes => {
+  const mesh = await meshOf({ nodes, handlers })
+  const schedules = Array.from({ length: 20 }, (_, i) => ({ id: `s${i}`, name: 'pass', cron: '@yearly' }))
+  await mesh.node.schedule([...schedules, ...TASKS])
+  const { bulk } = mesh.node
+  expect(await bulk.preview('cancel', {})).toEqual({ count: 28, recurring: 20 })
+  expect(await bulk.preview('cancel', { tenant: 'acme' })).toEqual({ count: 6, recurring: 0 })
+})
+
+test('the number of schedules is unknown if a node of 0.5.0 has selected a task', () => {
+  const known = { count: 3, recurring: 1 }
+  expect(sumOfPreviews([known, { count: 2 }])).toEqual({ count: 5, recurring: null })
+  expect(sumOfPreviews([known, { count: 0 }])).toEqual(known)
 })
 
 test('a recurring task that disappears during the selection is left out', async () => {

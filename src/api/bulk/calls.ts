@@ -2,7 +2,7 @@
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { omitUndefined } from '../../lib/omit-undefined.ts'
-import type { BulkAction, BulkFilter, BulkView } from '../../model/task/bulk.ts'
+import type { BulkAction, BulkFilter, BulkPreview, BulkView } from '../../model/task/bulk.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import { policyText } from '../../model/task/policy.ts'
@@ -62,7 +62,11 @@ export class BulkCalls implements Bulk {
     parts.worker.add(RESERVED_HANDLERS.bulk, executor, OPERATIONS_MAX)
   }
 
-  count(action: BulkAction, filter: BulkFilter, options?: BulkCountOptions): Promise<number> {
+  async count(action: BulkAction, filter: BulkFilter, options?: BulkCountOptions): Promise<number> {
+    return (await this.preview(action, filter, options)).count
+  }
+
+  preview(action: BulkAction, filter: BulkFilter, options?: BulkCountOptions): Promise<BulkPreview> {
     return sumOfPages(after => this.countPage(action, filter, after, options))
   }
 
@@ -75,7 +79,7 @@ export class BulkCalls implements Bulk {
     const { signal, ...change } = checkedCallOptions(options, ['ignoreStepChanges', 'signal'])
     const selection = checkedSelection(action, filter, change)
     const page = await this.scan({ selection, output: 'count', after, limit: 1 }, { signal })
-    return { count: page.count, after: page.after }
+    return { count: page.count, recurring: page.recurring ?? null, after: page.after }
   }
 
   scan(request: CallFields<'scan-tasks'>, call: CallOptions): Promise<ScanPage> {

@@ -3,7 +3,13 @@
 import { isTransientError } from '../../errors.ts'
 import { isObject, isPlainObject } from '../../lib/json.ts'
 import { backoffMs, sleep } from '../../lib/try-again.ts'
-import type { BulkAction, BulkFilter, BulkView } from '../../model/task/bulk.ts'
+import {
+  type BulkAction,
+  type BulkFilter,
+  type BulkPreview,
+  type BulkView,
+  sumOfPreviews,
+} from '../../model/task/bulk.ts'
 import { checkContentFilter } from '../../model/task/options/content-filter.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import { paginate } from '../../model/task/options/run-filter.ts'
@@ -25,8 +31,7 @@ export interface NodeBulk extends Bulk {
   scan(request: CallFields<'scan-tasks'>, call: CallOptions): Promise<ScanPage>
 }
 
-export interface CountPage {
-  readonly count: number
+export interface CountPage extends BulkPreview {
   readonly after: string | null
 }
 
@@ -50,9 +55,9 @@ export function checkFilterValues(filter: BulkFilter): void {
 
 export async function sumOfPages(
   readPage: (after: string | undefined) => Promise<CountPage>,
-): Promise<number> {
-  let sum = 0
-  for await (const { count } of paginate(readPage)) sum += count
+): Promise<BulkPreview> {
+  let sum = sumOfPreviews([])
+  for await (const page of paginate(readPage)) sum = sumOfPreviews([sum, page])
   return sum
 }
 

@@ -4,7 +4,7 @@
  */
 
 import type { AlertOptions, AlertView } from '../../engine/alerts/options.ts'
-import type { BulkAction, BulkFilter, BulkView } from '../../model/task/bulk.ts'
+import type { BulkAction, BulkFilter, BulkPreview, BulkView } from '../../model/task/bulk.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../../model/task/freeze.ts'
 import type { Duration, Instant } from '../../model/task/options/options.ts'
 import type { RunHistory, RunsFilter } from '../../model/task/options/run-filter.ts'
@@ -594,7 +594,7 @@ export interface ScheduledBody {
   readonly ended?: boolean | undefined
 }
 
-/** Options for `bulk.count()`. */
+/** Options for `bulk.count()` and `bulk.preview()`. */
 export interface BulkCountOptions extends CallOptions, Pick<RetryChange, 'ignoreStepChanges'> {}
 
 /** Options for `bulk.start()`. The options that change a payload or a workflow apply only to a retry. */
@@ -611,6 +611,12 @@ export interface Bulk {
    * const count = await node.bulk.count('cancel', { name: 'email', queueState: 'queued' })
    */
   count(action: BulkAction, filter: BulkFilter, options?: BulkCountOptions): Promise<number>
+  /**
+   * Counts like `count()`, and also reports how many of the tasks are recurring. A cancellation deletes their schedules.
+   * @example
+   * const { count, recurring } = await node.bulk.preview('cancel', { name: 'email' })
+   */
+  preview(action: BulkAction, filter: BulkFilter, options?: BulkCountOptions): Promise<BulkPreview>
   /**
    * Starts an operation, and resolves once the operation is stored. The operation changes each matching task once. It
    * ignores tasks that are created later. Rejects with `TOO_MANY` if 20 operations are in progress.

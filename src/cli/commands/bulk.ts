@@ -4,7 +4,12 @@ import { REAL_TIME } from '../../adapters/system/real-time.ts'
 import { pollUntilEnded } from '../../api/contracts/bulk.ts'
 import type { BulkOptions } from '../../api/contracts/common-calls.ts'
 import { printable } from '../../lib/text.ts'
-import type { BulkAction, BulkFilter, BulkView } from '../../model/task/bulk.ts'
+import {
+  type BulkAction,
+  type BulkFilter,
+  type BulkView,
+  deletedSchedulesText,
+} from '../../model/task/bulk.ts'
 import { EXIT, omitUndefined, pluralize } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
@@ -42,8 +47,10 @@ export async function changeMatching(
   })
   const node = await findNode(context)
   if (flags.has('--dry-run')) {
-    const count = await node.bulk.count(action, filter, { ignoreStepChanges: change.ignoreStepChanges })
-    return print(context, { count }, `would ${action} ${pluralize(count, 'task')}`)
+    const preview = await node.bulk.preview(action, filter, { ignoreStepChanges: change.ignoreStepChanges })
+    const warning = action === 'cancel' ? deletedSchedulesText(preview) : undefined
+    const text = `would ${action} ${pluralize(preview.count, 'task')}`
+    return print(context, preview, warning === undefined ? text : `${text}\n${warning}`)
   }
   const started = await node.bulk.start(
     action,

@@ -56,7 +56,13 @@ export const BULK_ROUTES = [
       ignoreStepChanges: RETRY_FIELDS.ignoreStepChanges,
       after: cursorParam(SCAN_CURSOR_LENGTH_MAX),
     }),
-    answer: Type.Object({ count: Type.Integer(), after: CURSOR }),
+    answer: Type.Object({
+      count: Type.Integer(),
+      recurring: orNull(
+        Type.Integer('how many of these tasks are recurring, or null if a node that runs 0.5.0 has counted'),
+      ),
+      after: CURSOR,
+    }),
     handle: (node, { body: { action, filter, after, ignoreStepChanges }, signal }) =>
       node.bulk.countPage(action, filter, after, { ignoreStepChanges, signal }),
   }),

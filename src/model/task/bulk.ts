@@ -28,6 +28,17 @@ export interface BulkFilter extends ContentFilter {
   readonly failure?: string | undefined
 }
 
+/** What a bulk operation would select. */
+export interface BulkPreview {
+  /** The number of selected tasks. */
+  readonly count: number
+  /**
+   * How many of these tasks are recurring. A cancellation deletes their schedules. Null if a node that runs 0.5.0 has
+   * counted some of the tasks.
+   */
+  readonly recurring: number | null
+}
+
 /** A task that a bulk operation could not change. */
 export interface BulkRejection {
   /** The task id. */
@@ -66,6 +77,26 @@ export interface BulkView {
   readonly endedAt: number | null
   /** Why the operation has failed, which temporary problem is delaying it, or why `changed` may be too low. */
   readonly error?: string
+}
+
+/** Adds up the previews of several pages or nodes. Version 0.5.0 omits `recurring`. */
+export function sumOfPreviews(
+  parts: ReadonlyArray<{ readonly count: number; readonly recurring?: number | null | undefined }>,
+): BulkPreview {
+  const selecting = parts.filter(({ count }) => count > 0)
+  const known = selecting.flatMap(({ recurring }) => recurring ?? [])
+  return {
+    count: selecting.reduce((sum, { count }) => sum + count, 0),
+    recurring: known.length < selecting.length ? null : known.reduce((sum, count) => sum + count, 0),
+  }
+}
+
+/** Returns the warning for the preview of a cancellation, or undefined if the cancellation deletes no schedule. */
+export function deletedSchedulesText({ recurring }: BulkPreview): string | undefined {
+  if (recurring === null)
+    return 'This may delete recurring schedules. Nodes that run 0.5.0 do not count them.'
+  if (recurring === 0) return undefined
+  return `This deletes ${recurring.toLocaleString('en-US')} recurring ${recurring === 1 ? 'schedule' : 'schedules'}.`
 }
 
 /** True if the filter has a field that a task's view cannot answer. */

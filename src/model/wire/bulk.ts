@@ -34,6 +34,8 @@ export type Target = readonly [id: string, createdAt: number, revision: number]
 
 export interface ScanPage {
   readonly count: number
+  /** See `BulkPreview`. Version 0.5.0 omits this field. */
+  readonly recurring?: number | null | undefined
   readonly targets: readonly Target[]
   readonly failures: readonly FailureGroup[]
   readonly now: Cutoff

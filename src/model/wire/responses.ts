@@ -178,6 +178,7 @@ export const RESPONSES = {
   }),
   'scan-tasks': object({
     count: integer,
+    recurring: optional(nullable(integer)),
     targets: list(list(anything)),
     failures: list(ANY_OBJECT),
     now: object({ hlc: number, at: number }),

@@ -18,6 +18,10 @@ async function nodeWithTasks() {
 test('--all selects unfinished tasks that match the filters', async () => {
   const { node, out } = await nodeWithTasks()
   expect(await out('cancel', '--all', '--where', 'payload=7', '--dry-run')).toBe('would cancel 1 task\n')
+  expect(await out('cancel', '--all', '--dry-run')).toBe(
+    'would cancel 31 tasks\nThis deletes 1 recurring schedule.\n',
+  )
+  expect(await out('cancel', '--all', '--dry-run', '--json')).toBe('{"count":31,"recurring":1}\n')
   expect(await out('pause', '--all', '--name', 'mail')).toBe('paused 30 tasks\n')
   expect(JSON.parse(await out('ls', '--queue-state', 'paused', '--json'))).toHaveLength(30)
   expect(await out('resume', '--all', '--state', 'paused', '--json')).toBe('{"resumed":30,"refused":0}\n')

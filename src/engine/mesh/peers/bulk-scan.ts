@@ -1,6 +1,7 @@
 /** Scans the tasks of the whole mesh for a bulk operation. The owners scan their ranges in parallel. */
 
 import { isCarillonError } from '../../../errors.ts'
+import { sumOfPreviews } from '../../../model/task/bulk.ts'
 import type { ScanPage } from '../../../model/wire/bulk.ts'
 import { type CallRequest, encodeRangeSet } from '../../../model/wire/calls.ts'
 import { formatScanCursor, parseScanCursor } from '../../requests/bulk/scan-cursor.ts'
@@ -37,7 +38,7 @@ export class MeshBulkScan {
     const lastIds = positions.flatMap(each => each.lastIds)
     const isLast = positions.length === 0 || finishedRanges.size >= rangeCount
     return {
-      count: pages.reduce((sum, { count }) => sum + count, 0),
+      ...sumOfPreviews(pages),
       targets: pages.flatMap(({ targets }) => targets),
       failures: pages.flatMap(({ failures }) => failures),
       now: {

@@ -35,6 +35,7 @@ export class BulkScan {
   readonly #targets: Target[] = []
   readonly #failures = new FailureGroups()
   #count = 0
+  #recurring = 0
   #room: number
 
   constructor(parts: ScanParts, request: CallFields<'scan-tasks'>) {
@@ -51,6 +52,7 @@ export class BulkScan {
     const after = this.#request.output === 'clock' ? null : await this.#scan()
     return {
       count: this.#count,
+      recurring: this.#recurring,
       targets: this.#targets,
       failures: this.#failures.sorted(),
       now: { hlc: hlc(), at: Math.ceil(Math.max(now(), clock.now())) },
@@ -95,7 +97,7 @@ export class BulkScan {
     for await (const records of pages) {
       for (const [i, record] of records.entries()) {
         const matches = this.#selector.match(record)
-        for (const match of matches instanceof Promise ? await matches : matches) this.#add(match)
+        for (const match of matches instanceof Promise ? await matches : matches) this.#add(record, match)
         // If the read has used up the time, stopping at the first record would need one read for each task.
         const mayStop =
           (i + 1) % LOAD_BATCH_SIZE === 0 || i === records.length - 1 || matches instanceof Promise
@@ -106,9 +108,10 @@ export class BulkScan {
     return undefined
   }
 
-  #add({ target, run }: Match): void {
+  #add(record: LiveRecord, { target, run }: Match): void {
     const { output } = this.#request
     this.#count++
+    if (this.#parts.store.visible(record).definition.recurring) this.#recurring++
     if (output === 'failures' && run !== undefined) this.#failures.add(failureGroupOf(run))
     if (output !== 'targets') return
     this.#targets.push(target)
