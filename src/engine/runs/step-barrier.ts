@@ -174,7 +174,10 @@ export class StepBarrier {
       store.history
         .retainedRunsOf(range, task, record)
         .runs.find(each => each.life === life && each.run.instant === instant)?.run
-    return run?.state === 'completed'
+    if (run?.state !== 'completed') return false
+    // A manual retry has started the run over, so the completed run has not used the steps of this cleanup.
+    const hasStartedOver = run.retryRound > 0 && run.steps?.generation !== runs.at(-1)?.steps?.generation
+    return !hasStartedOver
   }
 
   #poll(): void {
