@@ -9,8 +9,8 @@ import { isError } from './error-properties.ts'
 import { serializeThrown } from './run-errors.ts'
 
 /**
- * Chooses the delay after a failed attempt. `attempt` is the number of that attempt, starting at 1. Return
- * milliseconds or a duration, `false` to fail the run permanently, or `undefined` to use the task's `retry` delay.
+ * Chooses the delay after a failed attempt. `attempt` is the number of that attempt, starting at 1 and
+ * again after a manual retry. Return milliseconds or a duration, `false` to fail the run permanently, or `undefined` to use the task's `retry` delay.
  */
 export type Backoff = (attempt: number, error: Error) => Duration | false | undefined
 

@@ -136,7 +136,8 @@ export function decideRetry(run: HandlerRun, error: unknown): RetryHint | false 
   const { backoff } = run.handler
   if (backoff === undefined || run.isLastAttempt || run.attemptSignal.aborted || !isRetryable(error))
     return decide(isRetryable(error) && {})
-  return backoff(run.attempt, error).then(
+  const attempt = Math.max(1, run.attempt - (Number(run.message.earlierAttempts) || 0))
+  return backoff(attempt, error).then(
     delayMs => decide(delayMs !== false && { delayMs }),
     (cause: unknown) => {
       run.log(

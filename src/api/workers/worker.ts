@@ -465,6 +465,7 @@ export class Worker implements LinkUser, ExecutorHost {
       ...(this.#spans.isEnabled ? { traces: true } : {}),
       tenants: true,
       meta: true,
+      rounds: true,
       ...(this.costsOf !== undefined && { costs: true }),
       handsOver: true,
     }

@@ -32,6 +32,8 @@ export interface DueRun {
   readonly input?: { readonly payload: Uint8Array | undefined }
   /** For a forwarded run, the computed costs that its owner has paid, as JSON. */
   readonly paidCosts?: string | undefined
+  /** The number of attempts that do not count towards the backoff. */
+  readonly earlierAttempts?: number | undefined
   /**
    * True if the run came from another engine. Such a run goes only to local workers, so it is never forwarded twice.
    */

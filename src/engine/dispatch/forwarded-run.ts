@@ -131,6 +131,10 @@ export class ForwardedRun implements DueRun {
     return this.#message.meta
   }
 
+  get earlierAttempts(): number {
+    return Number(this.#message.earlierAttempts ?? 0)
+  }
+
   get paidCosts(): string | undefined {
     return this.#message.paidCosts
   }

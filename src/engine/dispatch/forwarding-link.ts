@@ -276,6 +276,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
       traces: true,
       tenants: true,
       meta: true,
+      rounds: true,
       costs: [...limits.values()].some(hasComputedCost) || undefined,
       ...(seats.length > 0 && { seats }),
     } as const

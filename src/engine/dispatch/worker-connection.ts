@@ -169,6 +169,7 @@ export class WorkerConnection<R extends DueRun> {
   #wantsTraces = false
   #wantsTenants = false
   #wantsMeta = false
+  #wantsRounds = false
   #supportsCosts = false
   /** The callbacks of the unanswered cost queries, by query number. */
   readonly #costQueries = new Map<number, (costs: RunCostAnswer) => void>()
@@ -477,6 +478,8 @@ export class WorkerConnection<R extends DueRun> {
       if (endedLabel !== undefined) continue
       if (this.#wantsTenants) writeAnnotation(out, MESSAGE.tenant, handle, run.reportedTenant)
       if (this.#wantsMeta) writeAnnotation(out, MESSAGE.meta, handle, run.meta)
+      if (this.#wantsRounds && run.earlierAttempts)
+        writeAnnotation(out, MESSAGE.earlierAttempts, handle, String(run.earlierAttempts))
       if (this.#supportsCosts) writeAnnotation(out, MESSAGE.paidCosts, handle, this.#host.paidCostsOf(run))
     }
   }
@@ -557,6 +560,7 @@ export class WorkerConnection<R extends DueRun> {
     this.#wantsTraces = hello.traces === true
     this.#wantsTenants = hello.tenants === true
     this.#wantsMeta = hello.meta === true
+    this.#wantsRounds = hello.rounds === true
     this.#supportsCosts = hello.costs === true
     this.#reportsStarts = hello.tellsStarts === true
     this.#supportsStepHandover = hello.handsOver === true

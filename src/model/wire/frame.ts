@@ -91,6 +91,11 @@ export const MESSAGE = {
   paidCosts: 52,
   /** The relay's response to a request that it has stored in the inbox: varuint call. */
   deferred: 53,
+  /**
+   * How many attempts of a run in the next `runs` message do not count towards its backoff, if the hello requested it:
+   * varuint attempt handle, utf8 number.
+   */
+  earlierAttempts: 54,
 } as const
 
 /** The maximum size of the JSON in a request, a response or an event. */

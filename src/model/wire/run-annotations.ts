@@ -1,4 +1,4 @@
-/** Collects the `tenant`, `meta` and `paidCosts` messages that precede a `runs` message, and attaches them to their runs. */
+/** Collects the annotations that precede a `runs` message, such as `tenant`, and attaches them to their runs. */
 
 import { type ByteReader, type ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import { JSON_BYTES_MAX } from '../task/definition.ts'
@@ -6,8 +6,13 @@ import { TENANT_BYTES_MAX } from '../task/policy-text.ts'
 import { ITEMS_PER_MESSAGE_MAX, MESSAGE } from './frame.ts'
 import type { RunMessage } from './worker-protocol.ts'
 
+const COUNT_BYTES_MAX = 16
+
 export class RunAnnotations {
-  readonly #byHandle = new Map<number, Pick<RunMessage, 'tenant' | 'meta' | 'paidCosts'>>()
+  readonly #byHandle = new Map<
+    number,
+    Pick<RunMessage, 'tenant' | 'meta' | 'paidCosts' | 'earlierAttempts'>
+  >()
 
   get size(): number {
     return this.#byHandle.size
@@ -15,7 +20,13 @@ export class RunAnnotations {
 
   /** Reads an annotation. Returns false for any other type. */
   read(type: number, reader: ByteReader): boolean {
-    if (type !== MESSAGE.tenant && type !== MESSAGE.meta && type !== MESSAGE.paidCosts) return false
+    if (
+      type !== MESSAGE.tenant &&
+      type !== MESSAGE.meta &&
+      type !== MESSAGE.paidCosts &&
+      type !== MESSAGE.earlierAttempts
+    )
+      return false
     if (this.size > ITEMS_PER_MESSAGE_MAX)
       throw new CorruptBytes(
         `more than ${ITEMS_PER_MESSAGE_MAX} tenant or meta values arrived before their runs`,
@@ -26,6 +37,8 @@ export class RunAnnotations {
       tenant: type === MESSAGE.tenant ? reader.utf8(TENANT_BYTES_MAX) : known?.tenant,
       meta: type === MESSAGE.meta ? reader.utf8(JSON_BYTES_MAX) : known?.meta,
       paidCosts: type === MESSAGE.paidCosts ? reader.utf8(JSON_BYTES_MAX) : known?.paidCosts,
+      earlierAttempts:
+        type === MESSAGE.earlierAttempts ? reader.utf8(COUNT_BYTES_MAX) : known?.earlierAttempts,
     })
     return true
   }
@@ -35,7 +48,7 @@ export class RunAnnotations {
     const found = this.size === 0 ? undefined : this.#byHandle.get(message.handle)
     if (found === undefined) return message
     this.#byHandle.delete(message.handle)
-    return { ...message, tenant: found.tenant, meta: found.meta, paidCosts: found.paidCosts }
+    return { ...message, ...found }
   }
 
   clear(): void {

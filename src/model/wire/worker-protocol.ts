@@ -38,6 +38,8 @@ export interface Hello {
   readonly tenants?: true | undefined
   /** Requests the meta of each run. */
   readonly meta?: true | undefined
+  /** Requests the `earlierAttempts` of each run. */
+  readonly rounds?: true | undefined
   /** The worker answers `costQuery` messages, and reads `paidCosts` messages. */
   readonly costs?: true | undefined
   /**
@@ -117,6 +119,8 @@ export interface RunMessage {
   readonly meta?: string | undefined
   /** The computed costs as JSON, if the owner has taken their rate tokens. They also arrive before the run. */
   readonly paidCosts?: string | undefined
+  /** The number of attempts that were lost or preceded a manual retry, as text. It also arrives before the run. */
+  readonly earlierAttempts?: string | undefined
   /**
    * The frame that holds the JSON payload in bytes [payloadStart, payloadEnd). The span is empty if there is no
    * payload.

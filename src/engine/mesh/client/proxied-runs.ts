@@ -186,6 +186,7 @@ export class ProxiedRuns {
       writeAnnotation(out, MESSAGE.tenant, number, message.tenant)
       writeAnnotation(out, MESSAGE.meta, number, message.meta)
       writeAnnotation(out, MESSAGE.paidCosts, number, message.paidCosts)
+      writeAnnotation(out, MESSAGE.earlierAttempts, number, message.earlierAttempts)
       if (withheld === undefined) begun++
       const list = withheld === undefined ? runs : writeHead(withheld, MESSAGE.runs, 1)
       list.varuint(number)
