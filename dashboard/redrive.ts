@@ -3,16 +3,17 @@
  * task shares its payload between all runs, so the edited run becomes a separate one-shot task.
  */
 
-import { CarillonError, type ErrorCode } from '../src/errors.ts'
+import { CarillonError } from '../src/errors.ts'
 import type { HttpClient } from '../src/http/client.ts'
 import { isObject } from '../src/lib/json.ts'
+import { isFailed } from '../src/model/task/failed-run.ts'
 import type { RunView, TaskView } from '../src/model/task/views.ts'
 import { callEach } from './bulk.ts'
 import { currentOptions, MANUAL_TAG, parsePayload } from './draft.ts'
 import { numberText, pluralize } from './format.ts'
 import { errorOf } from './mesh.ts'
 
-type RedriveApi = Pick<HttpClient, 'each' | 'retry' | 'task' | 'scheduleEach'>
+type RedriveApi = Pick<HttpClient, 'each' | 'end' | 'retry' | 'task' | 'scheduleEach'>
 
 /** Computes the retry's payload from the task's payload. */
 export type PayloadEdit = (payload: unknown) => unknown
@@ -26,9 +27,6 @@ export interface RedriveResult {
   /** The message of the first rejection. */
   readonly why: string | undefined
 }
-
-/** These error codes mean that the run is no longer failed. They do not count as rejections. */
-const NO_LONGER_FAILED_CODES: ReadonlySet<string> = new Set<ErrorCode>(['CONFLICT', 'NOT_FOUND'])
 
 export async function redrive(
   calls: RedriveApi,
@@ -47,13 +45,26 @@ export async function redrive(
       }),
     )
   }
-  const rejections = [...refused.values()].filter(({ code }) => !NO_LONGER_FAILED_CODES.has(code))
+  const wellIds = new Set<string>()
+  await callEach([...refused.keys()], async id => {
+    if (await isNoLongerFailed(calls, id, refused.get(id)?.code)) wellIds.add(id)
+  })
+  const rejections = [...refused].flatMap(([id, error]) => (wellIds.has(id) ? [] : error))
   return {
     started: [...byId.values()].filter(({ id }) => !refused.has(id)),
-    well: [...byId.values()].filter(({ id }) => NO_LONGER_FAILED_CODES.has(refused.get(id)?.code ?? '')),
+    well: [...byId.values()].filter(({ id }) => wellIds.has(id)),
     refused: rejections.length,
     why: rejections[0]?.message,
   }
+}
+
+/** CONFLICT can also mean that a failed run must not be retried, for example because its parent was rolled back. */
+async function isNoLongerFailed(calls: RedriveApi, id: string, code: string | undefined): Promise<boolean> {
+  if (code !== 'CONFLICT') return code === 'NOT_FOUND'
+  return calls.end(id, { wait: false }).then(
+    run => run === null || !isFailed(run),
+    () => false,
+  )
 }
 
 /** For example, '3 runs retried, 1 no longer needed a retry'. */

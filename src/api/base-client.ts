@@ -437,7 +437,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   retry(id: string, options: RetryRunOptions & { readonly dryRun: true }): Promise<RetryPlan>
   retry(id: string, options?: RetryRunOptions): Promise<string>
   retry(id: string, options?: RetryRunOptions): Promise<string | RetryPlan> {
-    return retryRun({ client: this, sender: this.#sender, handlers: this.#handlers }, id, options)
+    return retryRun({ sender: this.#sender, handlers: this.#handlers }, id, options)
   }
 
   preview(schedule: OccurrenceSpec & WithCalendars, count?: number): Promise<readonly number[]>

@@ -1,28 +1,21 @@
-/** Implements `retry()`: validates the options and chooses between resuming the run and rescheduling its task. */
+/** Implements `retry()`: validates the options, and computes a corrected payload. The task's owner decides the rest. */
 
-import { CarillonError } from '../errors.ts'
+import { CarillonError, isCarillonError } from '../errors.ts'
+import { applyMergePatch } from '../lib/json.ts'
 import { parseRunId } from '../model/task/ids.ts'
-import { toExportedTask } from '../model/task/options/export.ts'
-import type { TaskOptions } from '../model/task/options/options.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { checkId } from '../model/task/options/validate.ts'
+import type { Precondition } from '../model/wire/bulk.ts'
+import type { CallResponses } from '../model/wire/calls.ts'
 import { checkedCallOptions } from './call-options.ts'
 import type { CallSender } from './call-sender.ts'
-import { type ClientCalls, serializeValue } from './client-calls.ts'
-import type { RetryChange, RetryPlan, RetryRunOptions } from './contracts/common-calls.ts'
-import {
-  changedPayload,
-  changesPayload,
-  ignoresStepChanges,
-  retryPlanOf,
-  runToRetry,
-} from './contracts/retry.ts'
+import { serializeValue } from './client-calls.ts'
+import type { CallOptions, RetryChange, RetryPlan, RetryRunOptions } from './contracts/common-calls.ts'
+import { changesPayload, ignoresStepChanges } from './contracts/retry.ts'
 import type { HandlerRegistry } from './handlers/handler-registry.ts'
-import type { Scheduling } from './schedule.ts'
 import type { ChangeOptions } from './types.ts'
 
 export interface RetryParts {
-  readonly client: Pick<ClientCalls, 'task' | 'runs'> & { readonly scheduleEach: Scheduling['each'] }
   readonly sender: CallSender
   readonly handlers: HandlerRegistry
 }
@@ -43,18 +36,36 @@ export async function retryRun(
   id: string,
   options?: RetryRunOptions & { readonly dryRun?: boolean },
 ): Promise<string | RetryPlan> {
-  const { client, sender } = parts
-  const { payload, merge, from, ignoreStepChanges, asItIs, dryRun, ...call } = checkedCallOptions(
-    options,
-    RETRY_OPTIONS,
-  )
-  checkRetryOptions({ from, ignoreStepChanges, asItIs, dryRun })
-  if (dryRun === true) return retryPlanOf(client, id, from, call)
-  // The wire format calls the option `asItIs`.
-  const ignores = ignoresStepChanges({ ignoreStepChanges, asItIs })
-  const steps = from !== undefined || ignores === true ? { from, asItIs: ignores } : undefined
-  if (changesPayload({ payload, merge })) return retryWithPayload(parts, id, { payload, merge }, steps, call)
-  return (await sender.change('retry', { id, ...steps }, call)).run
+  const { dryRun, signal, requestId, ...change } = checkedCallOptions(options, RETRY_OPTIONS)
+  checkRetryOptions({ ...change, dryRun })
+  if (dryRun !== true) return (await sendRetry(parts, id, change, { signal, requestId })).run
+  const { payload } = changesPayload(change)
+    ? await correctedPayload(parts, id, change, { signal })
+    : NO_PAYLOAD
+  return parts.sender.query('retry-plan', { id, payload, ...stepFieldsOf(change) }, { signal })
+}
+
+/** With `ifUnchanged`, the owner skips a task that has changed since a bulk operation selected it. */
+export async function sendRetry(
+  parts: RetryParts,
+  id: string,
+  change: RetryChange,
+  call: ChangeOptions,
+  ifUnchanged?: Precondition,
+): Promise<CallResponses['retry']> {
+  const fields = { id, ...stepFieldsOf(change), ...(ifUnchanged && { ifUnchanged }) }
+  if (!changesPayload(change)) return parts.sender.change('retry', fields, call)
+  const { payload, isOldOwner } = await correctedPayload(parts, id, change, { signal: call.signal })
+  try {
+    return await parts.sender.change('retry', { ...fields, payload }, call)
+  } catch (cause) {
+    if (!isOldOwner || !isCarillonError(cause, 'CONFLICT')) throw cause
+    throw new CarillonError(
+      'CONFLICT',
+      `Cannot retry "${id}" with a new payload while the task's node runs version 0.5.0. Finish the upgrade first.`,
+      { cause },
+    )
+  }
 }
 
 /** Throws INVALID. */
@@ -63,46 +74,43 @@ export function checkRetryOptions({
   ignoreStepChanges,
   asItIs,
   dryRun,
+  payload,
+  merge,
 }: RetryChange & { readonly dryRun?: boolean | undefined }): void {
+  if (payload !== undefined && merge !== undefined)
+    throw new CarillonError('INVALID', 'payload and merge cannot be combined. Pass only one of them.', {
+      field: 'merge',
+    })
   if (from !== undefined && (typeof from !== 'string' || from === ''))
     throw invalid('from', from, 'the name of a step')
   for (const [field, flag] of Object.entries({ ignoreStepChanges, asItIs, dryRun }))
     if (flag !== undefined && typeof flag !== 'boolean') throw invalid(field, flag, 'true or false')
 }
 
-/**
- * Retries with a new payload. A workflow resumes after its completed steps, so that their side effects are not repeated.
- * Any other task is scheduled again to run now. A repeated call is rejected, because the task is then no longer failed.
- */
-async function retryWithPayload(
-  { client, sender, handlers }: RetryParts,
+const NO_PAYLOAD = { payload: undefined }
+
+/** The wire format calls the second option `asItIs`. */
+function stepFieldsOf(change: RetryChange): Pick<RetryChange, 'from' | 'asItIs'> {
+  const [from, asItIs] = [change.from, ignoresStepChanges(change)]
+  return from !== undefined || asItIs === true ? { from, asItIs } : {}
+}
+
+/** Returns the JSON of the new payload. Only this process can check it against the handler's schema. */
+async function correctedPayload(
+  { sender, handlers }: RetryParts,
   id: string,
-  change: RetryChange,
-  steps: Pick<RetryChange, 'from' | 'asItIs'> | undefined,
-  call: ChangeOptions,
-): Promise<string> {
-  const { signal } = call
-  const task = await client.task(parseRunId(checkId(id))?.taskId ?? id, { signal })
+  { payload, merge }: RetryChange,
+  call: CallOptions,
+): Promise<{ readonly payload: string; readonly isOldOwner: boolean }> {
+  const taskId = parseRunId(checkId(id))?.taskId ?? id
+  const { task, runPayload } = await sender.query('task', { id: taskId, wantsRunPayload: true }, call)
   if (task === null)
     throw new CarillonError(
       'NOT_FOUND',
       `Cannot retry task "${id}", because it does not exist or has already finished.`,
     )
-  const changed = changedPayload(task, change)
-  const last = await runToRetry(client, id, call)
-  // An at-most-once run is never resumed. Its task gets a new run instead.
-  const hasCompletedSteps =
-    last.steps?.some(({ state }) => state === 'completed') === true &&
-    task.policy.guarantee !== 'at-most-once'
-  if (hasCompletedSteps || last.held !== undefined || steps?.from !== undefined) {
-    const payload = serializeValue(changed)
-    handlers.checkPayload({ name: task.name, payload }, '')
-    return (await sender.change('retry', { id, payload, ...steps }, call)).run
-  }
-  // Remove `keyTtl`, because key deduplication would leave the existing task unchanged.
-  const { at: _, keyTtl: _ttl, ...same } = toExportedTask(task)
-  const [answer] = await client.scheduleEach([{ ...same, payload: changed } as TaskOptions], call)
-  if (answer instanceof Error) throw answer
-  // If the new run does not exist yet, return the task ID, which callers can use in the same way.
-  return (await client.runs(task.id, { limit: 1, signal }))[0]?.id ?? task.id
+  const current: unknown = typeof runPayload === 'string' ? JSON.parse(runPayload) : task.payload
+  const json = serializeValue(merge === undefined ? payload : applyMergePatch(current, merge)) as string
+  handlers.checkPayload({ name: task.name, payload: json }, '')
+  return { payload: json, isOldOwner: runPayload === undefined }
 }

@@ -33,7 +33,7 @@ import type {
 } from '../api/contracts/common-calls.ts'
 import { WAIT_MS_MAX } from '../api/contracts/constants.ts'
 import { checkedFreeze, waitUntilFrozen } from '../api/contracts/freeze.ts'
-import { changesPayload, ignoresStepChanges, retryPlanOf } from '../api/contracts/retry.ts'
+import { changesPayload, ignoresStepChanges } from '../api/contracts/retry.ts'
 import { matchingRuns, matchingTasks } from '../api/contracts/search.ts'
 import { CarillonError, TRANSIENT_REMOTE_CODES } from '../errors.ts'
 import { isDate } from '../lib/is-date.ts'
@@ -273,7 +273,8 @@ export class HttpClient implements CommonCalls {
     options: RetryRunOptions & { readonly dryRun?: boolean } = {},
   ): Promise<string | RetryPlan> {
     const { payload, merge, from, asItIs, ignoreStepChanges, dryRun, ...call } = options
-    if (dryRun === true) return retryPlanOf(this, id, from, call)
+    if (dryRun === true)
+      return this.#call('POST /v1/tasks/{id}/retry-plan', { signal: call.signal, id, ...retryBody(options) })
     const once = changesPayload(options) && { isOnce: true }
     return (await this.#call('POST /v1/tasks/{id}/retry', { ...call, id, ...retryBody(options), ...once }))
       .run

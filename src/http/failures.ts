@@ -6,15 +6,16 @@
  * Errors are grouped by handler, name, code and message, ignoring numbers and IDs.
  */
 
+import { changeInOrder, inFifoOrder } from '../api/bulk/fifo-targets.ts'
 import type { CallOptions, RetryChange } from '../api/contracts/common-calls.ts'
 import { ignoresStepChanges } from '../api/contracts/retry.ts'
-import { isCarillonError } from '../errors.ts'
-import { inParallel } from '../lib/in-parallel.ts'
+import { isTransientError } from '../errors.ts'
 import { type Fields, type ObjectOf, type Static, Type } from '../lib/json-schema.ts'
-import { failureGroupOf, isFailed } from '../model/task/failed-run.ts'
+import { failureGroupOf } from '../model/task/failed-run.ts'
 import { type FailureGroup, FailureGroups, type Failures, FIRST_PART } from '../model/task/failure-groups.ts'
+import { parseRunId } from '../model/task/ids.ts'
 import { readPastInstant } from '../model/task/schedule/instant.ts'
-import type { RunView, TaskView } from '../model/task/views.ts'
+import type { RunView } from '../model/task/views.ts'
 import { SCAN_CURSOR_LENGTH_MAX } from '../model/wire/bulk.ts'
 import type { RunFilter } from '../model/wire/history.ts'
 import { collectRejections, type NodeCalls } from './route.ts'
@@ -28,7 +29,7 @@ import {
   timestampSchema,
 } from './schemas/shared.ts'
 
-type Calls = Pick<NodeCalls, 'taskPage' | 'end' | 'task' | 'runs' | 'retry' | 'bulk' | 'historyPage'>
+type Calls = Pick<NodeCalls, 'runs' | 'retry' | 'bulk' | 'historyPage'>
 type Reads = Omit<Calls, 'retry'>
 
 export const FAILURE_FILTER = {
@@ -69,7 +70,7 @@ export const RETRY_FILTER = {
   failure: text(40, 'the id of an error group from GET /v1/failures (default: all groups)'),
   name: HANDLER_FILTER_PARAM,
   tag: TAG_FILTER_PARAM,
-  after: text(300, 'the cursor from the previous response'),
+  after: text(SCAN_CURSOR_LENGTH_MAX, 'the cursor from the previous response'),
 }
 export type RetryFilter = ObjectOf<typeof RETRY_FILTER>
 
@@ -219,99 +220,33 @@ async function historyPage(
   return { runs: page.runs, after: page.after === null ? next : `${state}:${page.after}` }
 }
 
-/**
- * Retries one page of failed tasks. Dead tasks come first, then recurring tasks whose latest run failed. Older failures
- * of a recurring task are skipped, but can be retried by run ID.
- */
+/** Retries one page of the tasks that a bulk retry would select. The order of `inOrder` tasks holds within the page. */
 export async function retryFailures(
   node: Calls,
-  { failure, after, ...filter }: RetryFilter,
+  { after, ...filter }: RetryFilter,
   change: RetryChange = {},
   options: CallOptions = {},
 ): Promise<Retried> {
-  const position = historyPositionOf(after)
-  const page =
-    ignoresStepChanges(change) === true
-      ? await mismatchedRunsPage(node, filter, after, options)
-      : position === undefined
-        ? await deadTasksPage(node, filter, after, options)
-        : await failedRecurringTasksPage(node, filter, position, options)
-  const selected = page.runs.filter(run => failure === undefined || failureGroupOf(run).id === failure)
+  const selection = { action: 'retry', filter, ignoreStepChanges: ignoresStepChanges(change) } as const
+  const page = await node.bulk.scan({ selection, output: 'targets', after, limit: PAGE_SIZE }, options)
+  const targets = inFifoOrder('retry', page.targets)
+  const retries = changeInOrder(
+    targets,
+    ([id]) => node.retry(id, { ...change, ...options }),
+    isTransientError,
+  )
+  // `collectRejections` stops at the first error that is not a rejection.
+  await Promise.allSettled(retries)
+  const retryByTask = new Map(targets.map(([id], i) => [parseRunId(id)?.taskId ?? id, retries[i]]))
   const refused = await collectRejections(
-    selected.map(({ id, task, held }) => (held === undefined ? task : id)),
-    id => node.retry(id, { ...change, ...options }),
+    [...retryByTask.keys()],
+    async id => retryByTask.get(id),
     options.signal,
   )
-  return { retried: selected.length - refused.length, refused, after: page.after }
+  return { retried: targets.length - refused.length, refused, after: page.after }
 }
 
 interface FailedPage {
   readonly runs: readonly RunView[]
   readonly after: string | null
-}
-
-/** Returns a page of runs that are blocked by a replay mismatch, or that failed because of one. */
-async function mismatchedRunsPage(
-  node: Calls,
-  filter: Pick<FailureFilter, 'name' | 'tag'>,
-  after: string | undefined,
-  options: CallOptions,
-): Promise<FailedPage> {
-  const page = await node.taskPage(filter, { after, limit: PAGE_SIZE }, options)
-  const held = page.tasks.flatMap(({ open }) => open.filter(run => run.held !== undefined))
-  const failed = await lastFailures(
-    node,
-    page.tasks.filter(({ state }) => state === 'dead'),
-    options,
-  )
-  return {
-    runs: [...held, ...failed.filter(({ error }) => error?.code === 'STEPS_CHANGED')],
-    after: page.after,
-  }
-}
-
-async function deadTasksPage(
-  node: Reads,
-  filter: Pick<FailureFilter, 'name' | 'tag'>,
-  after: string | undefined,
-  options: CallOptions,
-): Promise<FailedPage> {
-  const page = await node.taskPage({ ...filter, state: 'dead' }, { after, limit: PAGE_SIZE }, options)
-  return { runs: await lastFailures(node, page.tasks, options), after: page.after ?? HISTORY_START }
-}
-
-async function lastFailures(
-  node: Reads,
-  tasks: readonly TaskView[],
-  options: CallOptions,
-): Promise<RunView[]> {
-  const runs: RunView[] = []
-  await inParallel(tasks, async task => {
-    const run = await node.end(task.id, { ...options, wait: false }).catch((error: unknown) => {
-      // The task was retried or cancelled after it was listed.
-      if (isCarillonError(error, 'NOT_FOUND') || isCarillonError(error, 'NO_RESULT')) return null
-      throw error
-    })
-    if (run !== null && isFailed(run)) runs.push(run)
-  })
-  return runs
-}
-
-async function failedRecurringTasksPage(
-  node: Calls,
-  filter: Pick<FailureFilter, 'name' | 'tag'>,
-  position: HistoryPosition,
-  { signal }: CallOptions,
-): Promise<FailedPage> {
-  const page = await historyPage(node, filter, position, { signal })
-  const latest = [...new Map(page.runs.toReversed().map(run => [run.task, run])).values()]
-  const runs: RunView[] = []
-  await inParallel(latest, async run => {
-    const task = await node.task(run.task, { signal })
-    // Dead tasks were handled by the earlier pages, so do not retry them twice.
-    if (task === null || task.schedule.kind === 'at' || task.state === 'dead') return
-    const [last] = await node.runs(run.task, { limit: 1, signal })
-    if (last?.id === run.id && isFailed(last)) runs.push(run)
-  })
-  return { runs, after: page.after }
 }

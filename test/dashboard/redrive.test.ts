@@ -45,6 +45,7 @@ function fakeCalls() {
       ]
       yield { done: ids.length - refused.length, refused }
     },
+    end: async (id: string) => (id === `ended@${NOW}` ? null : failedRun(id)),
     async retry(id: string, { payload }: { payload?: unknown } = {}) {
       asked.push(['retry', id, payload])
       return id
@@ -93,4 +94,17 @@ test('a new payload retries a one-shot task and schedules a one-shot copy of a r
 test('a run that failed twice is listed once', () => {
   const group = { error: { name: 'Error', message: 'refused' } }
   expect(runsOfGroup(group, [failedRun('a', NOW + 9), failedRun('b'), failedRun('a')])).toHaveLength(2)
+})
+
+test('a failed run that must not be retried counts as refused', async () => {
+  const { calls } = fakeCalls()
+  calls.each = async function* () {
+    yield {
+      done: 0,
+      refused: [{ id: `child@${NOW}`, code: 'CONFLICT', message: 'its workflow was rolled back' }],
+    }
+  }
+  expect(redriveSummary(await redrive(calls, [failedRun('child')]))).toBe(
+    '0 runs retried, 1 could not be retried: its workflow was rolled back',
+  )
 })

@@ -16,6 +16,7 @@ import { changesPayload } from '../contracts/retry.ts'
 import type { Run } from '../handlers/handler-types.ts'
 import type { Worker, WorkerClock } from '../workers/worker.ts'
 import { type BulkPlan, type ChangeParts, changeTarget } from './change-target.ts'
+import { changeInOrder, type FifoMark, FifoTargets, isFifoTarget, markOf } from './fifo-targets.ts'
 import type { OperationList } from './operation-list.ts'
 
 interface LoopParts extends ChangeParts {
@@ -35,6 +36,11 @@ interface Checkpoint {
   readonly after?: string | null | undefined
   readonly targets: readonly Target[]
   /**
+   * Set once the scan has passed an `inOrder` task. Those tasks follow all others, and `done` is the last of them that has
+   * been selected. While they are selected, `after` is undefined, so that version 0.5.0 would select them too.
+   */
+  readonly fifo?: { readonly hasBegun: boolean; readonly done?: FifoMark | undefined } | undefined
+  /**
    * Set after an interruption. This many of the first targets may have been changed already. The next batch has only
    * those targets, even if there are none, so another interruption cannot raise the number.
    */
@@ -47,6 +53,8 @@ interface Checkpoint {
 const BATCH_SIZE_MAX = 500
 /** A slow operation selects several batches ahead, because each scan reads hundreds of tasks. */
 const TARGETS_PER_SCAN_MIN = 50
+/** The targets of these scans do not enter the loop's cursor. */
+const FIFO_SCAN_LIMIT = 10_000
 /** Each of these retries holds a payload in memory. */
 const PAYLOAD_BATCH_SIZE_MAX = 50
 /** A longer pause is split, so that a stop or a shutdown takes effect within this time. */
@@ -69,6 +77,7 @@ export class BulkLoop {
   /** Zero if the rate is unlimited. */
   readonly #msPerTask: number
   readonly #batchSize: number
+  #fifoTargets: FifoTargets | undefined
   #reportedAt = Number.NEGATIVE_INFINITY
 
   constructor(parts: LoopParts, run: Run<BulkPlan>) {
@@ -162,15 +171,38 @@ export class BulkLoop {
 
   async #select(checkpoint: Checkpoint): Promise<Checkpoint> {
     if (checkpoint.targets.length > 0 || checkpoint.after === null) return checkpoint
-    const { targets, after } = await this.#scan('targets', checkpoint)
-    return { ...checkpoint, targets, after }
+    if (checkpoint.fifo?.hasBegun === true) return this.#selectInOrder(checkpoint, checkpoint.fifo.done)
+    const page = await this.#scan('targets', checkpoint)
+    const targets = page.targets.filter(target => !isFifoTarget(target))
+    if (checkpoint.fifo === undefined && targets.length === page.targets.length)
+      return { ...checkpoint, targets, after: page.after }
+    return { ...checkpoint, targets, after: page.after ?? undefined, fifo: { hasBegun: page.after === null } }
   }
 
-  #scan(output: ScanOutput, { after }: Checkpoint): Promise<ScanPage> {
+  /** Reads one page of a pass, or takes the next targets from a complete pass. An interruption repeats the pass. */
+  async #selectInOrder(checkpoint: Checkpoint, done: FifoMark | undefined): Promise<Checkpoint> {
+    this.#fifoTargets ??= new FifoTargets(this.#plan.operation.action, done)
+    const pass = this.#fifoTargets
+    if (pass.after !== null) {
+      const { targets, after } = await this.#scan('targets', pass, FIFO_SCAN_LIMIT)
+      pass.add(targets, after)
+      if (after !== null) return checkpoint
+    }
+    const targets = pass.take(Math.max(TARGETS_PER_SCAN_MIN, this.#batchSize))
+    if (pass.isEmpty) this.#fifoTargets = undefined
+    const last = targets.at(-1)
+    const fifo = { hasBegun: true, done: last === undefined ? done : markOf(last) }
+    return { ...checkpoint, targets, fifo, after: pass.isLast ? null : undefined }
+  }
+
+  #scan(
+    output: ScanOutput,
+    { after }: Pick<Checkpoint, 'after'>,
+    limit = Math.max(TARGETS_PER_SCAN_MIN, this.#batchSize),
+  ): Promise<ScanPage> {
     const { operation, change, cutoff } = this.#plan
     const { action, filter } = operation
     const selection = { action, filter, cutoff, ignoreStepChanges: change.ignoreStepChanges }
-    const limit = Math.max(TARGETS_PER_SCAN_MIN, this.#batchSize)
     const request = { selection, output, limit, after: after ?? undefined }
     return this.#parts.sender.query('scan-tasks', request, { signal: this.#run.signal })
   }
@@ -182,7 +214,11 @@ export class BulkLoop {
     // This scan rejects while an owner is unreachable. Sending the batch then would leave its outcome in doubt.
     await this.#scan('clock', checkpoint)
     const results = await Promise.allSettled(
-      batch.map(target => changeTarget(this.#parts, this.#plan, target)),
+      changeInOrder(
+        batch,
+        target => changeTarget(this.#parts, this.#plan, target),
+        error => !isRejection(error),
+      ),
     )
     const changedIds: string[] = []
     const rejections: BulkRejection[] = []
@@ -192,7 +228,7 @@ export class BulkLoop {
       if (result.status === 'fulfilled') {
         // The owner also skips a task that the interrupted batch has changed.
         if (result.value || isRepeated) changedIds.push(target[0])
-      } else if (isCarillonError(result.reason) && !isTemporary(result.reason)) {
+      } else if (isRejection(result.reason)) {
         rejections.push(rejectionOf(target[0], result.reason))
       } else {
         unanswered.push(target)
@@ -260,6 +296,10 @@ function rejectionOf(id: string, error: CarillonError): BulkRejection {
     code: error.code,
     message: error.message.slice(0, MESSAGE_LENGTH_MAX),
   }
+}
+
+function isRejection(error: unknown): error is CarillonError {
+  return isCarillonError(error) && !isTemporary(error)
 }
 
 function isTemporary(error: unknown): boolean {

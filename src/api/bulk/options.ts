@@ -19,16 +19,12 @@ const RATE_LENGTH_MAX = 60
 
 export function checkedBulkOptions(options: BulkOptions | undefined): BulkOptions {
   const checked = checkedCallOptions(options, OPTIONS)
-  const { rate, requestId, payload, merge } = checked
+  const { rate, requestId } = checked
   if (requestId !== undefined) checkRequestId(requestId)
   if (rate !== undefined) {
     parseRate(rate, 'rate')
     if (rate.length > RATE_LENGTH_MAX) throw invalid('rate', rate, "a rate such as '100/s'")
   }
-  if (payload !== undefined && merge !== undefined)
-    throw new CarillonError('INVALID', 'payload and merge cannot be combined. Pass only one of them.', {
-      field: 'merge',
-    })
   return omitUndefined(checked)
 }
 

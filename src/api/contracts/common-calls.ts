@@ -159,13 +159,14 @@ export interface CommonCalls {
   trigger(id: string, options?: ChangeOptions): Promise<string>
   /**
    * Previews a retry without changing anything. Returns the steps that would be reused and the steps that would
-   * run again.
+   * run again. Rejects if the retry would be rejected.
    * @example
    * const { kept, again } = await node.retry('order-42', { from: 'charge', dryRun: true })
    */
   retry(id: string, options: RetryRunOptions & { readonly dryRun: true }): Promise<RetryPlan>
   /**
    * Retries a run that failed or is blocked by a replay mismatch. A workflow resumes after its completed steps.
+   * A run that is waiting for its next attempt starts that attempt now.
    * Pass a run id, or a task id to retry the task's latest failed or blocked run. Returns the run id.
    * @example
    * await node.retry('welcome-42', { merge: { to: 'ann@example.com' } })

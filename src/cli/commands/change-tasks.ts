@@ -1,5 +1,6 @@
 /** The commands that change tasks: cancel, pause, resume, trigger, retry, send. */
 
+import type { RetryChange } from '../../api/contracts/common-calls.ts'
 import { printable } from '../../lib/text.ts'
 import type { BulkAction } from '../../model/task/bulk.ts'
 import { isPendingOneShot } from '../../model/task/pending.ts'
@@ -148,7 +149,7 @@ export async function retry(context: CommandContext, ids: readonly string[]): Pr
       throw usageError('--name and --tag require --all or --failure.')
     const flag = BULK_FLAGS.find(each => flags.has(each))
     if (flag !== undefined) throw usageError(`${flag} requires --all or --failure.`)
-    if (flags.has('--dry-run')) return printRetryPlans(context, ids)
+    if (flags.has('--dry-run')) return printRetryPlans(context, ids, change)
     return runNow(context, ids, 'retrying', (node, id) => node.retry(id, change))
   }
   if (flags.has('--wait'))
@@ -156,14 +157,18 @@ export async function retry(context: CommandContext, ids: readonly string[]): Pr
   return changeMatching(context, 'retry', { ...change, ignoreStepChanges: change.ignoreStepChanges === true })
 }
 
-async function printRetryPlans(context: CommandContext, ids: readonly string[]): Promise<number> {
+async function printRetryPlans(
+  context: CommandContext,
+  ids: readonly string[],
+  change: RetryChange,
+): Promise<number> {
   const node = await findNode(context)
   const list = (names: readonly string[]): string =>
     names.length > LISTED_STEPS_MAX
       ? `${names.slice(0, LISTED_STEPS_MAX).join(', ')} and ${names.length - LISTED_STEPS_MAX} more`
       : names.join(', ') || 'nothing'
   return each(context, ids, async id => {
-    const plan = await node.retry(id, { from: context.flags.text('--from'), dryRun: true })
+    const plan = await node.retry(id, { ...change, dryRun: true })
     return {
       ok: true,
       text: `A retry of ${plan.run} would reuse: ${list(plan.kept)}. It would run again: ${list(plan.again)}.`,

@@ -8,6 +8,7 @@ import { AttemptCalls } from '../requests/attempt-calls.ts'
 import { AuditLog } from '../requests/audit-log.ts'
 import { BackupCoordinator } from '../requests/backup-cut.ts'
 import { BulkScan } from '../requests/bulk/scan.ts'
+import { Selector } from '../requests/bulk/selector.ts'
 import type { CallServices, CallsOptions, CallsParts } from '../requests/call-services.ts'
 import { assertOwner } from '../requests/calls.ts'
 import { toTaskId } from '../requests/change-tasks.ts'
@@ -90,6 +91,8 @@ export function createCallServices(options: CallsOptions, parts: CallsParts): Ca
     costQueries: new CostQueries(),
     taskSearches: new TaskSearches(parts, queries),
     inbox: parts.inbox,
+    isSelected: async (selection, record) =>
+      (await new Selector({ ...parts, queries }, selection).matchAlone(record)).length > 0,
     scanTasks: async request => {
       // In a mesh, the node that received the call has already waited.
       if (parts.inbox !== undefined && request.ranges === undefined) await parts.inbox.waitToScan(request)

@@ -74,7 +74,7 @@ export class Requests {
     this.followUps = new FollowUps({ ...context, lifecycle, creator, refusal: () => engine.writeRefusal })
     const scheduleCalls = this.#createScheduleCalls(context, creator)
     this.inbox = this.#createInboxReader(context)
-    const parts = this.#callsParts(context)
+    const parts = { ...this.#callsParts(context), creator }
     this.services = createCallServices(engine.options.calls, parts)
     this.calls = new Calls(parts, this.services)
     const { calls, subscribers } = this
@@ -151,7 +151,7 @@ export class Requests {
     })
   }
 
-  #callsParts(context: EngineContext): CallsParts {
+  #callsParts(context: EngineContext): Omit<CallsParts, 'creator'> {
     const engine = this.#engine
     const { lifecycle, freeze, running, limits, recordCache } = engine.execution
     return {

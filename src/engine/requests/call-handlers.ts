@@ -10,6 +10,7 @@ import {
 } from '../../model/wire/calls.ts'
 import { CAPABILITIES, unsupportedVersionText } from '../../model/wire/capabilities.ts'
 import { childStateOf, parentStateOf } from '../runs/steps/family-states.ts'
+import { parentRoleOf } from './actions/relatives.ts'
 import { backfill } from './backfill.ts'
 import type { RetryRound } from './call-order.ts'
 import type { CallServices, CallsParts } from './call-services.ts'
@@ -35,11 +36,12 @@ export type CallHandlers = {
 export function callHandlers(parts: CallsParts, services: CallServices): CallHandlers {
   return {
     // Tasks
-    task: ({ id, isBestEffort }) =>
+    task: ({ id, isBestEffort, wantsRunPayload }) =>
       readTask(
         parts,
         id,
-        () => services.details.task(id),
+        () =>
+          wantsRunPayload === true ? services.details.taskWithRunPayload(id) : services.details.task(id),
         ({ task }) => task === null && isBestEffort !== true,
       ),
     runs: ({ id, limit }) => {
@@ -48,6 +50,7 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
         throw isCarillonError(error, 'NOT_FOUND') ? (rejection ?? error) : error
       })
     },
+    'retry-plan': request => readTask(parts, request.id, () => services.commands.planRetry(request)),
     logs: async ({ id }) => ({
       logs: await readTask(
         parts,
@@ -87,6 +90,7 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
     'remote-steps': async request => ({ state: await parts.lifecycle.steps.remote.receive(request) }),
     'late-steps': async request => ({ isDone: await parts.lifecycle.steps.lateRollbacks.receive(request) }),
     'parent-state': async request => ({ state: await parentStateOf(parts.lifecycle.context, request) }),
+    'parent-role': request => parentRoleOf(parts.lifecycle.context, services.isSelected, request),
     'child-state': async request => ({ state: await childStateOf(parts.lifecycle.context, request) }),
     attempt: request => delegateToMesh(parts, request),
     outbox: request => delegateToMesh(parts, request),

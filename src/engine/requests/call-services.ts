@@ -12,6 +12,7 @@ import type { CostQueries } from '../limits/cost-queries.ts'
 import type { Pauses } from '../limits/pauses.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { AuditStore } from '../store/audit-store.ts'
+import type { IsSelected } from './actions/relatives.ts'
 import type { AlertHistory } from './alert-history.ts'
 import type { AttemptCalls } from './attempt-calls.ts'
 import type { AuditLog } from './audit-log.ts'
@@ -96,6 +97,7 @@ export interface CallServices {
   readonly costQueries: CostQueries
   readonly taskSearches: TaskSearches
   readonly inbox: Pick<InboxReader, 'waitToScan'> | undefined
+  readonly isSelected: IsSelected
   readonly scanTasks: (request: CallRequest<'scan-tasks'>) => Promise<CallResponses['scan-tasks']>
   readonly searchRuns: (request: CallRequest<'search-runs'>) => Promise<CallResponses['search-runs']>
   /** Returns a page of the tasks stored on this node. */

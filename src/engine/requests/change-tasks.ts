@@ -6,23 +6,21 @@
 
 import { CarillonError } from '../../errors.ts'
 import type { Update } from '../../model/task/change.ts'
-import { hostReportOf } from '../../model/task/host-report.ts'
 import { parseRunId } from '../../model/task/ids.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { NEVER } from '../../model/task/record.ts'
-import { checkRequestedTransition, isRunEnd } from '../../model/task/states.ts'
-import { isCleanUp, mismatchBeingRechecked, replayMismatchOf } from '../../model/task/steps/notes.ts'
-import { planStepRetry, recheckHeldRun, type StepRetryOptions } from '../../model/task/steps/retry.ts'
-import { addManualRun, isExhaustedTombstone, retryManually, setPaused } from '../../model/task/transitions.ts'
+import { isRunEnd } from '../../model/task/states.ts'
+import { addManualRun, isExhaustedTombstone, setPaused } from '../../model/task/transitions.ts'
 import type { CallRequest, MethodOf } from '../../model/wire/calls.ts'
-import { isPoison } from '../runs/crash-marks.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import { isPostponed, type LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
 import { skipPausedOccurrences } from '../runs/skips.ts'
-import { parseStoredJson } from '../runs/views.ts'
 import type { TaskStore } from '../store/task-store.ts'
+import type { ParentRole } from './actions/relatives.ts'
+import { retry } from './actions/retry.ts'
 import { restoreInbox } from './restore-inbox.ts'
+import type { TaskCreator } from './schedule/task-creator.ts'
 import { skip } from './skip.ts'
 
 export type Command = Exclude<MethodOf<'change'>, 'change-setting' | 'backfill'>
@@ -36,6 +34,7 @@ export interface CommandParts {
   readonly store: TaskStore<LiveRun>
   /** The call's request ID, which is journaled with the change. */
   readonly request: { readonly caller: string; readonly n: number }
+  readonly creator: TaskCreator
   readonly rearm: (record: LiveRecord) => void
 }
 
@@ -44,16 +43,12 @@ export function applyCommand(
   parts: CommandParts,
   request: CallRequest<Exclude<Command, 'restore'>>,
   record: LiveRecord | undefined,
+  role: ParentRole,
 ): object {
   const { method, id } = request
   if (method === 'cancel') return cancel(parts, id, record)
-  if (record === undefined || record.cancelled) {
-    const verb = method === 'send' ? 'send to' : method
-    throw new CarillonError(
-      'NOT_FOUND',
-      `Cannot ${verb} task "${toTaskId(id)}": the task does not exist or has already finished.`,
-    )
-  }
+  if (record === undefined || record.cancelled)
+    throw finishedTaskError(method === 'send' ? 'send to' : method, toTaskId(id))
   switch (method) {
     case 'pause':
       return pause(parts, record)
@@ -68,12 +63,19 @@ export function applyCommand(
     case 'trigger':
       return trigger(parts, record)
     case 'retry':
-      return retry(parts, id, record, request)
+      return retry(parts, request, record, role)
     case 'restore-inbox':
       return restoreInbox(parts, request, record)
     case 'send':
       return send(parts, request, record)
   }
+}
+
+export function finishedTaskError(verb: string, id: string): CarillonError {
+  return new CarillonError(
+    'NOT_FOUND',
+    `Cannot ${verb} task "${id}": the task does not exist or has already finished.`,
+  )
 }
 
 /** Delivers a message to a workflow run. */
@@ -88,10 +90,6 @@ function send(
   journal(parts, record, lifecycle.writer.incomingUpdateOf(run), answer)
   lifecycle.settle(record)
   return answer
-}
-
-function hasHostReport({ state, body }: LiveRun): boolean {
-  return state === 'failed' && hostReportOf({ error: parseStoredJson(body) }) !== undefined
 }
 
 /** Returns the task ID, given a task ID or a run ID. */
@@ -157,7 +155,7 @@ function pause(parts: CommandParts, record: LiveRecord): object {
 }
 
 /** Resumes a task. A recurring task skips the occurrences of the pause, but an overdue one-off task runs now. */
-function resume(parts: CommandParts, record: LiveRecord): object {
+export function resume(parts: CommandParts, record: LiveRecord): object {
   const answer = { id: record.id, resumed: record.paused }
   const hlc = parts.lifecycle.actions.command(record, 'resume', parts.request)
   if (!record.paused) return answer
@@ -182,70 +180,12 @@ function trigger(parts: CommandParts, record: LiveRecord): object {
   return answer
 }
 
-function retry(parts: CommandParts, id: string, record: LiveRecord, options: StepRetryOptions): object {
-  const parsedRunId = parseRunId(id)
-  const run =
-    parsedRunId === undefined
-      ? record.runs.findLast(
-          each => each.state === 'failed' || each.state === 'unknown' || replayMismatchOf(each) !== undefined,
-        )
-      : record.findRun(parsedRunId.instant)
-  if (run === undefined) {
-    throw new CarillonError(
-      'NOT_FOUND',
-      parsedRunId === undefined
-        ? `Task "${record.id}" has no failed run to retry${record.definition.recurring ? ' among its recent runs. To retry an older run, pass its run id' : ''}.`
-        : `Task "${record.id}" has no failed run ${id} to retry.`,
-    )
-  }
-  const runId = parts.lifecycle.runId(run)
-  const isBlocked = replayMismatchOf(run) !== undefined
-  if (record.definition.policy.guarantee === 'at-most-once' && (!isBlocked || options.from !== undefined)) {
-    throw new CarillonError(
-      'CONFLICT',
-      `Cannot retry run ${runId}, because it is at-most-once. Schedule a new task instead.`,
-    )
-  }
-  if (record.definition.policy.on !== undefined && hasHostReport(run))
-    throw new CarillonError(
-      'CONFLICT',
-      `Cannot retry run ${runId}, because each host has its own task. Retry the task of a failed host, which the run lists. To run on all hosts again, trigger or schedule the task.`,
-    )
-  if (mismatchBeingRechecked(run) !== undefined)
-    throw new CarillonError(
-      'CONFLICT',
-      `Cannot retry run ${runId} now, because Carillon is checking whether the handler matches its stored steps. Try again in a few seconds.`,
-    )
-  // The state machine allows requeuing a running run after a lost attempt, but a caller must not request that.
-  if (!isRunEnd(run.state) && !isBlocked)
-    throw new CarillonError(
-      'CONFLICT',
-      `Cannot retry run ${runId}, because it is ${run.state} and has not failed.`,
-    )
-  checkRequestedTransition(runId, run.state, 'queued')
-  const { cleanUps } = parts.lifecycle.steps
-  const change = planStepRetry(run, runId, options, cleanUps.canRevokeRollback(run))
-  // Clean up the child tasks and result chunks of the steps that will run again.
-  const notices =
-    options.from !== undefined || (run.steps?.isCompensating === true && !isCleanUp(run.steps))
-      ? parts.lifecycle.steps.restartNoticesOf(run)
-      : []
-  const answer = { id: record.id, run: runId }
-  cleanUps.withRollbackRevoked(run, () => {
-    change()
-    // If the run failed because it repeatedly crashed its process, the task was paused automatically. The retry resumes
-    // it.
-    const wasPaused = record.paused && isPoison(run)
-    const update = isBlocked ? recheckHeldRun(run, parts.now()) : retryManually(record, run)
-    parts.store.removeResult(record)
-    if (wasPaused) resume(parts, record)
-    parts.lifecycle.writer.writeWithFollowUps(run, notices, () => journal(parts, record, update, answer))
-  })
-  parts.lifecycle.settle(record)
-  return answer
-}
-
 /** Journals the update together with the request ID and the response. */
-function journal(parts: CommandParts, record: LiveRecord, update: Update<LiveRun>, answer: object): void {
+export function journal(
+  parts: CommandParts,
+  record: LiveRecord,
+  update: Update<LiveRun>,
+  answer: object,
+): void {
   parts.store.updated(record, { ...update, request: { ...parts.request, answer: JSON.stringify(answer) } })
 }

@@ -8,9 +8,15 @@ import { waitUntil } from '../../lib/try-again.ts'
 import type { RequestDedupEntry } from '../../model/task/change.ts'
 import { parseRunId, runIdOf } from '../../model/task/ids.ts'
 import { isStrict } from '../../model/task/policy.ts'
+import { isBulkHandler } from '../../model/task/record-kind.ts'
 import { mismatchBeingRechecked, NOTE, noteOf } from '../../model/task/steps/notes.ts'
 import { deadRunOf, isTaskFinished } from '../../model/task/transitions.ts'
-import { type CallRequest, callDefinitionOf, type MeshCalls } from '../../model/wire/calls.ts'
+import {
+  type CallRequest,
+  type CallResponses,
+  callDefinitionOf,
+  type MeshCalls,
+} from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Events } from '../events/events.ts'
 import type { CommitLog, LogPosition } from '../runs/commit-log.ts'
@@ -19,18 +25,21 @@ import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { OwnedTask, Ownership } from '../runs/ownership.ts'
 import type { TaskStore } from '../store/task-store.ts'
+import { askParent, isAttachedChild, NO_ROLE, type ParentRole } from './actions/relatives.ts'
+import { planRetry } from './actions/retry.ts'
+import { reviveFailedRun } from './actions/revive-run.ts'
 import { meetsPrecondition } from './bulk/precondition.ts'
-import { checkBulkRules } from './bulk/rejections.ts'
+import { checkBulkRules, operationIdError } from './bulk/rejections.ts'
 import { hasCalendars } from './calendars.ts'
 import type { RetryRound } from './call-order.ts'
-import { applyCommand, type Command, toTaskId } from './change-tasks.ts'
+import { applyCommand, type Command, finishedTaskError, toTaskId } from './change-tasks.ts'
 import type { HistoryQueries } from './history.ts'
 import { journalOvertaken, journalResponse } from './journal-response.ts'
 import { isOpenRemotely, notReplicatedYet } from './merge-responses.ts'
 import { notFound } from './queries.ts'
 import { definitionOf, restore } from './restore.ts'
 import type { Responder } from './results.ts'
-import { reviveFailedRun } from './revive-run.ts'
+import type { TaskCreator } from './schedule/task-creator.ts'
 import type { WaitedCalls } from './schedule/waited-calls.ts'
 
 export interface CommandsParts {
@@ -50,6 +59,7 @@ export interface CommandsParts {
   readonly commitLog: () => CommitLog
   readonly requestTurnEnd: () => void
   readonly waitedCalls: WaitedCalls
+  readonly creator: TaskCreator
 }
 
 /**
@@ -61,6 +71,8 @@ const BLOCKED_REPLAY_WAIT = { pauseMs: 10, forMs: 3000 }
 export class Commands {
   readonly #parts: CommandsParts
   readonly #history: HistoryQueries
+  /** What each pending retry has learned from its task's parent. */
+  readonly #parentRoles = new WeakMap<CallRequest, ParentRole>()
 
   constructor(parts: CommandsParts, history: HistoryQueries) {
     this.#parts = parts
@@ -89,6 +101,19 @@ export class Commands {
         ? this.#checkReplicasAndApply(responder, call, request, round)
         : this.#apply(responder, call, request, round, loaded),
     )
+  }
+
+  /** Responds to the dry run of a retry. Rejects as the retry would. */
+  async planRetry(request: CallRequest<'retry-plan'>): Promise<CallResponses['retry-plan']> {
+    const { store, lifecycle } = this.#parts
+    const taskId = toTaskId(request.id)
+    const record = await this.#load(taskId)
+    if (record === undefined || record.cancelled) throw finishedTaskError('retry', taskId)
+    if (isBulkHandler(record.definition.name)) throw operationIdError(taskId)
+    const role = await askParent(lifecycle.context, record)
+    const revived = await reviveFailedRun(store, this.#history, record, request.id)
+    await this.#loadRollbacks(revived === undefined ? record.runs : [...record.runs, revived])
+    return planRetry(this.#parts, request, record, role, revived)
   }
 
   /** Whether this node owns the task's range but has no trace of the task. */
@@ -133,7 +158,7 @@ export class Commands {
       await this.#parts.lifecycle.exceptions.calendars.refresh()
       return this.#load(toTaskId(id))
     }
-    return method === 'retry' && record !== undefined ? this.#prepareRetry(record, id) : record
+    return method === 'retry' && record !== undefined ? this.#prepareRetry(record, request) : record
   }
 
   #apply(
@@ -198,6 +223,7 @@ export class Commands {
       rearm,
       store,
       request: { caller, n },
+      creator: this.#parts.creator,
     }
     try {
       if (record !== undefined) checkBulkRules(request, record, now())
@@ -205,8 +231,11 @@ export class Commands {
         const restored = restore({ ...parts, events: this.#parts.events }, request, record)
         return this.#finish(responder, call, request, restored.record, restored.answer, position)
       }
-      const answer = this.#withOvertaken(request, task, () => applyCommand(parts, request, record))
-      this.#finish(responder, call, request, record, answer, position)
+      const role = this.#parentRoles.get(request) ?? NO_ROLE
+      const answer = this.#withOvertaken(request, task, () => applyCommand(parts, request, record, role))
+      // A retry with a new payload can give the task a new record.
+      const changed = (method === 'retry' ? store.inMemory(taskId) : undefined) ?? record
+      this.#finish(responder, call, request, changed, answer, position)
     } catch (error) {
       // A bulk operation can be rejected for more tasks than fit into memory.
       if (record !== undefined && 'ifUnchanged' in request) store.release(record)
@@ -324,8 +353,9 @@ export class Commands {
    * Waits until the run to retry is not being replayed, and restores that run from the history if necessary. A replay
    * can start during the history read, so both steps may repeat. The record is pinned in memory meanwhile.
    */
-  async #prepareRetry(record: LiveRecord, id: string): Promise<LiveRecord | undefined> {
-    const { store, ownership, clock } = this.#parts
+  async #prepareRetry(record: LiveRecord, request: CallRequest<Command>): Promise<LiveRecord | undefined> {
+    const { store, ownership, clock, lifecycle } = this.#parts
+    const { id } = request
     const instant = parseRunId(id)?.instant
     const isIdle = (): boolean =>
       !record.runs.some(
@@ -335,17 +365,27 @@ export class Commands {
     const until = clock.monotonic() + BLOCKED_REPLAY_WAIT.forMs
     record.pins++
     try {
+      if (isAttachedChild(record) && deadRunOf(record) !== undefined)
+        this.#parentRoles.set(request, await askParent(lifecycle.context, record))
       do {
         await waitUntil(clock, isIdle, { ...BLOCKED_REPLAY_WAIT, forMs: until - clock.monotonic() })
-        if (ownership().ownsTask(record)) await reviveFailedRun(store, this.#history, record, id)
+        const revived = ownership().ownsTask(record)
+          ? await reviveFailedRun(store, this.#history, record, id)
+          : undefined
+        if (revived !== undefined && !record.gone && record.findRun(revived.instant) === undefined)
+          record.addRun(revived)
       } while (!isIdle() && clock.monotonic() < until)
-      // The retry may have to cancel the run's pending rollback.
-      const rollbacks = record.runs.flatMap(({ steps }) => noteOf<string>(steps, NOTE.rollback) ?? [])
-      if (rollbacks.length > 0) await store.load(rollbacks)
+      await this.#loadRollbacks(record.runs)
       return await this.#load(record.id)
     } finally {
       record.pins--
     }
+  }
+
+  /** A retry may have to cancel its run's pending rollback. */
+  async #loadRollbacks(runs: readonly LiveRun[]): Promise<void> {
+    const rollbacks = runs.flatMap(({ steps }) => noteOf<string>(steps, NOTE.rollback) ?? [])
+    if (rollbacks.length > 0) await this.#parts.store.load(rollbacks)
   }
 }
 

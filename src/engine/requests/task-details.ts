@@ -1,6 +1,7 @@
 /** Answers queries about one task: its state, its runs and its log lines. */
 
 import { isCarillonError } from '../../errors.ts'
+import { utf8Of } from '../../lib/bytes.ts'
 import { applicableDefaults } from '../../model/task/handler-defaults.ts'
 import { parseRunId } from '../../model/task/ids.ts'
 import { queueNameOf } from '../../model/task/policy-text.ts'
@@ -42,6 +43,12 @@ export class TaskDetails {
     const isWaiting = task.occurrences < (task.schedule.max ?? Number.POSITIVE_INFINITY)
     const waitsFor = isWaiting ? when.waitsFor(id, task.schedule) : []
     return { task: { ...task, waitsFor, ...(when.hasUndeliveredSubscription(id) && { isUntold: true }) } }
+  }
+
+  async taskWithRunPayload(id: string): Promise<CallResponses['task']> {
+    const [record] = await this.#parts.lifecycle.context.store.loadStored([id])
+    const own = record?.runs.at(-1)?.steps?.payload
+    return { ...(await this.task(id)), runPayload: own === undefined ? null : utf8Of(own) }
   }
 
   #withHandlerDefaults(task: TaskView): TaskView {

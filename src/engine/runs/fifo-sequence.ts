@@ -1,7 +1,9 @@
 /** A sequence of `inOrder` tasks, and the position of a task in it (in-order.ts). */
 
+import { hash32 } from '../../lib/hash.ts'
 import type { Heap } from '../../lib/heap.ts'
 import type { Definition } from '../../model/task/definition.ts'
+import type { FifoPosition } from '../../model/wire/bulk.ts'
 import type { ByteString, SortedList } from '../store/sorted-lists.ts'
 import { crashMarkOf } from './crash-marks.ts'
 import { isCreatedEarly, type LiveRecord, type LiveRun } from './live-run.ts'
@@ -51,6 +53,14 @@ function openRunOf(record: LiveRecord): LiveRun | undefined {
 export function sequenceEntryOf(record: LiveRecord): SequenceEntry {
   const { id, hlc, definition } = record
   return { id, at: sortTimeOf(record), stamp: hlc, queue: definition.queue, width: concurrencyOf(record) }
+}
+
+/** Returns the place that the task has in its sequence, or will have after a resume or a retry. */
+export function fifoPositionOf(record: LiveRecord): FifoPosition {
+  const { definition, hlc } = record
+  const isWaiting = openRunOf(record) === undefined && definition.policy.backfill === undefined
+  const at = isWaiting ? Math.max(definition.at, hlc / 1000) : sortTimeOf(record)
+  return [hash32(sequenceKeyOf(definition), 0), at, hlc]
 }
 
 export function encode({ at, stamp, id }: SequenceEntry): ByteString {

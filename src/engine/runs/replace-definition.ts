@@ -5,6 +5,7 @@
  *
  * - If the schedule is unchanged, so is the next occurrence.
  * - A one-off task is moved and runs once at its new time. A run whose handler has already started also continues.
+ * - The unread messages of a run that the replacement ends move to the next run.
  * - Manually skipped occurrences stay skipped.
  * - A change of the jitter neither repeats nor drops an occurrence.
  * - `max` keeps counting from the first definition that had one.
@@ -74,7 +75,7 @@ export function replaceTask(
   )
     store.updated(record, { times: true })
   const fired = continues && !definition.recurring ? record.fired : carriedOccurrenceCount(record, definition)
-  const messages = lifecycle.steps.earlyMessages(record)
+  const messages = lifecycle.steps.movableMessagesOf(runsEndedBy(record, definition))
   const isNextCall = isMoved && isCoalesced(definition) && before.name === definition.name
   lifecycle.steps.keepPayloads(record, isNextCall ? record.runs.filter(outlivesNewCall) : [])
   const due = Number.isFinite(record.next) ? record.next : Math.floor(now())
@@ -215,6 +216,15 @@ function scheduleComparisonKey(schedule: Schedule): string {
 
 function isSameWork(a: Definition, b: Definition): boolean {
   return a.name === b.name && Buffer.compare(a.payload, b.payload) === 0
+}
+
+/** Returns the runs whose messages move to the next run when the definition is replaced. */
+export function runsEndedBy(record: LiveRecord, definition: Definition): LiveRun[] {
+  const isMoved =
+    !record.definition.recurring && !definition.recurring && !keepsOccurrences(record, definition)
+  return record.runs.filter(
+    run => isCreatedEarly(run) || (isMoved && isCancelledByReschedule(run, definition)),
+  )
 }
 
 /** Returns true if moving a one-off task cancels this run, which belongs to the old time. */

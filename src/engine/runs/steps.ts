@@ -12,14 +12,20 @@ import { parseRunId, runIdOf } from '../../model/task/ids.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { recordKind } from '../../model/task/record-kind.ts'
 import { isRunEnd, type RunEnd } from '../../model/task/states.ts'
-import { RECORD_BYTES_MAX } from '../../model/task/steps/chunks.ts'
+import { isChunked, RECORD_BYTES_MAX } from '../../model/task/steps/chunks.ts'
 import { progressNote, storeAttemptStart } from '../../model/task/steps/continuation.ts'
 import { STEP_ENTRY_DEFAULTS, type StepEntry } from '../../model/task/steps/entries.ts'
-import { NOTE, noteOf, type ReplayMismatch, replayMismatchOf } from '../../model/task/steps/notes.ts'
+import {
+  isCleanUp,
+  NOTE,
+  noteOf,
+  type ReplayMismatch,
+  replayMismatchOf,
+} from '../../model/task/steps/notes.ts'
 import { PARTITION_MESSAGES_BYTES_MAX, receiptOf } from '../../model/task/steps/receipts.ts'
 import { coverageNote, hasUndoableStep } from '../../model/task/steps/rollback.ts'
 import { Steps } from '../../model/task/steps.ts'
-import { requeue, suspend, wakeRun } from '../../model/task/transitions.ts'
+import { deadRunOf, requeue, suspend, wakeRun } from '../../model/task/transitions.ts'
 import { dependencyIdsOf } from '../../model/task/when.ts'
 import { wireError } from '../../model/wire/frame.ts'
 import { decodeSteps, encodeStepUpdate, type StepsMessage, shiftToClock } from '../../model/wire/steps.ts'
@@ -184,7 +190,7 @@ export class StepRecorder {
     const { steps } = run
     const unwanted: Uint8Array[] = []
     if (generation > steps.generation) {
-      unwanted.push(...this.restartNoticesOf(run))
+      unwanted.push(...this.#restartNoticesOf(run))
       const mayDiverge = this.#parts.store.options.replicated && !run.isFenced
       const begin = mayDiverge ? entries.find(({ kind }) => kind === 'begin') : undefined
       const { hasUnreachableMember } = this.#parts.ownership()
@@ -214,8 +220,24 @@ export class StepRecorder {
    * Returns the notices that cancel the run's children and delete its result chunks before a new generation of steps
    * begins.
    */
-  restartNoticesOf(run: LiveRun): Uint8Array[] {
+  #restartNoticesOf(run: LiveRun): Uint8Array[] {
     return [...this.#children.cancelNoticesOf(run), ...this.#chunks.sweepOf(run)]
+  }
+
+  /**
+   * Retries a failed or blocked run together with its relatives: its pending rollback, its children and its result chunks.
+   * `change` prepares the run, and returns the function that journals it. `rewinds` is true for a retry from a named step.
+   */
+  retry(run: LiveRun, change: () => () => void, rewinds = false): void {
+    const restarts = rewinds || (run.steps?.isCompensating === true && !isCleanUp(run.steps))
+    const notices = restarts ? this.#restartNoticesOf(run) : []
+    this.cleanUps.withRollbackRevoked(run, () => {
+      let write!: () => void
+      const discards = this.#children.carryOver(run, () => {
+        write = change()
+      })
+      this.#lifecycle.writer.writeWithFollowUps(run, [...notices, ...discards], write)
+    })
   }
 
   #sendChunks(run: LiveRun, wanted: readonly StepEntry[]): void {
@@ -438,11 +460,18 @@ export class StepRecorder {
     })
   }
 
-  /** Returns the messages held by early runs, so that they can be moved when the task's next occurrence changes. */
-  earlyMessages(record: LiveRecord): readonly StepEntry[] {
-    return record.runs
-      .filter(isCreatedEarly)
-      .flatMap(({ steps }) => [...(steps?.values() ?? [])].filter(({ kind }) => kind === 'message'))
+  /** Returns the unread messages of runs that are about to end, except those in chunks, which belong to their run. */
+  movableMessagesOf(runs: readonly LiveRun[]): readonly StepEntry[] {
+    return unreadMessagesOf(runs).filter(entry => !isChunked(entry))
+  }
+
+  /** Throws TOO_MANY if ending the runs would lose a message. */
+  checkMessagesAreMovable(id: string, runs: readonly LiveRun[]): void {
+    if (!unreadMessagesOf(runs).some(isChunked)) return
+    throw new CarillonError(
+      'TOO_MANY',
+      `Cannot give task "${id}" a new run, because its unread messages are too large to move. The limit is ${RECORD_BYTES_MAX} bytes, and 256 KiB for one message. Cancel the task first.`,
+    )
   }
 
   /** Saves the current payload in each open workflow and in `otherRuns`, which then keep it when the task is replaced. */
@@ -480,6 +509,7 @@ export class StepRecorder {
     const sweepAt = this.#parts.now() + (isRetryable ? this.#deadMs + CHUNK_GRACE_MS : 0)
     return [
       ...this.#children.cancelNoticesOf(run),
+      ...this.#children.discardNoticesOf(run, state),
       ...this.#children.endNoticesOf(record, run, state, body),
       ...cleanUp,
       ...(state === 'failed' && !isPoison(run, body) ? this.cleanUps.handOverRollback(run) : []),
@@ -494,10 +524,22 @@ export class StepRecorder {
     else run.steps = steps.summary()
   }
 
+  /** Returns the notices that discard a dead task's result chunks and dead children together with it. */
+  discardNoticesOf(record: LiveRecord): Uint8Array[] {
+    const dead = deadRunOf(record)
+    return [...this.sweepsOf(record), ...(dead === undefined ? [] : this.#children.discardNoticesOf(dead, 'cancelled'))]
+  }
+
   /** Returns the notices that delete a failed task's result chunks when its record is dropped. */
   sweepsOf({ runs }: LiveRecord): Uint8Array[] {
     return runs.flatMap(run => this.#chunks.sweepOf(run))
   }
+}
+
+function unreadMessagesOf(runs: readonly LiveRun[]): StepEntry[] {
+  return runs
+    .flatMap(({ steps }) => [...(steps?.values() ?? [])])
+    .filter(({ kind, state }) => kind === 'message' && state === 'open')
 }
 
 const NO_FOLLOW_UPS: readonly Uint8Array[] = Object.freeze([])

@@ -161,7 +161,7 @@ export const TASK_ROUTES = [
     role: 'operator',
     summary: 'Retry a failed or blocked run',
     description:
-      'Pass a run id, or a task id to retry its latest failed or blocked run. For a one-off task, `payload` replaces the payload and `merge` patches it (RFC 7396). For a workflow, `from` reruns from a named step, and `ignoreStepChanges` resumes a run whose recorded steps no longer match the handler.',
+      'Pass a run id, or a task id to retry its latest failed or blocked run. A run that waits for its next attempt starts that attempt now. For a one-off task, `payload` replaces the payload and `merge` patches it (RFC 7396). For a workflow, `from` reruns from a named step, and `ignoreStepChanges` resumes a run whose recorded steps no longer match the handler.',
     isRepeatable: true,
     body: RETRY_BODY_SCHEMA,
     isBodyOptional: true,
@@ -170,6 +170,20 @@ export const TASK_ROUTES = [
       id,
       run: await node.retry(id, { ...body, signal, requestId }),
     }),
+  }),
+  route('POST /v1/tasks/{id}/retry-plan', 'retryPlan', {
+    role: 'viewer',
+    summary: 'Preview a retry',
+    description:
+      'Takes the same body as a retry, and changes nothing. Fails if the retry would be rejected. Otherwise lists the finished workflow steps that the retry would reuse or repeat.',
+    body: RETRY_BODY_SCHEMA,
+    isBodyOptional: true,
+    answer: Type.Object({
+      run: Type.String('the id of the run that would be retried'),
+      kept: Type.Array(Type.String(), 'the steps whose results would be reused'),
+      again: Type.Array(Type.String(), 'the steps that would run again'),
+    }),
+    handle: (node, { id, body, signal }) => node.retry(id, { ...body, signal, dryRun: true }),
   }),
   route('POST /v1/tasks/{id}/backfill', 'backfill', {
     role: 'operator',

@@ -79,6 +79,8 @@ interface DefinitionExtras {
   readonly again?: string | undefined
   /** How often the failed child task (`again`) had been retried manually before this failure. Absent means 0. */
   readonly againRound?: number | undefined
+  /** In a child whose payload an operator has corrected, a hash of the payload that the parent asked for. */
+  readonly requestedPayload?: string | undefined
   /** For a cleanup task, the cancelled run whose handler is replayed to execute its compensations. */
   readonly cleansUp?: CancelledRun | undefined
 }
@@ -275,30 +277,30 @@ export class Definition {
 
   /** The trace context of the call that scheduled the task. It is decoded on demand, because few tasks have one. */
   get trace(): string | undefined {
-    return traceIn(this.#policyText())
+    return traceIn(this.storedPolicyText)
   }
 
   /** The task's meta as JSON. It is decoded on demand, so that it is not in memory twice. */
   get meta(): string | undefined {
-    return this.metaLength === 0 ? undefined : metaIn(this.#policyText())
+    return this.metaLength === 0 ? undefined : metaIn(this.storedPolicyText)
   }
 
   /** The deduplication key, decoded on demand. Earlier releases did not store it. */
   get key(): string | undefined {
-    return this.id.startsWith('key-') ? decodeEmbeddedFields(this.#policyText()).key : undefined
+    return this.id.startsWith('key-') ? decodeEmbeddedFields(this.storedPolicyText).key : undefined
   }
 
   get ambientMask(): string | undefined {
-    return this.metaLength === 0 ? undefined : decodeEmbeddedFields(this.#policyText()).ambientMask
+    return this.metaLength === 0 ? undefined : decodeEmbeddedFields(this.storedPolicyText).ambientMask
   }
 
   /** How the task was created, decoded on demand. Undefined means by application code, or unknown. */
   get origin(): Origin | undefined {
-    return this.recurring ? decodeEmbeddedFields(this.#policyText()).origin : undefined
+    return this.recurring ? decodeEmbeddedFields(this.storedPolicyText).origin : undefined
   }
 
   /** Returns the stored policy JSON, including the tenant, meta, origin and trace context. */
-  #policyText(): string {
+  get storedPolicyText(): string {
     if ((this.flags & HAS_POLICY_FLAG) === 0) return ''
     const reader = new ByteReader(this.source)
     reader.position = this.start

@@ -49,6 +49,11 @@ export function childIdPrefix(runId: string, generation: number): string {
   return `${followUpIdPrefix(runId)}/c${generation}.`
 }
 
+/** Returns the generation of the parent's steps in which the child task was started, or NaN for any other task. */
+export function childGenerationOf(id: string): number {
+  return Number(/\/c(\d+)\.[^/]*$/.exec(id)?.[1])
+}
+
 /** Returns the id prefix of the children that one `run.all()` call started. `all` is the key of the call's entry. */
 export function childGroupIdPrefix(runId: string, generation: number, all: string): string {
   const [isPlain, number = '1'] = /^all(?:#(\d+))?$/.exec(all) ?? []

@@ -1,7 +1,7 @@
 /** Decides which children a parent still awaits, and which children must end with their parent. */
 
 import type { ParentRun } from './definition.ts'
-import { childIdPrefix, retryIdOf } from './derived-ids.ts'
+import { childGenerationOf, childIdPrefix, retryIdOf } from './derived-ids.ts'
 import { hasEnded } from './merge.ts'
 import type { Run, TaskRecord } from './record.ts'
 import { type AwaitedChildren, awaitedChildrenOf, totalChildCount } from './steps/entries.ts'
@@ -74,7 +74,7 @@ export function wasRetriedFor(steps: Steps | undefined, key: string): boolean {
 
 /** True if an open run has restarted, or has left the `run.all()` call, since it started the child. */
 export function hasAbandonedChild(runId: string, steps: Steps, childId: string, key: string): boolean {
-  const generation = Number(/\/c(\d+)\.[^/]*$/.exec(childId)?.[1])
+  const generation = childGenerationOf(childId)
   if (!childId.startsWith(childIdPrefix(runId, generation)) || generation > steps.generation) return false
   const isGroupOpen = (steps.get('all', groupOfChild(key))?.state ?? 'open') === 'open'
   if (generation === steps.generation && isGroupOpen) return false

@@ -30,7 +30,18 @@ export type ScanOutput = (typeof SCAN_OUTPUTS)[number]
  * of a dead task, `revision` identifies the failure. Otherwise, `revision` grows with each pause and resume.
  * `createdAt` changes when the task is replaced.
  */
-export type Target = readonly [id: string, createdAt: number, revision: number]
+export type Target = readonly [id: string, createdAt: number, revision: number, position?: FifoPosition]
+
+/** The place of an `inOrder` task. `queue` is a hash of its FIFO queue. */
+export type FifoPosition = readonly [queue: number, at: number, stamp: number]
+
+/** A larger target counts several times towards a page's limit, so that the limit also bounds the page's size. */
+export function weightOf([id, , , position]: Target): number {
+  return Math.max(1, (id.length + (position === undefined ? 0 : POSITION_LENGTH)) / LENGTH_PER_TARGET)
+}
+
+const LENGTH_PER_TARGET = 50
+const POSITION_LENGTH = 50
 
 export interface ScanPage {
   readonly count: number

@@ -19,6 +19,7 @@ import {
 import { isProcessIncident } from '../task/process-incident.ts'
 import { areQueueControls, isControlChange, type QueueControl } from '../task/queue-controls.ts'
 import type { CollectedQueues, NodeQueues, QueuesResponse } from '../task/queues.ts'
+import type { Disownment } from '../task/relatives.ts'
 import type { RunForecast } from '../task/run-forecast.ts'
 import type { ContentFilter, RunSearchPage, TaskSearchPage } from '../task/search.ts'
 import type {
@@ -111,6 +112,7 @@ const optional = <T>(is: TypeGuard<T>): TypeGuard<T | undefined> =>
 
 const TASK_ID_FIELD = { id: isString }
 /** If the precondition does not hold, nothing changes, and the response has `skipped` instead of the call's own fields. */
+const RETRY_FIELDS = { payload: optional(isString), from: optional(isString), asItIs: optional(isBoolean) }
 const PRECONDITION_FIELD = { ifUnchanged: optional(isObject<Precondition>) }
 /**
  * Paging fields. `after` is the previous page's cursor. Nodes use `ranges` to limit a query to some of a peer's ranges.
@@ -141,16 +143,9 @@ export const CALLS = {
    * Restarts a failed or blocked run, given a run id or a task id (the task's latest such run). `payload` replaces the payload (JSON),
    * `from` names the first step to repeat, and `asItIs` ignores stored steps that the handler no longer calls.
    */
-  retry: change(
-    {
-      payload: optional(isString),
-      from: optional(isString),
-      asItIs: optional(isBoolean),
-      ...PRECONDITION_FIELD,
-    },
-    answer<ChangeResponse & { run: string }>(),
-    { adds: true },
-  ),
+  retry: change({ ...RETRY_FIELDS, ...PRECONDITION_FIELD }, answer<ChangeResponse & { run: string }>(), {
+    adds: true,
+  }),
   /** Sends a JSON message to a run. `id` is a task ID or a run ID. */
   send: change({ name: isString, value: isString }, answer<ChangeResponse & { run: string }>(), {
     adds: true,
@@ -191,8 +186,15 @@ export const CALLS = {
     {
       /** If true, an owner that may lack the task responds with null instead of an error. */
       isBestEffort: optional(isBoolean),
+      wantsRunPayload: optional(isBoolean),
     },
-    answer<{ task: TaskView | null }>(),
+    // `runPayload` is the JSON of the payload that a retry has given the latest run. Version 0.5.0 omits the field.
+    answer<{ task: TaskView | null; runPayload?: string | null }>(),
+  ),
+  /** The dry run of `retry`. */
+  'retry-plan': defineTaskQuery(
+    RETRY_FIELDS,
+    answer<{ run: string; kept: readonly string[]; again: readonly string[] }>(),
   ),
   /** Returns a task's unfinished and retained runs, newest first. */
   runs: defineTaskQuery({ limit: isNumber }, answer<{ runs: readonly RunView[] }>()),
@@ -254,6 +256,17 @@ export const CALLS = {
   'parent-state': defineTaskQuery(
     { life: isNumber, instant: isNumber, child: isString, key: isString, isAttached: isBoolean },
     answer<{ state: FamilyState }>(),
+  ),
+  /**
+   * Asks what a run means for an operator's action on its child (engine/requests/actions/relatives.ts). `isLatest` is
+   * false if the parent task has had a later run. `isCovered` is true if the bulk operation with this `selection` acts on the child through its parent.
+   */
+  'parent-role': defineTaskQuery(
+    {
+      ...{ life: isNumber, instant: isNumber, child: isString, firstKey: isString, key: isString },
+      selection: optional(isSelection),
+    },
+    answer<{ disownment: { why: Disownment; run: string } | null; isLatest: boolean; isCovered: boolean }>(),
   ),
   /** Asks whether a child task has ended. If `id` is a request to retry a child, `again` is that child. */
   'child-state': defineTaskQuery(

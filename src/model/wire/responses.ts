@@ -9,6 +9,7 @@
 import { type FreezeState, isFreezeState } from '../task/freeze.ts'
 import { isProcessIncident } from '../task/process-incident.ts'
 import { areQueueControls, type QueueControl } from '../task/queue-controls.ts'
+import { DISOWNMENTS } from '../task/relatives.ts'
 import { isAuditPosition, isStoredAuditEntry } from './audit.ts'
 import {
   anything,
@@ -133,7 +134,8 @@ const QUEUE_FIELDS = {
 
 export const RESPONSES = {
   // Calls to the owner of a task
-  task: object({ task: nullable(TASK) }),
+  task: object({ task: nullable(TASK), runPayload: optional(nullable(string)) }),
+  'retry-plan': object({ run: string, kept: STRINGS, again: STRINGS }),
   runs: object({ runs: list(RUN) }),
   forecast: object({
     forecast: object({
@@ -153,6 +155,11 @@ export const RESPONSES = {
   'remote-steps': object({ state: ATTEMPT_STATE }),
   'late-steps': object({ isDone: boolean }),
   'parent-state': object({ state: FAMILY_STATE }),
+  'parent-role': object({
+    disownment: nullable(object({ why: oneOf(...DISOWNMENTS), run: string })),
+    isLatest: boolean,
+    isCovered: boolean,
+  }),
   'child-state': object({ state: FAMILY_STATE }),
   outbox: object({ ids: STRINGS }),
   setting: object({ setting: nullable(string) }),

@@ -30,7 +30,7 @@ export function meetsPrecondition(
   if (method !== 'retry') return pauseRevisionOf(record) === ifUnchanged.revision
   const run = record.findRun(parseRunId(id)?.instant ?? Number.NaN)
   if (run === undefined) return false
-  if (isFailed(run)) return run.attempt === ifUnchanged.revision
+  if (isFailed(run) || ifUnchanged.queueState === 'retrying') return run.attempt === ifUnchanged.revision
   return (replayMismatchOf(run) ?? mismatchBeingRechecked(run)) !== undefined
 }
 

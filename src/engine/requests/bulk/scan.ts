@@ -5,7 +5,7 @@
 
 import { failureGroupOf } from '../../../model/task/failed-run.ts'
 import { FailureGroups } from '../../../model/task/failure-groups.ts'
-import type { ScanPage, Target } from '../../../model/wire/bulk.ts'
+import { type ScanPage, type Target, weightOf } from '../../../model/wire/bulk.ts'
 import { type CallFields, decodeRangeSet } from '../../../model/wire/calls.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { LiveRecord } from '../../runs/live-run.ts'
@@ -23,8 +23,6 @@ interface ScanParts extends SelectorParts {
 }
 
 const RECORDS_PER_READ = 500
-/** A target with a longer ID counts several times towards the limit, so that the limit also bounds the page's size. */
-const ID_LENGTH_PER_TARGET = 50
 
 /** One page of a scan. `limit` bounds the targets or failure groups of all nodes together. */
 export class BulkScan {
@@ -96,7 +94,11 @@ export class BulkScan {
       : this.#records(range, after)
     for await (const records of pages) {
       for (const [i, record] of records.entries()) {
-        const matches = this.#selector.match(record)
+        // The failure groups list every dead letter, including those that a retry leaves to a relative.
+        const matches =
+          this.#request.output === 'failures'
+            ? this.#selector.matchAlone(record)
+            : this.#selector.match(record)
         for (const match of matches instanceof Promise ? await matches : matches) this.#add(record, match)
         // If the read has used up the time, stopping at the first record would need one read for each task.
         const mayStop =
@@ -115,7 +117,7 @@ export class BulkScan {
     if (output === 'failures' && run !== undefined) this.#failures.add(failureGroupOf(run))
     if (output !== 'targets') return
     this.#targets.push(target)
-    this.#room -= Math.max(1, target[0].length / ID_LENGTH_PER_TARGET)
+    this.#room -= weightOf(target)
   }
 
   async *#records(range: number | undefined, after: string | undefined): AsyncGenerator<LiveRecord[]> {

@@ -9,10 +9,13 @@ import { FINAL_TASK_STATES } from '../../../model/task/states.ts'
 import { deadRunOf } from '../../../model/task/transitions.ts'
 import type { RunView } from '../../../model/task/views.ts'
 import type { Selection, Target } from '../../../model/wire/bulk.ts'
+import { fifoPositionOf } from '../../runs/fifo-sequence.ts'
+import type { Lifecycle } from '../../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import { openRunView, stateOf } from '../../runs/views.ts'
 import type { TaskStore } from '../../store/task-store.ts'
-import type { Queries } from '../queries.ts'
+import { hasRun, isLeftToRelative } from '../actions/relatives.ts'
+import { type Queries, RUNS_MAX } from '../queries.ts'
 import { TaskMatcher } from '../search/task-matcher.ts'
 import { isListed } from '../task-lists.ts'
 import { failureRevisionOf, isInState, pauseRevisionOf } from './precondition.ts'
@@ -21,6 +24,7 @@ export interface SelectorParts {
   readonly store: TaskStore<LiveRun>
   readonly queries: Pick<Queries, 'runs'>
   readonly now: () => number
+  readonly lifecycle: Pick<Lifecycle, 'context'>
 }
 
 export interface Match {
@@ -57,7 +61,27 @@ export class Selector {
 
   /** A task has several matches only if several of its runs are blocked. */
   match(stored: LiveRecord): readonly Match[] | Promise<readonly Match[]> {
-    const { action, ignoreStepChanges } = this.#selection
+    const matches = this.matchAlone(stored)
+    const record = this.#parts.store.visible(stored)
+    return matches instanceof Promise
+      ? matches.then(found => this.#unlessLeftToRelative(record, found))
+      : this.#unlessLeftToRelative(record, matches)
+  }
+
+  #unlessLeftToRelative(
+    record: LiveRecord,
+    matches: readonly Match[],
+  ): readonly Match[] | Promise<readonly Match[]> {
+    const [first] = matches
+    if (first === undefined) return matches
+    const isLeft = isLeftToRelative(this.#parts.lifecycle.context, this.#selection, record, first.run)
+    const select = (isLeftOut: boolean): readonly Match[] => (isLeftOut ? NO_MATCHES : matches)
+    return isLeft instanceof Promise ? isLeft.then(select) : select(isLeft)
+  }
+
+  /** Ignores the task's relatives. */
+  matchAlone(stored: LiveRecord): readonly Match[] | Promise<readonly Match[]> {
+    const { action, ignoreStepChanges, filter } = this.#selection
     const record = this.#parts.store.visible(stored)
     if (!this.#passesFilter(record) || (action === 'resume' && !record.paused)) return NO_MATCHES
     const dead = deadRunOf(record)
@@ -66,6 +90,7 @@ export class Selector {
     if (this.needsOnlyDeadLetters || FINAL_TASK_STATES.includes(stateOf(record))) return NO_MATCHES
     if (action !== 'retry') return [{ target: taskTargetOf(record) }]
     if (ignoreStepChanges === true) return this.#matchBlockedRuns(record)
+    if (filter.queueState === 'retrying' && filter.failure === undefined) return retryingRunsOf(record)
     return record.definition.recurring && !record.hasOpenRun ? this.#matchLatestRun(record) : NO_MATCHES
   }
 
@@ -109,7 +134,13 @@ export class Selector {
   /** The finished runs of a recurring task leave its record, so this reads the history. */
   async #matchLatestRun(record: LiveRecord): Promise<readonly Match[]> {
     try {
-      const [run] = (await this.#parts.queries.runs(record.id, 1)).runs
+      const { queries } = this.#parts
+      const [latest] = (await queries.runs(record.id, 1)).runs
+      // A run that hangs makes its task skip the later occurrences.
+      const run =
+        latest === undefined || hasRun(latest)
+          ? latest
+          : (await queries.runs(record.id, RUNS_MAX)).runs.find(hasRun)
       return run !== undefined && isFailed(run) ? this.#matchFailure(record, run) : NO_MATCHES
     } catch (error) {
       if (isCarillonError(error, 'NOT_FOUND')) return NO_MATCHES
@@ -140,9 +171,20 @@ function isFailedCleanUp(record: LiveRecord): boolean {
 }
 
 function taskTargetOf(record: LiveRecord, revision = pauseRevisionOf(record)): Target {
-  return [record.id, record.definition.madeAt, revision]
+  return targetOf(record, record.id, revision)
 }
 
-function runTargetOf({ definition }: LiveRecord, { id, attempt }: RunView): Target {
-  return [id, definition.madeAt, attempt]
+function retryingRunsOf(record: LiveRecord): readonly Match[] {
+  return record.runs
+    .filter(run => run.state === 'retrying' && record.isOpen(run))
+    .map(run => ({ target: runTargetOf(record, openRunView(record, run, undefined)) }))
+}
+
+function runTargetOf(record: LiveRecord, { id, attempt }: RunView): Target {
+  return targetOf(record, id, attempt)
+}
+
+function targetOf(record: LiveRecord, id: string, revision: number): Target {
+  const { madeAt, policy } = record.definition
+  return policy.inOrder === true ? [id, madeAt, revision, fifoPositionOf(record)] : [id, madeAt, revision]
 }

@@ -28,8 +28,13 @@ export class TaskCreator {
     this.#parts = parts
   }
 
-  /** `fired` is the number of occurrences from earlier generations that count towards `max`. */
-  create(given: Definition, position?: LogPosition, fired = 0): typeof EXISTS | undefined {
+  /** `fired` is the number of occurrences from earlier generations that count towards `max`. `prepare` is called before a run opens. */
+  create(
+    given: Definition,
+    position?: LogPosition,
+    fired = 0,
+    prepare?: (record: LiveRecord) => void,
+  ): typeof EXISTS | undefined {
     const { store, lifecycle, now } = this.#parts
     const definition = given.policy.inOrder === true ? clampToOwnerClock(given, now()) : given
     if (this.#hasScheduleEnded(definition)) return EXISTS
@@ -57,6 +62,7 @@ export class TaskCreator {
     // generation.
     if (previousGeneration !== undefined) store.removeResult(record)
     if (before !== undefined) lifecycle.disarm(before)
+    prepare?.(record)
     lifecycle.reporter.taskCreated(record)
     lifecycle.settle(record)
     position?.add(record)

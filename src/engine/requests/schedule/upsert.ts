@@ -13,7 +13,12 @@ import type { LogPosition } from '../../runs/commit-log.ts'
 import type { EngineContext } from '../../runs/context.ts'
 import type { Lifecycle } from '../../runs/lifecycle.ts'
 import type { LiveRecord } from '../../runs/live-run.ts'
-import { isSameIgnoringSkips, replaceTask, withExistingJitter } from '../../runs/replace-definition.ts'
+import {
+  isSameIgnoringSkips,
+  replaceTask,
+  runsEndedBy,
+  withExistingJitter,
+} from '../../runs/replace-definition.ts'
 import { operationIdError } from '../bulk/rejections.ts'
 import { checkNewSchedule } from '../calendars.ts'
 
@@ -163,6 +168,7 @@ export class TaskUpsert {
         'CONFLICT',
         `Cannot add or remove the \`on\` option of the at-most-once task "${record.id}". Cancel the task first, or use another id.`,
       )
+    this.#parts.lifecycle.steps.checkMessagesAreMovable(record.id, runsEndedBy(record, definition))
     const isReplaced = replaceTask(this.#parts, record, definition)
     if (isReplaced) this.#journalResponse(record, definition, REPLACED)
     position.add(record)

@@ -4,7 +4,7 @@ import type { RequestDedupEntry } from '../../../model/task/change.ts'
 import { NO_BYTES } from '../../../model/task/record.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
 import { hasUndoableStep } from '../../../model/task/steps/rollback.ts'
-import { cancelTask, isTaskFinished } from '../../../model/task/transitions.ts'
+import { cancelTask, deadRunOf, isTaskFinished } from '../../../model/task/transitions.ts'
 import { ROLLED_BACK_FENCE } from '../../../model/task/versions.ts'
 import type { AbortReason } from '../../../model/wire/worker-protocol.ts'
 import { onceCommitted } from '../commit-log.ts'
@@ -27,7 +27,7 @@ export class Cancellation {
   cancelTask(record: LiveRecord, hlc: number, request?: RequestDedupEntry): void {
     const { context, hooks, steps, writer } = this.#lifecycle
     for (const run of record.runs) if (!isRunEnd(run.state)) this.#withdraw(run, 'cancelled')
-    const sweeps = isTaskFinished(record) ? steps.sweepsOf(record) : []
+    const sweeps = isTaskFinished(record) ? steps.discardNoticesOf(record) : []
     const makeRun = (instant: number, manual: boolean): LiveRun => new LiveRun(record, instant, manual)
     hooks.taskCancelling(record)
     const update = cancelTask(record, context.now(), hlc, context.store.actorOf(record), makeRun)
@@ -42,8 +42,11 @@ export class Cancellation {
     context.host.recordCache.rearm(record)
   }
 
-  cancelUnlessFinished(record: LiveRecord): void {
-    if (!isTaskFinished(record)) this.cancelTask(record, this.#lifecycle.context.hlc())
+  /** Ends a child that its parent no longer wants. A dead child is discarded, because a retry of it could repeat its work. */
+  cancelChild(record: LiveRecord): void {
+    const isDiscarded =
+      deadRunOf(record)?.state === 'failed' && record.definition.extras?.isDetached === false
+    if (!isTaskFinished(record) || isDiscarded) this.cancelTask(record, this.#lifecycle.context.hlc())
   }
 
   /**

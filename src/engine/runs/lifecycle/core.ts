@@ -41,11 +41,12 @@ interface WorkflowSteps {
   readonly cleanUps: {
     beforeCancel(run: LiveRun, reason: AbortReason, attempt: 'here' | 'elsewhere' | undefined): void
     attemptEnded(run: LiveRun): void
-    withRollbackRevoked(run: LiveRun, retry: () => void): void
   }
   readonly barrier: { blocks(run: LiveRun): boolean; attemptFailed(run: LiveRun): void }
   onStepMessage(run: LiveRun, bytes: Uint8Array, isLate: boolean): void
+  retry(run: LiveRun, change: () => () => void): void
   saveProgress(run: LiveRun): void
   startCompensation(run: LiveRun, error: Uint8Array): boolean
+  discardNoticesOf(record: LiveRecord): Uint8Array[]
   sweepsOf(record: LiveRecord): Uint8Array[]
 }

@@ -9,7 +9,7 @@ import { NEVER, NO_BYTES } from '../../../model/task/record.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
 import type { AttemptNote } from '../../store/history/attempt-notes.ts'
 import { eraseCrashMark } from '../crash-marks.ts'
-import type { LiveRecord, LiveRun } from '../live-run.ts'
+import { isCreatedEarly, type LiveRecord, type LiveRun } from '../live-run.ts'
 import { Occurrences } from '../occurrences.ts'
 import { countPoisonRuns } from '../poison-schedules.ts'
 import { QuietHours } from '../quiet-hours.ts'
@@ -153,7 +153,7 @@ function createExceptions(lifecycle: FeatureLifecycle, steps: StepRecorder): Tas
     skipRun: (run, why, code = 'calendar') =>
       lifecycle.missedRuns.endUnstarted(run, 'skipped', context.now(), why, code),
     moveEarlyRun: run => {
-      const messages = steps.earlyMessages(run.record)
+      const messages = steps.movableMessagesOf(run.record.runs.filter(isCreatedEarly))
       lifecycle.cancellation.cancelRun(run, 'replaced')
       if (!run.record.gone) steps.transferMessages(run.record, messages)
     },

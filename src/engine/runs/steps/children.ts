@@ -8,6 +8,7 @@
  */
 
 import { utf8Of } from '../../../lib/bytes.ts'
+import { requestedPayloadHashOf } from '../../../model/task/corrected-payload.ts'
 import type { Definition, ParentRun } from '../../../model/task/definition.ts'
 import { childIdPrefix } from '../../../model/task/derived-ids.ts'
 import { childrenWithoutOutcome, childTaskIdsOf } from '../../../model/task/family.ts'
@@ -15,6 +16,7 @@ import { runIdOf } from '../../../model/task/ids.ts'
 import { type ChildNotice, writeNotice } from '../../../model/task/notices.ts'
 import { isStrict } from '../../../model/task/policy.ts'
 import type { Run } from '../../../model/task/record.ts'
+import { deadChildrenOf, wasReplaced } from '../../../model/task/relatives.ts'
 import { isRunEnd, type RunEnd } from '../../../model/task/states.ts'
 import {
   awaitedChildrenOf,
@@ -120,6 +122,37 @@ export class ChildTasks {
     return notices
   }
 
+  /** Returns the notices that discard the dead children which a run no longer wants when it ends in this state. */
+  discardNoticesOf(run: LiveRun, state: RunEnd): Uint8Array[] {
+    const { steps, attempt } = run
+    // Only a later attempt can have replaced a child.
+    if (steps === undefined || (state !== 'cancelled' && (state !== 'completed' || attempt < 2))) return []
+    return [...deadChildrenOf(this.#lifecycle.runId(run), steps)]
+      .filter(([key]) => state === 'cancelled' || wasReplaced(steps, key))
+      .map(([, id]) => this.#discardNotice(id))
+  }
+
+  /**
+   * Calls `retry`, which may give the run's steps a new generation. The run keeps the dead children whose outcomes it still
+   * has. Returns the notices that discard the others, because the run will start new children in their place.
+   */
+  carryOver(run: LiveRun, retry: () => void): Uint8Array[] {
+    const { steps } = run
+    const dead = deadChildrenOf(this.#lifecycle.runId(run), steps)
+    const generation = steps?.generation
+    retry()
+    if (steps === undefined || steps.generation === generation) return []
+    const kept = [...dead].filter(([key]) => steps.get('child', key) !== undefined)
+    // The ID of a child contains the generation that started it.
+    for (const [key, id] of kept) steps.add(noteEntry(steps, substituteChildNoteKey(key), id))
+    const keptIds = new Set(kept.map(([, id]) => id))
+    return [...dead.values()].filter(id => !keptIds.has(id)).map(id => this.#discardNotice(id))
+  }
+
+  #discardNotice(id: string): Uint8Array {
+    return writeNotice('cancel', id, `${id} discard`, this.#parts.now())
+  }
+
   /** Records the end of a child in its parent. Returns false if the step that started the child may not have reached this node yet. */
   ended(target: LiveRecord, notice: ChildNotice): boolean {
     // Keep the notice if it is addressed to a newer instance of the parent task, which has not reached this node yet.
@@ -172,12 +205,17 @@ export class ChildTasks {
   }
 
   #restart(run: LiveRun): void {
-    if (run.state === 'retrying') requeue(run)
-    else {
-      retryManually(run.record, run)
-      this.#parts.store.removeResult(run.record)
+    const { record } = run
+    const write = (): void => this.#lifecycle.writer.journal(record, { times: true, runs: [run] })
+    if (run.state === 'retrying') {
+      requeue(run)
+      return write()
     }
-    this.#lifecycle.writer.journal(run.record, { times: true, runs: [run] })
+    this.#lifecycle.steps.retry(run, () => {
+      retryManually(record, run)
+      this.#parts.store.removeResult(record)
+      return write
+    })
   }
 
   /**
@@ -189,8 +227,7 @@ export class ChildTasks {
     const round = run.retryRound + (run.state === 'failed' ? 1 : 0)
     const ms = request.extras?.isDetached === true ? 0 : round
     run.steps.add({ ...noteEntry(run.steps, NOTE.retriedAs, key), ms })
-    if (run.state === 'failed')
-      this.#lifecycle.steps.cleanUps.withRollbackRevoked(run, () => this.#restart(run))
+    if (run.state === 'failed') this.#restart(run)
     else this.#lifecycle.writer.writeIncomingEntries(run)
   }
 
@@ -202,7 +239,10 @@ export class ChildTasks {
     const { definition } = record
     const lifecycle = this.#lifecycle
     const run = failed?.runs.at(-1) ?? last
-    if (failed !== undefined && Buffer.compare(failed.definition.payload, definition.payload) !== 0) {
+    if (
+      failed !== undefined &&
+      requestedPayloadHashOf(failed.definition) !== requestedPayloadHashOf(definition)
+    ) {
       // The parent has corrected the child's payload, so drop the old child to prevent a retry of it.
       if (isTaskFinished(failed)) lifecycle.expiry.drop(failed)
       return false
@@ -224,6 +264,8 @@ export class ChildTasks {
 
 /** True if the child's record does not yet include the failure that `request` retries. A new owner can lag behind the parent. */
 export function isFailureNotReplicatedYet(request: LiveRecord, child: LiveRecord): boolean {
+  // An operator has corrected the payload since, which starts the child's retry rounds again.
+  if (child.definition.extras?.requestedPayload !== undefined) return false
   const failedRound = request.definition.extras?.againRound ?? 0
   const round = child.runs.at(-1)?.retryRound ?? 0
   return round < failedRound || (round === failedRound && !isTaskFinished(child))

@@ -179,7 +179,7 @@ export class FamilyCheck {
     const current = store.inMemory(id)
     if (current === undefined || parentStepOf(current)?.child !== key) return true
     if (current.life !== child.life || !this.#owns(range) || !ownership().ownsTask(current)) return false
-    commitLog().atomically(current, () => this.#lifecycle.cancellation.cancelUnlessFinished(current))
+    commitLog().atomically(current, () => this.#lifecycle.cancellation.cancelChild(current))
     requestTurnEnd()
     return true
   }

@@ -197,7 +197,7 @@ export class NoticeProcessor {
   /** Returns false if the notice refers to a change that the target does not include. */
   #apply(record: LiveRecord, target: LiveRecord): boolean {
     const { lifecycle, children } = this.#parts
-    if (isCancelNotice(record.definition)) lifecycle.cancellation.cancelUnlessFinished(target)
+    if (isCancelNotice(record.definition)) lifecycle.cancellation.cancelChild(target)
     else if (isInheritanceNotice(record.definition)) {
       const notice = decodeInheritanceNotice(record.definition)
       // The notice is for a newer instance of the task, which has not arrived yet. Its sender may have seen that

@@ -4,11 +4,13 @@ import { CarillonError } from '../../../errors.ts'
 import type { Update } from '../change.ts'
 import { stepNotFoundError, stepsCompensatedError } from '../held.ts'
 import type { Run } from '../record.ts'
-import type { Steps } from '../steps.ts'
+import { isRunEnd } from '../states.ts'
+import { Steps } from '../steps.ts'
 import {
   awaitedChildrenOf,
   CALL_KINDS,
   isAbandonedEntry,
+  isVisibleStep,
   NO_BODY,
   STEP_ENTRY_DEFAULTS,
   type StepEntry,
@@ -42,7 +44,7 @@ export interface StepRetryOptions {
  * `revokesRollback` is true if the retry cancels the run's pending rollback.
  */
 export function planStepRetry(
-  { steps }: Run,
+  { steps }: Pick<Run, 'steps'>,
   id: string,
   { payload, from, asItIs }: StepRetryOptions,
   revokesRollback = false,
@@ -72,6 +74,40 @@ export function planStepRetry(
     if (body !== undefined) steps.changePayload(body)
     if (asItIs === true) steps.add(noteEntry(steps, NOTE.asItIs, true))
   }
+}
+
+/** Lists the finished steps whose results a retry keeps, and those that it executes again. Changes nothing. */
+export function previewStepRetry(
+  run: Run,
+  id: string,
+  options: StepRetryOptions,
+  revokesRollback: boolean,
+): { readonly kept: string[]; readonly again: string[] } {
+  const steps = run.steps && new Steps()
+  if (run.steps !== undefined) steps?.merge(run.steps)
+  if (revokesRollback) steps?.add(noteEntry(steps, NOTE.notUndone, true))
+  planStepRetry({ steps }, id, options)()
+  if (steps !== undefined && isRunEnd(run.state)) prepareStepsForRetry(steps)
+  const finished = finishedStepsOf(run.steps)
+  const isKept = ({ kind, key }: StepEntry): boolean => steps?.get(kind, key) !== undefined
+  return {
+    kept: finished.filter(isKept).map(stepDisplayName),
+    again: finished.filter(entry => !isKept(entry)).map(stepDisplayName),
+  }
+}
+
+/** True if a new run would repeat a completed step, or the steps that a child task has completed. */
+export function hasProgress(steps: Steps | undefined): boolean {
+  const isProgress = (entry: StepEntry): boolean =>
+    entry.kind === 'all' || (isVisibleStep(entry) && entry.state === 'done')
+  return [...(steps?.values() ?? [])].some(isProgress)
+}
+
+function finishedStepsOf(steps: Steps | undefined): StepEntry[] {
+  return [...(steps?.values() ?? [])]
+    .filter(entry => isVisibleStep(entry) && !isAbandonedEntry(entry))
+    .filter(({ kind, state }) => kind !== 'undo' && state !== 'open')
+    .sort((a, b) => a.order - b.order)
 }
 
 /** Prepares a failed run to resume after its last step. If any step was compensated, the run starts over instead. */
