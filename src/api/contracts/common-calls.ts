@@ -457,7 +457,7 @@ export interface SetLimitOptions extends CallOptions {
   /** Changes the `concurrency` of this tenant only. */
   readonly tenant?: string | undefined
   /**
-   * How long the change applies, at least 1 s.
+   * How long the change applies, at least 1 s. Afterwards, an earlier change applies again unless it has expired.
    * @default Until the next change.
    */
   readonly for?: Duration | undefined

@@ -6,7 +6,9 @@
 import { CarillonError } from '../../errors.ts'
 import {
   CONCURRENCY_MAX,
+  isRateOverride,
   parseRate,
+  type RateChange,
   type RateOverride,
   rateText,
   unknownLimitError,
@@ -14,6 +16,7 @@ import {
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
+import { coverChange } from '../../model/task/temporary-changes.ts'
 import type { StatusView } from '../../model/task/views.ts'
 import { checkedCallOptions } from '../call-options.ts'
 import type { CallSender } from '../call-sender.ts'
@@ -63,7 +66,14 @@ export async function setLimit(
     }
   }
   if (!changesRate) return change
-  await client.settings.update<RateOverride>('limits', name, () => rate && { rate, until }, { signal })
+  const override = (before: unknown): RateOverride | null =>
+    rate &&
+    coverChange<RateChange>(
+      { rate, until },
+      isRateOverride(before) ? before : undefined,
+      other => rateText(other.rate) === rateText(rate),
+    )
+  await client.settings.update<RateOverride>('limits', name, override, { signal })
   if (rate === null) await permits.endPause(name, signal)
   return change
 }

@@ -7,6 +7,7 @@ import { isTransientStoreError } from '../../errors.ts'
 import type { PayloadWeigher } from '../../model/task/payload-weight.ts'
 import { isBulkHandler } from '../../model/task/record-kind.ts'
 import type { CallRequest, CallResponses, TaskRequest } from '../../model/wire/calls.ts'
+import { settingId } from '../../model/wire/settings.ts'
 import { Dispatcher } from '../dispatch/dispatcher.ts'
 import type { ForwardedRun } from '../dispatch/forwarded-run.ts'
 import { ForwardedRuns } from '../dispatch/forwarded-runs.ts'
@@ -298,6 +299,17 @@ export class Execution implements LifecycleHost {
       boot: () => context.store.identity.meta.boot,
       ready: (handler, tenant) => this.dispatcher.unthrottle(handler, tenant === '' ? undefined : tenant),
       watchOverrides: listener => this.#engine.requests.settings.watch('limits', listener),
+      replaceOverride: (entry, value, version) =>
+        // Deferred, because the limits are consulted in the middle of a dispatch.
+        context.clock.defer(() => {
+          const request = {
+            method: 'change-setting',
+            id: settingId('limits'),
+            change: { entry, value, version },
+          } as const
+          this.#engine.requests.internalCalls.change<'change-setting'>(request).catch(() => undefined)
+          context.requestTurnEnd()
+        }),
       hasUncountedCalls: limit => this.dispatcher.reconciler.mayHaveUntrackedPermits(limit),
       isUncounted: handler => this.dispatcher.reconciler.mayHaveUntrackedAttempts(handler),
     })

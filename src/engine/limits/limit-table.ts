@@ -16,6 +16,7 @@ import {
   usesOf,
 } from '../../model/task/limits.ts'
 import type { QueueControl } from '../../model/task/queue-controls.ts'
+import { changeAt } from '../../model/task/temporary-changes.ts'
 
 export interface NamedLimit extends HandlerLimit {
   readonly handlers: readonly string[]
@@ -90,11 +91,17 @@ export class LimitTable {
     return tenant === undefined ? limit?.all : (limit?.tenants?.get(tenant)?.bound ?? limit?.tenant)
   }
 
-  /** Removes the overrides that have expired at the epoch time `now`. Returns the names of the affected limits. */
+  /** Ends the overrides that have expired at the epoch time `now`. Returns the names of the affected limits. */
   expire(now: number): readonly string[] {
     if (this.#overrides.size === 0) return []
-    const valid = [...this.#overrides].filter(([, { until }]) => until === null || until > now)
-    return valid.length === this.#overrides.size ? [] : this.override(new Map(valid))
+    const current = new Map<string, RateOverride>()
+    for (const [name, override] of this.#overrides) {
+      const change = changeAt(override, now)
+      if (change !== undefined) current.set(name, change)
+    }
+    return [...this.#overrides].every(([name, each]) => current.get(name) === each)
+      ? []
+      : this.override(current)
   }
 
   /** Returns the limits that a handler uses, sorted by name. */

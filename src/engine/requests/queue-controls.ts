@@ -10,11 +10,13 @@ import {
   areQueueControls,
   CONTROLS_MAX,
   type ControlChange,
+  controlAt,
   controlKey,
   isActive,
   isLaterControl,
   type QueueControl,
 } from '../../model/task/queue-controls.ts'
+import { coverChange } from '../../model/task/temporary-changes.ts'
 import type { CallResponses, MeshCalls } from '../../model/wire/calls.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import { QUEUE_CONTROLS_KEY } from '../store/keys.ts'
@@ -86,7 +88,8 @@ export class QueueControls {
   merge(controls: readonly QueueControl[]): void {
     const later = controls.filter(each => isLaterControl(each, this.#controls.get(controlKey(each))))
     if (later.length === 0 || this.#isStopped) return
-    for (const each of later) this.#controls.set(controlKey(each), each)
+    const now = this.#parts.clock.now()
+    for (const each of later) this.#controls.set(controlKey(each), controlAt(each, now))
     this.#prune(CONTROLS_MAX)
     this.#apply()
     this.#writer.save()
@@ -104,6 +107,7 @@ export class QueueControls {
   async change(change: ControlChange): Promise<CallResponses['control-queue']> {
     const { clock, endAutomaticPauses } = this.#parts
     const { kind, name, tenant, isEnded } = change
+    this.refresh(clock.now())
     let wasActive = isActive(this.#controls.get(controlKey(change)), clock.now())
     this.#check(change, wasActive)
     if (kind === 'pause' && isEnded && endAutomaticPauses(name, tenant ?? undefined)) wasActive = true
@@ -137,12 +141,16 @@ export class QueueControls {
     const before = this.#controls.get(controlKey(change))
     const expiresAt = forMs === undefined ? null : now + forMs
     const endedAt = before === undefined ? 0 : Math.min(before.until ?? now, now)
-    const control: QueueControl = {
+    const latest: QueueControl = {
       ...change,
       stamp: Math.max(now, (before?.stamp ?? 0) + 1),
       since: before !== undefined && isActive(before, now) ? before.since : now,
       until: change.isEnded ? endedAt : expiresAt,
     }
+    const control =
+      change.kind === 'concurrency' && !change.isEnded && isActive(before, now)
+        ? coverChange(latest, before, other => other.concurrency === change.concurrency)
+        : latest
     this.merge([control])
     if (this.#parts.mesh() !== undefined) this.#resend(new Set(), RESENDS_MAX)
     const peers = this.#peers
@@ -194,13 +202,18 @@ export class QueueControls {
   #prune(max: number): void {
     if (this.#controls.size <= max) return
     const now = this.#parts.clock.now()
-    const ended = this.all.filter(each => !isActive(each, now)).sort((a, b) => b.stamp - a.stamp)
+    const ended = this.all
+      .filter(each => !isActive(controlAt(each, now), now))
+      .sort((a, b) => b.stamp - a.stamp)
     for (const each of ended.slice(max)) this.#controls.delete(controlKey(each))
   }
 
   #apply(): void {
-    const { all } = this
     const now = this.#parts.clock.now()
+    const uncovered = this.all.filter(each => controlAt(each, now) !== each)
+    for (const each of uncovered) this.#controls.set(controlKey(each), controlAt(each, now))
+    if (uncovered.length > 0) this.#writer.save()
+    const { all } = this
     this.nextExpiryAt = Math.min(...all.flatMap(each => (isActive(each, now) ? (each.until ?? []) : [])))
     this.#parts.apply(all, now)
   }

@@ -8,6 +8,7 @@ import { CarillonError } from '../../errors.ts'
 import { NAME_PATTERN } from './ids.ts'
 import { invalid, unknownOptionsError } from './options/invalid-input.ts'
 import { parseDuration } from './schedule/duration.ts'
+import { areEarlierChanges, type Covering } from './temporary-changes.ts'
 
 /** Concurrency, rate and queue limits for a handler. An omitted limit does not apply. */
 export interface LimitOptions {
@@ -83,10 +84,12 @@ export interface LimitUse extends Omit<HandlerLimit, 'uses' | 'breaker'> {
 }
 
 /** A rate that was set at run time. It applies until the epoch time `until`, or indefinitely. */
-export interface RateOverride {
+export interface RateChange {
   readonly rate: Rate
   readonly until: number | null
 }
+
+export type RateOverride = RateChange & Covering<RateChange>
 
 /** The placeholder handler through which a worker announces limits that belong to no handler. */
 export const LIMITS_WITHOUT_HANDLER = '~limits'
@@ -332,7 +335,8 @@ function isLimitUse(value: unknown): boolean {
 
 export function isRateOverride(value: unknown): value is RateOverride {
   if (!isLimitValues(value) || value.rate === undefined || !('until' in value)) return false
-  return value.until === null || Number.isFinite(value.until)
+  const { until, earlier } = value as RateOverride
+  return (until === null || Number.isFinite(until)) && areEarlierChanges(earlier, isRateOverride)
 }
 
 export function isLimitValues(value: unknown): value is LimitValues {

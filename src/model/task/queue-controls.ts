@@ -4,6 +4,7 @@
  */
 
 import { CONCURRENCY_MAX } from './limits.ts'
+import { areEarlierChanges, type Covering, changeAt, EARLIER_CHANGES_MAX } from './temporary-changes.ts'
 
 /** A pause that `pauseQueue()` started. */
 export interface QueuePause {
@@ -28,7 +29,7 @@ export interface ControlChange extends ControlTarget {
   readonly isEnded?: true | undefined
 }
 
-export interface QueueControl extends QueuePause, Omit<ControlChange, 'forMs'> {
+export interface QueueControl extends QueuePause, Omit<ControlChange, 'forMs'>, Covering<QueueControl> {
   /** Higher than the stamp of every earlier change to this target that the author knew. */
   readonly stamp: number
 }
@@ -43,6 +44,17 @@ export function controlKey({ kind, name, tenant }: ControlTarget): string {
 
 export function isActive(control: QueueControl | undefined, now: number): boolean {
   return control !== undefined && control.isEnded !== true && (control.until === null || now < control.until)
+}
+
+/**
+ * Returns the covered control that has replaced an expired one, or else `control`. Every node derives the same stamp.
+ * That stamp supersedes the expired control, also on a node that runs 0.5.0, but no later change by an operator.
+ */
+export function controlAt(control: QueueControl, now: number): QueueControl {
+  const current = changeAt(control, now)
+  if (current === undefined || current === control) return control
+  const expired = (control.earlier?.length ?? 0) - (current.earlier?.length ?? 0)
+  return { ...current, stamp: control.stamp + expired / (2 * EARLIER_CHANGES_MAX) }
 }
 
 export function isLaterControl(a: QueueControl, b: QueueControl | undefined): boolean {
@@ -66,7 +78,11 @@ export function isControlChange(value: unknown): value is ControlChange {
 export function areQueueControls(value: unknown): value is readonly QueueControl[] {
   const hasTimes = ({ stamp, since, until }: QueueControl): boolean =>
     [stamp, since, until === null ? 0 : until].every(Number.isFinite)
-  return Array.isArray(value) && value.every(each => isControlChange(each) && hasTimes(each as QueueControl))
+  const isControl = (each: unknown): boolean =>
+    isControlChange(each) &&
+    hasTimes(each as QueueControl) &&
+    areEarlierChanges((each as QueueControl).earlier, isControl)
+  return Array.isArray(value) && value.every(isControl)
 }
 
 /** Returns a clause such as `queue "mail" is paused for tenant "acme" until 12:00`. */
