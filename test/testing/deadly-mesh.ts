@@ -33,7 +33,13 @@ export async function deadlyMesh(nodes: number, afterMs: number, deadlyAt?: numb
   const deadly = async (run: Run): Promise<void> => {
     if (run.payload === 'reserves') await reserve(run, 'deadly')
     if (run.payload === 'in even hours' && new Date(run.scheduledAt).getUTCHours() % 2 === 1) return
+    if (run.payload === '1h') return mesh.sleep('1h')
     if (run.payload === 'sleeps') await run.sleep('2m')
+    if (run.payload !== 'in a step') return crash()
+    await reserve(run, 'deadly')
+    await run.step('crash', crash)
+  }
+  const crash = async (): Promise<void> => {
     const here = mesh.ran({ handler: 'deadly', outcome: 'running' }).at(-1)?.node as number
     if (afterMs > 0) await mesh.sleep(afterMs)
     if (!down.has(here)) {
@@ -42,7 +48,8 @@ export async function deadlyMesh(nodes: number, afterMs: number, deadlyAt?: numb
     }
     await mesh.sleep('1h')
   }
-  const handlers = { deadly, saga, slow: (): Promise<void> => mesh.sleep('5s') }
+  const slow = ({ payload }: Run): Promise<void> => mesh.sleep(typeof payload === 'string' ? payload : '5s')
+  const handlers = { deadly, saga, slow }
   const mesh: TestMesh = await meshOf({ nodes, handlers: deadlyAt === undefined ? handlers : {} })
   const register = (): void => {
     if (deadlyAt === undefined) return

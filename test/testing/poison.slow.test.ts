@@ -98,7 +98,7 @@ describe.each(GUARANTEES)('an %s run that kills its node', guarantee => {
     expect(undone).toEqual(['saga'])
   })
 
-  test('too slowly for quarantine fails after ten crashes', async () => {
+  test('after five minutes fails after ten crashes', async () => {
     const { mesh, crashes, supervise } = await deadlyMesh(1, 300_000)
     await mesh.node.schedule({ id: 'deadly', name: 'deadly', guarantee, retry: false })
     await supervise(2 * 3_600_000)

@@ -59,7 +59,9 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
         async logs => logs.length === 0 && (await services.details.task(toTaskId(id))).task === null,
       ),
     }),
-    quarantine: ({ isRemote }) => ({ hasConflict: parts.quarantine.conflictsWith(isRemote) }),
+    quarantine: ({ isRemote, isolationMs }) => ({
+      hasConflict: parts.quarantine.conflictsWith(isRemote, isolationMs),
+    }),
     known: ({ id }) => services.details.known(id),
     forecast: async ({ id }) => ({
       forecast: await readTask(parts, id, () => services.forecaster.forecast(id)),

@@ -66,7 +66,7 @@ export interface CallsParts extends CommandsParts {
   readonly watch: EventFeed['poll']
   /** Handles another node's message about rate and concurrency limits. */
   readonly permits: (request: PermitsRequest) => PermitsResponse
-  readonly quarantine: { conflictsWith(isRemote: boolean): boolean }
+  readonly quarantine: { conflictsWith(isRemote: boolean, isolationMs?: number): boolean }
   readonly outcomeReceipts: OutcomeReceipts
   readonly callPermits: CallPermits
   readonly pauses: Pauses

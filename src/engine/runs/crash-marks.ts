@@ -3,6 +3,9 @@
  *
  *   cleared --lost--> suspect --lost--> quarantined --starts alone--> isolated --process dies--> poison
  *
+ * A run that crashes its process after more than a minute is cleared before each crash. It is therefore also quarantined
+ * for its last attempt before the limit for lost attempts, and that isolation lasts as long as the run needs.
+ *
  * An attempt that survives long enough returns the run to `cleared` (crash-recovery.ts). The crash mark is a field of
  * the run's latest error, so any result or error from the handler erases it. Older versions ignore the field.
  */
@@ -30,8 +33,10 @@ export interface CrashMark {
   readonly losses: number
   /** How many of these attempts ended with the death of a dedicated thread or process. */
   readonly workerDeaths: number
+  /** The durations of the two longest lost attempts, longest first. They include any downtime. */
+  readonly longestMs?: readonly number[] | undefined
   /** How long an isolated attempt must survive. */
-  readonly isolationMs?: number
+  readonly isolationMs?: number | undefined
   /** When the run began to wait in quarantine, in epoch ms. */
   readonly waitingSince?: number
   /** Set if an isolated attempt was lost. The run is poison if this process has died. */
@@ -55,8 +60,13 @@ export type MarkedError = WireError & { readonly crashMark?: CrashMark }
 const NO_CRASHES: CrashMark = { stage: 'cleared', losses: 0, workerDeaths: 0 }
 const WORKER_DEATHS_MAX = 3
 
-/** Returns the crash mark of a run whose attempt was just lost. */
-export function markAfterLoss(run: Run & { isFenced: boolean }, loss: AttemptLoss, now: number): CrashMark {
+/** Returns the crash mark of a run whose attempt was just lost. From `isolateAt` losses on, the run is quarantined. */
+export function markAfterLoss(
+  run: Run & { isFenced: boolean },
+  loss: AttemptLoss,
+  now: number,
+  isolateAt: number,
+): CrashMark {
   const { stage, ...before } = madeProgress(run) ? NO_CRASHES : crashMarkOf(run)
   const losses = before.losses + (stage === 'quarantined' ? 0 : 1)
   const workerDeaths = before.workerDeaths + (loss.hasWorkerDied === true ? 1 : 0)
@@ -66,19 +76,38 @@ export function markAfterLoss(run: Run & { isFenced: boolean }, loss: AttemptLos
     const isAtLimit = !run.isFenced && workerDeaths >= WORKER_DEATHS_MAX
     return { stage: 'cleared', losses, workerDeaths, lostIn: isAtLimit || undefined }
   }
-  if (stage === 'cleared') return { stage: 'suspect', losses, workerDeaths }
+  const ranMs = Math.max(0, Math.round(now - run.startedAt))
+  const longestMs = [ranMs, ...(before.longestMs ?? [])].sort((a, b) => b - a).slice(0, 2)
+  const isLastChance = losses >= isolateAt
+  if (stage === 'cleared' && !isLastChance) return { stage: 'suspect', losses, workerDeaths, longestMs }
+  const slowMs = isLastChance ? crashWindowOf(longestMs).toMs : 0
   return {
     stage: 'quarantined',
     losses,
     workerDeaths,
-    isolationMs: Math.max(before.isolationMs ?? 0, isolationMsAfter(now - run.startedAt)),
+    longestMs,
+    isolationMs: Math.max(before.isolationMs ?? 0, isolationMsAfter(ranMs), slowMs),
     lostIn: stage === 'isolated' ? loss.process : undefined,
   }
 }
 
 /** A poison run tends to crash after about the same time in each attempt. `ranMs` includes any downtime. */
 export function isolationMsAfter(ranMs: number): number {
-  return Math.min(SUSPICION_MS, Math.ceil(ISOLATION_MS_MIN + Math.max(0, ranMs) * ISOLATION_FACTOR))
+  return Math.min(SUSPICION_MS, crashWindowOf([Math.max(0, ranMs)]).toMs)
+}
+
+/**
+ * Returns when an attempt would crash if the run caused its earlier losses, in ms since the attempt's start. The longest
+ * of several lost attempts is ignored, so that one long downtime does not count.
+ */
+export function crashWindowOf(longestMs: readonly number[]): { fromMs: number; toMs: number } {
+  const ranMs = longestMs.at(-1) ?? 0
+  return { fromMs: ranMs / 2, toMs: Math.ceil(ISOLATION_MS_MIN + ranMs * ISOLATION_FACTOR) }
+}
+
+/** Returns true if the run is suspected of crashing its process after a long time. */
+export function isSlowSuspect({ isolationMs = 0 }: Pick<CrashMark, 'isolationMs'>): boolean {
+  return isolationMs > SUSPICION_MS
 }
 
 const ISOLATION_MS_MIN = 1000
@@ -107,6 +136,8 @@ const ATTEMPT_LOST_CODE = 'ATTEMPT_LOST'
 const LOST_ERROR_PREFIX = Buffer.from('{"name":"AttemptLost",')
 /** A handler's error has its message before its code, so a workflow that rethrows a child's error does not match. */
 const POISON_ERROR_PREFIX = Buffer.from(`{"name":"SetAside","code":"${ATTEMPT_LOST_CODE}",`)
+const LOST_IN_ISOLATION =
+  'The run has reached its limit for lost attempts, and was isolated in its last attempt.'
 /** The cause of a crash is truncated, because it can contain arbitrary output from user code. */
 const CAUSE_BYTES_MAX = 800
 const POISON_CAUSE_BYTES_MAX = 300
@@ -133,7 +164,7 @@ export function eraseCrashMark(run: Run): void {
   updateCrashMark(run, NO_CRASHES)
 }
 
-/** Returns true if the run has been lost twice in quick succession, and no attempt has survived since. */
+/** Returns true if the run has been lost twice in quick succession or too often, and no attempt has survived since. */
 export function isQuarantined(run: Run): boolean {
   const { stage } = crashMarkOf(run)
   return stage === 'quarantined' || stage === 'isolated'
@@ -169,6 +200,19 @@ export function isPoison(
   error: Uint8Array = run.state === 'failed' ? run.body : NO_BYTES,
 ): boolean {
   return run.isFenced ? startsWith(error, POISON_ERROR_PREFIX) : run.fence === POISON_FENCE
+}
+
+/** Returns the error of a run that was isolated when it reached the limit for lost attempts. */
+export function lostInIsolationError(why: string): Uint8Array {
+  return lostError(`${LOST_IN_ISOLATION} Last cause: ${truncateMiddle(why, POISON_CAUSE_BYTES_MAX)}`)
+}
+
+/** Returns true if the run has failed as poison or with `lostInIsolationError()`. Only the latter is rolled back. */
+export function hasFailedInIsolation(run: Run & { isFenced: boolean }): boolean {
+  return (
+    isPoison(run) ||
+    (run.state === 'failed' && lostErrorOf(run)?.message.startsWith(LOST_IN_ISOLATION) === true)
+  )
 }
 
 function startsWith(bytes: Uint8Array, prefix: Buffer): boolean {

@@ -6,6 +6,7 @@
  *
  * Invariants, tested by test/testing/poison.slow.test.ts and test/engine/mesh/false-poison.long.test.ts:
  * - A run fails as poison only if its process died while the run was the only suspect executing there.
+ * - A run that shares its process reaches the limit for lost attempts only in an isolated attempt.
  * - A member that is only unreachable has not died. A verdict needs its restart, its removal or a witness of its crash.
  */
 
@@ -18,15 +19,18 @@ import type { GateDecision, RunGate } from '../dispatch/due-run.ts'
 import { CommitWait } from './commit-log.ts'
 import type { EngineContext } from './context.ts'
 import {
+  type CrashMark,
   type CrashStage,
   crashMarkOf,
   isQuarantined,
+  isSlowSuspect,
   type LostProcess,
   markAsPoison,
   SUSPICION_MS,
   updateCrashMark,
 } from './crash-marks.ts'
 import { CrashSuspectTracker } from './crash-tracker.ts'
+import { CrashWindows } from './crash-windows.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import { followsPoisonRun, isHeldByCrashes } from './poison-schedules.ts'
@@ -47,7 +51,7 @@ export interface RecoveryPeers {
   /** Returns true if the process is known to have ended. */
   hasEnded(startId: string): boolean
   /** Resolves to true if `Quarantine.conflictsWith` is true on another node. */
-  hasQuarantineConflict(isRemote: boolean): Promise<boolean>
+  hasQuarantineConflict(isRemote: boolean, isolationMs: number): Promise<boolean>
 }
 
 /** A suspect's attempt that has yet to survive. */
@@ -66,6 +70,8 @@ const UNJOURNALED_START_MS_MAX = 1000
 const SURVIVAL_POLL_MS = 250
 /** The tolerated difference between two clocks. Earlier crashes precede an isolated attempt by `SUSPICION_MS`. */
 const CLOCK_SKEW_MS_MAX = SUSPICION_MS / 2
+/** An attempt that has outlasted the lost attempts shows that the run did not cause them. One loss keeps the error visible. */
+const OUTLASTED_LOSSES: Partial<CrashMark> = { losses: 1, longestMs: undefined, isolationMs: undefined }
 
 export class Recovery implements RunGate<LiveRun> {
   readonly possibleStarts: CrashSuspectTracker
@@ -73,6 +79,7 @@ export class Recovery implements RunGate<LiveRun> {
   readonly #parts: RecoveryParts
   readonly #commitWait: CommitWait
   readonly #watched = new Map<LiveRun, WatchedAttempt>()
+  readonly #windows = new CrashWindows(() => this.#parts.clock.monotonic())
 
   constructor(parts: RecoveryParts) {
     this.#parts = parts
@@ -82,8 +89,9 @@ export class Recovery implements RunGate<LiveRun> {
     this.quarantine = new Quarantine({
       ...parts,
       isStable: () => this.possibleStarts.isStable,
+      msUntilLikelyCrash: () => this.#windows.msUntilNext,
       isLikelyPoison: ({ record }) => wasLatestRunPoison(record),
-      askPeers: (isRemote, done) => this.#askPeers(isRemote, done),
+      askPeers: (...args) => this.#askPeers(...args),
       mayStart: run => this.#mayStart(run),
       claim: (run, isIsolated, done) => this.#claim(run, isIsolated, done),
       committed: (record, done) => this.#commitWait.afterCommit(record, done),
@@ -125,11 +133,17 @@ export class Recovery implements RunGate<LiveRun> {
       run.returned++
       this.#write(run)
     }
-    this.quarantine.enter(run, crashMarkOf(run).waitingSince ?? run.instant, isRemote, done)
+    const { waitingSince = run.instant, isolationMs } = crashMarkOf(run)
+    this.quarantine.enter(run, waitingSince, isRemote, done, isolationMs)
   }
 
   leave(run: LiveRun): void {
     if (run.precaution === 'none') return
+    this.#windows.delete(run)
+    this.#stopWatching(run)
+  }
+
+  #stopWatching(run: LiveRun): void {
     this.#watched.get(run)?.timer?.cancel()
     this.#watched.delete(run)
     this.quarantine.release(run)
@@ -151,6 +165,10 @@ export class Recovery implements RunGate<LiveRun> {
 
   onProcessLost(): void {
     this.possibleStarts.restartStablePeriod()
+  }
+
+  onCulpritFound(mark: CrashMark): void {
+    if (isSlowSuspect(mark)) this.quarantine.releaseSlowSuspects()
   }
 
   /** Identifies the process that journaled the run's latest attempt, if the run can be blamed for its death. */
@@ -220,9 +238,9 @@ export class Recovery implements RunGate<LiveRun> {
     )
   }
 
-  #askPeers(isRemote: boolean, done: (hasConflict: boolean) => void): void {
+  #askPeers(isRemote: boolean, isolationMs: number, done: (hasConflict: boolean) => void): void {
     const { clock, failed, peers, requestTurnEnd } = this.#parts
-    const response = peers()?.hasQuarantineConflict(isRemote)
+    const response = peers()?.hasQuarantineConflict(isRemote, isolationMs)
     if (response === undefined) return done(false)
     const respond = (hasConflict: boolean): void => {
       done(hasConflict)
@@ -238,6 +256,7 @@ export class Recovery implements RunGate<LiveRun> {
     if (!this.#mayStart(run)) return done(false)
     const stage = this.#stageAtStart(run, isIsolated)
     if (stage !== 'cleared') this.#watched.set(run, { stage, ms: survivalMsOf(run, stage) })
+    this.#windows.add(run)
     updateCrashMark(run, { stage, lostIn: undefined })
     if (run.isFenced) {
       const onCommitted = this.#prepareStart(run)
@@ -300,8 +319,8 @@ export class Recovery implements RunGate<LiveRun> {
       // The crash of another process may be detected only after the attempt's time is over.
       if (this.#parts.workerOf(run)?.wasAliveAt(survivedAt) === false)
         return this.#clearAfter(run, attempt, SURVIVAL_POLL_MS, survivedAt)
-      this.#writeStage(run, 'cleared')
-      this.leave(run)
+      this.#writeStage(run, 'cleared', isSlowSuspect(crashMarkOf(run)) ? OUTLASTED_LOSSES : undefined)
+      this.#stopWatching(run)
     })
   }
 
@@ -323,6 +342,7 @@ export class Recovery implements RunGate<LiveRun> {
     const { record } = run
     const isOpen = run.state === 'queued' && run.place === 'idle' && record.isOpen(run)
     if (!isOpen || !this.#owns(record) || !this.#hasCrashedInIsolation(run)) return
+    this.onCulpritFound(crashMarkOf(run))
     run.state = 'running'
     run.dispatchedFence = run.fence
     lifecycle.attempts.outcome(run, {
@@ -341,12 +361,12 @@ export class Recovery implements RunGate<LiveRun> {
    * A former owner may still write the at-least-once attempt that it executes, unless another node's attempt has
    * superseded it.
    */
-  #writeStage(run: LiveRun, stage: CrashStage): void {
+  #writeStage(run: LiveRun, stage: CrashStage, change?: Partial<CrashMark>): void {
     const { record, state, place } = run
     const mayWrite = (place === 'sent' && !run.isFenced) || this.#owns(record)
     if (state !== 'running' || record.gone || !mayWrite) return
     if (this.#parts.lifecycle.writer.isAttemptSuperseded(run)) return
-    updateCrashMark(run, { stage })
+    updateCrashMark(run, { ...change, stage })
     this.#write(run)
   }
 
@@ -376,7 +396,9 @@ function wasOnlyDue(run: LiveRun): boolean {
 
 /** Returns how long the run's next attempt must survive to end the suspicion. */
 function survivalMsOf(run: LiveRun, stage: CrashStage): number {
-  if (stage === 'isolated') return crashMarkOf(run).isolationMs ?? SUSPICION_MS
+  const mark = crashMarkOf(run)
+  if (stage === 'isolated' || (stage === 'quarantined' && isSlowSuspect(mark)))
+    return mark.isolationMs ?? SUSPICION_MS
   // Without a journaled start, the run can have caused the crash only in its first moments.
   return wasOnlyDue(run) ? UNJOURNALED_START_MS_MAX : SUSPICION_MS
 }

@@ -4,7 +4,7 @@ import { automaticHlc, toggleLatestRunPoison, wasLatestRunPoison } from '../../m
 import { NEVER } from '../../model/task/record.ts'
 import { setPaused } from '../../model/task/transitions.ts'
 import type { EngineContext } from './context.ts'
-import { isPoison, isQuarantined } from './crash-marks.ts'
+import { crashMarkOf, hasFailedInIsolation, isQuarantined, madeProgress } from './crash-marks.ts'
 import type { LiveRun } from './live-run.ts'
 import { isUserRequested } from './occurrences.ts'
 
@@ -27,10 +27,20 @@ export function followsPoisonRun(run: LiveRun): boolean {
   )
 }
 
+/** Returns true if the lost attempt outlasted its suspicion, and the task's previous run was poison. */
+export function isSlowLossAfterPoison(run: LiveRun): boolean {
+  return (
+    wasLatestRunPoison(run.record) &&
+    crashMarkOf(run).stage === 'cleared' &&
+    !isUserRequested(run) &&
+    !madeProgress(run)
+  )
+}
+
 /** Called when a run has ended. Pauses the task after its second consecutive poison run. */
 export function countPoisonRuns({ store, hlc }: EngineContext, run: LiveRun): void {
   const { record, state } = run
-  const [isPoisonNow, wasPoison] = [isPoison(run), wasLatestRunPoison(record)]
+  const [isPoisonNow, wasPoison] = [hasFailedInIsolation(run), wasLatestRunPoison(record)]
   if (!isPoisonNow && !wasPoison) return
   if (state !== 'completed' && state !== 'failed') return
   if (record.gone || record.paused || record.nextAt === NEVER) return

@@ -2,6 +2,7 @@
  * Decides when the runs that were lost twice may start. They wait until the node has been free of crashes for a minute,
  * so that an unrelated crash loop is not blamed on them. They then start one at a time, with handlers served
  * round-robin. A run that has waited too long starts without isolation. Waiting runs use no worker capacity.
+ * A run is not isolated while a restarted attempt is likely to crash (crash-windows.ts).
  *
  * Invariant: a process executes at most one isolated run, even if it works for several owners. An owner takes its own
  * slot before it asks its peers, so at least one of two competing owners sees the other. Tested by
@@ -11,6 +12,7 @@
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { GateDecision } from '../dispatch/due-run.ts'
+import { isSlowSuspect, SUSPICION_MS } from './crash-marks.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 
 interface QuarantineParts {
@@ -18,10 +20,12 @@ interface QuarantineParts {
   readonly random: Pick<Random, 'float'>
   /** Returns true if the node has been free of crashes for long enough. */
   readonly isStable: () => boolean
+  /** Returns the time until a running attempt reaches the age at which its earlier attempts were lost. */
+  readonly msUntilLikelyCrash: () => number
   /** Returns true if the previous run of the same task was poison. */
   readonly isLikelyPoison: (run: LiveRun) => boolean
   /** Reports whether `conflictsWith` is true on any other node. */
-  readonly askPeers: (isRemote: boolean, done: (hasConflict: boolean) => void) => void
+  readonly askPeers: (isRemote: boolean, isolationMs: number, done: (hasConflict: boolean) => void) => void
   /** Returns false if the run has changed while it waited, and must not start. */
   readonly mayStart: (run: LiveRun) => boolean
   /** Journals the run's start, and calls back once it is committed. Passes false if the run cannot start. */
@@ -38,6 +42,10 @@ interface WaitingRun {
   readonly run: LiveRun
   /** The run's handle when it began to wait. A different handle means that the run has been withdrawn. */
   readonly handle: number
+  /** How long the run's isolation lasts. */
+  readonly isolationMs: number
+  /** When the run began to wait, in epoch ms. */
+  readonly waitingSince: number
   /** When the run starts even without isolation, in epoch ms. */
   readonly deadlineAt: number
   readonly done: (mayStart: GateDecision) => void
@@ -51,6 +59,7 @@ interface IsolatedRun extends WaitingRun {
   isOver: boolean
 }
 
+/** A slow suspect waits longer, in proportion to its isolation. */
 export const QUARANTINE_WAIT_MS_MAX = 600_000
 /**
  * Deadlines are rounded down to a multiple of this time. Otherwise, poison runs with different deadlines could crash a
@@ -70,6 +79,8 @@ export class Quarantine {
   #startCount = 0
   /** The value of `#startCount` at each handler's latest start. */
   readonly #lastStartByHandler = new Map<string, number>()
+  /** When a slow poison run was last identified, in epoch ms. */
+  #slowCulpritFoundAt = Number.NEGATIVE_INFINITY
   #isClosed = false
   #timer: Timer | undefined
 
@@ -86,18 +97,26 @@ export class Quarantine {
   }
 
   /** Returns true if a run that another node wants to isolate could share a process with a suspect of this node. */
-  conflictsWith(isRemote: boolean): boolean {
+  conflictsWith(isRemote: boolean, isolationMs = 0): boolean {
+    if (this.#parts.msUntilLikelyCrash() < isolationMs) return true
     return isRemote
       ? this.#current !== undefined || !this.#parts.isStable()
       : this.#current?.isRemote === true
   }
 
   /** Called when a worker is available for the run. `done` receives whether the run starts or waits. */
-  enter(run: LiveRun, waitingSince: number, isRemote: boolean, done: (mayStart: GateDecision) => void): void {
+  enter(
+    run: LiveRun,
+    waitingSince: number,
+    isRemote: boolean,
+    done: (mayStart: GateDecision) => void,
+    isolationMs = SUSPICION_MS,
+  ): void {
     const deadlineAt =
-      Math.floor((waitingSince + QUARANTINE_WAIT_MS_MAX) / DEADLINE_STEP_MS) * DEADLINE_STEP_MS
-    const entry = { run, handle: run.handle, deadlineAt, done }
-    if (this.#isFree) this.#isolate({ ...entry, isRemote, wasOverdue: this.#isOverdue(entry), isOver: false })
+      Math.floor((waitingSince + waitMsMaxOf(isolationMs)) / DEADLINE_STEP_MS) * DEADLINE_STEP_MS
+    const entry = { run, handle: run.handle, isolationMs, waitingSince, deadlineAt, done }
+    if (this.#isFree && isolationMs <= this.#parts.msUntilLikelyCrash())
+      this.#isolate({ ...entry, isRemote, wasOverdue: this.#isOverdue(entry), isOver: false })
     else this.#waitUntilDeadline(entry)
     this.#scheduleCheck()
   }
@@ -115,6 +134,11 @@ export class Quarantine {
     )
   }
 
+  /** Lets the waiting slow suspects start together, because the probable cause of their crashes has been found. */
+  releaseSlowSuspects(): void {
+    this.#slowCulpritFoundAt = this.#parts.clock.now()
+  }
+
   /** Rejects the waiting runs and admits no more. */
   pause(): void {
     this.stop()
@@ -130,17 +154,18 @@ export class Quarantine {
     return this.#current === undefined && !this.#isClosed && this.#parts.isStable()
   }
 
-  #isOverdue({ deadlineAt }: WaitingRun): boolean {
-    const leftMs = deadlineAt - this.#parts.clock.now()
+  #isOverdue(entry: WaitingRun): boolean {
+    if (isSlowSuspect(entry) && entry.waitingSince < this.#slowCulpritFoundAt) return true
+    const leftMs = entry.deadlineAt - this.#parts.clock.now()
     // A distant deadline means that the clock was set back.
-    return leftMs <= 0 || leftMs > QUARANTINE_WAIT_MS_MAX + DEADLINE_STEP_MS
+    return leftMs <= 0 || leftMs > waitMsMaxOf(entry.isolationMs) + DEADLINE_STEP_MS
   }
 
   #isolate(current: IsolatedRun): void {
     const { askPeers, claim, isStable } = this.#parts
-    const { run, isRemote, done } = current
+    const { run, isRemote, isolationMs, done } = current
     this.#current = current
-    askPeers(isRemote, hasConflict => {
+    askPeers(isRemote, isolationMs, hasConflict => {
       if (current.isOver) return done(false)
       if (hasConflict || this.#isClosed || !isStable()) {
         this.#current = undefined
@@ -198,20 +223,30 @@ export class Quarantine {
   }
 
   #nextWaitingRun(triedQueues: ReadonlySet<string>): WaitingRun | undefined {
-    const { clock, isLikelyPoison } = this.#parts
+    const { clock, isLikelyPoison, msUntilLikelyCrash } = this.#parts
+    const isolationMsMax = msUntilLikelyCrash()
     // A likely poison run goes last, because each of its crashes delays all waiting runs by another minute.
     const rankOf = ({ run, deadlineAt }: WaitingRun): number =>
       isLikelyPoison(run) && deadlineAt - clock.now() > YIELD_MARGIN_MS
         ? Number.POSITIVE_INFINITY
         : (this.#lastStartByHandler.get(run.name) ?? 0)
+    // A much longer isolation goes later, because it could use up the whole wait of the other runs.
+    const lengthOf = ({ isolationMs }: WaitingRun): number =>
+      Math.floor(Math.log2(waitMsMaxOf(isolationMs) / QUARANTINE_WAIT_MS_MAX))
+    const isBefore = (a: WaitingRun, b: WaitingRun): boolean =>
+      lengthOf(a) === lengthOf(b) ? rankOf(a) < rankOf(b) : lengthOf(a) < lengthOf(b)
     let next: WaitingRun | undefined
     for (const each of this.#waiting) {
       if (each.run.handle !== each.handle || (triedQueues.size > 0 && triedQueues.has(queueKeyOf(each.run))))
         continue
-      if (next === undefined || rankOf(each) < rankOf(next)) next = each
+      if (each.isolationMs <= isolationMsMax && (next === undefined || isBefore(each, next))) next = each
     }
     return next
   }
+}
+
+function waitMsMaxOf(isolationMs: number): number {
+  return QUARANTINE_WAIT_MS_MAX * Math.max(1, isolationMs / SUSPICION_MS)
 }
 
 function queueKeyOf({ name, tenant = '' }: LiveRun): string {

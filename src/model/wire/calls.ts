@@ -499,7 +499,10 @@ export const CALLS = {
     }>(),
   ),
   /** Asks whether the caller must wait before it isolates a run. `isRemote` is true if the run's worker is in another process. */
-  quarantine: defineNodeCall({ isRemote: isBoolean }, answer<{ hasConflict: boolean }>()),
+  quarantine: defineNodeCall(
+    { isRemote: isBoolean, isolationMs: optional(isCount) },
+    answer<{ hasConflict: boolean }>(),
+  ),
   /** Whether the owners of all tasks have received the outcomes that a client has sent, up to its current `session`. */
   'confirm-outcomes': defineNodeCall(
     { worker: isString, session: isCount },

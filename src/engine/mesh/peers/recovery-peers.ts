@@ -23,11 +23,11 @@ export function recoveryPeers({ membership, others }: RecoveryPeersParts): Recov
       const member = membership.view.stores.find(each => each.startId.startsWith(prefix))
       return member === undefined || membership.hasCrashed(member.store)
     },
-    hasQuarantineConflict: async isRemote => {
+    hasQuarantineConflict: async (isRemote, isolationMs) => {
       // Members that do not respond are ignored, because one broken link must not prevent every isolation.
       const { responses } = await others.askAll(
         others.live,
-        { method: 'quarantine', isRemote },
+        { method: 'quarantine', isRemote, isolationMs },
         RESPONSE_TIMEOUT_MS,
       )
       return [...responses.values()].some(({ hasConflict }) => hasConflict)

@@ -15,7 +15,7 @@ import {
 } from '../../../model/task/steps/retry.ts'
 import { deadRunOf, requeue, retryManually } from '../../../model/task/transitions.ts'
 import type { CallResponses } from '../../../model/wire/calls.ts'
-import { isPoison } from '../../runs/crash-marks.ts'
+import { hasFailedInIsolation } from '../../runs/crash-marks.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import { openRunView } from '../../runs/views.ts'
 import { type CommandParts, journal, resume } from '../change-tasks.ts'
@@ -58,7 +58,7 @@ export function retry(
     const change = () => {
       changeSteps()
       // The task was paused automatically because the run crashed its process. The retry resumes the task.
-      const wasPaused = record.paused && isPoison(run)
+      const wasPaused = record.paused && hasFailedInIsolation(run)
       const update = kind === 'recheck' ? recheckHeldRun(run, parts.now()) : retryManually(record, run)
       store.removeResult(record)
       if (wasPaused) resume(parts, record)

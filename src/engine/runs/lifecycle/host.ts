@@ -8,7 +8,7 @@ import type { CallRequest, CallResponses, TaskRequest } from '../../../model/wir
 import type { RunDispatcher } from '../../dispatch/dispatcher.ts'
 import type { Limits } from '../../limits/limits.ts'
 import type { EngineContext } from '../context.ts'
-import type { LostProcess } from '../crash-marks.ts'
+import type { CrashMark, LostProcess } from '../crash-marks.ts'
 import type { OrderedTasks } from '../in-order.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { NodeCalendars } from '../schedule-exceptions.ts'
@@ -89,6 +89,8 @@ interface CrashRecovery {
   onHandlerStarted(run: LiveRun): void
   /** An attempt was lost together with its node or client. */
   onProcessLost(): void
+  /** A run with this crash mark has failed because its isolated attempt was lost. */
+  onCulpritFound(mark: CrashMark): void
   processThatStarted(run: LiveRun): LostProcess | undefined
   processAt(node: string | undefined): LostProcess
 }

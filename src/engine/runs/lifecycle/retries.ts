@@ -10,14 +10,22 @@ import { requeueLost, retryLater, returnUnstarted } from '../../../model/task/tr
 import type { WireError } from '../../../model/wire/frame.ts'
 import { splitRetryHint } from '../../../model/wire/retry-hint.ts'
 import { errorMessageOf } from '../attempt-log.ts'
-import { type AttemptLoss, crashMarkOf, eraseCrashMark, lostError, markAfterLoss } from '../crash-marks.ts'
+import {
+  type AttemptLoss,
+  crashMarkOf,
+  eraseCrashMark,
+  lostError,
+  lostInIsolationError,
+  markAfterLoss,
+} from '../crash-marks.ts'
 import type { LiveRun } from '../live-run.ts'
+import { isSlowLossAfterPoison } from '../poison-schedules.ts'
 import { countForBreaker } from './breaker-counts.ts'
 import type { LifecycleCore } from './core.ts'
 
 /**
- * A run fails after this many consecutive lost attempts, or after `retry.max` if that is higher. This
- * stops a handler that crashes its process too slowly to be quarantined.
+ * A run fails after this many consecutive lost attempts, or after `retry.max` if that is higher. This stops a
+ * handler that crashes its process slowly. The last attempt is isolated, so that the runs beside it do not fail too.
  */
 const LOST_ATTEMPTS_MAX = 10
 /** The same limit for the deaths of an exactly-once run's dedicated workers. */
@@ -91,11 +99,17 @@ export function retryLostAttempt(lifecycle: LifecycleCore, run: LiveRun, loss: A
   if (!hasWorkerDied) host.recovery.onProcessLost()
   run.steps?.endAttempt()
   renewAttempts(run)
-  const mark = markAfterLoss(run, loss, now())
-  const isTooOften =
-    mark.losses >= Math.max(retry.max, LOST_ATTEMPTS_MAX) ||
-    (run.isFenced && mark.workerDeaths >= Math.max(retry.max, STRICT_WORKER_DEATHS_MAX))
-  if (isTooOften) return failPermanently(lifecycle, run, now(), lostError(why))
+  const lossesMax = Math.max(retry.max, LOST_ATTEMPTS_MAX)
+  const mark = markAfterLoss(run, loss, now(), isSlowLossAfterPoison(run) ? 1 : lossesMax - 1)
+  if (hasWorkerDied) {
+    const isTooOften =
+      mark.losses >= lossesMax ||
+      (run.isFenced && mark.workerDeaths >= Math.max(retry.max, STRICT_WORKER_DEATHS_MAX))
+    if (isTooOften) return failPermanently(lifecycle, run, now(), lostError(why))
+  } else if (mark.losses >= lossesMax && crashMarkOf(run).stage === 'isolated') {
+    host.recovery.onCulpritFound(mark)
+    return failPermanently(lifecycle, run, now(), lostInIsolationError(why))
+  }
   lifecycle.hooks.attemptEnded(run, 'lost', now(), why)
   requeueLost(run, lostError(why, mark))
   // Journal the loss if it needs a Raft commit, if the run will wait, or if another node must restart the run.
