@@ -5,7 +5,7 @@
 
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
-import type { FailureGroup, Failures } from '../src/model/task/failure-groups.ts'
+import { type FailureGroup, type Failures, failureText } from '../src/model/task/failure-groups.ts'
 import type { RunView } from '../src/model/task/views.ts'
 import { BulkButton } from './bulk-dialog.tsx'
 import { EditPayloadDialog } from './edit-payload-dialog.tsx'
@@ -73,7 +73,7 @@ function ErrorCard({ group, scope: { state, tag }, now, again }: CardProps): JSX
   const canRetry = useHasRole('operator')
   const [selected, setSelected] = useState<readonly RunView[]>([])
   const [isOpen, setOpen] = useState(false)
-  const { id: failure, name, count, firstAt, lastAt, tasks, message = group.error.message } = group
+  const { id: failure, name, count, firstAt, lastAt, tasks } = group
   const filter = { name, failure, queueState: state, tag }
   const { when } = useRoute().query
   // The run history has no filter for a group, so the link searches for the longest constant part of the message.
@@ -90,7 +90,7 @@ function ErrorCard({ group, scope: { state, tag }, now, again }: CardProps): JSX
     <li class="need">
       <OutcomeIcon outcome="failed" />
       <div>
-        <h3>{message || group.error.name}</h3>
+        <h3>{failureText(group) || group.error.name}</h3>
         <p>
           {name}: <a href={listHref}>{pluralize(count, state === 'dead' ? 'task' : 'run')}</a>,{' '}
           {count > 1 && `from ${dateText(firstAt, now)} to `}

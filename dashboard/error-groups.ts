@@ -5,6 +5,7 @@ import { isCarillonError } from '../src/errors.ts'
 import {
   allFailures,
   errorPattern,
+  errorStatusOf,
   type FailureGroup,
   type Failures,
   MESSAGE_LENGTH_MAX,
@@ -103,6 +104,8 @@ export function runsOfGroup(
         ? wanted.name === 'RunLost'
         : error.name === wanted.name &&
           error.code === wanted.code &&
+          errorStatusOf(error).status === wanted.status &&
+          errorStatusOf(error).exitCode === wanted.exitCode &&
           errorPattern(error.message.slice(0, MESSAGE_LENGTH_MAX)) === wanted.message,
     )
 }

@@ -3,7 +3,7 @@
  * are read directly, because the run history has a size limit. The other runs, such as those of recurring tasks, come
  * from the history. A run is no longer listed once it has been retried manually.
  *
- * Errors are grouped by handler, name, code and message, ignoring numbers and IDs.
+ * Errors are grouped by handler, name, code, status and message, ignoring other numbers and IDs.
  */
 
 import { changeInOrder, inFifoOrder } from '../api/bulk/fifo-targets.ts'
@@ -52,6 +52,8 @@ const FAILURE_GROUP_SCHEMA = Type.Object({
     name: Type.String(),
     message: Type.String('the error message with numbers and ids removed'),
     code: Type.Optional(Type.String()),
+    status: Type.Optional(Type.Integer('the HTTP status or other numeric status of the error')),
+    exitCode: Type.Optional(Type.Integer('the exit code in the error message')),
   }),
   message: Type.Optional(Type.String('the original message of the latest failure')),
   count: Type.Integer(),
@@ -121,7 +123,8 @@ export async function groupFailures(
   // The two scans overlap, so each group takes its higher count.
   const ascending = [...part.failures, ...history.failures].sort((a, b) => a.count - b.count)
   const groups = new FailureGroups()
-  for (const group of new Map(ascending.map(each => [each.id, each])).values()) groups.add(group)
+  const keyOf = ({ name, error }: FailureGroup): string => JSON.stringify([name, error])
+  for (const group of new Map(ascending.map(each => [keyOf(each), each])).values()) groups.add(group)
   return { failures: groups.sorted(), isWhole: history.isWhole }
 }
 

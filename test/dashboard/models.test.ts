@@ -342,6 +342,14 @@ test('relative times omit an insignificant second unit', () => {
   ).toEqual(['now', 'in 5s', 'in 1m 5s', 'in 45m', '3h ago', 'in 2d'])
 })
 
+test('the runs of a group have its status', () => {
+  const runs = [503, 404].map(status =>
+    runOf(`t${status}`, NOW, { state: 'failed', error: { name: 'Error', message: `HTTP ${status}` } }),
+  )
+  const group = { error: { name: 'Error', message: 'HTTP …', status: 404 } }
+  expect(runsOfGroup(group, runs).map(({ task }) => task)).toEqual(['t404'])
+})
+
 test('errors that differ only in numbers belong to one group', () => {
   const failed = (task: string, message: string) =>
     runOf(task, NOW, { state: 'failed', error: { name: 'Error', message } })

@@ -5,7 +5,7 @@
 
 import type { FailureFilter } from '../../http/failures.ts'
 import { printable } from '../../lib/text.ts'
-import { allFailures } from '../../model/task/failure-groups.ts'
+import { allFailures, failureText } from '../../model/task/failure-groups.ts'
 import type { RunsFilter } from '../../model/task/options/run-filter.ts'
 import { type ContentFilter, isContentSearch } from '../../model/task/search.ts'
 import { isRunEnd, type RunState } from '../../model/task/states.ts'
@@ -301,12 +301,12 @@ export async function failures(context: CommandContext): Promise<number> {
     return EXIT.done
   }
   if (found.failures.length === 0) await context.print('No failed runs are awaiting a manual retry.')
-  const rows = found.failures.map(({ id, name, error, message, count, lastAt }) => [
-    String(count),
-    name,
-    relativeText(lastAt, context.now),
-    id,
-    printable(`${error.name}: ${message ?? error.message}`),
+  const rows = found.failures.map(group => [
+    String(group.count),
+    group.name,
+    relativeText(group.lastAt, context.now),
+    group.id,
+    printable(`${group.error.name}: ${failureText(group)}`),
   ])
   if (rows.length > 0) {
     for (const line of tableLines(FAILURE_COLUMNS, rows, context.width)) await context.print(line)

@@ -4,7 +4,7 @@
  */
 
 import { isQueueFilter } from '../../model/task/bulk.ts'
-import { failureGroupOf } from '../../model/task/failed-run.ts'
+import { isInFailureGroup } from '../../model/task/failed-run.ts'
 import type { Run } from '../../model/task/record.ts'
 import { recordKind } from '../../model/task/record-kind.ts'
 import { CONSECUTIVE_FAILURES_MAX, type RunEnd } from '../../model/task/states.ts'
@@ -117,10 +117,10 @@ export function matchesRecord(
   now: number,
 ): boolean {
   if (name !== undefined && record.definition.name !== name) return false
-  if (queueState !== undefined && queueStateOf(record, now) !== queueState) return false
+  if (queueState !== undefined && !isCountedAs(record, queueState, now)) return false
   if (failure === undefined) return true
   const run = deadRunOf(record)
-  return run !== undefined && failureGroupOf(openRunView(record, run, undefined)).id === failure
+  return run !== undefined && isInFailureGroup(openRunView(record, run, undefined), failure)
 }
 
 export function compareKeys(a: RecordKey, b: RecordKey): number {

@@ -1,7 +1,14 @@
-/** Assigns a failed run to its failure group, by its handler and by the name, code and message pattern of its error. */
+/** Assigns a failed run to its failure group, by its handler and by the name, code, status and message pattern of its error. */
 
 import { hashText } from './derived-ids.ts'
-import { errorPattern, type FailureGroup, MESSAGE_LENGTH_MAX } from './failure-groups.ts'
+import {
+  errorPattern,
+  errorStatusOf,
+  type FailureGroup,
+  hasStatus,
+  MESSAGE_LENGTH_MAX,
+  NO_STATUS_SUFFIX,
+} from './failure-groups.ts'
 import type { RunView } from './views.ts'
 
 const UNKNOWN_OUTCOME_ERROR: NonNullable<RunView['error']> = {
@@ -18,18 +25,40 @@ export function isFailed({ state }: Pick<RunView, 'state'>): boolean {
 export function failureGroupOf({ name, task, error, endedAt, scheduledAt }: RunView): FailureGroup {
   const stored = error ?? UNKNOWN_OUTCOME_ERROR
   const [kind, code, message] = [textOf(stored.name), textOf(stored.code), textOf(stored.message)]
-  const pattern = errorPattern(message)
+  const grouped = {
+    name: kind,
+    message: errorPattern(message),
+    ...(code !== '' && { code }),
+    ...errorStatusOf(stored),
+  }
   const at = endedAt ?? scheduledAt
   return {
-    id: hashText([name, kind, code, pattern].join('\0')).slice(0, 12),
+    id: groupIdOf(name, grouped),
     name,
-    error: { name: kind, message: pattern, ...(code !== '' && { code }) },
+    error: grouped,
     count: 1,
     firstAt: at,
     lastAt: at,
     tasks: [task],
     message,
   }
+}
+
+/** Also accepts the ID that the run's group had in 0.5.0, which ignored the status. */
+export function isInFailureGroup(run: RunView, id: string): boolean {
+  const { id: own, name, error } = failureGroupOf(run)
+  if (id === own) return true
+  return (
+    id ===
+    (hasStatus(error)
+      ? groupIdOf(name, { ...error, status: undefined, exitCode: undefined })
+      : own + NO_STATUS_SUFFIX)
+  )
+}
+
+function groupIdOf(handler: string, error: FailureGroup['error']): string {
+  const status = hasStatus(error) ? [error.status, error.exitCode] : []
+  return hashText([handler, error.name, error.code, error.message, ...status].join('\0')).slice(0, 12)
 }
 
 /** The error of an imported task can be any JSON value. */

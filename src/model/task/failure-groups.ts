@@ -5,7 +5,11 @@ export interface FailureGroup {
   readonly id: string
   readonly name: string
   /** The error, with a pattern as its message. */
-  readonly error: { readonly name: string; readonly message: string; readonly code?: string | undefined }
+  readonly error: {
+    readonly name: string
+    readonly message: string
+    readonly code?: string | undefined
+  } & ErrorStatus
   /** The original message of the latest failure. */
   readonly message?: string | undefined
   readonly count: number
@@ -13,6 +17,13 @@ export interface FailureGroup {
   readonly lastAt: number
   /** The IDs of a few affected tasks. */
   readonly tasks: readonly string[]
+}
+
+/** The numbers that identify the cause of an error. All other numbers are ignored in grouping. */
+export interface ErrorStatus {
+  /** Usually an HTTP status. */
+  readonly status?: number | undefined
+  readonly exitCode?: number | undefined
 }
 
 /** One part of the failures. The parts do not overlap, so their counts can be added. */
@@ -25,6 +36,11 @@ export interface Failures {
 /** The cursor of the first part. */
 export const FIRST_PART = 'start'
 const SAMPLE_TASKS_PER_GROUP = 5
+/**
+ * The ID of a message pattern selects its failures with any status, because 0.5.0 listed them as one group. With this
+ * suffix, the ID selects only the failures without a status.
+ */
+export const NO_STATUS_SUFFIX = '-none'
 
 export class FailureGroups {
   readonly #groups = new Map<string, FailureGroup>()
@@ -33,7 +49,8 @@ export class FailureGroups {
     return this.#groups.size
   }
 
-  add(added: FailureGroup): void {
+  add(group: FailureGroup): void {
+    const added = { ...group, id: group.id.replace(NO_STATUS_SUFFIX, '') }
     const known = this.#groups.get(added.id)
     if (known === undefined) return void this.#groups.set(added.id, added)
     const [newer, older] = added.lastAt > known.lastAt ? [added, known] : [known, added]
@@ -47,7 +64,15 @@ export class FailureGroups {
 
   /** Returns the groups, largest first. */
   sorted(): FailureGroup[] {
-    return [...this.#groups.values()].sort((a, b) => b.count - a.count || b.lastAt - a.lastAt)
+    const groups = [...this.#groups.values()].sort((a, b) => b.count - a.count || b.lastAt - a.lastAt)
+    const patternOf = ({ name, error }: FailureGroup): string =>
+      JSON.stringify([name, error.name, error.code, error.message])
+    const split = new Set(groups.filter(({ error }) => hasStatus(error)).map(patternOf))
+    return groups.map(group =>
+      !hasStatus(group.error) && split.has(patternOf(group))
+        ? { ...group, id: group.id + NO_STATUS_SUFFIX }
+        : group,
+    )
   }
 }
 
@@ -72,4 +97,41 @@ export function errorPattern(message: string): string {
     .replace(/\b[0-9a-f]{8}-(?:[0-9a-f]{4}-){3}[0-9a-f]{12}\b/gi, '…')
     .replace(/\b(?=[\w-]*\d)[\w-]{12,}\b/g, '…')
     .replace(/\d+(?:[.,:-]\d+)*/g, '…')
+}
+
+const EXIT_CODE_IN_MESSAGE = /\bexit(?:ed)?(?: with)?[ _]?(?:code|status)\W{0,3}?(-?\d{1,10})\b/i
+const STATUS_IN_MESSAGE =
+  /(?:\b(?:HTTP(?:\/[\d.]+| ?error)?|(?:status|response)(?:[ _]?code)?|(?:responded|returned)(?: with| error)?)\W{1,3}|^(?=[45]\d\d\b))([1-5]\d\d)\b(?![.,:-]\d)/i
+
+/** Reads the status from the error, from its causes or from its message, where many errors have their only copy. */
+export function errorStatusOf({
+  message,
+  status,
+  causes,
+}: {
+  message?: unknown
+  status?: unknown
+  causes?: unknown
+}): ErrorStatus {
+  const text = typeof message === 'string' ? message.slice(0, MESSAGE_LENGTH_MAX) : ''
+  const exitCode = EXIT_CODE_IN_MESSAGE.exec(text)?.[1]
+  // The error of an imported task can be any JSON value.
+  const stored = [status, ...(Array.isArray(causes) ? causes.map(cause => cause?.status) : [])].find(
+    Number.isInteger,
+  )
+  const found = stored ?? STATUS_IN_MESSAGE.exec(text.replace(EXIT_CODE_IN_MESSAGE, ''))?.[1]
+  return {
+    ...(found !== undefined && { status: Number(found) }),
+    ...(exitCode !== undefined && { exitCode: Number(exitCode) }),
+  }
+}
+
+export function hasStatus({ status, exitCode }: ErrorStatus): boolean {
+  return (status ?? exitCode) !== undefined
+}
+
+/** Returns the group's latest message, followed by the status if the message does not contain it. */
+export function failureText({ error, message = error.message }: FailureGroup): string {
+  const isShown = error.status === undefined || message.includes(String(error.status))
+  return isShown ? message : `${message} (status ${error.status})`.trimStart()
 }

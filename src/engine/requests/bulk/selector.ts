@@ -1,7 +1,7 @@
 /** Decides whether a bulk operation applies to a task. The count before an operation and the operation itself share this code. */
 
 import { isCarillonError } from '../../../errors.ts'
-import { failureGroupOf, isFailed } from '../../../model/task/failed-run.ts'
+import { isFailed, isInFailureGroup } from '../../../model/task/failed-run.ts'
 import type { QueueState } from '../../../model/task/queues.ts'
 import { recordKind } from '../../../model/task/record-kind.ts'
 import { isContentSearch } from '../../../model/task/search.ts'
@@ -150,7 +150,7 @@ export class Selector {
 
   #isInGroup(run: RunView): boolean {
     const { failure } = this.#selection.filter
-    return failure === undefined || failureGroupOf(run).id === failure
+    return failure === undefined || isInFailureGroup(run, failure)
   }
 
   #isNewChange(hlc: number): boolean {
