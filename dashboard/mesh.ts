@@ -14,6 +14,7 @@ import type { FoundRun, TaskSearchPage } from '../src/model/task/search.ts'
 import type { TaskState } from '../src/model/task/states.ts'
 import type { RunCount, RunView, TaskView } from '../src/model/task/views.ts'
 import type { MeshEvent } from '../src/model/wire/events.ts'
+import type { RunsPerMinute } from '../src/model/wire/runs-per-minute.ts'
 import { refreshCalendars } from './calendars.ts'
 
 const TIMEOUT_MS = 15_000
@@ -143,6 +144,10 @@ export class Mesh {
       cursor = page.cursor ?? undefined
     } while (cursor !== undefined && items.length < limit)
     return { items, after: cursor ?? null }
+  }
+
+  runsPerMinute(signal: AbortSignal): Promise<RunsPerMinute> {
+    return this.#transport.request<RunsPerMinute>('GET', '/v1/runs/counts/minutes', { signal })
   }
 
   /** Fetches run counts per handler and hour. They include runs whose details were not retained. */

@@ -24,7 +24,7 @@ import { nextOccurrences, timelineRows } from './timeline-rows.ts'
 
 const ROWS_SHOWN = 10
 const HISTORY_PAGE_SIZE = 1000
-/** The maximum number of run history pages to load. The charts start at the oldest loaded run. */
+/** The maximum number of run history pages to load. The chart of the lag starts at the oldest loaded run. */
 const HISTORY_PAGES = 5
 const RELOAD_THROTTLE_MS = 20_000
 
@@ -36,11 +36,13 @@ export function Overview(): JSX.Element {
   const recent = useRecentRuns()
   const span = { from: now - RECENT_WINDOW_MS, to: now + RECENT_WINDOW_MS }
   const lines = timelineRows(listed, recent.all(), span)
-  const minutes = recent.minutes(now)
-  const total = recent.total(now)
+  const mesh = useMesh()
+  const counted = useLoaded('runs per minute', signal => mesh.runsPerMinute(signal), 10_000).value
+  const minutes = recent.minutes(now, counted)
+  const total = recent.total(now, counted)
   const since =
     recent.from > now - RECENT_WINDOW_MS + 60_000 ? `since ${clockText(recent.from)}` : 'last hour'
-  const isComplete = total.isWhole && since === 'last hour'
+  const isComplete = counted?.isWhole === true
   const busiest = Math.max(0, ...minutes.map(({ ended }) => ended ?? 0))
   const isEmpty = tasks.value?.after === null && listed.length === 0 && total.ended === 0
   return (
@@ -83,14 +85,14 @@ export function Overview(): JSX.Element {
         <div class="two" hidden={isEmpty}>
           <section class="card" aria-labelledby="rate">
             <h2 id="rate">
-              Runs per minute{' '}
-              <span>
-                {isComplete ? since : `a sample ${since === 'last hour' ? 'of the last hour' : since}`}
-              </span>
+              Runs per minute <span>{isComplete ? 'last hour' : 'last hour, may be incomplete'}</span>
             </h2>
             <p class="big">
-              {numberText(minutes.at(-2)?.ended ?? minutes.at(-1)?.ended ?? 0)}{' '}
-              <span>in the last minute, peak {numberText(busiest)}</span>
+              {numberText(minutes.at(-1)?.ended ?? 0)}{' '}
+              <span>
+                so far this minute, {numberText(minutes.at(-2)?.ended ?? 0)} the minute before, peak{' '}
+                {numberText(busiest)}
+              </span>
             </p>
             <Chart
               at={minutes.map(({ at }) => at)}
@@ -99,12 +101,12 @@ export function Overview(): JSX.Element {
                 { label: 'failed', tone: 'bad', values: minutes.map(({ failed }) => failed || null) },
               ]}
               text={numberText}
-              about={`${pluralize(total.ended, 'run')} finished (${since}), ${numberText(total.failed)} failed, peak ${busiest} per minute`}
+              about={`${pluralize(total.ended, 'run')} finished in the last hour, ${numberText(total.failed)} failed, peak ${busiest} per minute`}
             />
           </section>
           <section class="card" aria-labelledby="late">
             <h2 id="late">
-              Scheduling lag <span>{since}</span>
+              Scheduling lag <span>{total.isWhole ? since : `${since}, a sample`}</span>
             </h2>
             <p class="big">
               {total.p50 === null ? 'No runs' : `p50: ${formatDuration(total.p50)}`}{' '}
@@ -209,7 +211,7 @@ function lastHourText(total: LastHourStats): string {
   return `${pluralize(total.ended, 'run')} in the last hour${punctualityText(total)}.`
 }
 
-/** The server's count of recent runs, for a mesh that finishes more runs than the dashboard can follow. */
+/** The server's count of recent runs, for the time in which the counts per minute are incomplete. */
 function CountedRuns({ now }: { now: number }): JSX.Element | null {
   const mesh = useMesh()
   const { since } = periodOf('hour', now)
@@ -242,8 +244,8 @@ function NextTask({ tasks, now }: { tasks: readonly TaskView[]; now: number }): 
   )
 }
 
-function punctualityText({ ended, onTime, latest }: LastHourStats): string {
-  if (onTime === null) return ''
+function punctualityText({ isWhole, ended, onTime, latest }: LastHourStats): string {
+  if (onTime === null || !isWhole) return ''
   if (onTime === 1) return ended === 1 ? ', on time' : ', all on time'
   if (ended < 100) return `, maximum lag ${formatDuration(latest)}`
   // Round down, so that 100% appears only if every run was on time.

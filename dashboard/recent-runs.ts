@@ -1,9 +1,11 @@
 /**
  * Tracks the runs of the last hour, from the run history and then from the event stream. A mesh can finish thousands of
- * runs per second, so only a limited number are retained individually. All runs are counted per minute.
+ * runs per second, so only a limited number are retained individually. The history and the stream can both be
+ * samples, so the nodes supply the counts per minute.
  */
 
 import type { MeshEvent } from '../src/model/wire/events.ts'
+import type { RunsPerMinute } from '../src/model/wire/runs-per-minute.ts'
 import { type DisplayedRun, latenessOf } from './outcomes.ts'
 
 /** The state that an unfinished run has after each event type. */
@@ -37,7 +39,7 @@ export interface MinuteView {
 }
 
 export interface LastHourStats {
-  /** False if events were dropped, in which case the counts are lower bounds. */
+  /** False if the start delays are only a sample, because runs are missing from the history or the event stream. */
   readonly isWhole: boolean
   readonly ended: number
   readonly failed: number
@@ -107,33 +109,37 @@ export class RecentRuns {
     return this.#runs.values()
   }
 
-  /** Returns the statistics for each minute of the last hour. */
-  minutes(now: number): MinuteView[] {
+  /**
+   * Returns the statistics for each minute of the last hour. A minute takes the higher count, because `counted` lags
+   * behind the event stream, and lacks the runs from before a restart.
+   */
+  minutes(now: number, counted?: RunsPerMinute): MinuteView[] {
+    const countsByMinute = new Map(counted?.minutes.map(each => [each.at, each]))
     const views: MinuteView[] = []
     for (let at = minuteOf(now - RECENT_WINDOW_MS) + MINUTE_MS; at <= now; at += MINUTE_MS) {
-      const none = at < minuteOf(this.from) ? null : 0
-      const { ended, failed, lateness } = this.#bucketsByMinute.get(at) ?? {
-        ended: none,
-        failed: none,
-        lateness: [],
-      }
-      const sorted = [...lateness].sort((a, b) => a - b)
+      const [seen, count] = [this.#bucketsByMinute.get(at), countsByMinute.get(at)]
+      const isKnown = (seen ?? count) !== undefined || counted?.isWhole === true || at >= minuteOf(this.from)
+      const ended = isKnown ? Math.max(seen?.ended ?? 0, count?.finished ?? 0) : null
+      const failed = isKnown ? Math.max(seen?.failed ?? 0, count?.failed ?? 0) : null
+      const sorted = (seen?.lateness ?? []).toSorted((a, b) => a - b)
       views.push({ at, ended, failed, p50: percentile(sorted, 0.5), p99: percentile(sorted, 0.99) })
     }
     return views
   }
 
   /** Returns the statistics for the last hour as a whole. */
-  total(now: number): LastHourStats {
-    const known = [...this.#bucketsByMinute]
-      .filter(([at]) => at > now - RECENT_WINDOW_MS - MINUTE_MS)
-      .map(([, minute]) => minute)
+  total(now: number, counted?: RunsPerMinute): LastHourStats {
+    const minutes = this.minutes(now, counted)
+    const known = minutes.flatMap(({ at }) => this.#bucketsByMinute.get(at) ?? [])
+    const ended = minutes.reduce((sum, minute) => sum + (minute.ended ?? 0), 0)
     const sorted = known.flatMap(({ lateness }) => lateness).sort((a, b) => a - b)
     const onTime = sorted.findLastIndex(ms => ms <= 1000) + 1
     return {
-      isWhole: this.#eventsDroppedAt < now - RECENT_WINDOW_MS,
-      ended: known.reduce((sum, { ended }) => sum + ended, 0),
-      failed: known.reduce((sum, { failed }) => sum + failed, 0),
+      isWhole:
+        this.#eventsDroppedAt < now - RECENT_WINDOW_MS &&
+        known.reduce((sum, minute) => sum + minute.ended, 0) === ended,
+      ended,
+      failed: minutes.reduce((sum, { failed }) => sum + (failed ?? 0), 0),
       onTime: sorted.length === 0 ? null : onTime / sorted.length,
       p50: percentile(sorted, 0.5),
       p99: percentile(sorted, 0.99),

@@ -31,9 +31,11 @@ export function omitsDeadTasks({ queueState, state, failure }: TasksFilter): boo
 }
 
 export function countInQueues(queues: QueueList, { name, queueState }: TasksFilter = {}): number {
-  const counts = totalCounts(queues.filter(queue => name === undefined || queue.name === name))
+  const rows = queues.filter(queue => name === undefined || queue.name === name)
+  const counts = totalCounts(rows)
+  const extraRuns = rows.reduce((sum, row) => sum + (row.extraRuns ?? 0), 0)
   return queueState === undefined
-    ? QUEUE_STATES.reduce((sum, state) => sum + counts[state], 0)
+    ? QUEUE_STATES.reduce((sum, state) => sum + counts[state], 0) - extraRuns
     : counts[queueState]
 }
 

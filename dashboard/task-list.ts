@@ -22,6 +22,8 @@ export interface TaskRow {
   readonly nextAt: number | null
   readonly lastAt: number | null
   readonly queueState: QueueState | undefined
+  /** True if the task also counts as queued, because a further run waits. */
+  readonly hasQueuedRun: boolean
   /** The shortened payload, or '' if the label shows it. */
   readonly payload: string
   /** The latest error message, or ''. */
@@ -83,8 +85,9 @@ export class TaskList {
     if (at < 0 || this.#stopController.signal.aborted) return
     const row = task === null ? undefined : rowOf(task)
     const { state = row?.state, queueState = row?.queueState } = this.#filter
-    if (row === undefined || row.state !== state || row.queueState !== queueState)
-      this.rows = this.rows.toSpliced(at, 1)
+    const isCounted =
+      row?.queueState === queueState || (queueState === 'queued' && row?.hasQueuedRun === true)
+    if (row === undefined || row.state !== state || !isCounted) this.rows = this.rows.toSpliced(at, 1)
     else this.rows = this.rows.with(at, row)
     this.#sortIfSmall()
     this.#onChange()
@@ -143,6 +146,7 @@ function rowOf(task: TaskView): TaskRow {
     name,
     state,
     queueState: queueStateOfView(task, Date.now()),
+    hasQueuedRun: state !== 'paused' && open.some(run => run.state === 'queued'),
     schedule,
     nextAt,
     lastAt,

@@ -49,6 +49,7 @@ import type { AuditChange, AuditPage } from '../model/wire/audit.ts'
 import type { BackupPage, BackupReadRequest, BackupSnapshotSet, Inbox } from '../model/wire/backup.ts'
 import type { CallFields, CallResponses, ForgottenStore, TaskFilter } from '../model/wire/calls.ts'
 import type { CopiedRuns, RunFilter } from '../model/wire/history.ts'
+import { type RunsPerMinute, runsPerMinute } from '../model/wire/runs-per-minute.ts'
 import { auditQueryOf } from './audit-query.ts'
 import { checkedCallOptions, checkSignal } from './call-options.ts'
 import type { CallSender } from './call-sender.ts'
@@ -152,6 +153,13 @@ export class ClientCalls {
   /** Returns one page of the run history. Unlike `runs()`, this accepts the engine's own filters. */
   historyPage(request: CallFields<'history'>, options?: CallOptions): Promise<CallResponses['history']> {
     return this.#sender.query('history', request, options)
+  }
+
+  /** Counts the finished runs of each minute, in the current and the previous clock hour. */
+  async runsPerMinute(options?: CallOptions): Promise<RunsPerMinute> {
+    const filter = { ...this.#runFilterOf({ since: '1h' }), countsMinutes: true }
+    const { counts, minutes = [] } = await this.#sender.query('run-counts', { filter }, options)
+    return runsPerMinute(minutes, counts)
   }
 
   /** Validates the filter, and converts its times to epoch ms. Throws INVALID. */

@@ -18,6 +18,7 @@ import { Requests } from './assembly/requests.ts'
 import { Storage } from './assembly/storage.ts'
 import { DEFAULT_OPTIONS, type EngineOptions, type EnginePorts, type Mirror } from './config.ts'
 import type { WorkerContact } from './dispatch/worker-connection.ts'
+import { workerViews } from './dispatch/worker-views.ts'
 import type { RecordedEvent } from './events/event-types.ts'
 import { Events } from './events/events.ts'
 import { GuardedClock } from './guarded-clock.ts'
@@ -402,11 +403,12 @@ export class Engine {
         armed: recordTimers.armed,
         dead: store.deadLetters.count,
       },
-      runs: { queued: queued + recordCache.waiting, running },
+      runs: { queued: queued + recordCache.waiting + recordCache.blockedRuns, running },
       counters: { ...counters, commits: store.journal.commits, late: lateness.countAtLeast(LATE_MS) },
       latenessMs: { p50: lateness.percentile(50), p99: lateness.percentile(99), max: lateness.max },
       wakeUps: recordTimers.wakeUps,
       handlers: dispatcher.workers.handlerNames(),
+      workers: workerViews(dispatcher.workers),
       processes: dispatcher.workers.processes(),
       withoutWorker,
       limits: limits.views(

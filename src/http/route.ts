@@ -27,6 +27,7 @@ import type { AuditChange, AuditPage } from '../model/wire/audit.ts'
 import type { BackupPage, BackupReadRequest, BackupSnapshotSet, Inbox } from '../model/wire/backup.ts'
 import type { CallFields, CallResponses, EngineEvent, TaskFilter } from '../model/wire/calls.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
+import type { RunsPerMinute } from '../model/wire/runs-per-minute.ts'
 import type { EventSource } from './event-streams.ts'
 import type { RejectedIds } from './schemas/shared.ts'
 
@@ -65,6 +66,7 @@ export interface NodeCalls extends CommonCalls {
     options?: CallOptions,
   ): Promise<CallResponses['tasks']>
   historyPage(request: CallFields<'history'>, options?: CallOptions): Promise<CallResponses['history']>
+  runsPerMinute(options?: CallOptions): Promise<RunsPerMinute>
   openBackup(options?: CallOptions): Promise<BackupSnapshotSet>
   readBackup(id: string, read: BackupReadRequest, options?: CallOptions): Promise<BackupPage>
   closeBackup(id: string, options?: CallOptions): Promise<void>

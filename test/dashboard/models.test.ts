@@ -130,6 +130,24 @@ test('a busy hour is fully counted, and sampling keeps the runs of rare handlers
   expect(recent.total(NOW + 50 * MINUTE).ended).toBe(10_000)
 })
 
+test('the counts of the nodes replace a sample', () => {
+  const recent = new RecentRuns(NOW)
+  recent.add([runOf('a', NOW), runOf('b', NOW + MINUTE)])
+  const minutes = [
+    { at: NOW - MINUTE, finished: 13_000, failed: 11_700 },
+    { at: NOW, finished: 90, failed: 0 },
+  ]
+  const counted = { minutes, isWhole: true }
+  const now = NOW + MINUTE + 1000
+  expect(
+    recent
+      .minutes(now, counted)
+      .slice(-4)
+      .map(({ ended }) => ended),
+  ).toEqual([0, 13_000, 90, 1])
+  expect(recent.total(now, counted)).toMatchObject({ ended: 13_091, failed: 11_700, isWhole: false })
+})
+
 test('minutes before the first known run are unknown instead of zero', () => {
   const minutes = new RecentRuns(NOW).minutes(NOW + 2 * MINUTE)
   expect(minutes).toHaveLength(60)

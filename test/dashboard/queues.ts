@@ -48,6 +48,7 @@ try {
   await bulkOperations()
   await roles()
   await slowRequests()
+  await schedulesAndChart()
   // Chromium logs the rejected duration, and a 404 for each visible row that was cancelled.
   const expected = /400 \(Bad Request\).*\/pause"|404 \(Not Found\).*\/v1\/tasks\/\w+"/
   assert.deepEqual(
@@ -65,6 +66,20 @@ console.log(`${checkCount()} checks of the queues`)
 
 async function open(route: string): Promise<void> {
   await page.evaluate(`location.hash = '#/${route}'`)
+}
+
+async function schedulesAndChart(): Promise<void> {
+  node.handle('ping', () => undefined)
+  await node.schedule({ id: 'nightly', name: 'ping', cron: '@yearly' })
+  await open('tasks?name=ping')
+  await click(page, '.matching', 'Cancel')
+  await holds(page, `text('dialog').includes('This deletes 1 recurring schedule.')`)
+  await node.schedule(Array.from({ length: 300 }, () => ({ name: 'ping' })))
+  await page.show(url)
+  await holds(
+    page,
+    `text('#rate span') === 'last hour' && /^[\\d,]{3,} runs in the last hour/.test(text('.top p'))`,
+  )
 }
 
 async function rowsAndCounts(): Promise<void> {

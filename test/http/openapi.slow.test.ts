@@ -82,6 +82,7 @@ test('every node method has a route or a documented exemption', () => {
     'scheduleEach',
     'taskPage',
     'historyPage',
+    'runsPerMinute',
     'end',
     'missing',
     'waitsFor',

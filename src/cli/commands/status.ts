@@ -91,6 +91,7 @@ export async function status(context: CommandContext): Promise<number> {
       `p50 ${formatDuration(latenessMs.p50)}, p99 ${formatDuration(latenessMs.p99)}, max ${formatDuration(latenessMs.max)}`,
     ],
     ['handlers', view.handlers.length === 0 ? 'none' : view.handlers.map(printable).join(', ')],
+    ...workerRows(view),
     ...(view.limits ?? []).map((limit, i): StatusRow => [i === 0 ? 'limits' : '', limitText(limit, context)]),
     ...(view.mesh === null ? [] : meshRows(view.mesh)),
   ]
@@ -137,6 +138,20 @@ export async function status(context: CommandContext): Promise<number> {
 }
 
 type StatusRow = readonly [title: string, text: string]
+
+const WORKERS_SHOWN = 20
+
+/** A node that runs 0.5.0 reports no list. */
+function workerRows({ workers }: StatusView): StatusRow[] {
+  if (workers === undefined) return []
+  if (workers.length === 0) return [['workers', 'none']]
+  const lines = workers
+    .slice(0, WORKERS_SHOWN)
+    .map(({ name, running, handlers }) => printable(`${name}: ${running} running (${handlers.join(', ')})`))
+  if (workers.length > WORKERS_SHOWN)
+    lines.push(`and ${workers.length - WORKERS_SHOWN} more (pass --json to list all)`)
+  return lines.map((line, i) => [i === 0 ? 'workers' : '', line])
+}
 
 function taskRows(view: StatusView, totals: QueueTotals | undefined): StatusRow[] {
   const { tasks, runs } = withSchedulerCounts(view)

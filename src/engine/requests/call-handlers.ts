@@ -101,9 +101,7 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
     history: ({ filter, after, limit, ranges }) =>
       services.history.page(filter, after, limit, rangesOf(ranges)),
     'search-runs': request => services.searchRuns(request),
-    'run-counts': async ({ filter, ranges }) => ({
-      counts: await services.history.counts(filter, rangesOf(ranges)),
-    }),
+    'run-counts': ({ filter, ranges }) => services.history.counts(filter, rangesOf(ranges)),
     noted: ({ id, at }) => services.attemptHistory.here(id, at),
     'past-runs': request => syncHistory(parts, request),
     'run-notes': request => syncHistory(parts, request),

@@ -12,7 +12,7 @@ import {
   type MeshCalls,
   type PeerRunNotes,
 } from '../../model/wire/calls.ts'
-import type { EncodedNotes, RunFilter, RunNotesReport } from '../../model/wire/history.ts'
+import type { EncodedNotes, RunCountsResponse, RunFilter, RunNotesReport } from '../../model/wire/history.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import { historyRunView } from '../runs/views.ts'
 import {
@@ -113,11 +113,11 @@ export class HistoryQueries {
 
   /** Counts runs by whole hours, so the first and last hour may extend beyond the requested period. */
   async counts(
-    { since = 0, until = TIMESTAMP_MAX, name }: RunFilter,
+    { since = 0, until = TIMESTAMP_MAX, name, countsMinutes }: RunFilter,
     ranges: ReadonlySet<number> | undefined,
-  ): Promise<readonly RunCount[]> {
+  ): Promise<RunCountsResponse> {
     const counts = this.#store.history.runHistory?.counts
-    if (counts === undefined) return []
+    if (counts === undefined) return { counts: [] }
     const found = new Map<string, { hour: number; name: string; states: number[] }>()
     for await (const { hour, range, counts: all } of counts.between(hourOf(since), hourOf(until - 1) + 1)) {
       if (ranges?.has(range) === false) continue
@@ -129,9 +129,11 @@ export class HistoryQueries {
         else for (const [i, count] of states.entries()) known.states[i] = (known.states[i] ?? 0) + count
       }
     }
-    return [...found.values()]
-      .map(({ hour, name, states }) => countView(hour * HOUR_MS, name, states))
-      .sort(newestFirst)
+    const hours = [...found.values()].map(({ hour, name, states }) => countView(hour * HOUR_MS, name, states))
+    return {
+      counts: hours.sort(newestFirst),
+      ...(countsMinutes === true && { minutes: counts.minutes.since(since, ranges) }),
+    }
   }
 
   /**

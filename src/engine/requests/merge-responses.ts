@@ -12,6 +12,7 @@ import { retainedIncidents } from '../../model/task/process-incident.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { LimitView, MeshView, RunView, StatusView, StoreTold, TaskView } from '../../model/task/views.ts'
 import type { PeerTaskReports } from '../../model/wire/calls.ts'
+import { mergeWorkers } from '../dispatch/worker-views.ts'
 
 /** `open` means that the run has not finished, or that too few replicas responded to tell. */
 type RemoteResult = RunView | 'open' | undefined
@@ -107,6 +108,7 @@ export function mergedStatus(own: StatusView, others: readonly StatusView[]): St
     ...own,
     ...(incidents.length > 0 && { incidents }),
     ...(own.freeze !== undefined && except.length > 0 ? { freeze: { ...own.freeze, except } } : {}),
+    workers: mergeWorkers(all.flatMap(({ workers = [] }) => workers)),
     processes: all.flatMap(({ processes = [] }) => processes),
     withoutWorker: mergeWithoutWorker(all),
     hanging: mergeHangingRuns([...hanging, ...others.flatMap(status => status.hanging ?? [])]),

@@ -63,11 +63,20 @@ export class QueueCounter {
     const rates = events.queueRates.perSecond(clock.monotonic(), this.#lengths())
     const backlogSince = this.#backlogSince()
     const figuresOf = (name: string): QueueFigures => {
-      const { queuedSince, ...counts } = countsByName.get(name) ?? { ...NO_TASKS, queuedSince: NEVER }
+      const {
+        queuedSince = NEVER,
+        furtherQueued = 0,
+        furtherRunning = 0,
+        ...tasks
+      } = countsByName.get(name) ?? {}
+      const counts = { ...NO_TASKS, ...tasks }
+      counts.queued += furtherQueued
+      counts.running += furtherRunning
       const since = Math.min(queuedSince, backlogSince.get(name) ?? NEVER, now)
       return {
         name,
         ...counts,
+        ...(furtherQueued + furtherRunning > 0 && { extraRuns: furtherQueued + furtherRunning }),
         oldestQueuedMs: counts.queued === 0 ? null : Math.round(now - since),
         inPerSecond: rates.get(name)?.arrived ?? 0,
         outPerSecond: rates.get(name)?.left ?? 0,

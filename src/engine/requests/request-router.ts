@@ -53,7 +53,7 @@ interface Peers {
   readonly bulkScan: { page(request: CallRequest<'scan-tasks'>): Promise<object> }
   readonly historyListing: {
     page(filter: RunFilter, after: string | undefined, limit: number): Promise<object>
-    counts(filter: RunFilter): Promise<readonly object[]>
+    counts(filter: RunFilter): Promise<object>
     copy(after: string | undefined): Promise<object>
     restore(copy: CopiedRuns): Promise<object>
   }
@@ -229,8 +229,7 @@ function startMeshListing(peers: Peers, request: CallRequest): Promise<object> |
   if (request.method === 'search-runs') return search.runs(request)
   if (request.method === 'copy-history') return historyListing.copy(request.after)
   if (request.method === 'restore-history') return historyListing.restore(request.copy)
-  if (request.method === 'run-counts')
-    return historyListing.counts(request.filter).then(counts => ({ counts }))
+  if (request.method === 'run-counts') return historyListing.counts(request.filter)
   return undefined
 }
 

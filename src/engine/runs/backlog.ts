@@ -102,6 +102,10 @@ export class Backlog {
     return lane.loading + (await this.#parts.lists.countBelow(lane.list, this.#entryOf(record)))
   }
 
+  has({ id }: LiveRecord): boolean {
+    return this.#places.has(id)
+  }
+
   add(record: LiveRecord): void {
     this.remove(record)
     const { definition } = record

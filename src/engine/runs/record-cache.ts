@@ -137,6 +137,20 @@ export class RecordCache {
     return this.backlog.size + this.orderedTasks.waiting
   }
 
+  /** The number of due runs that are in no queue, because they wait for another run of their task. */
+  get blockedRuns(): number {
+    const { store, ownership } = this.#parts
+    let count = 0
+    for (const stored of store.records()) {
+      if (!stored.definition.recurring) continue
+      const record = store.workingCopyOf(stored)
+      if (record.runs.length < 2 || !ownership().ownsTask(record)) continue
+      // `waiting` already counts one run of a task in the backlog.
+      count += Math.max(0, record.runs.filter(isAwaitingQueue).length - (this.backlog.has(record) ? 1 : 0))
+    }
+    return count
+  }
+
   /** Every task that is due before this time has been read from the index. */
   get loadedUntil(): number {
     return this.#dueLoader.loadedUntil
@@ -438,12 +452,12 @@ export class RecordCache {
 }
 
 function hasRunAwaitingQueue(record: LiveRecord): boolean {
-  return (
-    !record.gone &&
-    record.runs.some(
-      run => run.state === 'queued' && run.place === 'idle' && record.isOpen(run) && !record.isRunPaused(run),
-    )
-  )
+  return !record.gone && record.runs.some(isAwaitingQueue)
+}
+
+function isAwaitingQueue(run: LiveRun): boolean {
+  const { record } = run
+  return run.state === 'queued' && run.place === 'idle' && record.isOpen(run) && !record.isRunPaused(run)
 }
 
 /** Returns when the task's next attempt is due, ignoring runs that are already queued or running. */

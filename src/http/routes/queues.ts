@@ -19,6 +19,11 @@ const QUEUE = Type.Object({
   sleeping: Type.Integer('workflows that sleep, or wait for a message or child tasks'),
   paused: Type.Integer('tasks that were paused individually'),
   dead: Type.Integer('tasks that have failed permanently'),
+  extraRuns: Type.Optional(
+    Type.Integer(
+      'how much queued and running exceed the number of tasks, because recurring tasks have several runs',
+    ),
+  ),
   oldestQueuedMs: orNull(Type.Number('how long the oldest queued task has been due')),
   inPerSecond: Type.Number('runs that became due per second during the last minute'),
   outPerSecond: Type.Number('runs that left the queue per second during the last minute'),

@@ -25,6 +25,7 @@ import {
   PAGE_SIZE_MAX,
   TAG_FILTER_PARAM,
   text,
+  timestampSchema,
 } from '../schemas/shared.ts'
 import { EXPLANATION, FORECAST, RUN, RUN_COUNT } from '../schemas/views.ts'
 
@@ -88,6 +89,23 @@ export const RUN_ROUTES = [
     query: PERIOD_QUERY_PARAMS,
     answer: Type.Object({ counts: Type.Array(RUN_COUNT) }),
     handle: async (node, { query, signal }) => ({ counts: await node.runs({ ...query, signal }).counts() }),
+  }),
+  route('GET /v1/runs/counts/minutes', 'runsPerMinute', {
+    role: 'viewer',
+    summary: 'Count finished runs by minute',
+    description:
+      'Covers the current and the previous clock hour, and omits minutes without runs. Used by the dashboard.',
+    answer: Type.Object({
+      minutes: Type.Array(
+        Type.Object({
+          at: timestampSchema('beginning of the minute'),
+          finished: Type.Integer(),
+          failed: Type.Integer('how many of these runs failed, were missed or have an unknown outcome'),
+        }),
+      ),
+      isWhole: Type.Boolean('false if runs are missing, because nodes keep these counts only in memory'),
+    }),
+    handle: (node, { signal }) => node.runsPerMinute({ signal }),
   }),
   route('GET /v1/runs/copy', 'copyHistory', {
     role: 'viewer',

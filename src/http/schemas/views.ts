@@ -398,6 +398,12 @@ const MESH = Type.Object({
 
 // --- The status of a node.
 
+const WORKER_SCHEMA = Type.Object({
+  name: Type.String(),
+  handlers: Type.Array(Type.String()),
+  running: Type.Integer('the number of attempts that the worker holds'),
+} satisfies Fields<views.WorkerView>)
+
 const WORKER_PROCESS_SCHEMA = Type.Object({
   label: Type.String('a label that routes tasks to this process only'),
   handlers: Type.Array(Type.String()),
@@ -507,7 +513,8 @@ export const STATUS = Type.Object({
   latenessMs: Type.Object({ p50: Type.Number(), p99: Type.Number(), max: Type.Number() }),
   wakeUps: Type.Integer(),
   handlers: Type.Array(Type.String()),
-  processes: Type.Optional(Type.Array(WORKER_PROCESS_SCHEMA, 'the worker processes of the whole mesh')),
+  workers: Type.Optional(Type.Array(WORKER_SCHEMA, 'the workers of all reachable nodes')),
+  processes: Type.Optional(Type.Array(WORKER_PROCESS_SCHEMA, 'the processes that a broadcast reaches')),
   hanging: Type.Optional(
     Type.Array(STALLED_RUN_SCHEMA, 'stalled runs, which are taking much longer than usual'),
   ),

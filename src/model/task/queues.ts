@@ -15,7 +15,7 @@ export const QUEUE_STATES = [
 /** The state under which `queues()` counts a task. {@link QueueCounts} describes each state. */
 export type QueueState = (typeof QUEUE_STATES)[number]
 
-/** The number of tasks in each state. Each task counts once, even if it has several unfinished runs. */
+/** The number of tasks in each state. If a recurring task has several queued or running runs, each of those runs counts. */
 export interface QueueCounts {
   /** The number of tasks that wait for their scheduled time or their dependencies. */
   readonly scheduled: number
@@ -37,6 +37,11 @@ export interface QueueCounts {
 export interface QueueFigures extends QueueCounts {
   /** The handler name. */
   readonly name: string
+  /**
+   * How much `queued` and `running` together exceed the number of tasks, because recurring tasks have several runs.
+   * Absent if 0.
+   */
+  readonly extraRuns?: number | undefined
   /** How long the oldest queued task has been due, in milliseconds. `null` if no task is queued. */
   readonly oldestQueuedMs: number | null
   /** How many runs became due per second during the last minute. A retry counts again. */
@@ -128,9 +133,11 @@ export function mergeFigures(rows: readonly QueueFigures[]): QueueFigures[] {
     .sort(([a], [b]) => (a < b ? -1 : 1))
     .map(([name, same]) => {
       const ages = same.flatMap(({ oldestQueuedMs }) => oldestQueuedMs ?? [])
+      const extraRuns = same.reduce((sum, row) => sum + (row.extraRuns ?? 0), 0)
       return {
         name,
         ...totalCounts(same),
+        ...(extraRuns > 0 && { extraRuns }),
         oldestQueuedMs: ages.length === 0 ? null : ages.reduce((a, b) => Math.max(a, b)),
         inPerSecond: same.reduce((sum, row) => sum + row.inPerSecond, 0),
         outPerSecond: same.reduce((sum, row) => sum + row.outPerSecond, 0),

@@ -702,6 +702,16 @@ export interface ProcessView {
   readonly handlers: readonly string[]
 }
 
+/** A process that executes handlers, as listed by `status()`. */
+export interface WorkerView {
+  /** The worker's name, as shown in a run's attempts: its `nodeName` and process ID, or the name of a polling worker. */
+  readonly name: string
+  /** The names of the worker's handlers, sorted. */
+  readonly handlers: readonly string[]
+  /** The number of attempts that the worker holds. */
+  readonly running: number
+}
+
 /**
  * The status of a node, as returned by `status()`. Nodes that run an older Carillon version may omit optional
  * fields.
@@ -816,7 +826,9 @@ export interface StatusView {
   readonly wakeUps: number
   /** The names of the handlers that are registered with this node, or with a standby's scheduler, sorted. */
   readonly handlers: readonly string[]
-  /** The worker processes of the whole mesh. */
+  /** The workers of all reachable nodes, sorted by name. Nodes that run 0.5.0 report none. */
+  readonly workers?: readonly WorkerView[]
+  /** The processes of the whole mesh that `broadcast()` reaches. */
   readonly processes?: readonly ProcessView[]
   /**
    * Runs anywhere in the mesh that are taking much longer than usual. Runs that prevent their task's next run

@@ -27,7 +27,6 @@ import type {
   DrainView,
   Explanation,
   RingView,
-  RunCount,
   RunLog,
   RunView,
   Skipped,
@@ -53,7 +52,7 @@ import {
 import { type Precondition, SCAN_OUTPUTS, type ScanOutput, type ScanPage, type Selection } from './bulk.ts'
 import { WATCHED_TOPICS_MAX } from './events.ts'
 import type { WireError } from './frame.ts'
-import type { CopiedRuns, EncodedNotes, RunFilter, RunNotesReport } from './history.ts'
+import type { CopiedRuns, EncodedNotes, RunCountsResponse, RunFilter, RunNotesReport } from './history.ts'
 import {
   areClaimedRanges,
   areCosts,
@@ -311,7 +310,7 @@ export const CALLS = {
   /** Counts finished runs by handler and hour. Only the filter's `since`, `until` and `name` apply. */
   'run-counts': defineListCall(
     { filter: isObject<RunFilter>, ranges: PAGINATION_FIELDS.ranges },
-    answer<{ counts: readonly RunCount[] }>(),
+    answer<RunCountsResponse>(),
   ),
   /** Returns a page of the run history in its storage format, for a backup. */
   'copy-history': defineListCall(

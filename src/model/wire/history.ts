@@ -1,7 +1,7 @@
 /** Types for the run history calls: the query filter, and the data that nodes exchange. */
 
 import type { RunEnd } from '../task/states.ts'
-import type { AttemptView } from '../task/views.ts'
+import type { AttemptView, RunCount } from '../task/views.ts'
 
 /** A run must match every field that is set. */
 export interface RunFilter {
@@ -22,6 +22,22 @@ export interface RunFilter {
   readonly retried?: boolean | undefined
   /** Omits the last runs of dead tasks, which can leave a page empty. */
   readonly omitsDeadLetters?: boolean | undefined
+  /** Adds the recent counts per minute to the counts per hour. Those minutes cover all handlers. */
+  readonly countsMinutes?: boolean | undefined
+}
+
+/** The runs that finished in one minute. `failed` includes missed runs and unknown outcomes. */
+export interface MinuteCount {
+  /** The start of the minute, in epoch ms. */
+  readonly at: number
+  readonly finished: number
+  readonly failed: number
+}
+
+/** Version 0.5.0 omits `minutes`. A minute can appear once per node. */
+export interface RunCountsResponse {
+  readonly counts: readonly RunCount[]
+  readonly minutes?: readonly MinuteCount[] | undefined
 }
 
 /** What one node knows about a run in addition to the task record. */

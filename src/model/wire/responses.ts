@@ -107,6 +107,7 @@ const STATUS = object({
   version: optional(string),
   startedAt: number,
   runs: object({ queued: number, running: number }),
+  workers: optional(list(object({ name: string, handlers: STRINGS, running: integer }))),
   processes: optional(list(object({ label: string, handlers: STRINGS }))),
   withoutWorker: list(object({ name: string, waiting: number })),
   hanging: optional(
@@ -191,7 +192,10 @@ export const RESPONSES = {
     now: object({ hlc: number, at: number }),
     after: CURSOR,
   }),
-  'run-counts': object({ counts: list(RUN_COUNT) }),
+  'run-counts': object({
+    counts: list(RUN_COUNT),
+    minutes: optional(list(object({ at: number, finished: integer, failed: integer }))),
+  }),
   known: object({ task: nullable(TASK), runs: list(RUN) }),
   noted: object({ attempts: list(ATTEMPT), ownerThen: nullable(string) }),
   'past-runs': COPIED_RUNS,
@@ -260,6 +264,7 @@ export const RESPONSES = {
         sleeping: integer,
         paused: integer,
         dead: integer,
+        extraRuns: optional(integer),
         oldestQueuedMs: nullable(number),
         inPerSecond: number,
         outPerSecond: number,

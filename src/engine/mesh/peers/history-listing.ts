@@ -7,7 +7,7 @@ import { CarillonError } from '../../../errors.ts'
 import { fromBase64 } from '../../../lib/bytes.ts'
 import type { RunCount } from '../../../model/task/views.ts'
 import type { CallResponses } from '../../../model/wire/calls.ts'
-import type { CopiedRuns, RunFilter } from '../../../model/wire/history.ts'
+import type { CopiedRuns, RunCountsResponse, RunFilter } from '../../../model/wire/history.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import { cursorText, newestFirst, parseHistoryCursor, sortKeyOfRun } from '../../requests/history.ts'
 import type { HistoryBackup } from '../../requests/history-backup.ts'
@@ -28,7 +28,7 @@ export interface HistoryListingParts {
       limit: number,
       ranges: ReadonlySet<number> | undefined,
     ): Promise<Page>
-    counts(filter: RunFilter, ranges: ReadonlySet<number> | undefined): Promise<readonly RunCount[]>
+    counts(filter: RunFilter, ranges: ReadonlySet<number> | undefined): Promise<RunCountsResponse>
   }
 }
 
@@ -52,13 +52,16 @@ export class HistoryListing {
     return mergePages(pages, max, rangeOf)
   }
 
-  async counts(filter: RunFilter): Promise<readonly RunCount[]> {
+  async counts(filter: RunFilter): Promise<RunCountsResponse> {
     const { all, here } = this.#parts
     const responses = await all.query<'run-counts'>({
       request: ranges => ({ method: 'run-counts', filter, ranges }),
-      here: async ranges => ({ counts: await here.counts(filter, ranges) }),
+      here: ranges => here.counts(filter, ranges),
     })
-    return mergeCounts(responses.flatMap(({ counts }) => counts))
+    return {
+      counts: mergeCounts(responses.flatMap(({ counts }) => counts)),
+      minutes: responses.flatMap(({ minutes = [] }) => minutes),
+    }
   }
 
   async copy(after: string | undefined): Promise<CopiedRuns> {

@@ -8,7 +8,7 @@ import { deadRunOf } from '../../../model/task/transitions.ts'
 import type { CallRequest } from '../../../model/wire/calls.ts'
 import type { LiveRecord } from '../../runs/live-run.ts'
 import { stateOf } from '../../runs/views.ts'
-import { queueStateOf } from '../../store/counts/group.ts'
+import { isCountedAs } from '../../store/counts/group.ts'
 
 /** Returns true for a request without a precondition. */
 export function meetsPrecondition(
@@ -36,9 +36,9 @@ export function meetsPrecondition(
 
 export function isInState(record: LiveRecord, { state, queueState }: BulkFilter, now: number): boolean {
   if (state !== undefined && stateOf(record) !== state) return false
-  // Unlike queueStateOf(), this includes the failed clean-ups of cancelled workflows.
+  // Unlike isCountedAs(), this includes the failed clean-ups of cancelled workflows.
   if (queueState === 'dead') return deadRunOf(record) !== undefined
-  return queueState === undefined || queueStateOf(record, now) === queueState
+  return queueState === undefined || isCountedAs(record, queueState, now)
 }
 
 export function pauseRevisionOf({ pausedVersion }: LiveRecord): number {

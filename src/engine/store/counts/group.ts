@@ -43,6 +43,19 @@ export function queueStateOf(record: TaskRecord, now: number): QueueState | unde
   return endsWithTime(state) && wakeTimeOf(record) <= now ? 'queued' : state
 }
 
+/** Returns how many of a task's runs are in this state, not counting the run that determines the task's own state. */
+export function furtherRunsOf(record: TaskRecord, state: 'queued' | 'running', now: number): number {
+  const own = record.runs.length < 2 ? undefined : queueStateOf(record, now)
+  if (own !== 'queued' && own !== 'running') return 0
+  const count = record.runs.filter(run => run.state === state && record.isOpen(run)).length
+  return Math.max(0, own === state ? count - 1 : count)
+}
+
+/** Returns true if `queues()` counts the task, or one of its further runs, under this state. */
+export function isCountedAs(record: TaskRecord, state: QueueState, now: number): boolean {
+  return queueStateOf(record, now) === state || (state === 'queued' && furtherRunsOf(record, state, now) > 0)
+}
+
 /** Returns when a queued task became due. A task that was scheduled for the past has waited only since its creation. */
 export function queuedSince(record: TaskRecord): number {
   let since = wakeTimeOf(record)

@@ -22,6 +22,7 @@ import { decodeSnapshot } from '../record-codec.ts'
 import type { RetryingStore } from '../retrying-store.ts'
 import {
   FAMILIES,
+  furtherRunsOf,
   groupOf,
   INTERNAL_DEAD_LETTERS,
   isStillQueued,
@@ -32,6 +33,9 @@ import { OverdueCounts } from './overdue-counts.ts'
 import { INVALIDATE_COUNTS, StoredCounts } from './stored-counts.ts'
 
 interface HandlerCounts extends Record<QueueState, number> {
+  /** The further runs of the tasks in memory. The stored counts cover only one run per task. */
+  furtherQueued: number
+  furtherRunning: number
   /** When the oldest queued task in memory became due, or NEVER. */
   queuedSince: number
 }
@@ -84,7 +88,7 @@ export class TaskCounts<R extends Run> {
     const add = (name: string, state: QueueState, amount: number): HandlerCounts => {
       let counts = result.get(name)
       if (counts === undefined) {
-        counts = { ...NO_TASKS, queuedSince: NEVER }
+        counts = { ...NO_TASKS, furtherQueued: 0, furtherRunning: 0, queuedSince: NEVER }
         result.set(name, counts)
       }
       counts[state] += amount
@@ -105,7 +109,11 @@ export class TaskCounts<R extends Run> {
         return
       }
       const counts = add(record.definition.name, state, 1)
-      if (state === 'queued') counts.queuedSince = Math.min(counts.queuedSince, queuedSince(record))
+      const furtherQueued = furtherRunsOf(record, 'queued', now)
+      counts.furtherQueued += furtherQueued
+      counts.furtherRunning += furtherRunsOf(record, 'running', now)
+      if (state === 'queued' || furtherQueued > 0)
+        counts.queuedSince = Math.min(counts.queuedSince, queuedSince(record))
     }
     for (const [range, { name, state }, count] of this.#stored.entries())
       if (ranges?.has(range) !== false && name !== FAMILIES.name) add(name, state, count)

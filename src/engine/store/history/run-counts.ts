@@ -10,6 +10,7 @@ import type { RunEnd } from '../../../model/task/states.ts'
 import type { KeyRange, StoreOp } from '../../../ports/store.ts'
 import type { SharedStore } from '../retrying-store.ts'
 import { countKeysBetween, countsKey, decodeCountsKey, hourOf } from './history-format.ts'
+import { MinuteCounts } from './minute-counts.ts'
 
 /** The final run states that are counted. Their order is part of the storage format, so add new states at the end. */
 export const COUNTED_STATES: readonly RunEnd[] = [
@@ -33,6 +34,7 @@ interface HourBucket {
 const CACHE_SIZE_MAX = 2048
 
 export class RunCounts {
+  readonly minutes = new MinuteCounts()
   readonly #store: Pick<SharedStore, 'getMany' | 'cursor'>
   /** The counts since the last flush, by hour and range. */
   #unflushed = new LastLookupCachingMap<number, HourCounts>()
@@ -44,6 +46,7 @@ export class RunCounts {
   }
 
   add(range: number, name: string, state: RunEnd, endedAt: number, count = 1): void {
+    this.minutes.add(range, state, endedAt, count)
     const bucketId = bucketIdOf(hourOf(endedAt), range)
     let counts = this.#unflushed.get(bucketId)
     if (counts === undefined) {
