@@ -13,7 +13,7 @@ import { currentOptions, MANUAL_TAG, parsePayload } from './draft.ts'
 import { numberText, pluralize } from './format.ts'
 import { errorOf } from './mesh.ts'
 
-type RedriveApi = Pick<HttpClient, 'each' | 'end' | 'retry' | 'task' | 'scheduleEach'>
+type RedriveApi = Pick<HttpClient, 'each' | 'runs' | 'retry' | 'task' | 'scheduleEach'>
 
 /** Computes the retry's payload from the task's payload. */
 export type PayloadEdit = (payload: unknown) => unknown
@@ -61,8 +61,8 @@ export async function redrive(
 /** CONFLICT can also mean that a failed run must not be retried, for example because its parent was rolled back. */
 async function isNoLongerFailed(calls: RedriveApi, id: string, code: string | undefined): Promise<boolean> {
   if (code !== 'CONFLICT') return code === 'NOT_FOUND'
-  return calls.end(id, { wait: false }).then(
-    run => run === null || !isFailed(run),
+  return calls.runs(id, { limit: 1 }).then(
+    ([run]) => run === undefined || !isFailed(run),
     () => false,
   )
 }

@@ -45,7 +45,7 @@ function fakeCalls() {
       ]
       yield { done: ids.length - refused.length, refused }
     },
-    end: async (id: string) => (id === `ended@${NOW}` ? null : failedRun(id)),
+    runs: async (id: string) => [{ ...failedRun(id), ...(id === `ended@${NOW}` && { state: 'completed' }) }],
     async retry(id: string, { payload }: { payload?: unknown } = {}) {
       asked.push(['retry', id, payload])
       return id

@@ -55,11 +55,13 @@ describe.each([1, 3])('a retry with a new payload on %i nodes', nodes => {
       order: (run: Run) => run.all([{ name: 'mail', payload: {}, retry: false }]),
     }
     const mesh = await meshOf({ nodes, handlers })
-    const order = await mesh.node.schedule({ name: 'order', retry: false })
+    const order = await mesh.node.schedule({ name: 'order', retry: 3 })
     await mesh.advance('1m')
     const [{ id }] = await Array.fromAsync(mesh.node.tasks({ name: 'mail' }))
-    await mesh.node.retry(id, { merge: { to: 'ann' } })
-    await mesh.advance('1m')
+    for (const to of ['bob', 'ann']) {
+      await mesh.node.retry(id, { merge: { to } })
+      await mesh.advance('1m')
+    }
     isDown = false
     expect(await mesh.node.result(await mesh.node.retry(order.id))).toMatchObject({ state: 'completed' })
     expect([sent, await Array.fromAsync(mesh.node.tasks())]).toEqual([['ann'], []])
@@ -77,6 +79,64 @@ test("a second correction of a workflow's payload keeps the first", async () => 
   for (const merge of [{ a: 1 }, { b: 2 }])
     await mesh.advance('1m').then(() => mesh.node.retry(id, { merge }))
   expect((await mesh.node.result(id)).result).toEqual({ a: 1, b: 2 })
+})
+
+describe('a dead child', () => {
+  async function family(parent: (run: Run, child: object) => unknown, options = {}) {
+    const state = { isDown: true, reservations: 0 }
+    async function child(run: Run) {
+      await run.step('reserve', () => ++state.reservations)
+      if (state.isDown) throw new Error('The service is down')
+      await run.sleep('1h')
+    }
+    const mesh = await meshOf({
+      nodes: 1,
+      handlers: { child, parent: run => parent(run, { name: 'child', retry: false }) },
+    })
+    await mesh.node.schedule({ id: 'parent', name: 'parent', retry: 2, ...options })
+    const children = () => Array.fromAsync(mesh.node.tasks({ name: 'child' }))
+    return { mesh, state, children }
+  }
+
+  test('that is detached outlives its parent after a retry', async () => {
+    const { mesh, state, children } = await family((run, child) => run.all([child], { detached: true }))
+    await mesh.advance('1m')
+    state.isDown = false
+    await mesh.node.retry((await children())[0].id)
+    await mesh.advance('1m')
+    await mesh.node.cancel('parent')
+    await mesh.advance('1m')
+    expect(await children()).toMatchObject([{ state: 'waiting' }])
+  })
+
+  test('stays when the next occurrence cancels its parent', async () => {
+    const parent = async (run: Run, child: object) => {
+      await run.all([child], { until: 'settled' })
+      await run.sleep('1d')
+    }
+    const { mesh, children } = await family(parent, { every: '1h', overlap: 'cancel-old' })
+    await mesh.advance('3h30m')
+    expect(await children()).toHaveLength(3)
+  })
+
+  test('keeps its steps when a retry revokes the rollback of its parent', async () => {
+    let isBroken = false
+    const parent = async (run: Run, child: object) => {
+      // The rollback finds no undo function while the handler fails before its first step.
+      if (isBroken) throw new Error('The deploy is broken')
+      await run.step('hold', () => true, { undo: () => undefined })
+      await run.all([child])
+    }
+    const { mesh, state, children } = await family(parent, { retry: { kind: 'fixed', base: '20s', max: 3 } })
+    await mesh.advance('30s')
+    isBroken = true
+    await mesh.advance('1m')
+    ;[isBroken, state.isDown] = [false, false]
+    expect(await mesh.node.retry('parent', { dryRun: true })).toMatchObject({ kept: ['hold'] })
+    await mesh.node.retry('parent')
+    await mesh.advance('2h')
+    expect([state.reservations, await children()]).toEqual([1, []])
+  })
 })
 
 describe('an unread message', () => {

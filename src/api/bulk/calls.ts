@@ -11,7 +11,7 @@ import type { ScanPage } from '../../model/wire/bulk.ts'
 import type { CallFields } from '../../model/wire/calls.ts'
 import { checkedCallOptions } from '../call-options.ts'
 import type { EngineCalls } from '../calls.ts'
-import { serializeValue } from '../client-calls.ts'
+import { type ClientCalls, serializeValue } from '../client-calls.ts'
 import { type CountPage, pollUntilEnded, sumOfPages } from '../contracts/bulk.ts'
 import type { Bulk, BulkCountOptions, BulkOptions, CallOptions } from '../contracts/common-calls.ts'
 import type { Run } from '../handlers/handler-types.ts'
@@ -25,6 +25,7 @@ import { OperationList } from './operation-list.ts'
 import { checkedBulkOptions, checkedSelection } from './options.ts'
 
 interface BulkParts extends ChangeParts {
+  readonly client: ChangeParts['client'] & Pick<ClientCalls, 'task'>
   readonly clock: WorkerClock
   readonly engineCalls: EngineCalls
   readonly settings: SharedSettings

@@ -18,7 +18,7 @@ export interface BulkPlan {
 }
 
 export interface ChangeParts extends RetryParts {
-  readonly client: Pick<ClientCalls, 'task' | 'recordChanges'> & { warn(line: string): void }
+  readonly client: Pick<ClientCalls, 'recordChanges'> & { warn(line: string): void }
 }
 
 /** Returns false if the task was left unchanged. */

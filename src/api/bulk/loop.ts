@@ -37,9 +37,9 @@ interface Checkpoint {
   readonly targets: readonly Target[]
   /**
    * Set once the scan has passed an `inOrder` task. Those tasks follow all others, and `done` is the last of them that has
-   * been selected. While they are selected, `after` is undefined, so that version 0.5.0 would select them too.
+   * been selected. The scan's cursor moves here, so that version 0.5.0 would start the scan again instead of missing them.
    */
-  readonly fifo?: { readonly hasBegun: boolean; readonly done?: FifoMark | undefined } | undefined
+  readonly fifo?: { readonly after: string | null; readonly done?: FifoMark | undefined } | undefined
   /**
    * Set after an interruption. This many of the first targets may have been changed already. The next batch has only
    * those targets, even if there are none, so another interruption cannot raise the number.
@@ -171,12 +171,12 @@ export class BulkLoop {
 
   async #select(checkpoint: Checkpoint): Promise<Checkpoint> {
     if (checkpoint.targets.length > 0 || checkpoint.after === null) return checkpoint
-    if (checkpoint.fifo?.hasBegun === true) return this.#selectInOrder(checkpoint, checkpoint.fifo.done)
-    const page = await this.#scan('targets', checkpoint)
+    if (checkpoint.fifo?.after === null) return this.#selectInOrder(checkpoint, checkpoint.fifo.done)
+    const page = await this.#scan('targets', checkpoint.fifo ?? checkpoint)
     const targets = page.targets.filter(target => !isFifoTarget(target))
     if (checkpoint.fifo === undefined && targets.length === page.targets.length)
       return { ...checkpoint, targets, after: page.after }
-    return { ...checkpoint, targets, after: page.after ?? undefined, fifo: { hasBegun: page.after === null } }
+    return { ...checkpoint, targets, after: undefined, fifo: { after: page.after } }
   }
 
   /** Reads one page of a pass, or takes the next targets from a complete pass. An interruption repeats the pass. */
@@ -191,7 +191,7 @@ export class BulkLoop {
     const targets = pass.take(Math.max(TARGETS_PER_SCAN_MIN, this.#batchSize))
     if (pass.isEmpty) this.#fifoTargets = undefined
     const last = targets.at(-1)
-    const fifo = { hasBegun: true, done: last === undefined ? done : markOf(last) }
+    const fifo = { after: null, done: last === undefined ? done : markOf(last) }
     return { ...checkpoint, targets, fifo, after: pass.isLast ? null : undefined }
   }
 

@@ -365,8 +365,7 @@ export class Commands {
     const until = clock.monotonic() + BLOCKED_REPLAY_WAIT.forMs
     record.pins++
     try {
-      if (isAttachedChild(record) && deadRunOf(record) !== undefined)
-        this.#parentRoles.set(request, await askParent(lifecycle.context, record))
+      if (isAttachedChild(record)) this.#parentRoles.set(request, await askParent(lifecycle.context, record))
       do {
         await waitUntil(clock, isIdle, { ...BLOCKED_REPLAY_WAIT, forMs: until - clock.monotonic() })
         const revived = ownership().ownsTask(record)

@@ -9,7 +9,7 @@
 import { childGenerationOf, childGroupIdPrefix } from './derived-ids.ts'
 import type { Run } from './record.ts'
 import type { RunEnd } from './states.ts'
-import { isAbandonedEntry } from './steps/entries.ts'
+import { type GroupMembers, isAbandonedEntry, type StepEntry } from './steps/entries.ts'
 import { groupOfChild, originalKeyOf } from './steps/keys.ts'
 import { noteOf, retriedChildNoteKey, substituteChildNoteKey } from './steps/notes.ts'
 import { wasCompensated } from './steps/retry.ts'
@@ -22,8 +22,6 @@ export type Disownment = (typeof DISOWNMENTS)[number]
 export interface ChildIdentity {
   readonly id: string
   /** The key under which the parent first started the child. */
-  readonly firstKey: string
-  /** The key under which the parent last started or retried the child. */
   readonly key: string
 }
 
@@ -34,8 +32,12 @@ export function deadChildrenOf(runId: string, steps: Steps | undefined): Map<str
   for (const { kind, key, state, tries } of steps.values()) {
     if (kind !== 'child' || state !== 'failed' || tries === 0) continue
     const group = groupOfChild(key)
-    const own = childGroupIdPrefix(runId, steps.generation, group) + key.slice(group.length + 1)
-    ids.set(key, noteOf<string>(steps, substituteChildNoteKey(key)) ?? own)
+    const n = key.slice(group.length + 1)
+    const substitute = noteOf<string>(steps, substituteChildNoteKey(key))
+    // A retried child is listed under its first key.
+    const isRetried = noteOf<GroupMembers>(steps, group)?.again?.[Number(n)] !== undefined
+    if (substitute !== undefined || !isRetried)
+      ids.set(key, substitute ?? childGroupIdPrefix(runId, steps.generation, group) + n)
   }
   return ids
 }
@@ -50,30 +52,29 @@ export function disownmentOf(
   if (end === 'cancelled') return 'cancelled'
   if (steps === undefined) return undefined
   if (wasCompensated(steps)) return 'rolled-back'
-  // A run that was never retried manually has a newer generation because of `run.restart()`, which repeats nothing.
-  const isCarriedOver = noteOf(steps, substituteChildNoteKey(child.firstKey)) === child.id
-  const hasStartedOver = retryRound > 0 && childGenerationOf(child.id) < steps.generation && !isCarriedOver
-  return hasStartedOver || wasCallRepeated(steps, groupOfChild(child.key)) ? 'replaced' : undefined
+  // `run.restart()` also begins a generation, and repeats no work. A run that has used it relies on its discard notices.
+  const isCarriedOver = noteOf(steps, substituteChildNoteKey(child.key)) === child.id
+  const hasStartedOver =
+    steps.generation <= retryRound && childGenerationOf(child.id) < steps.generation && !isCarriedOver
+  return hasStartedOver || wasReplaced(steps, child.key) ? 'replaced' : undefined
 }
 
-/** True if a later attempt has started the dead child's call again without retrying that child. */
-export function wasReplaced(steps: Steps, key: string): boolean {
-  return noteOf(steps, retriedChildNoteKey(key)) === undefined && wasCallRepeated(steps, groupOfChild(key))
-}
-
-/** True if the run's next attempt retries the child, because the child has failed the run's `run.all()` call. */
-export function retriesChild(steps: Steps | undefined, { key }: ChildIdentity): boolean {
-  const group = steps?.get('all', groupOfChild(key))
-  return group !== undefined && isAbandonedEntry(group)
-}
-
-/** True if a later attempt has started the `run.all()` call again. That attempt has retried the children that it wants. */
-function wasCallRepeated(steps: Steps, groupKey: string): boolean {
-  const group = steps.get('all', groupKey)
-  if (group === undefined || !isAbandonedEntry(group)) return false
-  const call = originalKeyOf(groupKey)
+/** True if a later attempt has started the dead child's `run.all()` call again without retrying that child. */
+export function wasReplaced(steps: Steps, childKey: string): boolean {
+  const group = failedGroupOf(steps, childKey)
+  if (group === undefined) return false
+  const call = originalKeyOf(group.key)
   return [...steps.values()].some(
     ({ kind, key, state, order }) =>
       kind === 'all' && originalKeyOf(key) === call && (state === 'open' || order > group.order),
   )
+}
+
+/** Returns the entry of the `run.all()` call that last awaited the child, if the run's next attempt repeats that call. */
+export function failedGroupOf(steps: Steps | undefined, childKey: string): StepEntry | undefined {
+  const group = steps?.get(
+    'all',
+    groupOfChild(noteOf<string>(steps, retriedChildNoteKey(childKey)) ?? childKey),
+  )
+  return group !== undefined && isAbandonedEntry(group) ? group : undefined
 }

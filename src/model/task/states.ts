@@ -9,7 +9,7 @@
  * {@link TaskState} describes the task states. A dead task is retained so that its run can be retried manually.
  */
 
-import { CarillonError, InvariantError } from '../../errors.ts'
+import { InvariantError } from '../../errors.ts'
 import type { QueueState } from './queues.ts'
 
 export const TASK_STATES = [
@@ -106,15 +106,4 @@ function canTransition(from: RunState, to: RunState): boolean {
 /** Asserts that a transition made by the engine is legal. An illegal transition is a bug. */
 export function assertTransition(from: RunState, to: RunState): void {
   if (!canTransition(from, to)) throw new InvariantError(`a run may not go from ${from} to ${to}`)
-}
-
-/** Throws CONFLICT if a transition that a user requested is illegal. */
-export function checkRequestedTransition(runId: string, from: RunState, to: RunState): void {
-  if (!canTransition(from, to)) {
-    const allowed = RUN_STATES.filter(state => canTransition(state, to)).join(', ')
-    throw new CarillonError(
-      'CONFLICT',
-      `Run ${runId} cannot become ${to}, because it is ${from}. The run must be in one of these states: ${allowed}.`,
-    )
-  }
 }

@@ -110,8 +110,8 @@ const optional = <T>(is: TypeGuard<T>): TypeGuard<T | undefined> =>
   check(value => value === undefined || is(value))
 
 const TASK_ID_FIELD = { id: isString }
-/** If the precondition does not hold, nothing changes, and the response has `skipped` instead of the call's own fields. */
 const RETRY_FIELDS = { payload: optional(isString), from: optional(isString), asItIs: optional(isBoolean) }
+/** If the precondition does not hold, nothing changes, and the response has `skipped` instead of the call's own fields. */
 const PRECONDITION_FIELD = { ifUnchanged: optional(isObject<Precondition>) }
 /**
  * Paging fields. `after` is the previous page's cursor. Nodes use `ranges` to limit a query to some of a peer's ranges.
@@ -262,7 +262,7 @@ export const CALLS = {
    */
   'parent-role': defineTaskQuery(
     {
-      ...{ life: isNumber, instant: isNumber, child: isString, firstKey: isString, key: isString },
+      ...{ life: isNumber, instant: isNumber, child: isString, key: isString },
       selection: optional(isSelection),
     },
     answer<{ disownment: { why: Disownment; run: string } | null; isLatest: boolean; isCovered: boolean }>(),

@@ -7,8 +7,7 @@ import { CarillonError, isCarillonError } from '../../../errors.ts'
 import { parentStepOf } from '../../../model/task/family.ts'
 import { hostReportOf } from '../../../model/task/host-report.ts'
 import { runIdOf } from '../../../model/task/ids.ts'
-import { type Disownment, disownmentOf, retriesChild } from '../../../model/task/relatives.ts'
-import { NOTE, noteOf } from '../../../model/task/steps/notes.ts'
+import { type Disownment, disownmentOf, failedGroupOf } from '../../../model/task/relatives.ts'
 import type { RunView } from '../../../model/task/views.ts'
 import type { Selection } from '../../../model/wire/bulk.ts'
 import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
@@ -32,20 +31,18 @@ const DISOWNMENT_TEXT: Readonly<Record<Disownment, string>> = {
 /** Asks the owner of the task's parent. A detached child has no role in its parent. */
 export async function askParent(
   { host }: RunContext,
-  { id, definition, runs }: LiveRecord,
+  { id, definition }: LiveRecord,
   selection?: Selection,
 ): Promise<ParentRole> {
   const parent = definition.extras?.parent
   if (parent === undefined || !isAttachedChild({ definition })) return NO_ROLE
-  const { task, life, instant, child: firstKey } = parent
-  const key = noteOf<string>(runs.at(-1)?.steps, NOTE.retriedAs) ?? firstKey
+  const { task, life, instant, child: key } = parent
   const request = {
     method: 'parent-role',
     id: task,
     life,
     instant,
     child: id,
-    firstKey,
     key,
     selection,
   } as const
@@ -66,16 +63,15 @@ export function isAttachedChild({ definition: { extras } }: Pick<LiveRecord, 'de
 export async function parentRoleOf(
   context: RunContext,
   isSelected: IsSelected,
-  { id, life, instant, child, firstKey, key, selection }: CallRequest<'parent-role'>,
+  { id, life, instant, child, key, selection }: CallRequest<'parent-role'>,
 ): Promise<ParentRole> {
   const { record, runs } = await readStoredRuns(context.store, id)
   const isLatest = !runs.some(({ run }) => run.instant > instant && hasRun(run))
   // Concurrent generations of a parent share their children, so a later generation counts too.
   const found = runs.find(each => each.life >= life && each.run.instant === instant)
   if (found === undefined) return { ...NO_ROLE, isLatest }
-  const identity = { id: child, firstKey, key }
   const { run, end } = found
-  const why = disownmentOf(run, end, identity)
+  const why = disownmentOf(run, end, { id: child, key })
   // The child's completion would resume its failed parent, which that task's own parent may no longer want.
   const above =
     why === undefined && end === 'failed' && record !== undefined
@@ -86,7 +82,8 @@ export async function parentRoleOf(
   const role = { disownment: why === undefined ? null : { why, run: runId }, isLatest, isCovered: false }
   if (selection === undefined || record === undefined) return role
   if (selection.action === 'retry' && why === undefined) {
-    if (!retriesChild(run.steps, identity) || record.definition.policy.guarantee === 'at-most-once') return role
+    if (failedGroupOf(run.steps, key) === undefined || record.definition.policy.guarantee === 'at-most-once')
+      return role
     // The operation may have retried the parent already.
     if (run.state === 'queued' || run.state === 'running') return { ...role, isCovered: true }
     if (end !== 'failed') return role

@@ -11,7 +11,7 @@ export function checkBulkRules(request: CallRequest, record: LiveRecord, now: nu
   const { name, policy } = record.definition
   if (isBulkHandler(name)) throw operationIdError(record.id)
   if (request.method !== 'pause' || request.ifUnchanged === undefined) return
-  // An operation pauses tasks in ID order, and the remaining tasks would overtake the paused ones.
+  // The tasks that the operation does not select would overtake the paused ones.
   if (policy.inOrder === true && queueStateOf(record, now) === 'queued')
     throw new CarillonError(
       'CONFLICT',

@@ -44,9 +44,13 @@ export class Cancellation {
 
   /** Ends a child that its parent no longer wants. A dead child is discarded, because a retry of it could repeat its work. */
   cancelChild(record: LiveRecord): void {
-    const isDiscarded =
-      deadRunOf(record)?.state === 'failed' && record.definition.extras?.isDetached === false
-    if (!isTaskFinished(record) || isDiscarded) this.cancelTask(record, this.#lifecycle.context.hlc())
+    const { isDetached } = record.definition.extras ?? {}
+    const dead = deadRunOf(record)
+    // A poison run fails without a rollback. Its dead letter is the only record of the steps that remain to be undone.
+    const owesUndo = dead?.steps !== undefined && hasUndoableStep(dead.steps) && !dead.steps.isCompensating
+    const isDiscarded = dead?.state === 'failed' && isDetached === false && !owesUndo
+    if (isDiscarded || (!isTaskFinished(record) && isDetached !== true))
+      this.cancelTask(record, this.#lifecycle.context.hlc())
   }
 
   /**

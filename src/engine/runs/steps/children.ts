@@ -124,7 +124,9 @@ export class ChildTasks {
 
   /** Returns the notices that discard the dead children which a run no longer wants when it ends in this state. */
   discardNoticesOf(run: LiveRun, state: RunEnd): Uint8Array[] {
-    const { steps, attempt } = run
+    const { steps, attempt, record } = run
+    // The next occurrence can cancel a run, and must not delete dead letters.
+    if (state === 'cancelled' && record.definition.recurring) return []
     // Only a later attempt can have replaced a child.
     if (steps === undefined || (state !== 'cancelled' && (state !== 'completed' || attempt < 2))) return []
     return [...deadChildrenOf(this.#lifecycle.runId(run), steps)]
