@@ -5,13 +5,16 @@ import type { RemoteNode } from './remote.ts'
 
 export interface QueueTotals extends QueueCounts {
   readonly partial: boolean
+  /** How many of the counted items are further runs of recurring tasks. */
+  readonly extraRuns: number
 }
 
 /** Resolves to undefined if the node cannot count. The caller then shows the node's own figures. */
 export async function fetchQueueTotals(node: Pick<RemoteNode, 'queues'>): Promise<QueueTotals | undefined> {
   try {
     const list = await node.queues()
-    return { ...totalCounts(list), partial: list.partial }
+    const extraRuns = list.reduce((sum, row) => sum + (row.extraRuns ?? 0), 0)
+    return { ...totalCounts(list), partial: list.partial, extraRuns }
   } catch {
     return undefined
   }

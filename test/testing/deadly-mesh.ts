@@ -18,7 +18,11 @@ interface DeadlyMesh {
 }
 
 /** Only the node `deadlyAt` has handlers, if it is given. */
-export async function deadlyMesh(nodes: number, afterMs: number, deadlyAt?: number): Promise<DeadlyMesh> {
+export async function deadlyMesh(
+  nodes: number,
+  afterMs: number | ((crashCount: number) => number),
+  deadlyAt?: number,
+): Promise<DeadlyMesh> {
   const crashes: number[] = []
   const down = new Set<number>()
   const undone: string[] = []
@@ -41,7 +45,8 @@ export async function deadlyMesh(nodes: number, afterMs: number, deadlyAt?: numb
   }
   const crash = async (): Promise<void> => {
     const here = mesh.ran({ handler: 'deadly', outcome: 'running' }).at(-1)?.node as number
-    if (afterMs > 0) await mesh.sleep(afterMs)
+    const ms = typeof afterMs === 'number' ? afterMs : afterMs(crashes.length)
+    if (ms > 0) await mesh.sleep(ms)
     if (!down.has(here)) {
       crashes.push(down.add(here).size)
       mesh.crash(here)

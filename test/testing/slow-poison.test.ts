@@ -1,6 +1,8 @@
 /** A run that needs more than a minute to crash its process fails alone. */
 
 import { expect, test } from 'vitest'
+import { lostError } from '../../src/engine/runs/crash-marks.ts'
+import { CrashWindows } from '../../src/engine/runs/crash-windows.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { deadlyMesh, lastRunOf } from './deadly-mesh.ts'
 
@@ -65,6 +67,23 @@ test('several poison runs are found among more runs of their handler than one wa
   expect(mesh.ran({ outcome: 'completed' })).toHaveLength(30)
 })
 
+test('a run that crashes later when it runs alone fails no healthy run', async () => {
+  const { mesh, supervise } = await deadlyMesh(1, crashCount => (crashCount < 9 ? 90_000 : 200_000))
+  await mesh.node.schedule([{ id: 'a', name: 'deadly' }, ...reports(3, '5m')])
+  await supervise(3 * HOUR_MS)
+  expect(await lastRunOf(mesh, 'a')).toMatchObject(LOST)
+  expect(completed(mesh)).toBe(3)
+})
+
+test('the window of a ten-hour attempt delays only long isolations', () => {
+  let now = 0
+  const windows = new CrashWindows(() => now)
+  const longestMs = [10 * HOUR_MS, 10 * HOUR_MS]
+  windows.add({ body: lostError('It crashed', { stage: 'suspect', losses: 2, workerDeaths: 0, longestMs }) })
+  now = 7 * HOUR_MS
+  expect([windows.overlap(60_000), windows.overlap(2 * HOUR_MS)]).toEqual([false, true])
+})
+
 test('a workflow that reaches the limit is still rolled back', async () => {
   const { mesh, supervise, undone } = await deadlyMesh(1, 90_000)
   await mesh.node.schedule({ id: 'x', name: 'deadly', payload: 'in a step' })
@@ -77,7 +96,7 @@ test('a recurring task pauses after two such runs, and a retry resumes it', asyn
   const { mesh, crashes, supervise } = await deadlyMesh(1, 90_000)
   await mesh.node.schedule({ id: 'x', name: 'deadly', every: '1h', first: 'now' })
   await supervise(3.5 * HOUR_MS)
-  expect([crashes.length, (await mesh.node.task('x'))?.state]).toEqual([12, 'paused'])
+  expect([crashes.length, (await mesh.node.task('x'))?.state]).toEqual([13, 'paused'])
   mesh.node.handle('deadly', () => 'fixed')
   await mesh.node.retry('x')
   await mesh.advance('5s')

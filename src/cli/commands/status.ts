@@ -161,7 +161,11 @@ function taskRows(view: StatusView, totals: QueueTotals | undefined): StatusRow[
       ['tasks', `${loaded}, ${tasks.dead} dead`],
       ['runs', `${runs.running} running, ${runs.queued} queued`],
     ]
-  const counts = QUEUE_STATES.map(state => `${totals[state]} ${state}`).join(', ')
+  const extra =
+    totals.extraRuns === 0
+      ? ''
+      : ` (including ${pluralize(totals.extraRuns, 'further run')} of recurring tasks)`
+  const counts = QUEUE_STATES.map(state => `${totals[state]} ${state}`).join(', ') + extra
   return [
     ['tasks', totals.partial ? `${counts} (partial: see \`carillon queues\`)` : counts],
     ['loaded', `${tasks.inMemory} in memory`],

@@ -212,7 +212,12 @@ export class QueueControls {
     const now = this.#parts.clock.now()
     const uncovered = this.all.filter(each => controlAt(each, now) !== each)
     for (const each of uncovered) this.#controls.set(controlKey(each), controlAt(each, now))
-    if (uncovered.length > 0) this.#writer.save()
+    if (uncovered.length > 0) {
+      this.#writer.save()
+      // Version 0.5.0 does not restore the earlier control by itself.
+      const restored = uncovered.map(each => controlAt(each, now))
+      this.#send(this.#peers, restored).catch(this.#parts.failed)
+    }
     const { all } = this
     this.nextExpiryAt = Math.min(...all.flatMap(each => (isActive(each, now) ? (each.until ?? []) : [])))
     this.#parts.apply(all, now)

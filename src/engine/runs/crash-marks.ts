@@ -37,6 +37,8 @@ export interface CrashMark {
   readonly longestMs?: readonly number[] | undefined
   /** How long an isolated attempt must survive. */
   readonly isolationMs?: number | undefined
+  /** Set once an isolation has carried no blame, because another slow suspect's attempt was still running. */
+  readonly wasSpared?: true | undefined
   /** When the run began to wait in quarantine, in epoch ms. */
   readonly waitingSince?: number
   /** Set if an isolated attempt was lost. The run is poison if this process has died. */
@@ -86,6 +88,7 @@ export function markAfterLoss(
     losses,
     workerDeaths,
     longestMs,
+    wasSpared: before.wasSpared,
     isolationMs: Math.max(before.isolationMs ?? 0, isolationMsAfter(ranMs), slowMs),
     lostIn: stage === 'isolated' ? loss.process : undefined,
   }

@@ -71,7 +71,12 @@ const SURVIVAL_POLL_MS = 250
 /** The tolerated difference between two clocks. Earlier crashes precede an isolated attempt by `SUSPICION_MS`. */
 const CLOCK_SKEW_MS_MAX = SUSPICION_MS / 2
 /** An attempt that has outlasted the lost attempts shows that the run did not cause them. One loss keeps the error visible. */
-const OUTLASTED_LOSSES: Partial<CrashMark> = { losses: 1, longestMs: undefined, isolationMs: undefined }
+const OUTLASTED_LOSSES: Partial<CrashMark> = {
+  losses: 1,
+  longestMs: undefined,
+  isolationMs: undefined,
+  wasSpared: undefined,
+}
 
 export class Recovery implements RunGate<LiveRun> {
   readonly possibleStarts: CrashSuspectTracker
@@ -79,6 +84,8 @@ export class Recovery implements RunGate<LiveRun> {
   readonly #parts: RecoveryParts
   readonly #commitWait: CommitWait
   readonly #watched = new Map<LiveRun, WatchedAttempt>()
+  /** The running attempts of slow suspects that have survived their isolation. */
+  readonly #outlasting = new Set<LiveRun>()
   readonly #windows = new CrashWindows(() => this.#parts.clock.monotonic())
 
   constructor(parts: RecoveryParts) {
@@ -89,7 +96,7 @@ export class Recovery implements RunGate<LiveRun> {
     this.quarantine = new Quarantine({
       ...parts,
       isStable: () => this.possibleStarts.isStable,
-      msUntilLikelyCrash: () => this.#windows.msUntilNext,
+      isCrashLikely: withinMs => this.#windows.overlap(withinMs),
       isLikelyPoison: ({ record }) => wasLatestRunPoison(record),
       askPeers: (...args) => this.#askPeers(...args),
       mayStart: run => this.#mayStart(run),
@@ -140,6 +147,7 @@ export class Recovery implements RunGate<LiveRun> {
   leave(run: LiveRun): void {
     if (run.precaution === 'none') return
     this.#windows.delete(run)
+    this.#outlasting.delete(run)
     this.#stopWatching(run)
   }
 
@@ -254,10 +262,13 @@ export class Recovery implements RunGate<LiveRun> {
     const { lifecycle, now } = this.#parts
     const { record, handle } = run
     if (!this.#mayStart(run)) return done(false)
-    const stage = this.#stageAtStart(run, isIsolated)
+    const mark = crashMarkOf(run)
+    // An attempt that has outlasted its isolation may still crash, because it no longer shares the memory with other runs.
+    const isSpared = isIsolated && this.#outlasting.size > 0 && isSlowSuspect(mark) && mark.wasSpared !== true
+    const stage = this.#stageAtStart(run, isIsolated && !isSpared)
     if (stage !== 'cleared') this.#watched.set(run, { stage, ms: survivalMsOf(run, stage) })
     this.#windows.add(run)
-    updateCrashMark(run, { stage, lostIn: undefined })
+    updateCrashMark(run, { stage, lostIn: undefined, ...(isSpared && { wasSpared: true }) })
     if (run.isFenced) {
       const onCommitted = this.#prepareStart(run)
       return lifecycle.claimGate.enter(run, mayStart => {
@@ -319,6 +330,7 @@ export class Recovery implements RunGate<LiveRun> {
       // The crash of another process may be detected only after the attempt's time is over.
       if (this.#parts.workerOf(run)?.wasAliveAt(survivedAt) === false)
         return this.#clearAfter(run, attempt, SURVIVAL_POLL_MS, survivedAt)
+      if (isSlowSuspect(crashMarkOf(run))) this.#outlasting.add(run)
       this.#writeStage(run, 'cleared', isSlowSuspect(crashMarkOf(run)) ? OUTLASTED_LOSSES : undefined)
       this.#stopWatching(run)
     })

@@ -3,11 +3,13 @@
  * suspect by then, so without the prediction an isolated run would be blamed for the crash.
  */
 
-import { crashMarkOf, crashWindowOf } from './crash-marks.ts'
+import { crashMarkOf, crashWindowOf, SUSPICION_MS } from './crash-marks.ts'
 import type { LiveRun } from './live-run.ts'
 
 /** A single loss is no pattern. */
 const LOSSES_MIN = 2
+/** A longer window is unlikely to hit an isolation, and would keep a fast poison run from being identified for hours. */
+const LENGTH_RATIO_MAX = 10
 
 export class CrashWindows {
   readonly #monotonic: () => number
@@ -18,14 +20,13 @@ export class CrashWindows {
     this.#monotonic = monotonic
   }
 
-  /** The time until the next window opens. It is 0 during a window, and infinite if no window is left. */
-  get msUntilNext(): number {
+  /** Returns true if a window overlaps the next `ms`, unless that window is much longer. */
+  overlap(ms: number): boolean {
     const now = this.#monotonic()
-    let ms = Number.POSITIVE_INFINITY
     for (const [run, { from, to }] of this.#windows)
       if (to <= now) this.#windows.delete(run)
-      else ms = Math.min(ms, Math.max(0, from - now))
-    return ms
+      else if (from < now + ms && to - from <= LENGTH_RATIO_MAX * Math.max(ms, SUSPICION_MS)) return true
+    return false
   }
 
   /** Called when an attempt starts. */

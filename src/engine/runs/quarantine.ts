@@ -20,8 +20,8 @@ interface QuarantineParts {
   readonly random: Pick<Random, 'float'>
   /** Returns true if the node has been free of crashes for long enough. */
   readonly isStable: () => boolean
-  /** Returns the time until a running attempt reaches the age at which its earlier attempts were lost. */
-  readonly msUntilLikelyCrash: () => number
+  /** Returns true if a running attempt is likely to crash its process within this time (crash-windows.ts). */
+  readonly isCrashLikely: (withinMs: number) => boolean
   /** Returns true if the previous run of the same task was poison. */
   readonly isLikelyPoison: (run: LiveRun) => boolean
   /** Reports whether `conflictsWith` is true on any other node. */
@@ -98,7 +98,7 @@ export class Quarantine {
 
   /** Returns true if a run that another node wants to isolate could share a process with a suspect of this node. */
   conflictsWith(isRemote: boolean, isolationMs = 0): boolean {
-    if (this.#parts.msUntilLikelyCrash() < isolationMs) return true
+    if (this.#parts.isCrashLikely(isolationMs)) return true
     return isRemote
       ? this.#current !== undefined || !this.#parts.isStable()
       : this.#current?.isRemote === true
@@ -115,7 +115,7 @@ export class Quarantine {
     const deadlineAt =
       Math.floor((waitingSince + waitMsMaxOf(isolationMs)) / DEADLINE_STEP_MS) * DEADLINE_STEP_MS
     const entry = { run, handle: run.handle, isolationMs, waitingSince, deadlineAt, done }
-    if (this.#isFree && isolationMs <= this.#parts.msUntilLikelyCrash())
+    if (this.#isFree && !this.#parts.isCrashLikely(isolationMs))
       this.#isolate({ ...entry, isRemote, wasOverdue: this.#isOverdue(entry), isOver: false })
     else this.#waitUntilDeadline(entry)
     this.#scheduleCheck()
@@ -223,8 +223,7 @@ export class Quarantine {
   }
 
   #nextWaitingRun(triedQueues: ReadonlySet<string>): WaitingRun | undefined {
-    const { clock, isLikelyPoison, msUntilLikelyCrash } = this.#parts
-    const isolationMsMax = msUntilLikelyCrash()
+    const { clock, isLikelyPoison, isCrashLikely } = this.#parts
     // A likely poison run goes last, because each of its crashes delays all waiting runs by another minute.
     const rankOf = ({ run, deadlineAt }: WaitingRun): number =>
       isLikelyPoison(run) && deadlineAt - clock.now() > YIELD_MARGIN_MS
@@ -239,7 +238,7 @@ export class Quarantine {
     for (const each of this.#waiting) {
       if (each.run.handle !== each.handle || (triedQueues.size > 0 && triedQueues.has(queueKeyOf(each.run))))
         continue
-      if (each.isolationMs <= isolationMsMax && (next === undefined || isBefore(each, next))) next = each
+      if ((next === undefined || isBefore(each, next)) && !isCrashLikely(each.isolationMs)) next = each
     }
     return next
   }

@@ -4,19 +4,21 @@ import { ByteReader, ByteWriter, utf8Of } from '../../lib/bytes.ts'
 import { Definition, writeDefinition } from './definition.ts'
 import { callerIdOfRun, hashText } from './derived-ids.ts'
 
-/** The new definition is due at `now`. `request` identifies the retry. */
+/** `request` identifies the retry. */
 export function withCorrectedPayload(
   definition: Definition,
   payload: string,
   now: number,
   request: { readonly caller: string; readonly n: number },
 ): Definition {
-  const { id, name, ifAbsent, keyTtlMs, storedPolicyText, extras } = definition
+  const { id, name, ifAbsent, keyTtlMs, storedPolicyText, extras, policy } = definition
+  // The run keeps its scheduled time, unless it would then be too late to start.
+  const mayBeLate = policy.startWithinMs === undefined && policy.misfire.kind !== 'skip'
   const out = new ByteWriter(definition.payloadStart - definition.start + 3 * payload.length + 64)
   const input = {
     // The task has had an earlier generation, which a generated ID rules out.
     ...{ id, name, isGenerated: false, ifAbsent, keyTtlMs, payload, madeAt: now },
-    schedule: { kind: 'at', at: now },
+    schedule: { kind: 'at', at: mayBeLate ? Math.min(definition.at, now) : now },
     policyText: storedPolicyText,
     extras: extras?.parent && {
       ...extras,

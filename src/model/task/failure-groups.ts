@@ -100,8 +100,11 @@ export function errorPattern(message: string): string {
 }
 
 const EXIT_CODE_IN_MESSAGE = /\bexit(?:ed)?(?: with)?[ _]?(?:code|status)\W{0,3}?(-?\d{1,10})\b/i
-const STATUS_IN_MESSAGE =
-  /(?:\b(?:HTTP(?:\/[\d.]+| ?error)?|(?:status|response)(?:[ _]?code)?|(?:responded|returned)(?: with| error)?)\W{1,3}|^(?=[45]\d\d\b))([1-5]\d\d)\b(?![.,:-]\d)/i
+const NAMED_STATUS =
+  /\b(?:HTTP(?:\/[\d.]+| ?error)?|status(?:[ _]?code)?|response[ _]?code)\W{1,3}([1-5]\d\d)\b(?![.,:-]\d)/i
+/** Without a name, a number is a status only if no lowercase word follows it, as in "returned 450 rows". */
+const UNNAMED_STATUS =
+  /(?:^|\b(?:[Rr]esponse|[Rr]esponded|[Rr]eturned|[Ff]ailed)(?: with| error)?\W{1,3})([45]\d\d)\b(?![.,:-]\d| [a-z])/
 
 /** Reads the status from the error, from its causes or from its message, where many errors have their only copy. */
 export function errorStatusOf({
@@ -119,7 +122,8 @@ export function errorStatusOf({
   const stored = [status, ...(Array.isArray(causes) ? causes.map(cause => cause?.status) : [])].find(
     Number.isInteger,
   )
-  const found = stored ?? STATUS_IN_MESSAGE.exec(text.replace(EXIT_CODE_IN_MESSAGE, ''))?.[1]
+  const rest = text.replace(EXIT_CODE_IN_MESSAGE, '')
+  const found = stored ?? (NAMED_STATUS.exec(rest) ?? UNNAMED_STATUS.exec(rest))?.[1]
   return {
     ...(found !== undefined && { status: Number(found) }),
     ...(exitCode !== undefined && { exitCode: Number(exitCode) }),

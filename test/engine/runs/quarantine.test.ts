@@ -25,7 +25,7 @@ describe('Quarantine', () => {
       random: { float: () => 0.5 },
       isStable: () => isStable,
       isLikelyPoison: ({ name }) => name === 'deadly',
-      msUntilLikelyCrash: () => Number.POSITIVE_INFINITY,
+      isCrashLikely: () => false,
       askPeers: (_isRemote, _isolationMs, done) => done(hasConflict),
       mayStart: run => run.state === 'queued',
       claim: (_run, _isIsolated, done) => void clock.setTimer(KEPT_MS, () => done(true)),

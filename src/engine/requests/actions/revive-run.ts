@@ -2,7 +2,6 @@
 
 import { parseRunId } from '../../../model/task/ids.ts'
 import { Steps } from '../../../model/task/steps.ts'
-import { isPoison } from '../../runs/crash-marks.ts'
 import { type LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import type { EndedRun } from '../../store/history/ended-run.ts'
 import type { TaskStore } from '../../store/task-store.ts'
@@ -34,9 +33,8 @@ export async function reviveFailedRun(
   revived.earlierAttempts = run.earlierAttempts
   revived.returned = run.returned
   revived.fence = run.fence
-  // The error tells whether the task is paused as poison, and whether each host has its own task.
-  if ((revived.isFenced && isPoison(revived, run.body)) || record.definition.policy.on !== undefined)
-    revived.body = run.body
+  // The error tells whether the run has paused its task, and whether each host has its own task.
+  revived.body = run.body
   // Keep the completed steps, and write them again because other replicas may have pruned them.
   if (run.state === 'failed' && run.steps !== undefined && run.steps.version > 0) {
     revived.steps = new Steps()

@@ -11,6 +11,8 @@ import type { WireError } from '../../../model/wire/frame.ts'
 import { splitRetryHint } from '../../../model/wire/retry-hint.ts'
 import { errorMessageOf } from '../attempt-log.ts'
 import {
+  type CrashMark,
+  isSlowSuspect,
   type AttemptLoss,
   crashMarkOf,
   eraseCrashMark,
@@ -28,6 +30,8 @@ import type { LifecycleCore } from './core.ts'
  * handler that crashes its process slowly. The last attempt is isolated, so that the runs beside it do not fail too.
  */
 const LOST_ATTEMPTS_MAX = 10
+/** After a poison run, the task's next run is isolated after this many slow losses. One loss may be unrelated. */
+const LOSSES_AFTER_POISON = 2
 /** The same limit for the deaths of an exactly-once run's dedicated workers. */
 const STRICT_WORKER_DEATHS_MAX = 5
 
@@ -100,13 +104,18 @@ export function retryLostAttempt(lifecycle: LifecycleCore, run: LiveRun, loss: A
   run.steps?.endAttempt()
   renewAttempts(run)
   const lossesMax = Math.max(retry.max, LOST_ATTEMPTS_MAX)
-  const mark = markAfterLoss(run, loss, now(), isSlowLossAfterPoison(run) ? 1 : lossesMax - 1)
+  const mark = markAfterLoss(
+    run,
+    loss,
+    now(),
+    isSlowLossAfterPoison(run) ? LOSSES_AFTER_POISON : lossesMax - 1,
+  )
   if (hasWorkerDied) {
     const isTooOften =
       mark.losses >= lossesMax ||
       (run.isFenced && mark.workerDeaths >= Math.max(retry.max, STRICT_WORKER_DEATHS_MAX))
     if (isTooOften) return failPermanently(lifecycle, run, now(), lostError(why))
-  } else if (mark.losses >= lossesMax && crashMarkOf(run).stage === 'isolated') {
+  } else if (isCulprit(crashMarkOf(run), mark, lossesMax)) {
     host.recovery.onCulpritFound(mark)
     return failPermanently(lifecycle, run, now(), lostInIsolationError(why))
   }
@@ -116,6 +125,14 @@ export function retryLostAttempt(lifecycle: LifecycleCore, run: LiveRun, loss: A
   if (record.tenure !== undefined || mark.stage === 'quarantined' || !ownership().ownsTask(record))
     lifecycle.writer.writeRunAndTimes(run)
   else run.hasUnwrittenLoss = true
+}
+
+/** A slow suspect after a poison run is isolated earlier. It fails only if its process is known to have died. */
+function isCulprit(before: CrashMark, after: CrashMark, lossesMax: number): boolean {
+  return (
+    before.stage === 'isolated' &&
+    (after.losses >= lossesMax || (isSlowSuspect(before) && after.lostIn === true))
+  )
 }
 
 /** Requeues the run without using up an attempt. A strict run is then claimed again with a greater fence. */
