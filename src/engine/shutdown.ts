@@ -159,6 +159,7 @@ export class Shutdown {
     const isAnswered = this.#trackPendingCalls()
     const hasSuccessor = mesh?.hasFailoverNode === true
     this.#engine.state = 'leaving'
+    this.#engine.requests.router.stopPacing()
     this.#engine.slotHandover.beginShutdown()
     if (hasSuccessor) await this.#leaveToSuccessor(until, isAnswered)
     this.pauseDispatch()

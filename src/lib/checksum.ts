@@ -14,11 +14,15 @@ export function toChecksummedJson(value: unknown): Uint8Array {
   return addChecksum(Buffer.from(JSON.stringify(value)))
 }
 
-/** Prefixes the bytes with their checksum. */
-export function addChecksum(bytes: Uint8Array): Uint8Array {
-  const sealed = Buffer.allocUnsafeSlow(CHECKSUM_BYTES + bytes.length)
-  sealed.writeUInt32LE(crc32(bytes))
-  sealed.set(bytes, CHECKSUM_BYTES)
+/** Joins the parts, and prefixes them with their checksum. */
+export function addChecksum(...parts: readonly Uint8Array[]): Uint8Array {
+  const sealed = Buffer.allocUnsafeSlow(parts.reduce((sum, { length }) => sum + length, CHECKSUM_BYTES))
+  let position = CHECKSUM_BYTES
+  for (const part of parts) {
+    sealed.set(part, position)
+    position += part.length
+  }
+  sealed.writeUInt32LE(crc32(sealed.subarray(CHECKSUM_BYTES)))
   return sealed
 }
 

@@ -2,6 +2,7 @@
 
 import { expect, onTestFinished, test } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
+import { PACING_DELAY_MS_MAX } from '../../src/engine/store/request-pacer.ts'
 import { TaskStore } from '../../src/engine/store/task-store.ts'
 import { MeshFixture } from '../engine/mesh/fixture.ts'
 import { collectGarbage } from '../support/collect-garbage.ts'
@@ -152,6 +153,7 @@ test('a full request log rejects only new request IDs, until the old ones have e
         ({ status }) => status,
         ({ code }) => code,
       ),
+      PACING_DELAY_MS_MAX + 1000,
     )
   for (let i = 0; i < 19; i++) expect(await schedule(`call-${i}`)).toBe('created')
   expect(await schedule('late')).toBe('TOO_MANY')

@@ -16,6 +16,7 @@ import {
 } from '../../model/wire/calls.ts'
 import type { OwnedRanges } from '../../model/wire/frame.ts'
 import type { CopiedRuns, RunFilter } from '../../model/wire/history.ts'
+import type { Clock, Timer } from '../../ports/clock.ts'
 import { concernsRuns, handlerNameOf, isInternal, type RecordedEvent } from '../events/event-types.ts'
 import type { EventReader } from '../events/events.ts'
 import type { CommitLog } from '../runs/commit-log.ts'
@@ -65,6 +66,7 @@ export interface BatchResponder {
 }
 
 interface RequestRouterParts {
+  readonly clock: Pick<Clock, 'setTimer' | 'monotonic'>
   readonly store: TaskStore<LiveRun>
   readonly scheduleCalls: ScheduleCalls
   readonly calls: Calls
@@ -81,6 +83,9 @@ export class RequestRouter implements SessionHost {
   readonly #parts: RequestRouterParts
   /** Responses that are delayed until the index has caught up with the journal. */
   readonly #delayedResponses: Array<() => void> = []
+  /** Responses that are delayed because the request log is filling up. */
+  readonly #pacedResponses = new Map<Timer, () => void>()
+  #isPacingStopped = false
   readonly requestTurnEnd: () => void
   readonly failed: (error: unknown) => void
 
@@ -195,12 +200,36 @@ export class RequestRouter implements SessionHost {
       for (const respond of this.#delayedResponses.splice(0)) respond()
   }
 
+  /** Call this when a shutdown begins, so that no stored task is left without its response. */
+  stopPacing(): void {
+    this.#isPacingStopped = true
+    for (const timer of this.#pacedResponses.keys()) this.#sendPaced(timer)
+  }
+
+  #respondAt(dueAt: number, respond: () => void): void {
+    const { clock } = this.#parts
+    const timer = clock.setTimer(Math.max(0, dueAt - clock.monotonic()), () => this.#sendPaced(timer))
+    this.#pacedResponses.set(timer, respond)
+  }
+
+  #sendPaced(timer: Timer): void {
+    timer.cancel()
+    this.#pacedResponses.get(timer)?.()
+    this.#pacedResponses.delete(timer)
+    this.requestTurnEnd()
+  }
+
   #peersFor(session: Session): Peers | undefined {
     return session.options.direct === true ? undefined : this.#parts.peers()
   }
 
-  #acknowledge(responder: BatchResponder, { results, position }: ScheduledBatch, count: number): void {
-    const { store, commitLog, requestTurnEnd } = this.#parts
+  #acknowledge(
+    responder: BatchResponder,
+    { results, position, delayMs }: ScheduledBatch,
+    count: number,
+  ): void {
+    const { store, clock, commitLog, requestTurnEnd } = this.#parts
+    const dueAt = delayMs === undefined ? undefined : clock.monotonic() + delayMs
     const refused = results.filter(result => result instanceof CarillonError).length
     // Nothing was written, so respond without waiting for a commit that a full disk could block.
     if (refused === count && position.strict.size === 0) responder.scheduled(results, 0)
@@ -211,6 +240,8 @@ export class RequestRouter implements SessionHost {
         const respond = (): void => responder.scheduled(finalResults, Math.max(1, copies))
         // Delaying the response applies backpressure, because callers limit their calls in flight.
         if (error === undefined && store.isBehind) this.#delayedResponses.push(respond)
+        else if (error === undefined && dueAt !== undefined && !this.#isPacingStopped)
+          this.#respondAt(dueAt, respond)
         else respond()
       })
     }

@@ -18,6 +18,7 @@ import type { LiveRecord } from '../runs/live-run.ts'
 import type { OwnedTask } from '../runs/ownership.ts'
 import { withExistingJitter } from '../runs/replace-definition.ts'
 import type { DefiningCall } from '../store/history/recent-results.ts'
+import { RequestPacer } from '../store/request-pacer.ts'
 import { hasCalendars } from './calendars.ts'
 import { fifoQueueOf, type RetryRound, type TaskCallSequencer } from './call-order.ts'
 import { journalOvertaken } from './journal-response.ts'
@@ -33,10 +34,13 @@ interface ScheduleCallsParts extends TaskUpsertParts {
 export class ScheduleCalls {
   readonly #parts: ScheduleCallsParts
   readonly #upsert: TaskUpsert
+  readonly #pacer: RequestPacer
 
   constructor(parts: ScheduleCallsParts) {
     this.#parts = parts
     this.#upsert = new TaskUpsert(parts)
+    const { requestWindowMs, unflushedBytesMax } = parts.store.options
+    this.#pacer = new RequestPacer(requestWindowMs, unflushedBytesMax)
   }
 
   /** Schedules one caller's batch in order. Returns a promise only if the batch must wait for a read. */
@@ -81,6 +85,7 @@ export class ScheduleCalls {
     if (first === undefined) return { results: [], position: commitLog().position() }
     const { caller } = first
     const at = now()
+    const bytesBefore = mark === 0 ? store.requests.callerBytes : 0
     store.requests.raiseMark(caller, mark, at)
     // The first call of a process has the mark 0 too. Its recurring tasks are exempt, so that the application can start.
     // A deferred call is exempt too, because the remembered requests do not age while it waits.
@@ -93,19 +98,30 @@ export class ScheduleCalls {
     // A bulk cancellation is a way to free disk space.
     const isExempt = refusal?.code === 'STORE_FULL' && definitions.every(({ name }) => isBulkHandler(name))
     if (refusal !== undefined && !isExempt) return this.#rejectBatch(definitions, caller, round, refusal)
+    const delayMs = mayHaveRequestId ? this.#pacingDelay(bytesBefore, at) : 0
+    const scheduleAll = (): ScheduledBatch => {
+      const batch = this.#scheduleAll(definitions, caller, mark, at, round)
+      return delayMs === 0 ? batch : { ...batch, delayMs }
+    }
     const isUnknown = (definition: Definition): boolean =>
       mayExist(definition) && store.peek(definition.id) === undefined
-    if (!definitions.some(isUnknown)) return this.#scheduleAll(definitions, caller, mark, at, round)
+    if (!definitions.some(isUnknown)) return scheduleAll()
     // Include the records that are in memory. They could be evicted during the read and would then look new.
     const ids = definitions.filter(mayExist).map(({ id }) => id)
-    return store.load(ids).then(
-      () => this.#scheduleAll(definitions, caller, mark, at, round),
-      (error: unknown) => {
-        if (isCarillonError(error, 'STORE_UNREACHABLE'))
-          return this.#rejectBatch(definitions, caller, round, error)
-        throw error
-      },
-    )
+    return store.load(ids).then(scheduleAll, (error: unknown) => {
+      if (isCarillonError(error, 'STORE_UNREACHABLE'))
+        return this.#rejectBatch(definitions, caller, round, error)
+      throw error
+    })
+  }
+
+  #pacingDelay(bytesBefore: number, at: number): number {
+    const { store, clock } = this.#parts
+    const { requests } = store
+    const addedBytes = requests.callerBytes - bytesBefore
+    // Otherwise, requests expire only during a flush, which slow calls rarely cause.
+    if (this.#pacer.isPacing(requests.callerBytes)) requests.sweep(at)
+    return this.#pacer.delayOf(requests.callerBytes, addedBytes, clock.monotonic())
   }
 
   /** Rejects a batch, except for repeated requests. Those were already accepted and get their original result. */
@@ -328,6 +344,8 @@ export interface ScheduledBatch {
   readonly results: ScheduleResults
   /** The position that must be committed before the response is sent. */
   readonly position: LogPosition
+  /** How long the response waits, because the request log is filling up (store/request-pacer.ts). */
+  readonly delayMs?: number
 }
 
 /** Replaces all successful results with the commit error. Rejected tasks keep their own errors. */

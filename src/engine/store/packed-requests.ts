@@ -28,6 +28,10 @@ const WORDS_PER_ROW = 5
 const DOUBLES_PER_ROW = 3
 const DIGITS_PER_WORD = 8
 
+export function isPackableName(caller: string): boolean {
+  return /^[0-9a-f]{16}$/.test(caller)
+}
+
 export class PackedRequests {
   #tables: Table[] = []
 
@@ -37,6 +41,10 @@ export class PackedRequests {
 
   get bytes(): number {
     return this.#tables.reduce((sum, { bytes }) => sum + bytes, 0)
+  }
+
+  get spanCount(): number {
+    return this.#tables.reduce((sum, { rowCount }) => sum + rowCount, 0)
   }
 
   /** Adds callers that are not packed yet. They expire together. */
@@ -56,6 +64,16 @@ export class PackedRequests {
     for (const table of this.#tables) yield* table.inRange(range)
   }
 
+  /** Yields the spans by caller, one table at a time, because all callers' objects need not fit in memory. */
+  *tables(): Iterable<ReadonlyMap<string, readonly PackedSpan[]>> {
+    for (const table of this.#tables) {
+      const callers = new Map<string, PackedSpan[]>()
+      for (const [caller, span] of table.inRange(undefined))
+        callers.set(caller, [...(callers.get(caller) ?? []), span])
+      yield callers
+    }
+  }
+
   dropBefore(at: number): void {
     this.#tables = this.#tables.filter(({ newestAt }) => newestAt >= at)
   }
@@ -65,7 +83,7 @@ export class PackedRequests {
 class Table {
   readonly #words: Uint32Array
   readonly #doubles: Float64Array
-  readonly #rowCount: number
+  readonly rowCount: number
   readonly newestAt: number
 
   constructor(callers: readonly Caller[]) {
@@ -74,7 +92,7 @@ class Table {
       return Array.from(spans, span => ({ high, low, span }))
     })
     rows.sort((a, b) => a.high - b.high)
-    this.#rowCount = rows.length
+    this.rowCount = rows.length
     this.#words = new Uint32Array(rows.length * WORDS_PER_ROW)
     this.#doubles = new Float64Array(rows.length * DOUBLES_PER_ROW)
     this.newestAt = rows.reduce((newest, { span }) => Math.max(newest, span.at), Number.NEGATIVE_INFINITY)
@@ -90,22 +108,24 @@ class Table {
 
   take(high: number, low: number, into: PackedSpan[]): void {
     let row = 0
-    for (let end = this.#rowCount; row < end; ) {
+    for (let end = this.rowCount; row < end; ) {
       const middle = (row + end) >>> 1
       if (this.#word(middle, WORD.callerHigh) < high) row = middle + 1
       else end = middle
     }
-    for (; row < this.#rowCount && this.#word(row, WORD.callerHigh) === high; row++) {
+    for (; row < this.rowCount && this.#word(row, WORD.callerHigh) === high; row++) {
       if (this.#word(row, WORD.callerLow) !== low || this.#word(row, WORD.count) === 0) continue
       into.push(this.#spanAt(row))
       this.#words[row * WORDS_PER_ROW + WORD.count] = 0
     }
   }
 
-  inRange(range: number): Array<readonly [caller: string, span: PackedSpan]> {
+  /** Without a range, returns all spans. */
+  inRange(range: number | undefined): Array<readonly [caller: string, span: PackedSpan]> {
     const found: Array<readonly [string, PackedSpan]> = []
-    for (let row = 0; row < this.#rowCount; row++) {
-      if (this.#word(row, WORD.range) !== range || this.#word(row, WORD.count) === 0) continue
+    for (let row = 0; row < this.rowCount; row++) {
+      if (this.#word(row, WORD.count) === 0) continue
+      if (range !== undefined && this.#word(row, WORD.range) !== range) continue
       const caller = digitsOf(this.#word(row, WORD.callerHigh)) + digitsOf(this.#word(row, WORD.callerLow))
       found.push([caller, this.#spanAt(row)])
     }

@@ -8,8 +8,9 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import { parseChecksummedJson, toChecksummedJson } from '../../lib/checksum.ts'
+import { addChecksum, parseChecksummedJson } from '../../lib/checksum.ts'
 import { LastLookupCachingMap } from '../../lib/fast-maps.ts'
+import { isPackableName, PackedRequests, type PackedSpan } from './packed-requests.ts'
 
 /** Identifies the change that a request made. */
 export interface RequestChangeId {
@@ -94,12 +95,21 @@ export const CALLERS_MAX = 10_000
 /** The approximate memory of a caller with one request, including its encoding during a flush. */
 export const CALLER_MEMORY_BYTES = 1024
 
+/** The memory that a packed span needs while a flush encodes it: about 130 bytes of JSON, which are copied once. */
+const ENCODED_SPAN_BYTES = 260
+/** A caller with more spans is likely to return. */
+const PACKED_SPANS_MAX = 4
+
 const CREATED_RESPONSE: KnownRequest = { answer: undefined }
 
 export class RequestLog implements Requests {
   agesUntil = Number.POSITIVE_INFINITY
   readonly #windowMs: number
   readonly #callers = new LastLookupCachingMap<string, ClientSession>()
+  /** A caller is either packed or in `#callers`. */
+  readonly #packed = new PackedRequests()
+  /** The number of callers at which they are packed next. */
+  #packsAt = CALLERS_MAX
   #sweptAt = Number.NEGATIVE_INFINITY
 
   constructor(windowMs: number) {
@@ -107,7 +117,8 @@ export class RequestLog implements Requests {
   }
 
   get callerBytes(): number {
-    return this.#callers.size * CALLER_MEMORY_BYTES
+    const packed = this.#packed
+    return this.#callers.size * CALLER_MEMORY_BYTES + packed.bytes + packed.spanCount * ENCODED_SPAN_BYTES
   }
 
   raiseMark(caller: string, mark: number, now: number): void {
@@ -127,7 +138,7 @@ export class RequestLog implements Requests {
   }
 
   peek(caller: string, n: number): KnownRequest | undefined {
-    const known = this.#callers.get(caller)
+    const known = this.#callers.get(caller) ?? this.#unpack(caller)
     // Skip the scan for new requests. A bulk call with varying responses can leave many spans.
     if (known === undefined || n > known.highest) return undefined
     // Search from the end, because a replayed replacement first appears as a creation and then with its response.
@@ -155,7 +166,8 @@ export class RequestLog implements Requests {
     if (now - this.#sweptAt < this.#windowMs / 4 && now >= this.#sweptAt) return
     this.#sweptAt = now
     const before = Math.min(now, this.agesUntil) - this.#windowMs
-    const hasTooManyCallers = this.#callers.size > CALLERS_MAX
+    const hasTooManyCallers = this.#callers.size > CALLERS_MAX || !this.#packed.isEmpty
+    this.#packed.dropBefore(before)
     for (const [name, caller] of this.#callers) {
       let old = 0
       while (old < caller.spans.length && (caller.spans[old] as RequestSpan).at < before) old++
@@ -168,11 +180,17 @@ export class RequestLog implements Requests {
       )
         this.#callers.delete(name)
     }
+    this.#packsAt = Math.min(this.#packsAt, this.#callers.size + CALLERS_MAX)
   }
 
   /** All remembered requests, for the index. */
   encode(): Uint8Array {
-    return toChecksummedJson([...this.#callers])
+    const lists = [[...this.#callers]].filter(list => list.length > 0).map(toJsonItems)
+    for (const callers of this.#packed.tables())
+      if (callers.size > 0)
+        lists.push(toJsonItems([...callers].map(([name, spans]) => [name, sessionOf(spans)])))
+    const items = lists.flatMap((list, i) => (i === 0 ? [list] : [Buffer.from(','), list]))
+    return addChecksum(Buffer.from('['), ...items, Buffer.from(']'))
   }
 
   /** Loads the requests that `encode` saved. Throws STORE_CORRUPT. */
@@ -185,14 +203,59 @@ export class RequestLog implements Requests {
   }
 
   #getOrCreateSession(name: string, now: number): ClientSession {
-    let known = this.#callers.get(name)
+    let known = this.#callers.get(name) ?? this.#unpack(name)
     if (known === undefined) {
+      if (this.#callers.size >= this.#packsAt) this.#pack(now)
       known = { mark: 0, highest: -1, forgotten: -1, seenAt: now, spans: [] }
       this.#callers.set(name, known)
     }
     known.seenAt = now
     return known
   }
+
+  /** Packs the callers that have only created a few tasks. A standalone store needs no change IDs. */
+  #pack(now: number): void {
+    // A request from a clock that is far ahead would keep the other callers from expiring.
+    const packable = [...this.#callers].filter(
+      ([name, caller]) => isPackable(caller) && isPackableName(name) && caller.seenAt <= now + this.#windowMs,
+    )
+    this.#packed.add(
+      packable.map(([name, { spans }]) => ({
+        name,
+        spans: spans.map(({ from, to, at }) => ({ from, to, at, range: 0, actor: 0, dotN: 0 })),
+      })),
+    )
+    for (const [name] of packable) this.#callers.delete(name)
+    this.#packsAt = this.#callers.size + CALLERS_MAX
+  }
+
+  #unpack(name: string): ClientSession | undefined {
+    const spans = this.#packed.isEmpty ? [] : this.#packed.take(name)
+    if (spans.length === 0) return undefined
+    const caller = sessionOf(spans)
+    this.#callers.set(name, caller)
+    return caller
+  }
+}
+
+function isPackable({ mark, forgotten, spans }: ClientSession): boolean {
+  if (mark > 0 || forgotten >= 0 || spans.length === 0 || spans.length > PACKED_SPANS_MAX) return false
+  return spans.every(({ answer }) => answer === undefined)
+}
+
+function sessionOf(packed: readonly PackedSpan[]): ClientSession {
+  return {
+    mark: 0,
+    highest: Math.max(...packed.map(({ to }) => to)),
+    forgotten: -1,
+    seenAt: Math.max(...packed.map(({ at }) => at)),
+    spans: packed.map(({ from, to, at }) => ({ from, to, at, answer: undefined })),
+  }
+}
+
+/** Encodes a list as JSON without its brackets. */
+function toJsonItems(list: ReadonlyArray<readonly [string, ClientSession]>): Uint8Array {
+  return Buffer.from(JSON.stringify(list)).subarray(1, -1)
 }
 
 function isEntry(value: unknown): value is [string, ClientSession] {
