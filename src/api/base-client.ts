@@ -18,7 +18,7 @@ import type { AnyTaskOptions, CommandOptions } from '../model/task/options/optio
 import { invalid } from '../model/task/options/schema.ts'
 import { checkName, type TaskDefaults } from '../model/task/options/validate.ts'
 import type { Profile } from '../model/task/policy.ts'
-import { type Origin, TENANT_BYTES_MAX } from '../model/task/policy-text.ts'
+import { type Origin, processLabel, TENANT_BYTES_MAX } from '../model/task/policy-text.ts'
 import { isBuiltInQueue, isBulkHandler } from '../model/task/record-kind.ts'
 import { type OccurrenceSpec, occurrences } from '../model/task/schedule/recurrence.ts'
 import type { TaskView } from '../model/task/views.ts'
@@ -46,6 +46,7 @@ import type {
   ScheduledBody,
   SetLimitOptions,
 } from './contracts/common-calls.ts'
+import { NEVER_DEFERRED } from './contracts/constants.ts'
 import { checkedFilter } from './contracts/event-filter.ts'
 import { EngineLink } from './engine-link.ts'
 import { EventFeed } from './events.ts'
@@ -68,6 +69,7 @@ import { ReadinessGate } from './readiness.ts'
 import { retryRun } from './retry-run.ts'
 import { Scheduling } from './schedule.ts'
 import { AutoJitterPlanner } from './scheduling/quiet-minutes.ts'
+import { RecurringBroadcasts } from './scheduling/recurring-broadcasts.ts'
 import { DependencyScheduler } from './scheduling/when.ts'
 import { SharedSettings } from './settings.ts'
 import type { HandlerWorkers } from './thread.ts'
@@ -171,6 +173,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   readonly #thread: Thread
   readonly #clock: WorkerClock
   readonly #scheduling: Scheduling
+  readonly #broadcasts: RecurringBroadcasts
   readonly #kind: ClientKind
   readonly #sender: CallSender
   readonly #auditBuffer: AuditBuffer
@@ -278,7 +281,14 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       return (await response).task
     }
     const when = new DependencyScheduler({ clock, task, order })
+    this.#broadcasts = new RecurringBroadcasts({
+      ...{ clock, worker: this.#worker, label: processLabel(worker) },
+      status: signal => this.status({ signal }),
+      tasksOf: name => this.tasks({ name }),
+      warn: line => this.warn(line),
+    })
     this.#scheduling = new Scheduling({
+      broadcasts: this.#broadcasts,
       ...{ engineCalls, readinessGate: readyWait, clock },
       ...{ defaults: this.#defaults, handlers: this.#handlers, when, order, meta: options.meta },
       quietMinutes: new AutoJitterPlanner({
@@ -356,6 +366,13 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
 
   broadcast(task: AnyTaskOptions, options?: ChangeOptions): Promise<Task<never>[]> {
     return this.#scheduling.broadcast(task, options)
+  }
+
+  override async cancel(id: string, options?: ChangeOptions): Promise<boolean> {
+    const cancelled = await super.cancel(id, options)
+    // The cancellation of an HTTP client is not part of this process's shutdown.
+    this.#broadcasts.cancelled(id, cancelled !== false && !(NEVER_DEFERRED in (options ?? {})))
+    return cancelled
   }
 
   handle(name: string, handler: Handler, options?: HandlerOptions): void
@@ -497,6 +514,8 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   }
 
   async #close(graceMs: number): Promise<void> {
+    const rescheduled = this.#broadcasts.close()
+    if (rescheduled !== undefined) await rescheduled
     const cancelled = this.#sender.outboxes.whenSent()
     if (cancelled !== undefined) await cancelled
     const passed = this.#waitForQueuedCalls?.(graceMs)
@@ -542,6 +561,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
 
   #stopPolling(error: CarillonError): void {
     this.settings.stop()
+    this.#broadcasts.stop()
     this.feed.stop()
     this.#readinessGate.stop(error)
   }

@@ -16,6 +16,7 @@ import type { AnyTaskOptions, CommandOptions } from '../model/task/options/optio
 import { invalid } from '../model/task/options/schema.ts'
 import { defineTask, type TaskDefaults } from '../model/task/options/validate.ts'
 import { decodePolicy, type Origin, queueNameOf } from '../model/task/policy-text.ts'
+import { BROADCAST_ID_PREFIX } from '../model/task/record-kind.ts'
 import { hasScheduleEnded, recurrenceOf } from '../model/task/schedule/recurrence.ts'
 import { hasPendingRuns, type StatusView, type TaskView } from '../model/task/views.ts'
 import type { CallResponses } from '../model/wire/calls.ts'
@@ -24,6 +25,7 @@ import { type Change, isCoalesced, taskChange } from './audit-changes.ts'
 import { checkedCallOptions } from './call-options.ts'
 import { type EngineCalls, pendingMemoryOf, type SendOptions } from './calls.ts'
 import type { ScheduledBody } from './contracts/common-calls.ts'
+import { FOR_REMOTE_CALLER } from './contracts/constants.ts'
 import type { HostSelector } from './fan-out/plan.ts'
 import type { HandlerRegistry } from './handlers/handler-registry.ts'
 import { runOutcomeError } from './handlers/run-errors.ts'
@@ -34,6 +36,7 @@ import { checkedChangeOptions, checkRequestId, hashRequestId, withDeterministicI
 import type { ScheduleOutcome, ScheduleOutcomes } from './schedule-outcomes.ts'
 import { type ImportedTask, type ImportParts, importEach, importedTask } from './scheduling/imports.ts'
 import { type AutoJitterPlanner, hasAutoJitter } from './scheduling/quiet-minutes.ts'
+import type { RecurringBroadcasts } from './scheduling/recurring-broadcasts.ts'
 import { type DependencyScheduler, hasWhen } from './scheduling/when.ts'
 import type { CallOptions, ChangeOptions, ScheduleOptions, Task } from './types.ts'
 import type { WorkerClock } from './workers/worker.ts'
@@ -47,6 +50,7 @@ interface SchedulingParts {
   readonly when: DependencyScheduler
   readonly quietMinutes: AutoJitterPlanner
   readonly order: TaskCallSequencer
+  readonly broadcasts: RecurringBroadcasts
   /** Returns the meta of the caller's context. */
   readonly meta?: (() => MetaOptions | undefined) | undefined
   /** The `defer` option. It applies only to `schedule()`. */
@@ -137,9 +141,12 @@ export class Scheduling {
       )
     if (isRecurring) {
       // The same call at the next startup must find this task, instead of adding another.
-      const id = `broadcast-${hashText(JSON.stringify({ ...task, meta: undefined })).slice(0, 16)}`
+      const id = BROADCAST_ID_PREFIX + hashText(JSON.stringify({ ...task, meta: undefined })).slice(0, 16)
       const recurring: AnyTaskOptions = { ...task, ...(named === undefined && { id }), on: 'broadcast' }
-      return [await this.#scheduleOne(recurring, { signal, requestId })] as Task<never>[]
+      const scheduled = await this.#scheduleOne(recurring, { signal, requestId })
+      if (named === undefined && !(FOR_REMOTE_CALLER in (options ?? {})))
+        this.#parts.broadcasts.scheduled(id, task.name, signal => this.#scheduleOne(recurring, { signal }))
+      return [scheduled] as Task<never>[]
     }
     const each = targets.map(label =>
       this.#scheduleOne(

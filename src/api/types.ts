@@ -281,6 +281,7 @@ export interface Node<H = NoHandlers, Deferred extends 'deferred' = never>
    * handle per process. If the task has a `label`, only processes with that label are included.
    *
    * A recurring task is scheduled once, with `on: 'broadcast'`, so it also reaches processes that start later.
+   * Equal calls share that task. Give it an `id`, so that a call with another payload replaces it.
    *
    * A one-off task cannot have an `id` or a `key`. If a process exits before starting its run, that run is marked
    * as missed after `startWithin` (1 minute by default). Broadcasts support up to 33 nodes.

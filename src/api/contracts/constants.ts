@@ -13,3 +13,6 @@ export const AUTO_KEY_PREFIX = 'made-'
 
 /** A call option for callers that need the outcome although their node has the `defer` option, such as the HTTP API. */
 export const NEVER_DEFERRED = Symbol.for('carillon.neverDeferred')
+
+/** Marks the options of a `broadcast()` call that a node makes for an HTTP client. The call is not the node's own. */
+export const FOR_REMOTE_CALLER = Symbol.for('carillon.forRemoteCaller')

@@ -100,6 +100,8 @@ export class Worker implements LinkUser, ExecutorHost {
   readonly #handlers: HandlerState[] = []
   /** Queue names, indexed by the handler number in the protocol. A handler has an extra name for each label. */
   readonly #queues: Array<{ readonly name: string; readonly handler: HandlerState }> = []
+  /** A removed handler keeps its position in the hello message. */
+  readonly #removed = new Set<string>()
   readonly #handlersByName = new Map<string, HandlerState>()
   /** Mesh-wide limits, by handler name. */
   readonly #limits = new Map<string, HandlerLimit>()
@@ -216,6 +218,17 @@ export class Worker implements LinkUser, ExecutorHost {
     const own = queueNameOf(name, processLabel(this.#options.worker))
     if (hasBroadcasts && !this.#queues.some(each => each.name === own))
       this.#queues.push({ name: own, handler: this.#handlersByName.get(name) as HandlerState })
+    this.announce()
+  }
+
+  /** Adds a handler that no task uses, so that `status().processes` lists its name until `removeIdle()` is called. */
+  addIdle(name: string): void {
+    this.add(name, PLACEHOLDER_EXECUTOR, 1, 1, true)
+    this.#removed.delete(name)
+  }
+
+  removeIdle(name: string): void {
+    this.#removed.add(name)
     this.announce()
   }
 
@@ -454,6 +467,7 @@ export class Worker implements LinkUser, ExecutorHost {
       handlers: this.#queues.map(({ name, handler: { registration, prefetch, isReleased } }) => ({
         name,
         window: isReleased || this.#draining ? 0 : prefetch.window,
+        gone: this.#removed.has(registration.name) || undefined,
         limit: this.#limits.get(registration.name),
         defaults: this.defaults.get(registration.name),
         ...(registration.name === LIMITS_WITHOUT_HANDLER && { gone: true }),

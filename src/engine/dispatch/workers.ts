@@ -8,7 +8,7 @@ import { type HandlerDefaults, mergeDefaults } from '../../model/task/handler-de
 import { hostLabel, isHostQueue, matchingHost } from '../../model/task/hosts.ts'
 import { type HandlerLimit, strictestLimit } from '../../model/task/limits.ts'
 import { handlerOf, labelIn, processLabelIn, queueNameOf } from '../../model/task/policy-text.ts'
-import { isBulkHandler } from '../../model/task/record-kind.ts'
+import { isBroadcastCallHandler, isBulkHandler } from '../../model/task/record-kind.ts'
 import type { ProcessView } from '../../model/task/views.ts'
 import type { ClientRegistration } from '../../model/wire/attempt-reconciliation.ts'
 import type { RunCostAnswer, RunCostQuery } from '../../model/wire/run-costs.ts'
@@ -281,6 +281,7 @@ function isAutomaticQueue({ credits }: WorkerConnection<DueRun>, queue: string):
   const label = labelIn(queue)
   if (
     isBulkHandler(handler) ||
+    isBroadcastCallHandler(handler) ||
     isFanOutQueue(queue) ||
     isHostQueue(queue) ||
     processLabelIn(queue) !== undefined

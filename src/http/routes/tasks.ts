@@ -2,7 +2,7 @@
 
 import type { Role } from '../../api/contracts/access.ts'
 import type { BackfillOptions, ScheduledBody } from '../../api/contracts/common-calls.ts'
-import { NEVER_DEFERRED } from '../../api/contracts/constants.ts'
+import { FOR_REMOTE_CALLER, NEVER_DEFERRED } from '../../api/contracts/constants.ts'
 import { CarillonError } from '../../errors.ts'
 import { Type } from '../../lib/json-schema.ts'
 import { isExported } from '../../model/task/options/export.ts'
@@ -82,7 +82,11 @@ export const TASK_ROUTES = [
     isCheckedByCall: true,
     answer: BATCH_RESULT_SCHEMA,
     async handle(node, { body, signal, requestId }) {
-      const tasks = await node.broadcast(body as TaskOptions, { signal, requestId })
+      const tasks = await node.broadcast(body as TaskOptions, {
+        signal,
+        requestId,
+        ...{ [FOR_REMOTE_CALLER]: true },
+      })
       return { tasks: tasks.map(({ id, name, status, copies }) => ({ id, name, status, copies })) }
     },
   }),

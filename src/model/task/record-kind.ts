@@ -51,6 +51,18 @@ export function isBulkHandler(name: string): boolean {
   return name === RESERVED_HANDLERS.bulk
 }
 
+/** Begins the task ID of a recurring `broadcast()` call without an `id` or a `key`. */
+export const BROADCAST_ID_PREFIX = 'broadcast-'
+
+/** The name under which a process announces such a call (api/scheduling/recurring-broadcasts.ts). No task has that name. */
+export function broadcastCallHandlerOf(id: string): string {
+  return `carillon/${id}`
+}
+
+export function isBroadcastCallHandler(name: string): boolean {
+  return name.startsWith(broadcastCallHandlerOf(BROADCAST_ID_PREFIX))
+}
+
 /** True for a queue that a node serves on demand, when the engine reports that the queue has no worker. */
 export function isBuiltInQueue(queue: string): boolean {
   return isBulkHandler(queue) || isFanOutQueue(queue)
