@@ -61,7 +61,7 @@ function fieldsOf(row: Row): Fields {
   if (policy !== 'standard')
     fields.remark(
       'policy',
-      `is ${policy}, which is not imported. Use the overlap, key and limit options instead`,
+      `is ${policy}, which is not imported. The pg-boss migration guide lists the equivalent options`,
     )
   return fields
 }

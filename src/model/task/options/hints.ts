@@ -112,6 +112,11 @@ const backoff: HintBuilder = value => {
   return `write retry: { kind: '${kind}'${isQuotable(delay) ? `, base: ${toLiteral(delay)}` : ''} }`
 }
 
+/** In other libraries, a key is free again when its job ends. `key` alone would drop jobs for 24 hours. */
+function keyHint(addition: string): HintBuilder {
+  return (...given) => `${useOptionHint('key')(...given)} and ${addition}`
+}
+
 const TASK_HINTS: Readonly<Record<string, HintBuilder>> = {
   ...hintForEachName(['data', 'args', 'arguments', 'params', 'body', 'input'], useOptionHint('payload')),
   ...hintForEachName(
@@ -120,10 +125,12 @@ const TASK_HINTS: Readonly<Record<string, HintBuilder>> = {
   ),
   ...hintForEachName(['fn', 'func', 'function', 'callback', 'ontick', 'process', 'run'], handlerHint),
   ...hintForEachName(['jobid', 'taskid'], idOrKeyHint),
+  ...hintForEachName(['uniquekey', 'idempotencykey', 'dedupekey'], useOptionHint('key')),
   ...hintForEachName(
-    ['singletonkey', 'uniquekey', 'idempotencykey', 'dedupekey', 'deduplicationid', 'jobkey'],
-    useOptionHint('key'),
+    ['singletonkey', 'deduplicationid'],
+    keyHint('keyTtl: 0, so that the key is free once its task has finished'),
   ),
+  jobkey: keyHint("debounce: '1ms', so that a later call replaces the waiting task"),
   deduplication: propertyHints({ id: 'key', ttl: 'keyTtl' }, fixedHint('write key')),
   unique: fixedHint('use the key option, which deduplicates tasks with the same name and key'),
   singletonseconds: value => `write key, and ${durationHint('keyTtl', 's')(value).slice('write '.length)}`,

@@ -62,10 +62,18 @@ test.each<[string, object, string]>([
   ['pg-boss', { retryDelay: 30 }, "write retry: { base: '30s' }"],
   ['pg-boss', { retryBackoff: true }, "write retry: { kind: 'exponential' }"],
   ['pg-boss', { expireInSeconds: 60 }, "write timeout: '60s'"],
-  ['pg-boss', { singletonKey: 'a b' }, "write key: 'a b'"],
+  [
+    'pg-boss',
+    { singletonKey: 'a b' },
+    "write key: 'a b' and keyTtl: 0, so that the key is free once its task has finished",
+  ],
   ['graphile-worker', { runAt: new Date(NOW) }, "write at: '2030-01-31T09:00:00.000Z'"],
   ['graphile-worker', { maxAttempts: 4 }, 'write retry: 4'],
-  ['graphile-worker', { jobKey: 'a' }, "write key: 'a'"],
+  [
+    'graphile-worker',
+    { jobKey: 'a' },
+    "write key: 'a' and debounce: '1ms', so that a later call replaces the waiting task",
+  ],
   ['Celery', { countdown: 10 }, "write after: '10s'"],
   ['snake case', { max_attempts: 4 }, 'write retry: 4'],
 ])('suggests the equivalent of the %s option %j', (_, options, answer) => {
