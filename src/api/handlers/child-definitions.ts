@@ -43,7 +43,7 @@ export class ChildDefinitions
    * Asks the engine whether this attempt is still the run's current attempt. Throws UNCONFIRMED if the query fails,
    * because the answer is then unknown.
    */
-  async owned({ idempotencyKey: id, attempt, fence }: HandlerRun): Promise<boolean> {
+  async owned({ id, attempt, fence }: HandlerRun): Promise<boolean> {
     try {
       return (await this.#engineCalls.call({ method: 'owned', id, attempt, fence })).owned
     } catch (cause) {
@@ -78,7 +78,7 @@ export class ChildDefinitions
         `this option to be omitted, because run.schedule() does not support dependencies. Use ${this.#hostKind}.schedule() for a task that waits for other tasks`,
       )
     const stepSuffix = step === undefined ? '' : `/s${hashText(step).slice(0, 12)}`
-    const baseId = followUpId(`${followUpIdPrefix(run.idempotencyKey)}${stepSuffix}`, index)
+    const baseId = followUpId(`${followUpIdPrefix(run.id)}${stepSuffix}`, index)
     const trace = tracing()?.current()
     const defined = defineTask(task, this.#defaults, '', inheritedMeta(run))
     this.#validatePayload(defined)
@@ -89,11 +89,11 @@ export class ChildDefinitions
         : baseId
     const schedule = limitJitterToMinute(defined.schedule, defined.madeAt)
     const input: DefinitionInput = { ...defined, schedule, id, isGenerated: false, ifAbsent: true, trace }
-    return { id, bytes: encodeChildDefinition(input, `${run.idempotencyKey}${stepSuffix}`, index + 1) }
+    return { id, bytes: encodeChildDefinition(input, `${run.id}${stepSuffix}`, index + 1) }
   }
 
   child(run: HandlerRun, task: TaskOptions, id: string, child: string, origin: ChildOrigin): Uint8Array {
-    const { message, idempotencyKey } = run
+    const { message } = run
     // Here `key` only distinguishes the child from its siblings. It is not a deduplication key.
     const { key, ...rest } = task ?? {}
     if (rest.id !== undefined)
@@ -121,7 +121,7 @@ export class ChildDefinitions
     const parent = { task: message.taskId, life: message.life, instant: message.scheduledAt, child }
     return encodeChildDefinition(
       { ...input, id, isGenerated: false, ifAbsent: true, extras: { parent, ...origin } },
-      `${idempotencyKey} ${id}`,
+      `${run.id} ${id}`,
       1,
     )
   }

@@ -93,8 +93,9 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
    */
   readonly backfilled: boolean
   /**
-   * A key that is the same for every attempt of this run, and equal to `id`. Pass the key to external
-   * services, such as a payment API, so that a retry does not repeat a side effect.
+   * A key that is the same for every attempt of this run. Pass the key to external services, such as a payment
+   * API, so that a retry does not repeat a side effect. The key equals `id`, unless the task is a dead letter that
+   * got a new id when another task took its deduplication key.
    */
   readonly idempotencyKey: string
   /**

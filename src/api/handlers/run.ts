@@ -3,6 +3,7 @@
  * fields are created lazily, because most handlers read only the payload.
  */
 
+import { idempotencyKeyOf } from '../../model/task/moved-dead-letters.ts'
 import { format } from 'node:util'
 import { CarillonError } from '../../errors.ts'
 import { utf8Of } from '../../lib/bytes.ts'
@@ -275,12 +276,12 @@ export class HandlerRun implements Run {
   }
 
   get id(): string {
-    return this.idempotencyKey
+    const { taskId, life, firstLife, scheduledAt } = this.message
+    return runIdOf(taskId, life, firstLife, scheduledAt)
   }
 
   get idempotencyKey(): string {
-    const { taskId, life, firstLife, scheduledAt } = this.message
-    return runIdOf(taskId, life, firstLife, scheduledAt)
+    return idempotencyKeyOf(this.id)
   }
 
   get fence(): string | undefined {
@@ -292,7 +293,7 @@ export class HandlerRun implements Run {
     if (isOwned) return
     throw new CarillonError(
       'NOT_OWNER',
-      `This attempt of run ${this.idempotencyKey} was cancelled, has finished or was replaced by a newer attempt. Stop working on it.`,
+      `This attempt of run ${this.id} was cancelled, has finished or was replaced by a newer attempt. Stop working on it.`,
     )
   }
 
@@ -380,7 +381,7 @@ export class HandlerRun implements Run {
     if (this.#ended) {
       throw new CarillonError(
         'CONFLICT',
-        `Cannot schedule a follow-up task, because run ${this.idempotencyKey} has ended. Call run.schedule() before the handler returns.`,
+        `Cannot schedule a follow-up task, because run ${this.id} has ended. Call run.schedule() before the handler returns.`,
       )
     }
     // A step's follow-ups are stored with its result, because a replay does not execute the step again.
@@ -455,7 +456,7 @@ class RunStepsHost implements StepsHost {
   }
 
   get id(): string {
-    return this.#run.idempotencyKey
+    return this.#run.id
   }
 
   get signal(): AbortSignal {

@@ -116,6 +116,9 @@ async function importOne(
   // Do not reschedule an existing backfill task, because it could run out of order or twice.
   if (backfillSourceOf(id) !== undefined && (await task(id, signal))?.state !== 'dead')
     return { id, name, status: 'exists', copies }
+  // A repeated import must not run a dead letter again just because its key has expired.
+  if (input.ifAbsent && isSameDeadLetter(await task(id, signal), input))
+    return { id, name, status: 'exists', copies }
   // Pause the task first, so that the new schedule cannot trigger a run.
   const known = paused === true ? await task(id, signal) : null
   if (
@@ -125,4 +128,9 @@ async function importOne(
   )
     await engineCalls.change('pause', id, signal)
   return schedule(input, signal)
+}
+
+function isSameDeadLetter(known: TaskView | null, { schedule }: DefinitionInput): boolean {
+  if (known?.state !== 'dead') return false
+  return known.schedule.kind !== 'at' || schedule.kind !== 'at' || known.schedule.at === schedule.at
 }

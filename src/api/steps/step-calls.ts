@@ -1,5 +1,6 @@
 /** Executes a step's function with its timeout and retry policy, and records the result. */
 
+import { idempotencyKeyOf } from '../../model/task/moved-dead-letters.ts'
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { BACK_OFF, type CallPermit, RETRY_PERMIT } from '../../lib/retry-permit.ts'
@@ -325,7 +326,7 @@ class LazyStepContext implements StepContext {
   }
 
   get idempotencyKey(): string {
-    return `${this.#host.id}/${originalKeyOf(this.#key)}`
+    return `${idempotencyKeyOf(this.#host.id)}/${originalKeyOf(this.#key)}`
   }
 
   get signal(): AbortSignal {

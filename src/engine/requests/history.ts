@@ -1,5 +1,6 @@
 /** Queries the local run history: filtered pages, hourly counts and the runs of one task. */
 
+import { originalIdOf } from '../../model/task/moved-dead-letters.ts'
 import { CarillonError } from '../../errors.ts'
 import { CorruptBytes, fromBase64, tryDecode } from '../../lib/bytes.ts'
 import { idsOfKey } from '../../model/task/derived-ids.ts'
@@ -243,7 +244,7 @@ export function keyPredicate(key: string): (task: KeyedTask) => boolean {
       known = idsOfKey(name, key, tenant)
       if (ids.size < KEY_ID_CACHE_SIZE_MAX) ids.set(of, known)
     }
-    return known.includes(id)
+    return known.includes(originalIdOf(id))
   }
 }
 

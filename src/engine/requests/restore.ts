@@ -184,7 +184,7 @@ function create(
 }
 
 /** Resets the fields that were specific to the exporting store. */
-const STORE_LOCAL_FIELDS = {
+export const STORE_LOCAL_FIELDS = {
   dots: [],
   definedN: 0,
   kept: [],

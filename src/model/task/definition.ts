@@ -394,6 +394,31 @@ export function asIndependentOneOff(definition: Definition): Definition {
   return new Definition(new ByteReader(out.take()), out.position)
 }
 
+/** Returns a copy of a keyed definition with another ID and caller. The copy reserves no key, but still displays it. */
+export function withoutKey(definition: Definition, id: string, caller: Uint8Array): Definition {
+  const { source, start, end, flags, recurring, madeAt } = definition
+  const reader = new ByteReader(source)
+  reader.position = start
+  definitionIdOf(reader)
+  const nameStart = reader.position
+  reader.ascii()
+  if (recurring) reader.utf8(JSON_BYTES_MAX)
+  else reader.f64()
+  if ((flags & HAS_POLICY_FLAG) !== 0) reader.utf8(JSON_BYTES_MAX)
+  const out = new ByteWriter(end - start + id.length)
+  out.u8(source[start] as number)
+  out.u8(flags & ~(HAS_KEY_FLAG | CREATE_IF_ABSENT_FLAG | FROM_INBOX_FLAG))
+  out.f64(madeAt)
+  out.bytes(caller)
+  out.varuint(1)
+  out.ascii(id)
+  out.slice(source, nameStart, reader.position)
+  if ((flags & HAS_KEY_FLAG) !== 0) reader.varuint()
+  out.slice(source, reader.position, end)
+  const bytes = out.take()
+  return new Definition(new ByteReader(bytes), bytes.length)
+}
+
 /** A copy of the definition's bytes without the payload. */
 export function withoutPayload({ source, start, payloadStart }: Definition): Uint8Array {
   // Copy explicitly, because `source` may be a Buffer, whose slice() returns a view.

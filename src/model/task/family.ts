@@ -48,6 +48,13 @@ export function hasOpenFamily(record: TaskRecord): boolean {
   return false
 }
 
+/** Returns the run to which a child reports, or undefined if the task is not a child. */
+export function parentOf({ definition }: TaskRecord, run: Run | undefined): ParentRun | undefined {
+  const parent = definition.extras?.parent
+  const task = parent && noteOf<string>(run?.steps, NOTE.movedParent)
+  return parent === undefined || task === undefined ? parent : { ...parent, task }
+}
+
 /**
  * Returns the parent's step for which an unfinished child is working. Returns undefined if the child may outlive its
  * parent, because it is detached or because a user has retried or triggered it.
@@ -60,7 +67,7 @@ export function parentStepOf(child: TaskRecord): ParentRun | undefined {
   if (run === undefined || run.retryRound === 0) return parent
   const key = noteOf<string>(run.steps, NOTE.retriedAs)
   const isParentsRetry = run.steps?.get('begin', NOTE.retriedAs)?.ms === run.retryRound
-  return key !== undefined && isParentsRetry ? { ...parent, child: key } : undefined
+  return key !== undefined && isParentsRetry ? { ...parent, ...parentOf(child, run), child: key } : undefined
 }
 
 /** True if the child's steps show the retry for the parent's step `key`, or for a later start of the same call. */

@@ -277,7 +277,7 @@ export function expiryOf(record: TaskRecord, deadMs: number): number {
   if (last === undefined) return reservedUntil ?? NEVER
   const isDead = last.state === 'failed' || last.state === 'unknown'
   const { keyTtlMs, policy } = record.definition
-  const retentionMs = isDead && policy.backfill === undefined ? deadMs : keyTtlMs
+  const retentionMs = isDead && policy.backfill === undefined ? Math.max(deadMs, keyTtlMs) : keyTtlMs
   const until = Math.max(
     reservedUntil ?? 0,
     retentionMs > 0 ? last.endedAt + retentionMs : 0,

@@ -22,6 +22,7 @@ import {
 import { operationIdError } from '../bulk/rejections.ts'
 import { checkNewSchedule } from '../calendars.ts'
 
+import { movedCopyOf, storeMovedCopy, takesExpiredKey } from './expired-keys.ts'
 import { EXISTS, REPLACED, type ScheduleResult } from './results.ts'
 import type { TaskCreator } from './task-creator.ts'
 import type { WaitedCalls } from './waited-calls.ts'
@@ -49,9 +50,22 @@ export class TaskUpsert {
       return record === undefined
         ? this.#ignore(given, position)
         : this.#keepExisting(record, given, position)
-    const result = this.#checkAndUpsert(given, record, position)
+    const result =
+      record !== undefined && takesExpiredKey(record, given, this.#parts.now())
+        ? this.#takeKey(record, given, position)
+        : this.#checkAndUpsert(given, record, position)
     waitedCalls.executed(given)
     return result
+  }
+
+  /** Creates the task as if the earlier task had expired. A dead letter remains under another ID. */
+  #takeKey(earlier: LiveRecord, given: Definition, position: LogPosition): ScheduleResult | undefined {
+    const copy = movedCopyOf(earlier)
+    const result = this.#checkAndUpsert(given, undefined, position)
+    if (copy === undefined || result !== undefined) return result
+    storeMovedCopy(this.#parts, copy)
+    position.add(copy)
+    return undefined
   }
 
   #checkAndUpsert(

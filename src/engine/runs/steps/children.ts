@@ -11,7 +11,7 @@ import { utf8Of } from '../../../lib/bytes.ts'
 import { requestedPayloadHashOf } from '../../../model/task/corrected-payload.ts'
 import type { Definition, ParentRun } from '../../../model/task/definition.ts'
 import { childIdPrefix } from '../../../model/task/derived-ids.ts'
-import { childrenWithoutOutcome, childTaskIdsOf } from '../../../model/task/family.ts'
+import { childrenWithoutOutcome, childTaskIdsOf, parentOf } from '../../../model/task/family.ts'
 import { runIdOf } from '../../../model/task/ids.ts'
 import { type ChildNotice, writeNotice } from '../../../model/task/notices.ts'
 import { isStrict } from '../../../model/task/policy.ts'
@@ -63,7 +63,7 @@ export class ChildTasks {
   /** Returns the notice that reports a child run's end to its parent, if the task has one. */
   endNoticesOf(record: LiveRecord, run: Run, state: RunEnd, body: Uint8Array): Uint8Array[] {
     const { id, life, firstLife, definition } = record
-    const parent = definition.extras?.parent
+    const parent = parentOf(record, run)
     if (parent === undefined) return []
     const round = `${runIdOf(id, life, firstLife, run.instant)} ${run.retryRound}`
     // Include the state in the deduplication key. During a partition, two owners can end the same run differently, and
@@ -229,6 +229,9 @@ export class ChildTasks {
     const round = run.retryRound + (run.state === 'failed' ? 1 : 0)
     const ms = request.extras?.isDetached === true ? 0 : round
     run.steps.add({ ...noteEntry(run.steps, NOTE.retriedAs, key), ms })
+    const parentId = request.extras?.parent?.task
+    if (parentId !== run.record.definition.extras?.parent?.task)
+      run.steps.add(noteEntry(run.steps, NOTE.movedParent, parentId))
     if (run.state === 'failed') this.#restart(run)
     else this.#lifecycle.writer.writeIncomingEntries(run)
   }

@@ -7,6 +7,7 @@
  * test/testing/steps-capacity.long.test.ts.
  */
 
+import { isKeyedId, movedIdPrefix, originalIdOf } from '../../../model/task/moved-dead-letters.ts'
 import { utf8Of } from '../../../lib/bytes.ts'
 import type { ParentRun } from '../../../model/task/definition.ts'
 import { cleanUpIdOf, cleanUpIdPrefix } from '../../../model/task/derived-ids.ts'
@@ -113,7 +114,7 @@ export class ResultChunks {
     const { store, ownership } = this.#parts
     const { range } = notice
     const head = chunkIdPrefix(owner)
-    const users = [...new Set([owner.task, owner.child, ...(await this.#cleanUpIdsOf(owner, range))])]
+    const users = [...new Set([owner.task, owner.child, ...(await this.#otherUserIdsOf(owner, range))])]
     for (let [after, limit] = [head, PAGE_MIN]; ; limit = Math.min(PAGE_MAX, 2 * limit)) {
       const { records, end } = await store.page({ range, id: after }, limit, range)
       const ids = records.map(({ id }) => id).filter(id => id.startsWith(head))
@@ -138,9 +139,14 @@ export class ResultChunks {
     }
   }
 
-  /** Lists the run's cleanup tasks. A run that was retried manually can have several. */
-  async #cleanUpIdsOf({ child }: ParentRun, range: number): Promise<string[]> {
-    const prefix = cleanUpIdPrefix(child)
+  /** Lists the run's cleanup tasks and its moved dead letter. A run that was retried manually can have several cleanups. */
+  async #otherUserIdsOf({ task, instant, child }: ParentRun, range: number): Promise<string[]> {
+    const cleanUps = await this.#idsWithPrefix(cleanUpIdPrefix(child), range)
+    if (!isKeyedId(task)) return cleanUps
+    return [...cleanUps, ...(await this.#idsWithPrefix(movedIdPrefix(task, instant), range))]
+  }
+
+  async #idsWithPrefix(prefix: string, range: number): Promise<string[]> {
     const ids: string[] = []
     for (let after: string | undefined = prefix; after?.startsWith(prefix) === true; ) {
       const { records, end } = await this.#parts.store.page({ range, id: after }, PAGE_MIN, range)
@@ -154,7 +160,8 @@ export class ResultChunks {
 /** Returns the run under which the chunks are stored. A cleanup shares the chunks of the cancelled run. */
 function ownerOf({ record, instant }: LiveRun): ChunkOwner & Pick<LiveRecord, 'life' | 'firstLife'> {
   const { id: task, life, firstLife, definition } = record
-  return definition.extras?.cleansUp ?? { task, life, firstLife, instant }
+  const owner = definition.extras?.cleansUp ?? { task, life, firstLife, instant }
+  return { ...owner, task: originalIdOf(owner.task) }
 }
 
 /** Returns the IDs of the chunks that the run still needs. A failed run needs its results for a retry. */

@@ -350,6 +350,7 @@ export interface TaskOptions<
   readonly key?: string | undefined
   /**
    * How long `key` keeps preventing duplicates after the task has finished, as a duration string or milliseconds.
+   * This also applies if the task has failed. With `0`, the key prevents duplicates only until the task has finished.
    * @default '24h'
    */
   readonly keyTtl?: Duration | undefined

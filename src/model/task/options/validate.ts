@@ -14,6 +14,7 @@ import { hostOfLabel } from '../hosts.ts'
 import { hashSlotOfSequence, inOrderKey, isInHashSlot, keyedIdInSlot, NAME_PATTERN } from '../ids.ts'
 import { jsonText, PAYLOAD_BYTES_MAX } from '../json-value.ts'
 import { ambientMaskOf, type MetaOptions, serializeMeta } from '../meta.ts'
+import { isKeyedId } from '../moved-dead-letters.ts'
 import { KEY_TTL_MS } from '../pending.ts'
 import { DEFAULT_POLICY, type Policy, policyText } from '../policy.ts'
 import { processLabelIn, queueNameOf, withTenant } from '../policy-text.ts'
@@ -214,7 +215,7 @@ function validateFully(
     )
   }
   // An exported task has no key, only the id that was derived from the key.
-  const isKeyed = key !== undefined || (task.keyTtl !== undefined && KEYED_TASK_ID_PATTERN.test(id ?? ''))
+  const isKeyed = key !== undefined || (task.keyTtl !== undefined && isKeyedId(id ?? ''))
   if (task.keyTtl !== undefined && !isKeyed)
     throw invalid(`${prefix}keyTtl`, task.keyTtl, '`key` to be set as well')
   const coalescing = parseCoalescing(task, prefix)
@@ -378,8 +379,6 @@ function checkIdShape(options: unknown, at: string): void {
     `${NAME_TEXT}. To identify a task by an arbitrary string, use \`key\` instead of \`id\``,
   )
 }
-
-const KEYED_TASK_ID_PATTERN = /^key-[0-9a-f]{40}$/
 
 const SCHEDULE_OPTION_NAMES = ['after', 'at', 'every', 'cron', 'rrule'] as const
 const CALENDAR_OPTION_NAMES: ReadonlyArray<keyof AnyTaskOptions> = ['except', 'only', 'otherwise']

@@ -9,6 +9,7 @@
  * entry's identity and body, so concurrent attempts share chunks only if they stored the same result.
  */
 
+import { originalIdOf } from '../moved-dead-letters.ts'
 import { ByteReader, ByteWriter } from '../../../lib/bytes.ts'
 import { hash64, NOTICE_ID_SEPARATOR } from '../../../lib/hash.ts'
 import { Definition, writeDefinition } from '../definition.ts'
@@ -75,9 +76,9 @@ export function chunkDefinition(id: string, payload: string, now: number): Defin
   return new Definition(new ByteReader(bytes), bytes.length)
 }
 
-/** Returns the id prefix shared by all chunks of the run. */
+/** Returns the id prefix shared by all chunks of the run. The chunks of a dead letter stay when it moves. */
 export function chunkIdPrefix({ task, instant }: ChunkOwner): string {
-  return `${task}${NOTICE_ID_SEPARATOR}p${instant.toString(36)}.`
+  return `${originalIdOf(task)}${NOTICE_ID_SEPARATOR}p${instant.toString(36)}.`
 }
 
 export function chunkIdsOf(owner: ChunkOwner, entry: StepEntry): string[] {
