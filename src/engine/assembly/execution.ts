@@ -62,6 +62,8 @@ interface ExecutionHost extends EngineBase {
 }
 
 export class Execution implements LifecycleHost {
+  /** Lines for the node's log. The list is complete once the engine serves calls. */
+  readonly startupWarnings: string[] = []
   readonly freeze: Freeze
   readonly queueControls: QueueControls
   readonly calendars: CalendarCache
@@ -172,6 +174,9 @@ export class Execution implements LifecycleHost {
     ])
     this.freeze.start(freeze)
     this.queueControls.start(controls)
+    const { followsOldRelease } = this.lifecycle.context.store.identity
+    const line = followsOldRelease === true ? this.queueControls.returnWarning() : undefined
+    if (line !== undefined) this.startupWarnings.push(line)
     for (const [queue, each] of this.#storedDefaults.start(defaults))
       this.dispatcher.defaults.declare(queue, each)
   }

@@ -31,7 +31,20 @@ interface StoredMesh {
   readonly isCopy?: boolean
   /** When a process first used the copy, in epoch milliseconds. Null until then, and absent up to release 0.4.0. */
   readonly copiedAt?: number | null
+  /** The format of the data outside the slots (docs/internals/storage.md#formats-and-rollbacks). Absent means 1. */
+  readonly format?: number | undefined
+  /** The step that lowers the format. A release that rejects the format shows this text. */
+  readonly rollback?: string | undefined
+  /** Identifies a scheduler's proposal to lower the format (adapters/instance/rollback-guard.ts). */
+  readonly proposal?: string | undefined
 }
+
+/** The inbox may have deferred calls. */
+const FORMAT_WITH_DEFERRED_CALLS = 2
+const ROLLBACK_STEP =
+  'To roll back, first run Carillon 0.6.0 for a minute with `listen`, and without the `defer` option in any process.'
+/** Version 0.5.0 ignores `format`, but rejects another mesh name, and quotes that name in its error. */
+const NAME_SUFFIX_FOR_0_5_0 = ` (The mesh name is not the cause. Carillon 0.5.0 would ignore the deferred calls in this database. ${ROLLBACK_STEP})`
 
 type Storage = Pick<DatabaseSlots, 'name' | 'held' | 'identity' | 'readMeshRecord' | 'swapMeshRecord'>
 
@@ -75,13 +88,48 @@ export class MeshRecord {
     return isCopy === true ? (copiedAt ?? undefined) : undefined
   }
 
+  /** Makes earlier releases reject the database, and withdraws any proposal to lower the format. */
+  async raiseFormat(): Promise<void> {
+    const raised = { format: FORMAT_WITH_DEFERRED_CALLS, rollback: ROLLBACK_STEP, proposal: undefined }
+    const raise = (stored: StoredMesh): StoredMesh => ({ ...stored, ...raised })
+    const text = await this.#storage.readMeshRecord()
+    if (encode(raise(this.#decode(text))) !== text) await this.#update(raise)
+  }
+
+  /** Returns the stored proposal, which may be an earlier one. Returns undefined if the format is not raised. */
+  async proposeToLowerFormat(proposal: string): Promise<string | undefined> {
+    if (this.#decode(await this.#storage.readMeshRecord()).format === undefined) return undefined
+    const propose = (stored: StoredMesh): StoredMesh =>
+      stored.format === undefined ? stored : { ...stored, proposal: stored.proposal ?? proposal }
+    return (await this.#update(propose)).proposal
+  }
+
+  /** Does nothing if the proposal was withdrawn. */
+  async lowerFormat(proposal: string): Promise<void> {
+    const lowered = { format: undefined, rollback: undefined, proposal: undefined }
+    await this.#update(stored => (stored.proposal === proposal ? { ...stored, ...lowered } : stored))
+  }
+
+  /** Throws STORE_FORMAT. */
+  #decode(text: string | undefined): StoredMesh {
+    const stored = JSON.parse(text ?? '{}') as StoredMesh
+    const { format = 1, rollback = 'Use the version that wrote the data.', name } = stored
+    if (format > FORMAT_WITH_DEFERRED_CALLS)
+      throw new CarillonError(
+        'STORE_FORMAT',
+        `${this.#storage.name} has format ${format}, but this Carillon version supports formats up to ${FORMAT_WITH_DEFERRED_CALLS}. ${rollback}`,
+      )
+    if (name?.endsWith(NAME_SUFFIX_FOR_0_5_0) !== true) return stored
+    return { ...stored, name: name.slice(0, -NAME_SUFFIX_FOR_0_5_0.length) || undefined }
+  }
+
   /** Detects a copy and applies the change, in a compare-and-set loop. Writes nothing if nothing changes. */
   async #update(change = (stored: StoredMesh): StoredMesh => stored): Promise<StoredMesh> {
     const storage = this.#storage
     const home = await storage.identity()
     for (;;) {
       const text = await storage.readMeshRecord()
-      const stored = JSON.parse(text ?? '{}') as StoredMesh
+      const stored = this.#decode(text)
       let current: StoredMesh = { ...upgraded(stored), home }
       if ((stored.home ?? home) !== home || (current.isCopy === true && current.copiedAt === null)) {
         current = { ...current, isCopy: true, copiedAt: Date.now(), name: undefined }
@@ -89,10 +137,15 @@ export class MeshRecord {
         if ((await storage.held(SLOTS_MAX)).some(({ isOver }) => !isOver)) await sleep(REAL_TIME, LEASE_MS)
       }
       const next = change(current)
-      const nextText = JSON.stringify(next)
-      if (nextText === JSON.stringify(stored) || (await storage.swapMeshRecord(text, nextText))) return next
+      const nextText = encode(next)
+      if (nextText === encode(stored) || (await storage.swapMeshRecord(text, nextText))) return next
     }
   }
+}
+
+function encode(stored: StoredMesh): string {
+  if (stored.format === undefined) return JSON.stringify(stored)
+  return JSON.stringify({ ...stored, name: `${stored.name ?? ''}${NAME_SUFFIX_FOR_0_5_0}` })
 }
 
 /**
