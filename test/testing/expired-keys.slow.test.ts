@@ -1,7 +1,6 @@
 /** A key lasts for `keyTtl`, even if its task is a dead letter. The dead letter then moves to another ID. */
 
 import { describe, expect, test } from 'vitest'
-import { groupFailures } from '../../src/http/failures.ts'
 import { NonRetryableError, type Run } from '../../src/index.ts'
 import { toExportedTask } from '../../src/model/task/options/export.ts'
 import type { TestMesh } from '../../testing/index.ts'
@@ -58,7 +57,6 @@ describe.each([
     expect(monday?.key).toBe(TASK.key)
     expect((await mesh.until(mesh.node.result(monday!.id))).error?.message).toBe('The service is down')
     expect(await mesh.node.bulk.count('retry', {})).toBe(2)
-    expect((await groupFailures(mesh.node, {})).failures).toMatchObject([{ count: 2 }])
     expect(await listed(mesh.node.runs({ state: 'failed' }))).toHaveLength(2)
 
     expect(await mesh.node.cancel(tuesday!.id)).toBe(true)
@@ -94,7 +92,7 @@ test('a moved dead letter expires 30 days after its failure', async () => {
   await mesh.node.schedule(TASK)
   await mesh.advance('20d')
   outage.isOn = false
-  await mesh.node.schedule(TASK)
+  expect((await mesh.node.schedule(TASK)).status).toBe('created')
   await mesh.advance('9d')
   expect(await deadOf(mesh)).toHaveLength(1)
   await mesh.advance('2d')
@@ -133,7 +131,7 @@ test('an import runs neither a moved dead letter nor a dead letter that the node
   const exported = (await listed(mesh.node.tasks({ whole: true }))).map(toExportedTask)
   const target = await meshInOutage()
   await target.mesh.node.scheduleEach(exported)
-  await target.mesh.advance('1h')
+  await target.mesh.advance('1d')
   await target.mesh.node.scheduleEach(exported.filter(({ payload }) => payload === 'tuesday'))
   await target.mesh.advance('1h')
   expect(target.attempts).toEqual([])

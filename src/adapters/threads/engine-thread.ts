@@ -23,7 +23,7 @@ import { Watchdog } from '../watchdog/watchdog.ts'
 import { BatchingPortChannel } from './batching-channel.ts'
 import { restoreProcessFlags } from './node-flags.ts'
 import { openEngine, startWithStoreTimeout } from './open-engine.ts'
-import { log, type EngineThreadReady, reportStartupFailure, serveRequests, warn } from './parent-thread.ts'
+import { type EngineThreadReady, log, reportStartupFailure, serveRequests, warn } from './parent-thread.ts'
 import type { EngineThreadData } from './thread-data.ts'
 import { watchThreadPool } from './thread-pool.ts'
 

@@ -3,7 +3,6 @@
  * fields are created lazily, because most handlers read only the payload.
  */
 
-import { idempotencyKeyOf } from '../../model/task/moved-dead-letters.ts'
 import { format } from 'node:util'
 import { CarillonError } from '../../errors.ts'
 import { utf8Of } from '../../lib/bytes.ts'
@@ -19,6 +18,7 @@ import type { ChildOrigin } from '../../model/task/definition.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
 import { backfillSourceOf, runIdOf } from '../../model/task/ids.ts'
 import { type Meta, parseMeta } from '../../model/task/meta.ts'
+import { idempotencyKeyOf } from '../../model/task/moved-dead-letters.ts'
 import type { Duration, TaskOptions } from '../../model/task/options/options.ts'
 import type { Instant } from '../../model/task/schedule/instant.ts'
 import { boundedPauseMs } from '../../model/wire/limits.ts'

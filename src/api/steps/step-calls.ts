@@ -1,9 +1,9 @@
 /** Executes a step's function with its timeout and retry policy, and records the result. */
 
-import { idempotencyKeyOf } from '../../model/task/moved-dead-letters.ts'
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { BACK_OFF, type CallPermit, RETRY_PERMIT } from '../../lib/retry-permit.ts'
+import { idempotencyKeyOf } from '../../model/task/moved-dead-letters.ts'
 import { retryDelayMs } from '../../model/task/retry.ts'
 import { NO_BODY, parseEntryBody, type StepEntry } from '../../model/task/steps/entries.ts'
 import { originalKeyOf } from '../../model/task/steps/keys.ts'

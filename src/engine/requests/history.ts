@@ -1,9 +1,9 @@
 /** Queries the local run history: filtered pages, hourly counts and the runs of one task. */
 
-import { originalIdOf } from '../../model/task/moved-dead-letters.ts'
 import { CarillonError } from '../../errors.ts'
 import { CorruptBytes, fromBase64, tryDecode } from '../../lib/bytes.ts'
 import { idsOfKey } from '../../model/task/derived-ids.ts'
+import { originalIdOf } from '../../model/task/moved-dead-letters.ts'
 import { deadRunOf } from '../../model/task/transitions.ts'
 import type { AttemptView, RunCount, RunLine, RunView } from '../../model/task/views.ts'
 import {

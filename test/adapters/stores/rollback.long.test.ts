@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
+import { groupFailures } from '../../../src/http/failures.ts'
 import { createNode, type Run } from '../../../src/index.ts'
 import { listed } from '../../node/fixture.ts'
 import { hasPostgres, PostgresServer } from '../../support/postgres-server.ts'
@@ -38,6 +39,7 @@ test('0.5.0 retries a dead letter that has moved', async () => {
   const node = await createNode({ dataDir, log: false, handlers: { sync: fail } })
   for (const payload of ['monday', 'tuesday'])
     await node.result((await node.schedule({ name: 'sync', key: 'a', keyTtl: 0, retry: false, payload })).id)
+  expect((await groupFailures(node, {})).failures).toMatchObject([{ count: 2 }])
   await node.close()
   await using old = await createOld({ dataDir, log: false, handlers: { sync } })
   const results: unknown[] = []

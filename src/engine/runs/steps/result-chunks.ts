@@ -7,11 +7,11 @@
  * test/testing/steps-capacity.long.test.ts.
  */
 
-import { isKeyedId, movedIdPrefix, originalIdOf } from '../../../model/task/moved-dead-letters.ts'
 import { utf8Of } from '../../../lib/bytes.ts'
 import type { ParentRun } from '../../../model/task/definition.ts'
 import { cleanUpIdOf, cleanUpIdPrefix } from '../../../model/task/derived-ids.ts'
 import { runIdOf } from '../../../model/task/ids.ts'
+import { isKeyedId, movedIdPrefix, originalIdOf } from '../../../model/task/moved-dead-letters.ts'
 import { encodeChunkDeletionNotice } from '../../../model/task/notices.ts'
 import { isStrict } from '../../../model/task/policy.ts'
 import { TaskRecord } from '../../../model/task/record.ts'

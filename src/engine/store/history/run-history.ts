@@ -7,9 +7,9 @@
  * flush. Attempt notes (attempt-notes.ts) are written separately.
  */
 
-import { hasEndedBeforeMove } from '../../../model/task/moved-dead-letters.ts'
 import { hexOf, tryDecode } from '../../../lib/bytes.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
+import { hasEndedBeforeMove } from '../../../model/task/moved-dead-letters.ts'
 import type { Run, TaskRecord } from '../../../model/task/record.ts'
 import { isBulkHandler } from '../../../model/task/record-kind.ts'
 import type { RunEnd } from '../../../model/task/states.ts'

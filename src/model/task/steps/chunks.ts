@@ -9,11 +9,11 @@
  * entry's identity and body, so concurrent attempts share chunks only if they stored the same result.
  */
 
-import { originalIdOf } from '../moved-dead-letters.ts'
 import { ByteReader, ByteWriter } from '../../../lib/bytes.ts'
 import { hash64, NOTICE_ID_SEPARATOR } from '../../../lib/hash.ts'
 import { Definition, writeDefinition } from '../definition.ts'
 import { callerIdOfRun } from '../derived-ids.ts'
+import { originalIdOf } from '../moved-dead-letters.ts'
 import { RESERVED_HANDLERS } from '../record-kind.ts'
 import { STEP_BYTES_MAX, type StepEntry } from './entries.ts'
 
