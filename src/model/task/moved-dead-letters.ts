@@ -11,7 +11,7 @@ interface DeadRun {
 }
 
 const KEYED_ID = 'key-[0-9a-f]{40}'
-const MOVED_ID = `^(${KEYED_ID})/dead\\.-?\\d+\\.\\d+-(\\d+)-\\d+`
+const MOVED_ID = `^(${KEYED_ID})/dead\\.-?\\d+\\.(\\d+-\\d+)-\\d+`
 const KEYED_ID_PATTERN = new RegExp(`^${KEYED_ID}$`)
 const MOVED_ID_PATTERN = new RegExp(`${MOVED_ID}$`)
 const MOVED_RUN_ID_PATTERN = new RegExp(`${MOVED_ID}(?=(?:~\\d+)?@-?\\d+$)`)
@@ -42,6 +42,9 @@ export function idempotencyKeyOf(runId: string): string {
 }
 
 /** True if the run ended before its task moved. The run history has that outcome under the original ID. */
-export function hasEndedBeforeMove(id: string, { retryRound }: DeadRun): boolean {
-  return id.startsWith('key-') && MOVED_ID_PATTERN.exec(id)?.[2] === String(retryRound)
+export function hasEndedBeforeMove(
+  { id, life }: { readonly id: string; readonly life: number },
+  { retryRound }: DeadRun,
+): boolean {
+  return id.startsWith('key-') && MOVED_ID_PATTERN.exec(id)?.[2] === `${life}-${retryRound}`
 }

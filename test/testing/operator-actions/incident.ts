@@ -3,7 +3,7 @@
 import { expect } from 'vitest'
 import { meshOf } from '../meshes.ts'
 import { ACTIONS, bulk } from './actions.ts'
-import { FIFO_ITEMS, handlersOf, ONE_OFF_ITEMS, Service, tasksAt } from './shop.ts'
+import { FIFO_ITEMS, handlersOf, LATER_TASKS, ONE_OFF_ITEMS, Service, tasksAt } from './shop.ts'
 
 /** How long the tasks have been due when the service recovers. They are due a minute after the start. */
 const STATES = {
@@ -31,6 +31,7 @@ export async function checkIncident(actionName: string, stateName: string, nodes
   service.isSlow = state.isSlow === true
   await mesh.node.schedule(tasksAt(new Date(mesh.now + 60_000)))
   await mesh.advance(state.after)
+  await mesh.node.schedule(LATER_TASKS)
   const recoveredAt = mesh.now
   service.isDown = false
   await action.act({ mesh, service })

@@ -16,7 +16,12 @@ export class Service {
   /** The names of the steps that each run has executed, including repetitions. */
   readonly executedSteps = new Map<string, string[]>()
 
-  async call(what: string, { payload, scheduledAt, signal }: Run, key: string, isReliable = false): Promise<string> {
+  async call(
+    what: string,
+    { payload, scheduledAt, signal }: Run,
+    key: string,
+    isReliable = false,
+  ): Promise<string> {
     if (this.isSlow && !isReliable) await this.sleep('10m', { signal })
     if (this.isDown && !isReliable) throw new Error('The service is down')
     const item = payload.isRecurring ? `${payload.item}@${payload.at ?? scheduledAt}` : payload.item
@@ -70,8 +75,18 @@ export function handlersOf(service: Service) {
 const CHARGE = { name: 'charge' }
 const nested = payload => ({ name: 'order', payload: { reserves: 'hold', ...payload } })
 
+const keyed = (key, task) => ({ ...task, key, keyTtl: '1m', id: undefined })
+/** A later task takes the key of each of these tasks, if that task is dead by then. */
+const RETAKEN = {
+  retaken: keyed('plain', CHARGE),
+  'retaken-parent': keyed('parent', { name: 'order', payload: { child: nested({ undo: 'reliable' }) } }),
+  'saga-retaken': keyed('saga', { name: 'order', payload: { undo: 'reliable', child: CHARGE } }),
+}
+export const LATER_TASKS = Object.values(RETAKEN).map(({ name, key }) => ({ name, key, after: '30d' }))
+
 /** Each kind charges its item once. */
 const KINDS = {
+  ...RETAKEN,
   plain: CHARGE,
   keyed: { ...CHARGE, key: 'invoice', id: undefined },
   'exactly-once': { ...CHARGE, guarantee: 'exactly-once' },

@@ -4,9 +4,10 @@
  */
 
 import { CarillonError, isCarillonError } from '../../../errors.ts'
-import { parentStepOf } from '../../../model/task/family.ts'
+import { parentOf, parentStepOf } from '../../../model/task/family.ts'
 import { hostReportOf } from '../../../model/task/host-report.ts'
 import { runIdOf } from '../../../model/task/ids.ts'
+import { isKeyedId, movedIdPrefix } from '../../../model/task/moved-dead-letters.ts'
 import { type Disownment, disownmentOf, failedGroupOf } from '../../../model/task/relatives.ts'
 import type { RunView } from '../../../model/task/views.ts'
 import type { Selection } from '../../../model/wire/bulk.ts'
@@ -31,18 +32,18 @@ const DISOWNMENT_TEXT: Readonly<Record<Disownment, string>> = {
 /** Asks the owner of the task's parent. A detached child has no role in its parent. */
 export async function askParent(
   { host }: RunContext,
-  { id, definition }: LiveRecord,
+  record: LiveRecord,
   selection?: Selection,
 ): Promise<ParentRole> {
-  const parent = definition.extras?.parent
-  if (parent === undefined || !isAttachedChild({ definition })) return NO_ROLE
+  const parent = parentOf(record, record.runs.at(-1))
+  if (parent === undefined || !isAttachedChild(record)) return NO_ROLE
   const { task, life, instant, child: key } = parent
   const request = {
     method: 'parent-role',
     id: task,
     life,
     instant,
-    child: id,
+    child: record.id,
     key,
     selection,
   } as const
@@ -63,10 +64,13 @@ export function isAttachedChild({ definition: { extras } }: Pick<LiveRecord, 'de
 export async function parentRoleOf(
   context: RunContext,
   isSelected: IsSelected,
-  { id, life, instant, child, key, selection }: CallRequest<'parent-role'>,
+  request: CallRequest<'parent-role'>,
 ): Promise<ParentRole> {
+  const { life, instant, child, key, selection } = request
+  const id = isKeyedId(request.id) ? await currentIdOf(context, request) : request.id
   const { record, runs } = await readStoredRuns(context.store, id)
-  const isLatest = !runs.some(({ run }) => run.instant > instant && hasRun(run))
+  // A later task with the same key is another job.
+  const isLatest = isKeyedId(id) || !runs.some(({ run }) => run.instant > instant && hasRun(run))
   // Concurrent generations of a parent share their children, so a later generation counts too.
   const found = runs.find(each => each.life >= life && each.run.instant === instant)
   if (found === undefined) return { ...NO_ROLE, isLatest }
@@ -89,6 +93,16 @@ export async function parentRoleOf(
     if (end !== 'failed') return role
   }
   return { ...role, isCovered: await isSelected(selection, record) }
+}
+
+/** A dead parent moves to another ID when a new task takes its key. */
+async function currentIdOf(
+  { store }: RunContext,
+  { id, life, instant }: CallRequest<'parent-role'>,
+): Promise<string> {
+  const [range, prefix] = [store.rangeOf(id), `${movedIdPrefix(id, instant)}${life}-`]
+  const [moved] = (await store.page({ range, id: prefix }, 1, range)).records
+  return moved?.id.startsWith(prefix) === true ? moved.id : id
 }
 
 /** False for an occurrence that was skipped or missed. Such an occurrence does not supersede a failure. */

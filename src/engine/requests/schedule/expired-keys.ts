@@ -1,12 +1,12 @@
 /** Lets a new task take a key whose `keyTtl` has passed, while the record of the earlier task still exists. */
 
 import { type Definition, withoutKey } from '../../../model/task/definition.ts'
-import { callerIdOfRun, childGroupIdPrefix } from '../../../model/task/derived-ids.ts'
+import { callerIdOfRun } from '../../../model/task/derived-ids.ts'
 import { childrenWithoutOutcome } from '../../../model/task/family.ts'
 import { runIdOf } from '../../../model/task/ids.ts'
 import { isKeyedId, movedIdOf } from '../../../model/task/moved-dead-letters.ts'
-import { groupOfChild } from '../../../model/task/steps/keys.ts'
-import { noteEntry, noteOf, substituteChildNoteKey } from '../../../model/task/steps/notes.ts'
+import { deadChildrenOf } from '../../../model/task/relatives.ts'
+import { noteEntry, substituteChildNoteKey } from '../../../model/task/steps/notes.ts'
 import type { Steps } from '../../../model/task/steps.ts'
 import { deadRunOf, isTaskFinished } from '../../../model/task/transitions.ts'
 import type { EngineContext } from '../../runs/context.ts'
@@ -52,13 +52,8 @@ export function movedCopyOf(record: LiveRecord): LiveRecord | undefined {
 
 /** Stores the IDs of the failed children, which a retry would otherwise derive from the new run ID. */
 function noteFailedChildren(steps: Steps, originalRunId: string): void {
-  for (const { kind, key, state } of [...steps.values()]) {
-    if (kind !== 'child' || state !== 'failed' || noteOf(steps, substituteChildNoteKey(key)) !== undefined)
-      continue
-    const group = groupOfChild(key)
-    const id = childGroupIdPrefix(originalRunId, steps.generation, group) + key.slice(group.length + 1)
+  for (const [key, id] of deadChildrenOf(originalRunId, steps))
     steps.add(noteEntry(steps, substituteChildNoteKey(key), id))
-  }
 }
 
 /** Call this in the turn that creates the new task, so that one commit has both tasks. */

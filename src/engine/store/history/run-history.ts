@@ -177,7 +177,7 @@ export class RunHistoryStore {
   add(record: TaskRecord, run: Run, isCopy = false): boolean {
     const { definition, range } = record
     const { name, policy, recurring } = definition
-    if (isBulkHandler(name) || hasEndedBeforeMove(record.id, run)) return false
+    if (isBulkHandler(name) || hasEndedBeforeMove(record, run)) return false
     if (recurring && run.state === 'completed' && !record.gone) this.successes.add(record, run)
     if (this.#isCounting && !isCopy) this.counts.add(range, name, run.state as RunEnd, run.endedAt)
     const kind = this.#retention.classOf(name, policy, run, definition.tenant)
