@@ -36,6 +36,11 @@ const REPLACED_MAX = 100
 /** A timer that is this late shows that the process was suspended, as on a serverless platform. */
 const SUSPENDED_MS = 900
 
+/** Returns '' for a failover engine, and for a version without instances. */
+function instanceOf({ holder }: HeldSlot): string {
+  return holder.isStandIn === true ? '' : (holder.instance ?? '')
+}
+
 export class SlotWatcher implements SlotDirectory {
   vacancy: Vacancy | undefined
   /** The latest listing. */
@@ -143,6 +148,7 @@ export class SlotWatcher implements SlotDirectory {
     )
     const free: KnownSlot[] = []
     const live: HeldSlot[] = []
+    const leaseholders = new Set<string>()
     let pollMs = Number.POSITIVE_INFINITY
     for (const known of slots) {
       this.#rollbacks.observe(known, queriedAt)
@@ -150,13 +156,16 @@ export class SlotWatcher implements SlotDirectory {
       if (graceMs > 0) pollMs = Math.min(pollMs, Math.ceil(graceMs))
       const isReserved = queriedAt < this.#rollbacks.reservedUntil(known.slot)
       if (!isReserved) this.#noteHolder(known)
-      if (known.held !== undefined && graceMs > 0 && !this.#isAbandoned(known, known.held))
+      if (known.held !== undefined && graceMs > 0 && !this.#isAbandoned(known, known.held)) {
         live.push(known.held)
-      else if (!isReserved) free.push(known)
+        if (!isReserved) leaseholders.add(instanceOf(known.held))
+      } else if (!isReserved) free.push(known)
     }
+    // A slot's former holder may be the scheduler of another slot by now.
+    this.#replaced = this.#replaced.filter(id => !leaseholders.has(id))
     for (const { holder } of live)
       this.servedSince = Math.min(this.servedSince, holder.startedAt ?? Date.parse(holder.since))
-    const instances = live.flatMap(({ holder }) => (holder.isStandIn === true ? [] : (holder.instance ?? [])))
+    const instances = live.map(instanceOf).filter(id => id !== '')
     this.holders = instances.filter(id => id !== this.#options.self && !this.#replaced.includes(id))
     this.vacancy = this.#findVacancy(free, live)
     this.#hasHadScheduler ||=
@@ -169,11 +178,10 @@ export class SlotWatcher implements SlotDirectory {
   #noteHolder({ slot, held }: KnownSlot): void {
     if (held === undefined) return
     const before = this.#lastHolders.get(slot) ?? ''
-    const current = held.holder.isStandIn === true ? '' : (held.holder.instance ?? '')
+    const current = instanceOf(held)
     this.#lastHolders.set(slot, current)
     if (before !== current && before !== '')
       this.#replaced = [...this.#replaced.slice(1 - REPLACED_MAX), before]
-    this.#replaced = this.#replaced.filter(id => id !== current)
   }
 
   #isAbandoned({ slot, isDisconnected }: KnownSlot, held: HeldSlot): boolean {

@@ -141,6 +141,19 @@ test('a stalled holder counts as replaced until it acquires a slot again', async
   expect(surveys.at(-1)).toMatchObject({ holders: ['a'], replaced: ['b'] })
 })
 
+test('a scheduler does not count as replaced when another instance takes its former slot', async () => {
+  const { database, surveys } = await watching([{}, A], { schedulers: 2 })
+  database.rows = [{ ...A, epoch: 2 }, {}]
+  await pass(2000)
+  database.rows = [
+    { ...A, epoch: 2 },
+    { ...B, epoch: 2 },
+  ]
+  await pass(2000)
+  expect(surveys.at(-1)?.holders).toEqual(['a', 'b'])
+  expect(surveys.flatMap(({ replaced }) => replaced)).toEqual([])
+})
+
 test.for<[string, SlotRow[]]>([
   ['an earlier holder', [{ ...A, renewedAt: -60_000 }]],
   ['no slots', []],
