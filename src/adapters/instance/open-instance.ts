@@ -65,7 +65,6 @@ export async function openInstance(
   let instance: Instance | undefined
   const guard = new RollbackGuard({
     ...{ clock, self, record: new MeshRecord(database.slots), table: database.inbox },
-    defers: data.defers === true,
     readsDeferredCalls: () => instance?.engine?.requests.inbox?.deferredCalls.isInUse,
   })
   const close = (): Promise<void> => {
@@ -88,7 +87,7 @@ export async function openInstance(
       keys === undefined
         ? plainMailbox
         : new EncryptedMailbox({ mailbox: plainMailbox, keyring, slots }, self)
-    await guard.start()
+    guard.start()
     const launcher = isClient
       ? undefined
       : new Launcher({ data, clock, server, storeOptions, databaseSlots: database.slots, watcher, opened })

@@ -16,8 +16,6 @@ interface RollbackGuardParts {
   readonly clock: Pick<Clock, 'setTimer'>
   readonly record: Pick<MeshRecord, 'raiseFormat' | 'proposeToLowerFormat' | 'lowerFormat'>
   readonly table: InboxTable
-  /** This process's `defer` option. */
-  readonly defers: boolean
   /** Whether some process on the database is known to have had the `defer` option. Undefined unless this is a scheduler. */
   readonly readsDeferredCalls: () => boolean | undefined
   /** Identifies this process's proposals. */
@@ -25,7 +23,7 @@ interface RollbackGuardParts {
 }
 
 const CHECK_INTERVAL_MS = 10_000
-/** Each running process with the `defer` option checks the format within this time. */
+/** The format stays raised for at least this long, so that a series of deferred calls raises it only once. */
 const PROPOSAL_MS = 25_000
 
 export class RollbackGuard {
@@ -51,8 +49,7 @@ export class RollbackGuard {
     }
   }
 
-  async start(): Promise<void> {
-    if (this.#parts.defers) await this.#parts.record.raiseFormat()
+  start(): void {
     this.#after(CHECK_INTERVAL_MS, () => this.#check())
   }
 
@@ -62,11 +59,10 @@ export class RollbackGuard {
   }
 
   async #check(): Promise<void> {
-    const { record, table, defers, readsDeferredCalls, self } = this.#parts
+    const { record, table, readsDeferredCalls, self } = this.#parts
     const proposal = `${self} ${++this.#proposalCount}`
     const isInUse = readsDeferredCalls()
-    if (defers) await record.raiseFormat()
-    else if (isInUse === true || (isInUse === false && this.#mayBeRaised)) {
+    if (isInUse === true || (isInUse === false && this.#mayBeRaised)) {
       // Another scheduler's proposal is adopted, so that two schedulers do not keep replacing each other's.
       const current = await record.proposeToLowerFormat(proposal)
       this.#mayBeRaised = current !== undefined

@@ -40,11 +40,11 @@ function databaseOf(text = '{"copiedAt":null,"name":"shop","home":"here"}') {
     },
   }
   let count = 0
-  const start = async (defers: boolean, readsDeferredCalls = true): Promise<RollbackGuard> => {
-    const parts = { clock, record, table, defers, self: `process-${count++}` }
+  const start = (readsDeferredCalls = true): RollbackGuard => {
+    const parts = { clock, record, table, self: `process-${count++}` }
     const guard = new RollbackGuard({ ...parts, readsDeferredCalls: () => readsDeferredCalls })
     onTestFinished(() => guard.stop())
-    await guard.start()
+    guard.start()
     return guard
   }
   // Version 0.5.0 starts only if the stored name equals its own.
@@ -52,25 +52,31 @@ function databaseOf(text = '{"copiedAt":null,"name":"shop","home":"here"}') {
   return Object.assign(database, { record, start, admitsOldVersion })
 }
 
-test('the format stays raised while a process with defer runs, and is lowered within a minute afterwards', async () => {
+test('only a deferred call raises the format, and the format is lowered within a minute of its execution', async () => {
   const database = databaseOf()
-  for (const _ of [1, 2]) await database.start(false)
-  const deferring = await database.start(true)
+  database.start()
+  const { table } = database.start()
+  await table.insert({ ...ROW, id: '1' })
+  await vi.advanceTimersByTimeAsync(300_000)
+  expect(database.text).toBe(databaseOf().text)
+  await table.insert(ROW)
   expect(database.text).toBe(RAISED_RECORD)
-  for (let second = 0; second < 300; second++) {
-    await vi.advanceTimersByTimeAsync(1000)
-    expect(database.admitsOldVersion()).toBe(false)
-  }
-  deferring.stop()
+  await table.delete([ROW.id])
   await vi.advanceTimersByTimeAsync(60_000)
   expect(database.text).toBe(databaseOf().text)
+})
+
+test('a raised record gets its suffix back after version 0.5.0 has renamed the mesh', async () => {
+  const database = databaseOf(JSON.stringify({ ...JSON.parse(RAISED_RECORD), name: 'shop' }))
+  await database.record.raiseFormat()
+  expect(database.admitsOldVersion()).toBe(false)
 })
 
 test('the format stays raised while a deferred call is stored, even if the scheduler never met its process', async () => {
   const database = databaseOf(RAISED_RECORD)
   await database.record.checkName({ name: 'shop' })
   database.rows.add(ROW.id)
-  await database.start(false, false)
+  database.start(false)
   await vi.advanceTimersByTimeAsync(300_000)
   expect(database.admitsOldVersion()).toBe(false)
   database.rows.clear()
@@ -80,10 +86,12 @@ test('the format stays raised while a deferred call is stored, even if the sched
 
 test('a suspended process keeps the format raised with a call that the listing has just missed', async () => {
   const database = databaseOf()
-  const suspended = await database.start(true)
+  const suspended = database.start()
+  await suspended.table.insert(ROW)
+  database.rows.clear()
   suspended.stop()
   database.afterListing = () => suspended.table.insert(ROW)
-  await database.start(false)
+  database.start()
   await vi.advanceTimersByTimeAsync(60_000)
   expect([database.rows.size, database.admitsOldVersion()]).toEqual([1, false])
 })

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { groupFailures } from '../../../src/http/failures.ts'
-import { createNode, type Run } from '../../../src/index.ts'
+import { createClient, createNode, type Run } from '../../../src/index.ts'
 import { listed } from '../../node/fixture.ts'
 import { hasPostgres, PostgresServer } from '../../support/postgres-server.ts'
 import { releasedPackage } from '../../support/source-at.ts'
@@ -57,8 +57,13 @@ test.runIf(hasPostgres)(
     onTestFinished(() => server.stop())
     const store = server.database()
     const options = { store, listen: 'database', log: false } as const
-    const deferring = await createNode({ ...options, defer: true })
-    const { id } = await deferring.schedule({ name: 'mail', after: '1d' })
+    await (await createNode({ ...options, defer: true })).close()
+    // The option alone must not block a rolling upgrade.
+    await (await createOld(options)).close()
+    await (await createNode(options)).close()
+    const deferring = await createClient({ store, log: false, defer: true })
+    const { id, status } = await deferring.schedule({ name: 'mail', key: 'a', after: '1d' })
+    expect(status).toBe('deferred')
     await deferring.close()
     await expect(createOld(options)).rejects.toThrow(/first run Carillon 0.6.0 .* without the `defer` option/)
 

@@ -138,7 +138,8 @@ export class MeshRecord {
       }
       const next = change(current)
       const nextText = encode(next)
-      if (nextText === encode(stored) || (await storage.swapMeshRecord(text, nextText))) return next
+      const isUnchanged = nextText === (stored.format === undefined ? encode(stored) : text)
+      if (isUnchanged || (await storage.swapMeshRecord(text, nextText))) return next
     }
   }
 }
