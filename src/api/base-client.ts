@@ -371,7 +371,8 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   override async cancel(id: string, options?: ChangeOptions): Promise<boolean> {
     const cancelled = await super.cancel(id, options)
     // The cancellation of an HTTP client is not part of this process's shutdown.
-    this.#broadcasts.cancelled(id, cancelled !== false && !(NEVER_DEFERRED in (options ?? {})))
+    if (NEVER_DEFERRED in (options ?? {})) this.#broadcasts.forget(id)
+    else this.#broadcasts.cancelled(id, cancelled !== false)
     return cancelled
   }
 

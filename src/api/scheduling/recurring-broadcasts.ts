@@ -69,6 +69,11 @@ export class RecurringBroadcasts {
     this.#parts.worker.removeIdle(broadcastCallHandlerOf(id))
   }
 
+  /** Ensures that this process does not schedule the task again. */
+  forget(id: string): void {
+    if (this.#calls.delete(id)) this.#parts.worker.removeIdle(broadcastCallHandlerOf(id))
+  }
+
   /** Schedules the tasks again that the shutdown has cancelled for other processes. Returns undefined if there are none. */
   close(): Promise<void> | undefined {
     const { clock, warn } = this.#parts
