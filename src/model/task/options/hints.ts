@@ -112,6 +112,8 @@ const backoff: HintBuilder = value => {
   return `write retry: { kind: '${kind}'${isQuotable(delay) ? `, base: ${toLiteral(delay)}` : ''} }`
 }
 
+const KEY_UNTIL_FINISHED = 'keyTtl: 0, so that the key is free once its task has finished'
+
 /** In other libraries, a key is free again when its job ends. `key` alone would drop jobs for 24 hours. */
 function keyHint(addition: string): HintBuilder {
   return (...given) => `${useOptionHint('key')(...given)} and ${addition}`
@@ -126,14 +128,18 @@ const TASK_HINTS: Readonly<Record<string, HintBuilder>> = {
   ...hintForEachName(['fn', 'func', 'function', 'callback', 'ontick', 'process', 'run'], handlerHint),
   ...hintForEachName(['jobid', 'taskid'], idOrKeyHint),
   ...hintForEachName(['uniquekey', 'idempotencykey', 'dedupekey'], useOptionHint('key')),
-  ...hintForEachName(
-    ['singletonkey', 'deduplicationid'],
-    keyHint('keyTtl: 0, so that the key is free once its task has finished'),
+  deduplicationid: keyHint(KEY_UNTIL_FINISHED),
+  singletonkey: keyHint(
+    `${KEY_UNTIL_FINISHED}. Remove the option if the queue has pg-boss's standard policy`,
   ),
   jobkey: keyHint("debounce: '1ms', so that a later call replaces the waiting task"),
-  deduplication: propertyHints({ id: 'key', ttl: 'keyTtl' }, fixedHint('write key')),
+  deduplication: propertyHints(
+    { id: 'key', ttl: 'keyTtl' },
+    fixedHint(`write key and ${KEY_UNTIL_FINISHED}`),
+  ),
   unique: fixedHint('use the key option, which deduplicates tasks with the same name and key'),
-  singletonseconds: value => `write key, and ${durationHint('keyTtl', 's')(value).slice('write '.length)}`,
+  singletonseconds: value =>
+    `write a key that includes the time slot, and ${durationHint('keyTtl', 's')(value).slice('write '.length)}`,
   singletonnextslot: fixedHint(
     'remove this option. Carillon drops a duplicate task instead of running it later',
   ),

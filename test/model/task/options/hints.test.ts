@@ -56,7 +56,7 @@ test.each<[string, object, string]>([
   ['pg-boss', { startAfter: 30 }, "write after: '30s'"],
   ['pg-boss', { startAfter: '2030-02-01T00:00:00Z' }, "write at: '2030-02-01T00:00:00Z'"],
   ['pg-boss', { startAfter: '5 minutes' }, "write after: '5 minutes'"],
-  ['pg-boss', { singletonSeconds: 60 }, "write key, and keyTtl: '60s'"],
+  ['pg-boss', { singletonSeconds: 60 }, "write a key that includes the time slot, and keyTtl: '60s'"],
   ['pg-boss', { retryLimit: 2 }, 'write retry: 3, which includes the first attempt'],
   ['pg-boss', { retryLimit: 0 }, 'write retry: false'],
   ['pg-boss', { retryDelay: 30 }, "write retry: { base: '30s' }"],
@@ -65,7 +65,7 @@ test.each<[string, object, string]>([
   [
     'pg-boss',
     { singletonKey: 'a b' },
-    "write key: 'a b' and keyTtl: 0, so that the key is free once its task has finished",
+    "write key: 'a b' and keyTtl: 0, so that the key is free once its task has finished. Remove the option if the queue has pg-boss's standard policy",
   ],
   ['graphile-worker', { runAt: new Date(NOW) }, "write at: '2030-01-31T09:00:00.000Z'"],
   ['graphile-worker', { maxAttempts: 4 }, 'write retry: 4'],
