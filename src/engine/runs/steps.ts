@@ -527,7 +527,10 @@ export class StepRecorder {
   /** Returns the notices that discard a dead task's result chunks and dead children together with it. */
   discardNoticesOf(record: LiveRecord): Uint8Array[] {
     const dead = deadRunOf(record)
-    return [...this.sweepsOf(record), ...(dead === undefined ? [] : this.#children.discardNoticesOf(dead, 'cancelled'))]
+    return [
+      ...this.sweepsOf(record),
+      ...(dead === undefined ? [] : this.#children.discardNoticesOf(dead, 'cancelled')),
+    ]
   }
 
   /** Returns the notices that delete a failed task's result chunks when its record is dropped. */

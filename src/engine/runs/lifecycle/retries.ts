@@ -11,11 +11,11 @@ import type { WireError } from '../../../model/wire/frame.ts'
 import { splitRetryHint } from '../../../model/wire/retry-hint.ts'
 import { errorMessageOf } from '../attempt-log.ts'
 import {
-  type CrashMark,
-  isSlowSuspect,
   type AttemptLoss,
+  type CrashMark,
   crashMarkOf,
   eraseCrashMark,
+  isSlowSuspect,
   lostError,
   lostInIsolationError,
   markAfterLoss,
