@@ -30,6 +30,7 @@ import { tableLines } from '../table.ts'
 import { instantText, relativeText } from '../texts.ts'
 import { abbreviateList, contentText, namesIfPermitted, warnIfIncomplete } from './backup.ts'
 import { type Backup, openBackup, type TaskLine } from './backup-file.ts'
+import { type FifoLine, fifoPlaceOf, fifoTasksOf } from './fifo-order.ts'
 import { restoreHistory } from './restore-history.ts'
 
 interface RestorePlan {
@@ -249,21 +250,29 @@ async function restoreTasks(
     length += JSON.stringify(task).length
     if (chunk.push({ id, task }) === BATCH_TASKS_MAX || length >= BATCH_LENGTH_MAX) await send()
   }
+  const addTask = (task: TaskLine['task']): Promise<void> => {
+    done++
+    return add(task.id, task)
+  }
   /**
    * The tasks to restore last: those that restart a child task or have `when` dependencies. They act on other tasks as
    * soon as they exist, even in a frozen mesh.
    */
   const dependents: Array<TaskLine['task']> = []
+  const ordered: FifoLine[] = []
   try {
     for await (const line of lines()) {
       if ('piece' in line && !known.has(line.of)) await add(line.of, line.piece)
       if (!('task' in line) || known.has(line.task.id)) continue
-      done++
-      if (line.isRestart === true || line.task.when !== undefined) dependents.push(line.task)
-      else await add(line.task.id, line.task)
+      const { task } = line
+      const place = fifoPlaceOf(task)
+      if (line.isRestart === true || task.when !== undefined) dependents.push(task)
+      else if (place !== undefined) ordered.push({ ...place, length: JSON.stringify(task).length })
+      else await addTask(task)
     }
+    for await (const task of fifoTasksOf(lines, ordered)) await addTask(task)
     if (chunk.length > 0) await send()
-    for (const task of dependents) await add(task.id, task)
+    for (const task of dependents) await addTask(task)
     if (chunk.length > 0) await send()
     // Existing tasks get their messages too, because an earlier restore may have failed before this point.
     for (const { inbox, of: id } of inboxes) {

@@ -18,13 +18,14 @@ import { PERIODS } from '../../model/task/schedule/period.ts'
 import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
 import { dependencyIdsOf, describeDependencies, isDependencySchedule } from '../../model/task/when.ts'
 import { CliError, EXIT, omitUndefined, parseDurationArg, parseJsonArg, usageError } from '../arguments.ts'
+import { importOrderOf } from '../backup/fifo-order.ts'
 import { reportLines } from '../calendar-report.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode, storeOf } from '../find-node.ts'
 import { type Flag, type Flags, longFlag } from '../flags.ts'
 import { dependsOnZone, parseEndTimeArg, parseTimeArg } from '../instants.ts'
 import { ProgressBar, waitForEnd, waitTimeoutOf } from '../progress.ts'
-import { type RemoteNode, scheduleAll } from '../remote.ts'
+import { type RemoteNode, type RemoteScheduleResult, scheduleAll } from '../remote.ts'
 import { requireImportRole } from '../require-role.ts'
 import { CONNECTION_OPTIONS } from '../specs/options.ts'
 import { instantText } from '../texts.ts'
@@ -322,23 +323,16 @@ async function scheduleFile(context: CommandContext, path: string): Promise<numb
   if (calendars.length > 0) await addCalendars(context, node, calendars)
   const bar = new ProgressBar(context, 'scheduling', tasks.length)
   const counts = { created: 0, replaced: 0, exists: 0, refused: 0 }
-  for (let at = 0, count = 0; at < tasks.length; at += count) {
-    count = batchSize(sizes, at)
-    const responses = await scheduleAll(node, tasks.slice(at, at + count), true)
-    for (const [i, response] of responses.entries()) {
-      if ('error' in response) {
-        if (++counts.refused <= REJECTIONS_SHOWN_MAX) {
-          bar.end()
-          const line = lines[at + i]
-          const place = line === undefined || line === at + i + 1 ? '' : ` (line ${line})`
-          context.warn(
-            `carillon: Task ${at + i + 1} of ${path}${place} was rejected: ${response.error.message}`,
-          )
-        }
-      } else counts[response.status]++
-      if (context.json) await context.printJson(response)
-    }
-    bar.show(at + responses.length)
+  for await (const [i, response] of sendTasks(node, tasks, sizes, done => bar.show(done))) {
+    if ('error' in response) {
+      if (++counts.refused <= REJECTIONS_SHOWN_MAX) {
+        bar.end()
+        const line = lines[i]
+        const place = line === undefined || line === i + 1 ? '' : ` (line ${line})`
+        context.warn(`carillon: Task ${i + 1} of ${path}${place} was rejected: ${response.error.message}`)
+      }
+    } else counts[response.status]++
+    if (context.json) await context.printJson(response)
   }
   bar.end()
   const { created, replaced, exists, refused: no } = counts
@@ -350,6 +344,27 @@ async function scheduleFile(context: CommandContext, path: string): Promise<numb
     `${tasks.length} tasks: ${created} scheduled, ${replaced} replaced, ${exists} unchanged${no === 0 ? '' : `, ${no} rejected`}`,
   )
   return no === 0 ? EXIT.done : EXIT.failed
+}
+
+/** Sends the tasks in batches. Yields each task's index and result in the order of the file. */
+async function* sendTasks(
+  node: RemoteNode,
+  tasks: TaskFile['tasks'],
+  sizes: TaskFile['sizes'],
+  onProgress: (done: number) => void,
+): AsyncGenerator<readonly [number, RemoteScheduleResult]> {
+  const order = importOrderOf(tasks)
+  const orderedSizes = order.map(i => sizes[i] as number)
+  const results = new Map<number, RemoteScheduleResult>()
+  for (let sent = 0, next = 0; sent < order.length; ) {
+    const indexes = order.slice(sent, sent + batchSize(orderedSizes, sent))
+    const batch = indexes.map(i => tasks[i] as object)
+    for (const [n, result] of (await scheduleAll(node, batch, true)).entries())
+      results.set(indexes[n] as number, result)
+    for (; results.has(next); results.delete(next++)) yield [next, results.get(next) as RemoteScheduleResult]
+    sent += indexes.length
+    onProgress(sent)
+  }
 }
 
 /** Creates the missing calendars. Existing calendars stay unchanged, because other tasks may depend on them. */

@@ -104,6 +104,8 @@ export function firstWaitingEntry({ waiting, order }: FifoSequence): SequenceEnt
   return undefined
 }
 
-export function compare(a: SequenceEntry, b: SequenceEntry): number {
+type SortKey = Pick<SequenceEntry, 'id' | 'at' | 'stamp'>
+
+export function compare(a: SortKey, b: SortKey): number {
   return a.at - b.at || a.stamp - b.stamp || (a.id < b.id ? -1 : 1)
 }
