@@ -272,7 +272,7 @@ function checkMaxOccurrences(
   if (schedule.kind === 'at' || schedule.max === undefined) return
   if (taskLog.ops.filter(op => op.spec?.payload === version.spec.payload).length > 1) return
   const manual = manualRuns(taskLog)
-  const runs = new Set(
+  const runs = new Map(
     taskLog.attempts
       .filter(
         each =>
@@ -281,13 +281,39 @@ function checkMaxOccurrences(
           !manual.has(each.runId) &&
           !mayBeManuallyTriggered(history, taskLog, each.instant),
       )
-      .map(each => each.runId),
+      .map(each => [each.runId, each.instant]),
   )
+  const replaced = versionsOf(taskLog).versions.find(({ endedBy }) => endedBy === version.op)
+  const inherited =
+    replaced === undefined ? 0 : inheritedCount(history, replaced, version, [...runs.values()])
+  // The count continues only if the replaced definition had a `max` too.
+  const wasCounted = replaced?.spec.schedule.kind !== 'at' && replaced?.spec.schedule.max !== undefined
+  const allowed = wasCounted ? Math.max(schedule.max, inherited) : schedule.max + inherited
   // A run that started just before a crash may not have been counted.
   const until = version.endedBy?.ackAt ?? history.endedAt
   const lost = history.countEngineOrWorkerLosses(version.sentAt, until)
   // The run count could not be stored while the disk was full.
   if (lost > 0 && history.hadFault(version.sentAt, until, 'disk-full')) return
-  if (runs.size > schedule.max + lost)
+  if (runs.size > allowed + lost)
     fail(`${taskLog.id} has ${runs.size} occurrences, but its max is ${schedule.max}`)
+}
+
+/**
+ * Counts the occurrences of the replaced schedule that became due while the replacing call was in flight. Their runs
+ * remain, and get the payload of the new definition.
+ */
+function inheritedCount(
+  history: History,
+  { spec: { schedule, madeAtWall } }: TaskVersion,
+  version: TaskVersion,
+  instants: readonly number[],
+): number {
+  if (!mayHaveReplacedTask(version)) return 0
+  const replacedBy = history.highestWall(version.ackAt, version.sentAt)
+  const early = instants.filter(instant => instant <= replacedBy)
+  if (schedule.kind === 'at') return early.filter(instant => instant === schedule.at).length
+  // Such a schedule has only one pending occurrence, whose time depends on the previous run.
+  if (schedule.kind === 'every' && schedule.from === 'completion') return Math.min(1, early.length)
+  const occurrences = new Set(expectedOccurrences(schedule, madeAtWall, replacedBy))
+  return early.filter(instant => occurrences.has(instant)).length
 }

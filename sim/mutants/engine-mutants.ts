@@ -73,6 +73,24 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
     'calm',
   ),
   patchMutant(
+    'first-occurrence-uncounted',
+    'the first occurrence of a task does not count towards its `max`',
+    Occurrences.prototype,
+    'openDueRuns',
+    openDueRuns => {
+      const seen = new WeakSet<TaskRecord>()
+      return function (this: unknown, ...args) {
+        const [record] = args as [TaskRecord]
+        if (record.fired === 1 && record.definition.recurring && !seen.has(record)) {
+          seen.add(record)
+          record.fired = 0
+        }
+        return openDueRuns.apply(this, args)
+      }
+    },
+    'calm',
+  ),
+  patchMutant(
     'retries-replaced',
     'replacing a definition drops its pending retries',
     TaskRecord.prototype,
