@@ -93,6 +93,7 @@ export class Commands {
     if (
       peeked !== undefined &&
       !needsCalendars(request, record) &&
+      !mayRevokeRollback(request, record) &&
       (isNew || !this.#isUnknownTask(request.id, record))
     )
       return this.#apply(responder, call, request, round, record)
@@ -154,8 +155,9 @@ export class Commands {
   async #loadForCommand(request: CallRequest<Command>): Promise<LiveRecord | undefined> {
     const { method, id } = request
     const record = await this.#load(toTaskId(id))
-    if (needsCalendars(request, record)) {
-      await this.#parts.lifecycle.exceptions.calendars.refresh()
+    if (needsCalendars(request, record) || mayRevokeRollback(request, record)) {
+      if (needsCalendars(request, record)) await this.#parts.lifecycle.exceptions.calendars.refresh()
+      if (mayRevokeRollback(request, record)) await this.#loadRollbacks(record?.runs ?? [])
       return this.#load(toTaskId(id))
     }
     return method === 'retry' && record !== undefined ? this.#prepareRetry(record, request) : record
@@ -395,6 +397,14 @@ export function isCommand(request: CallRequest): request is CallRequest<Command>
 
 function preventsRuns(method: Command): boolean {
   return method === 'cancel' || method === 'pause' || method === 'skip'
+}
+
+/** Whether the command is an import that may retry a run whose rollback is pending. */
+function mayRevokeRollback({ method }: CallRequest<Command>, record: LiveRecord | undefined): boolean {
+  return (
+    method === 'restore' &&
+    record?.runs.some(({ steps }) => noteOf(steps, NOTE.rollback) !== undefined) === true
+  )
 }
 
 /** Whether the command needs the next occurrence of a task that uses calendars. */

@@ -166,21 +166,25 @@ function create(
   lifecycle.actions.restored(record)
   if (existing !== undefined) lifecycle.disarm(existing)
   const failed = isTaskFinished(record) && !isSame ? failedRun(record) : undefined
-  if (failed !== undefined) redrive(record, failed, now())
   // Journal the state that the creation does not include. Recurring tasks always get this update, because listings look
   // up a task's last run only if its record has changed since it was created.
-  if (record.runs.length > 0 || record.paused || record.rev > 1 || definition.recurring)
-    store.updated(record, {
-      times: true,
-      runs: record.runs,
-      ...(record.paused ? { register: 'paused' as const } : {}),
-    })
+  if (failed !== undefined) redrive(parts, failed, () => journalState(parts, record))
+  else if (record.runs.length > 0 || record.paused || record.rev > 1 || definition.recurring)
+    journalState(parts, record)
   for (const run of record.runs)
     if (isRunEnd(run.state) && record.tenure === undefined)
       store.history.add(record, run, isTaskFinished(record), true)
   lifecycle.reporter.taskCreated(record)
   lifecycle.adopt(record)
   return record
+}
+
+function journalState({ store }: RestoreParts, record: LiveRecord): void {
+  store.updated(record, {
+    times: true,
+    runs: record.runs,
+    ...(record.paused ? { register: 'paused' as const } : {}),
+  })
 }
 
 /** Resets the fields that were specific to the exporting store. */
@@ -219,12 +223,8 @@ function reschedule({ lifecycle, now }: RestoreParts, record: LiveRecord): void 
 }
 
 /** Retries a dead local task with its edited definition. Completed steps are not repeated. */
-function revive(
-  { store, hlc, now, lifecycle }: RestoreParts,
-  record: LiveRecord,
-  run: LiveRun,
-  given: Definition,
-): void {
+function revive(parts: RestoreParts, record: LiveRecord, run: LiveRun, given: Definition): void {
+  const { store, hlc, lifecycle } = parts
   if (!isSameTask(record.definition, given)) {
     const { next, fired } = record
     record.replace(given, next, hlc(), store.actorOf(record))
@@ -233,18 +233,22 @@ function revive(
     updateRunPayload(run, given)
   }
   store.removeResult(record)
-  redrive(record, run, now())
-  store.updated(record, { times: true, runs: [run] })
+  redrive(parts, run, () => store.updated(record, { times: true, runs: [run] }))
   lifecycle.settle(record)
 }
 
-/** Retries the run immediately, or at the definition's time if that is in the future. */
-function redrive(record: LiveRecord, run: LiveRun, now: number): void {
-  retryManually(record, run)
+/** Retries the run immediately, or at the definition's time if that is in the future. `write` journals the run. */
+function redrive({ lifecycle, now }: RestoreParts, run: LiveRun, write: () => void): void {
+  const { record } = run
   const { at } = record.definition
-  if (!(at > now)) return
-  run.state = 'retrying'
-  run.retryAt = at
+  lifecycle.steps.retry(run, () => {
+    retryManually(record, run)
+    if (at > now()) {
+      run.state = 'retrying'
+      run.retryAt = at
+    }
+    return write
+  })
 }
 
 function failedRun({ runs }: LiveRecord): LiveRun | undefined {
