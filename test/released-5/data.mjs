@@ -1,6 +1,7 @@
 /** Opens the archives of version 0.5.0. */
 
 import { checkData, LATER, SOON } from '../released/shared/data.mjs'
+import { TOKEN } from '../released/shared/kit.mjs'
 import { hasOwnGroup, hasShortLines, hostOf, MAX_MEMORY } from './data/queues.mjs'
 import { groupsAfterThaw, groupsBeforeDeploy } from './queue-groups.mjs'
 
@@ -21,7 +22,11 @@ await checkData({
   // The stored request IDs expire after a minute.
   soonMs: 1000,
   hasShortLines,
-  nodeOptions: i => ({ maxMemory: MAX_MEMORY, nodeName: hostOf(i) }),
+  nodeOptions: (i, kind) => ({
+    ...{ maxMemory: MAX_MEMORY, nodeName: hostOf(i) },
+    // A group makes a backup of this node.
+    ...(kind === 'one' && { http: { listen: '127.0.0.1:0', token: TOKEN } }),
+  }),
   postgresOptions: { sql: true },
   hasOwnGroup,
   groupsBeforeDeploy,

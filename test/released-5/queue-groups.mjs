@@ -1,7 +1,8 @@
 /** The groups for the state in data/queues.mjs. data.mjs adds them to its own. */
 
+import { join } from 'node:path'
 import { FAR, hashOf } from '../released/shared/contents.mjs'
-import { fits, group, same, sleep, until } from '../released/shared/kit.mjs'
+import { carillon, fits, group, load, same, scratch, sleep, TOKEN, until } from '../released/shared/kit.mjs'
 import {
   BROADCAST,
   BULK_RATE,
@@ -64,6 +65,17 @@ export function groupsBeforeDeploy({ nodes, node, kind, source, isSoon, expected
         )
       const wanted = sorted(expected.pauses.filter(pause => isSoon || !pause.until))
       for (const each of nodes) fits(sorted((await each.status()).pausedQueues ?? []), wanted, 'the pauses')
+    })
+
+  if (kind === 'one' && source === 'store')
+    group("a new backup keeps a finished run's steps", async () => {
+      const { createNode } = await load()
+      const file = join(scratch, 'new.carillon')
+      const other = await createNode({ http: { listen: '127.0.0.1:0', token: TOKEN }, log: false })
+      await carillon(['backup', file], node.http.url)
+      await carillon(['restore', file, '--yes'], other.http.url)
+      const runs = await other.runs(EVERY_HOST.id).finally(() => other.close())
+      fits(runs, expected.answers.runs[EVERY_HOST.id], 'the restored runs')
     })
 
   if (kind === 'postgres')
@@ -270,13 +282,8 @@ export function groupsAfterThaw({
     )
     fits(ran.map(each => each.fingerprint).sort(), wanted.map(fingerprintOf).sort(), 'the runs')
 
-    // Version 0.5.0 reorders tasks in a restore, and it stored one large list of the killed mesh out of order.
-    const ordered =
-      source === 'backup'
-        ? []
-        : kind === 'mesh' && end === 'killed'
-          ? ['strict fifo']
-          : ['fifo', 'strict fifo']
+    // Version 0.5.0 stored one large list of the killed mesh out of order.
+    const ordered = kind === 'mesh' && end === 'killed' ? ['strict fifo'] : ['fifo', 'strict fifo']
     for (const label of ordered)
       same(
         ranOf(label).map(({ n }) => n),

@@ -32,6 +32,7 @@ import {
 } from '../store/history/history-format.ts'
 import type { Snapshot } from '../store/snapshots.ts'
 import type { TaskStore } from '../store/task-store.ts'
+import { stepsToBackUp } from './backup-steps.ts'
 import type { HistoryQueries } from './history.ts'
 import { cursorOf, LAST_ID, parseTaskCursor, withNextRuns } from './queries.ts'
 import { estimateResponseBytes, listedView } from './task-lists.ts'
@@ -180,7 +181,7 @@ async function missingLastRun(
   if (instant === undefined || definition.policy.keep !== undefined) return []
   if ((await history.entriesOf(id, 1, instant)).length > 0) return []
   return (await store.endedAt([{ id, instant }])).map(last => {
-    const run = copyForHistory(last.run)
+    const run = Object.assign(copyForHistory(last.run), { steps: stepsToBackUp(last) })
     const ended = { ...last, run, recurring: false, task: { definition, fired, lastAt, earlier: [] } }
     const value = encodeHistoryRun({ ended, start: new Uint8Array(START_PREFIX_BYTES) })
     return [

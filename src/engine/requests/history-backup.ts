@@ -16,6 +16,7 @@ import {
 } from '../store/history/history-transfer.ts'
 import { COUNTED_STATES } from '../store/history/run-counts.ts'
 import type { TaskStore } from '../store/task-store.ts'
+import { withSteps } from './backup-steps.ts'
 import { cursorText, parseHistoryCursor } from './history.ts'
 
 interface HistoryBackupParts {
@@ -38,7 +39,10 @@ export class HistoryBackup {
       0,
       after === undefined ? undefined : parseHistoryCursor(after),
     )
-    return { ...page, after: page.after === undefined ? null : cursorText(page.after) }
+    const runs = await withSteps(this.#parts.store, page.runs)
+    const last = runs.length < page.runs.length ? runs.at(-1) : undefined
+    const end = last === undefined ? page.after : fromBase64(last[1])
+    return { ...page, runs, after: end === undefined ? null : cursorText(end) }
   }
 
   /**

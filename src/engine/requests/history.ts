@@ -79,6 +79,8 @@ export class HistoryQueries {
       const found = filter.omitsDeadLetters === true ? await this.#withoutDeadLetters(page.runs) : page.runs
       const retriedFlags = filter.retried === undefined ? [] : await wereRetried(this.#store, past, found)
       const wanted = found.filter((_, i) => retriedFlags[i] === filter.retried)
+      // A restored entry can have steps, which would make a listing too large.
+      for (const { ended } of wanted) ended.run.steps = undefined
       const views = await this.#views(past, wanted, search)
       const runs =
         filter.node === undefined ? views : views.filter(run => ranOnNode(run, filter.node as string))

@@ -54,7 +54,7 @@ const DEFAULTS = {
   sourcesWithWhen: ['store', 'backup'],
   /** The names that the release used for a flag, an option and a task. */
   names: { force: '--force', ignoreStepChanges: 'ignoreStepChanges', interrupted: 'interrupted' },
-  /** Further options of the node with this index. */
+  /** Further options of the node with this index. A standalone node also gets the name of its archive. */
   nodeOptions: () => ({}),
   postgresOptions: {},
   /** Whether the release's own groups check this task. */
@@ -134,7 +134,7 @@ async function openOne(release, [kind, end, after, source], folder) {
     ...(hasAdditions && { limits: LIMITS, meta: () => ambientMeta }),
     log: false,
     keep,
-    ...nodeOptions(0),
+    ...nodeOptions(0, kind),
   }
   const isMesh = ['mesh', 'postgres'].includes(kind) && source === 'store'
 
@@ -253,7 +253,7 @@ async function openOne(release, [kind, end, after, source], folder) {
       )
       // Backups and exports omit `lastRun`. An export also omits the finished runs.
       if (source !== 'store') delete task.lastRun
-      // Version 0.5.0 does not restore the steps of this finished run.
+      // The backups of version 0.5.0 lack the steps of this finished run.
       if (source === 'backup' && id === 'hosts')
         for (const run of runs)
           if (run.endedAt !== null) for (const field of ['steps', 'children']) delete run[field]

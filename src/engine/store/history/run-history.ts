@@ -433,6 +433,8 @@ export class RunHistoryStore {
       const existing = unflushed.get(hexOf(place)) ?? stored[i]
       const copy = decodeHistoryRun(given, range)
       const { ended } = (existing && tryDecode(() => decodeHistoryRun(existing, range))) ?? copy
+      // Only a backup has the steps of a finished run.
+      ended.run.steps ??= copy.ended.run.steps
       const value = encodeHistoryRun({ ended, start: copy.start, restoredInto: generations.get(id) })
       if (existing !== undefined && Buffer.compare(existing, value) === 0) return []
       return [{ kind, place, value, before: stored[i] }]
