@@ -17,6 +17,7 @@ import {
 } from './mesh/mixes.ts'
 import { MESH_MUTANTS } from './mesh/mutants.ts'
 import type { MeshPlan } from './mesh/planner.ts'
+import { REPAIRS_MIX } from './repairs/world.ts'
 import { meshMutantNames } from './mesh/regression-mutants.ts'
 import { readScenario, type Scenario } from './mesh/scenario.ts'
 import { MUTANTS } from './mutants/index.ts'
@@ -36,6 +37,7 @@ export const USAGE = `npm run sim -- [options]
                         ${LIFECYCLE_MIX}: months of restarts, deploys and scaling, starting from one node;
                         ${COMPARISON_MIX}: one program on a standalone node and on a mesh that changes gracefully;
                         ${DATABASE_COMPARISON_MIX}: the same comparison with instances and clients on a shared database;
+                        ${REPAIRS_MIX}: bulk operations and queue pauses during crashes and partitions;
                         ${INSTANCES_MIX}: deploys, scaling and faults on a shared database;
                         with --mesh: ${Object.keys(MESH_MIXES).join(', ')}
                         (default ${ANY_MIX}: each seed picks a mix);
@@ -130,6 +132,7 @@ export function readOptions(args: string[]): Options {
     LIFECYCLE_MIX,
     COMPARISON_MIX,
     DATABASE_COMPARISON_MIX,
+    REPAIRS_MIX,
     INSTANCES_MIX,
   ]
   const mixes = isMesh ? meshMixes : [...Object.keys(MIXES), ...operationMixes]

@@ -1,5 +1,5 @@
 /**
- * Creates the seed runner that the options select: standalone, mesh, lifecycle, comparison, instances or scenario. Every child process builds
+ * Creates the seed runner that the options select: standalone, mesh, lifecycle, comparison, repairs, instances or scenario. Every child process builds
  * the same runner.
  */
 
@@ -19,6 +19,7 @@ import { findMeshMutant } from './mesh/regression-mutants.ts'
 import { runMesh, runPlan } from './mesh/run.ts'
 import { planOf } from './mesh/scenario.ts'
 import { MUTANTS } from './mutants/index.ts'
+import { REPAIRS_MIX, runRepairs } from './repairs/world.ts'
 import type { RunOptions } from './run.ts'
 import type { SeedResult, SeedRunner } from './seed-runner.ts'
 import { runSeed } from './world.ts'
@@ -31,6 +32,8 @@ export function runnerOf(options: Options): SeedRunner {
     return operationsRunner(options, runComparison, ['boots', 'observations'])
   if (options.mix === DATABASE_COMPARISON_MIX)
     return operationsRunner(options, runDatabaseComparison, ['operations', 'observations'])
+  if (options.mix === REPAIRS_MIX)
+    return operationsRunner(options, runRepairs, ['bulk operations', 'boots', 'attempts'])
   if (options.mix === INSTANCES_MIX)
     return operationsRunner(options, runInstances, ['slot moves', 'attempts'])
   return options.isMesh ? meshRunner(options) : nodeRunner(options)

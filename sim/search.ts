@@ -18,6 +18,7 @@ export const SEARCHED_KINDS: readonly SearchedKind[] = [
   { flags: '--mix lifecycle', weight: 2 },
   { flags: '--mix comparison', weight: 2 },
   { flags: '--mix database-comparison', weight: 2 },
+  { flags: '--mix repairs', weight: 1 },
   { flags: '--mesh --minutes 1', weight: 5 },
   { flags: '--mesh --mix backlog --minutes 1', weight: 2 },
   { flags: '--mesh --mix decisions --minutes 1', weight: 1 },

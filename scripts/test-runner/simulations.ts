@@ -24,5 +24,6 @@ export const CI_SIMULATIONS: Readonly<Record<string, string>> = {
   'sim:missing-link': '--nodes 3 --mix missing-link --seed 2 --seeds 2 --minutes 0.5',
   'sim:comparison': '--mix comparison --seed 1 --seeds 6',
   'sim:database-comparison': '--mix database-comparison --seed 1 --seeds 3',
+  'sim:repairs': '--mix repairs --seed 1 --seeds 4',
   'sim:one-member': '--nodes 1 --mix timing-crash --seed 1 --seeds 3 --minutes 0.25',
 }

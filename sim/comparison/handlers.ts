@@ -54,6 +54,14 @@ export function createHandlers(seen: Observations, sleep: (ms: number) => Promis
     run.schedule({ name: 'job', payload: { tag: `${tag} follow-up` } })
     return { tag, first, messages, children, last }
   }
+  /** The child of the first attempt fails permanently, so that attempt rolls back. */
+  const saga = async (run: Run): Promise<unknown> => {
+    const { tag } = run.payload as Job
+    const note = (step: string) => (): void => seen.add(`steps of ${tag}`, step)
+    await run.step('reserve', note('reserve'), { undo: note('release') })
+    const payload = { tag: `${tag} child`, failures: run.attempt === 1 ? 1 : 0 }
+    return run.all([{ name: 'job', tenant: tag, payload, retry: false }])
+  }
   return {
     job,
     [LONG_HANDLER]: job,
@@ -61,5 +69,6 @@ export function createHandlers(seen: Observations, sleep: (ms: number) => Promis
     rated: defineHandler({ limit: { rate: '2/s' } }, job),
     tick,
     workflow,
+    saga,
   }
 }

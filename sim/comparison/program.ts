@@ -28,7 +28,7 @@ export type Story = (context: StoryContext) => Promise<unknown>
 
 export const GUARANTEES: readonly Guarantee[] = ['at-least-once', 'exactly-once', 'at-most-once']
 
-function taskOf(
+export function taskOf(
   { tag, guarantee }: StoryContext,
   name: string,
   job: Partial<Job> = {},
@@ -41,12 +41,12 @@ function schedule(context: StoryContext, task: TaskOptions): Promise<unknown> {
   return context.call(async node => (await node.schedule(task)).status)
 }
 
-function scheduleList(context: StoryContext, tasks: readonly TaskOptions[]): Promise<unknown> {
+export function scheduleList(context: StoryContext, tasks: readonly TaskOptions[]): Promise<unknown> {
   const requestId = pickOf(context.random, [undefined, context.tag])
   return context.call(async node => (await node.schedule(tasks, { requestId })).map(({ status }) => status))
 }
 
-function times<T>(count: number, make: (i: number) => T): T[] {
+export function times<T>(count: number, make: (i: number) => T): T[] {
   return Array.from({ length: count }, (_, i) => make(i))
 }
 

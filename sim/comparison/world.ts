@@ -19,6 +19,7 @@ import type { Deployment, Target } from './deployment.ts'
 import type { Job } from './handlers.ts'
 import { MeshDeployment, Standalone } from './mesh.ts'
 import { Observations } from './observations.ts'
+import { OPERATOR_STORIES } from './operator-stories.ts'
 import { GUARANTEES, listOf, STORIES, type Story } from './program.ts'
 
 export const COMPARISON_MIX = 'comparison'
@@ -125,7 +126,7 @@ class ComparisonWorld implements World {
 
   async #runProgram(target: Target, seen: Observations): Promise<void> {
     const length = this.#deployment.programMs / STORY_INTERVAL_MS
-    const stories = Object.entries(STORIES).flatMap(([kind, story]) =>
+    const stories = Object.entries({ ...STORIES, ...OPERATOR_STORIES }).flatMap(([kind, story]) =>
       Array.from({ length }, (_, i) => this.#runStory(target, seen, `${kind}-${i}`, story)),
     )
     await Promise.all(stories)

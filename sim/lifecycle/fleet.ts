@@ -132,6 +132,18 @@ export class Fleet {
     machine.process?.kill(isPowerCut)
   }
 
+  /** Partitions the machine from all others. Returns a function that ends the partition. */
+  isolate({ host }: Machine): () => void {
+    const { trace } = this.#ports
+    const others = this.#switch.hosts.filter(each => each !== host)
+    const heal = this.#switch.partition([host], others)
+    trace.note(`${host.name} is isolated`)
+    return () => {
+      trace.note(`${host.name} is reachable again`)
+      heal()
+    }
+  }
+
   /** Waits until all nodes are ready, agree on which members are live, and have finished moving ranges. */
   async stabilize(): Promise<void> {
     const { history } = this.#ports
