@@ -6,7 +6,7 @@
 import { CarillonError } from '../src/errors.ts'
 import type { HttpClient } from '../src/http/client.ts'
 import { isObject } from '../src/lib/json.ts'
-import { isFailed } from '../src/model/task/failed-run.ts'
+import { isFailed } from '../src/model/task/states.ts'
 import type { RunView, TaskView } from '../src/model/task/views.ts'
 import { callEach } from './bulk.ts'
 import { currentOptions, MANUAL_TAG, parsePayload } from './draft.ts'

@@ -16,11 +16,6 @@ const UNKNOWN_OUTCOME_ERROR: NonNullable<RunView['error']> = {
   message: 'the outcome of the run is unknown',
 }
 
-/** A run with an unknown outcome also counts as failed. */
-export function isFailed({ state }: Pick<RunView, 'state'>): boolean {
-  return state === 'failed' || state === 'unknown'
-}
-
 /** Returns a group that contains only this run. */
 export function failureGroupOf({ name, task, error, endedAt, scheduledAt }: RunView): FailureGroup {
   const stored = error ?? UNKNOWN_OUTCOME_ERROR

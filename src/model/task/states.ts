@@ -107,3 +107,8 @@ function canTransition(from: RunState, to: RunState): boolean {
 export function assertTransition(from: RunState, to: RunState): void {
   if (!canTransition(from, to)) throw new InvariantError(`a run may not go from ${from} to ${to}`)
 }
+
+/** A run with an unknown outcome also counts as failed. */
+export function isFailed({ state }: { readonly state: RunState }): boolean {
+  return state === 'failed' || state === 'unknown'
+}

@@ -2,9 +2,8 @@
 
 import { CarillonError } from '../../../errors.ts'
 import { withCorrectedPayload } from '../../../model/task/corrected-payload.ts'
-import { isFailed } from '../../../model/task/failed-run.ts'
 import { parseRunId, runIdOf } from '../../../model/task/ids.ts'
-import { isRunEnd } from '../../../model/task/states.ts'
+import { isFailed, isRunEnd } from '../../../model/task/states.ts'
 import { mismatchBeingRechecked, replayMismatchOf } from '../../../model/task/steps/notes.ts'
 import {
   hasProgress,

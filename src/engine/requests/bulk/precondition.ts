@@ -1,8 +1,8 @@
 /** Decides whether a task is still as a bulk operation selected it. Each action makes its own precondition false. */
 
 import type { BulkFilter } from '../../../model/task/bulk.ts'
-import { isFailed } from '../../../model/task/failed-run.ts'
 import { parseRunId } from '../../../model/task/ids.ts'
+import { isFailed } from '../../../model/task/states.ts'
 import { mismatchBeingRechecked, replayMismatchOf } from '../../../model/task/steps/notes.ts'
 import { deadRunOf } from '../../../model/task/transitions.ts'
 import type { CallRequest } from '../../../model/wire/calls.ts'

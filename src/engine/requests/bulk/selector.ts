@@ -1,11 +1,11 @@
 /** Decides whether a bulk operation applies to a task. The count before an operation and the operation itself share this code. */
 
 import { isCarillonError } from '../../../errors.ts'
-import { isFailed, isInFailureGroup } from '../../../model/task/failed-run.ts'
+import { isInFailureGroup } from '../../../model/task/failed-run.ts'
 import type { QueueState } from '../../../model/task/queues.ts'
 import { recordKind } from '../../../model/task/record-kind.ts'
 import { isContentSearch } from '../../../model/task/search.ts'
-import { FINAL_TASK_STATES } from '../../../model/task/states.ts'
+import { FINAL_TASK_STATES, isFailed } from '../../../model/task/states.ts'
 import { deadRunOf } from '../../../model/task/transitions.ts'
 import type { RunView } from '../../../model/task/views.ts'
 import type { Selection, Target } from '../../../model/wire/bulk.ts'
