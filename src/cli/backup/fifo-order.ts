@@ -7,6 +7,7 @@ import { compare, fifoPositionOf } from '../../engine/runs/fifo-sequence.ts'
 import { type LiveRecord, LiveRun } from '../../engine/runs/live-run.ts'
 import { decodeExport } from '../../engine/store/record-codec.ts'
 import { tryDecode } from '../../lib/bytes.ts'
+import { backfillSourceOf } from '../../model/task/ids.ts'
 import { isExported } from '../../model/task/options/export.ts'
 import { RESERVED_HANDLERS } from '../../model/task/record-kind.ts'
 import type { Backup, TaskLine } from './backup-file.ts'
@@ -28,11 +29,13 @@ const PASS_LENGTH_MAX = 64_000_000
 /** Returns undefined unless the task is an exported `inOrder` task or backfill. The node reports a corrupt record. */
 export function fifoPlaceOf(task: object): FifoPlace | undefined {
   if (!isExported(task) || task.record === undefined) return undefined
+  // The exported options of a backfill task omit `inOrder`.
+  if (task.inOrder !== true && backfillSourceOf(task.id) === undefined) return undefined
   const bytes = Buffer.from(task.record, 'base64')
   const createRun = (record: LiveRecord, instant: number, manual: boolean): LiveRun =>
     new LiveRun(record, instant, manual)
   const record = tryDecode(() => decodeExport(bytes, 0, createRun))
-  if (record?.definition.policy.inOrder !== true) return undefined
+  if (record === undefined) return undefined
   const [, at, stamp] = fifoPositionOf(record)
   return { id: task.id, at, stamp }
 }
