@@ -4,7 +4,7 @@ import type { BulkFilter } from '../../../model/task/bulk.ts'
 import { parseRunId } from '../../../model/task/ids.ts'
 import { isFailed } from '../../../model/task/states.ts'
 import { mismatchBeingRechecked, replayMismatchOf } from '../../../model/task/steps/notes.ts'
-import { deadRunOf } from '../../../model/task/transitions.ts'
+import { deadRunOf, isTaskFinished } from '../../../model/task/transitions.ts'
 import type { CallRequest } from '../../../model/wire/calls.ts'
 import type { LiveRecord } from '../../runs/live-run.ts'
 import { stateOf } from '../../runs/views.ts'
@@ -27,6 +27,8 @@ export function meetsPrecondition(
     const wasDead = ifUnchanged.state === 'dead' || ifUnchanged.queueState === 'dead'
     return !wasDead || failureRevisionOf(record) === ifUnchanged.revision
   }
+  // A task with a key keeps its record after it has finished.
+  if (method === 'pause' && isTaskFinished(record)) return false
   if (method !== 'retry') return pauseRevisionOf(record) === ifUnchanged.revision
   const run = record.findRun(parseRunId(id)?.instant ?? Number.NaN)
   if (run === undefined) return false
