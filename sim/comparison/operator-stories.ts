@@ -9,6 +9,8 @@ import { listOf, type Story, type StoryContext, scheduleList, taskOf, times } fr
 const MANY_REQUESTS = { hasManyRequests: true }
 /** The tasks of a bulk pause become due after this time, which the operation never needs. */
 const PAUSE_MARGIN_MS = 60_000
+/** No operation runs during the grace period of the last node, and such periods can fill the whole program. */
+const PAUSE_MARGIN_WITH_DOWNTIME_MS = 240_000
 
 export const OPERATOR_STORIES: Readonly<Record<string, Story>> = {
   /** Some tasks fail again, and must then stay dead. */
@@ -28,7 +30,8 @@ export const OPERATOR_STORIES: Readonly<Record<string, Story>> = {
   },
 
   async 'bulk-pause'(context) {
-    const at = Math.ceil(context.now()) + PAUSE_MARGIN_MS
+    const at =
+      Math.ceil(context.now()) + (context.hasDowntime ? PAUSE_MARGIN_WITH_DOWNTIME_MS : PAUSE_MARGIN_MS)
     await scheduleList(context, queueOf(context, undefined, { at }))
     await bulk(context, 'pause')
     await context.sleep(at + 2000 - context.now())

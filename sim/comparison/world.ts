@@ -31,38 +31,51 @@ const STORY_INTERVAL_MS = 20_000
 const FINISH_MS_MAX = 300_000
 const OBSERVATIONS_MIN = 100
 
+type Stories = Readonly<Record<string, Story>>
+const ALL_STORIES: Stories = { ...STORIES, ...OPERATOR_STORIES }
+
 type DeploymentKind = new (ports: LifecyclePorts, seen: Observations) => Deployment
 
 export function runComparison(options: Omit<RunOptions, 'minutes'>): Promise<SeedResult> {
-  return compare(options, MeshDeployment)
+  return compare(options, MeshDeployment, ALL_STORIES)
 }
 
-export async function runDatabaseComparison(options: Omit<RunOptions, 'minutes'>): Promise<SeedResult> {
+export async function runDatabaseComparison(
+  options: Omit<RunOptions, 'minutes'>,
+  stories = ALL_STORIES,
+): Promise<SeedResult> {
   await loadAdapters()
-  return compare(options, DatabaseDeployment)
+  return compare(options, DatabaseDeployment, stories)
 }
 
-function compare(options: Omit<RunOptions, 'minutes'>, Kind: DeploymentKind): Promise<SeedResult> {
+function compare(
+  options: Omit<RunOptions, 'minutes'>,
+  Kind: DeploymentKind,
+  stories: Stories,
+): Promise<SeedResult> {
   const random = new SeededRandom(`comparison ${options.seed}`)
   const history = new LifecycleHistory(new VirtualClock({ wallMs: START_AT, loopEvery: EVENTS_PER_YIELD }))
   return runWorld(
     options,
     history,
     random.fork('mutant'),
-    (trace, storeHook) => new ComparisonWorld({ history, trace, random, storeHook }, options.seed, Kind),
+    (trace, storeHook) =>
+      new ComparisonWorld({ history, trace, random, storeHook }, options.seed, Kind, stories),
   )
 }
 
 class ComparisonWorld implements World {
   readonly #ports: LifecyclePorts
   readonly #seed: number
+  readonly #stories: Stories
   readonly #expected = new Observations()
   readonly #seen = new Observations()
   readonly #deployment: Deployment
 
-  constructor(ports: LifecyclePorts, seed: number, Kind: DeploymentKind) {
+  constructor(ports: LifecyclePorts, seed: number, Kind: DeploymentKind, stories: Stories) {
     this.#ports = ports
     this.#seed = seed
+    this.#stories = stories
     this.#deployment = new Kind(ports, this.#seen)
   }
 
@@ -126,7 +139,7 @@ class ComparisonWorld implements World {
 
   async #runProgram(target: Target, seen: Observations): Promise<void> {
     const length = this.#deployment.programMs / STORY_INTERVAL_MS
-    const stories = Object.entries({ ...STORIES, ...OPERATOR_STORIES }).flatMap(([kind, story]) =>
+    const stories = Object.entries(this.#stories).flatMap(([kind, story]) =>
       Array.from({ length }, (_, i) => this.#runStory(target, seen, `${kind}-${i}`, story)),
     )
     await Promise.all(stories)
