@@ -17,10 +17,10 @@ import {
 } from './mesh/mixes.ts'
 import { MESH_MUTANTS } from './mesh/mutants.ts'
 import type { MeshPlan } from './mesh/planner.ts'
-import { REPAIRS_MIX } from './repairs/world.ts'
 import { meshMutantNames } from './mesh/regression-mutants.ts'
 import { readScenario, type Scenario } from './mesh/scenario.ts'
 import { MUTANTS } from './mutants/index.ts'
+import { REPAIRS_MIX } from './repairs/world.ts'
 import { REPLICATION_MUTANTS } from './replication/mutants.ts'
 import { MIXES } from './world.ts'
 
