@@ -13,11 +13,11 @@ import { dirname } from 'node:path'
 import { syncDirectory } from '../../adapters/system/atomic-files.ts'
 import { syncFile } from '../../adapters/system/sync-file.ts'
 import type { ExportedTask } from '../../model/task/options/export.ts'
+import type { CalendarOptions } from '../../model/task/schedule/calendars/options.ts'
 import type { TaskState } from '../../model/task/states.ts'
 import type { Inbox } from '../../model/wire/backup.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
 import { CliError, EXIT, usageError } from '../arguments.ts'
-import type { CalendarLine } from '../commands/schedule.ts'
 import { type CommandContext, unreadableFileError } from '../context.ts'
 
 /**
@@ -43,6 +43,11 @@ export interface TaskLine {
     readonly at: number
     readonly until?: number | undefined
   }>
+}
+
+/** A calendar definition in an export or backup. */
+export interface CalendarLine extends CalendarOptions {
+  readonly calendar: string
 }
 
 export type BackupLine =

@@ -18,6 +18,7 @@ import { PERIODS } from '../../model/task/schedule/period.ts'
 import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
 import { dependencyIdsOf, describeDependencies, isDependencySchedule } from '../../model/task/when.ts'
 import { CliError, EXIT, omitUndefined, parseDurationArg, parseJsonArg, usageError } from '../arguments.ts'
+import type { CalendarLine } from '../backup/backup-file.ts'
 import { importOrderOf } from '../backup/fifo-order.ts'
 import { reportLines } from '../calendar-report.ts'
 import type { CommandContext } from '../context.ts'
@@ -388,11 +389,6 @@ export async function addCalendars(
         `carillon: The existing calendar ${name} differs from the one in the file and was not changed. Use \`carillon calendar set\` to replace it.`,
       )
   }
-}
-
-/** A calendar definition in an export or backup. */
-export interface CalendarLine extends CalendarOptions {
-  readonly calendar: string
 }
 
 function isCalendarLine(line: object): line is CalendarLine {
