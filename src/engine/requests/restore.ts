@@ -25,8 +25,8 @@ import type { Ownership } from '../runs/ownership.ts'
 import { withExistingJitter, withSkipsOf } from '../runs/replace-definition.ts'
 import { skipPausedOccurrences } from '../runs/skips.ts'
 import { decodeExport } from '../store/record-codec.ts'
+import type { CommandParts } from './actions/command-parts.ts'
 import { checkNewSchedule } from './calendars.ts'
-import type { CommandParts } from './change-tasks.ts'
 
 type RestoreRequest = CallRequest<'restore'>
 

@@ -13,11 +13,7 @@ test('the id of a follow-up task comes from its run, and does not count as gener
   const children = new ChildDefinitions(defaults, 'node', {
     call: () => Promise.reject(new Error('no call')),
   })
-  const { id, bytes } = children.followUp(
-    { idempotencyKey: 'run', message: {} } as HandlerRun,
-    { name: 'next' },
-    0,
-  )
+  const { id, bytes } = children.followUp({ id: 'run', message: {} } as HandlerRun, { name: 'next' }, 0)
   const definition = new Definition(new ByteReader(bytes), bytes.length)
   expect([definition.id, definition.isGenerated]).toEqual([id, false])
 })

@@ -88,6 +88,7 @@ describe('the hello message', () => {
       tenants: true,
       meta: true,
       handsOver: true,
+      rounds: true,
     }
     expect(engine.of('hello').map(each => each.hello)).toEqual([hello])
     worker.announce(true)

@@ -30,6 +30,7 @@ describe('wire enum values', () => {
       carrier: 10,
       deferrable: 13,
       deferred: 53,
+      earlierAttempts: 54,
       kept: 11,
       costAnswer: 12,
       ...{

@@ -17,7 +17,8 @@ import type { CallResponses } from '../../../model/wire/calls.ts'
 import { hasFailedInIsolation } from '../../runs/crash-marks.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import { openRunView } from '../../runs/views.ts'
-import { type CommandParts, journal, resume } from '../change-tasks.ts'
+import { type CommandParts, journal } from './command-parts.ts'
+import { resume } from './pause.ts'
 import { checkRetryWithRelatives, type ParentRole } from './relatives.ts'
 
 type DecisionParts = Pick<CommandParts, 'lifecycle'>
