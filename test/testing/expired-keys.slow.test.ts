@@ -68,6 +68,26 @@ describe.each([
   })
 })
 
+test.each([0, 1, 2])(
+  'a dead letter exists once if node %i fails to commit the strict task that takes its key',
+  async index => {
+    const { mesh, outage } = await meshInOutage(3)
+    await mesh.node.schedule({ ...TASK, payload: 'monday' })
+    await mesh.advance('1h')
+    outage.isOn = false
+    const others = [0, 1, 2].filter(other => other !== index)
+    const heal = mesh.partition([index], others)
+    mesh.nodes[index]!.schedule({ ...TASK, guarantee: 'exactly-once' }).catch(() => undefined)
+    await mesh.advance('500ms')
+    mesh.crash(index)
+    await mesh.advance('1m')
+    heal()
+    await mesh.restart(index)
+    await mesh.advance('2m')
+    expect(await deadOf(mesh)).toMatchObject([{ payload: 'monday' }])
+  },
+)
+
 test('a keyTtl of 0 frees the key as soon as the task has ended', async () => {
   const { mesh, outage } = await meshInOutage()
   for (const isOn of [true, false, false]) {

@@ -277,6 +277,7 @@ export class ScheduleCalls {
     position: LogPosition,
   ): ScheduleResult | undefined {
     const { store, waitedCalls } = this.#parts
+    if (task !== undefined) this.#upsert.moveDeadLetterFor(definition, position)
     const mayOvertake = waitedCalls.hasRejected(definition)
     if (!mayOvertake && (task === undefined || task.definition === definition))
       return this.#upsert.define(definition, position)

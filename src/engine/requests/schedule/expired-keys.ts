@@ -56,12 +56,12 @@ function noteFailedChildren(steps: Steps, originalRunId: string): void {
     steps.add(noteEntry(steps, substituteChildNoteKey(key), id))
 }
 
-/** Call this in the turn that creates the new task, so that one commit has both tasks. */
+/** Call this in the turn that replaces or drops the original, so that one commit has both changes. */
 export function storeMovedCopy(
   { store, lifecycle }: Pick<EngineContext, 'store'> & { readonly lifecycle: Lifecycle },
   copy: LiveRecord,
 ): void {
-  // An earlier try has stored the copy, but its strict task was not committed.
+  // Another node has made the same move concurrently.
   if (store.inMemory(copy.id) !== undefined) return
   copy.actor = store.actorOf(copy)
   store.created(copy)

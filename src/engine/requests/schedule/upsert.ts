@@ -4,7 +4,7 @@ import { CarillonError } from '../../../errors.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import { fromStoredPolicy } from '../../../model/task/fan-out.ts'
 import { isSameExplicitMeta } from '../../../model/task/meta.ts'
-import type { Policy } from '../../../model/task/policy.ts'
+import { isStrict, type Policy } from '../../../model/task/policy.ts'
 import { NEVER } from '../../../model/task/record.ts'
 import { isBulkHandler } from '../../../model/task/record-kind.ts'
 import { carriedOccurrenceCount, maxOccurrencesOf } from '../../../model/task/transitions.ts'
@@ -56,6 +56,22 @@ export class TaskUpsert {
         : this.#checkAndUpsert(given, record, position)
     waitedCalls.executed(given)
     return result
+  }
+
+  /**
+   * Moves an at-least-once dead letter whose key a strict task is about to take. In a mesh, the two tasks cannot share a
+   * commit, and the strict task's commit may fail.
+   */
+  moveDeadLetterFor(given: Definition, position: LogPosition): void {
+    const { store, lifecycle, now } = this.#parts
+    const record = given.ifAbsent && isStrict(given.policy) ? store.inMemory(given.id) : undefined
+    if (record === undefined || isStrict(record.definition.policy)) return
+    const copy = takesExpiredKey(record, given, now()) ? movedCopyOf(record) : undefined
+    if (copy === undefined) return
+    storeMovedCopy(this.#parts, copy)
+    lifecycle.writer.journal(record, { dropped: true })
+    lifecycle.disarm(record)
+    position.add(copy)
   }
 
   /** Creates the task as if the earlier task had expired. A dead letter remains under another ID. */
