@@ -39,7 +39,7 @@ test('retry reruns a failure group, and reports rejected tasks', async () => {
   await expect.poll(() => node.bulk.count('retry', {})).toBe(2)
   expect(await cli('retry', '--all', '--payload', '1', '--json')).toMatchObject({
     out: '{"retried":1,"refused":1}\n',
-    err: expect.stringMatching(/^carillon: Task ill was not retried: .* is recurring/),
+    err: expect.stringMatching(/^carillon: Task ill was not retried: .* of a recurring task/),
     code: 1,
   })
   await node.result('dead')

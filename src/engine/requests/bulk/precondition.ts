@@ -27,8 +27,8 @@ export function meetsPrecondition(
     const wasDead = ifUnchanged.state === 'dead' || ifUnchanged.queueState === 'dead'
     return !wasDead || failureRevisionOf(record) === ifUnchanged.revision
   }
-  // A task with a key keeps its record after it has finished.
-  if (method === 'pause' && isTaskFinished(record)) return false
+  // A task with a key keeps its record after it has completed. The pause of a dead task is rejected instead.
+  if (method === 'pause' && isTaskFinished(record) && deadRunOf(record) === undefined) return false
   if (method !== 'retry') return pauseRevisionOf(record) === ifUnchanged.revision
   const run = record.findRun(parseRunId(id)?.instant ?? Number.NaN)
   if (run === undefined) return false

@@ -25,7 +25,12 @@ function countsOf(
   now: number,
   ranges?: Set<number>,
 ): CountsByHandler {
-  return new Map([...counts.byHandler(now, ranges)].map(([name, { queuedSince: _, ...row }]) => [name, row]))
+  return new Map(
+    [...counts.byHandler(now, ranges)].map(([name, row]) => {
+      const { queuedSince: _since, furtherQueued: _queued, furtherRunning: _running, ...tasks } = row
+      return [name, tasks]
+    }),
+  )
 }
 
 /** Compares the counts and the dead letters with a full scan, which loads no records into memory. */
