@@ -53,8 +53,8 @@ export async function writeEmbedded(dashboardFile: Promise<string>): Promise<Out
   })
   await bundle.close()
   const chunks = output.filter(file => file.type === 'chunk')
-  // The two higher quality levels are much slower.
-  const params = { [constants.BROTLI_PARAM_QUALITY]: 9 }
+  // Level 9 would exceed the installation's size limit, and level 11 is much slower.
+  const params = { [constants.BROTLI_PARAM_QUALITY]: 10 }
   const compress = (text: string): string => brotliCompressSync(text, { params }).toString('base64')
   const files = {
     ...Object.fromEntries(chunks.map(({ fileName, code }) => [`./${fileName}`, compress(code)])),
