@@ -3,7 +3,7 @@
  * line that starts with `$ ` is a command, `> ` continues the command, and other lines are output. A `...` line matches
  * any lines, and a trailing `...` matches the rest of its line.
  *
- * Times, durations, sizes, process ids, generated ids and hashes are replaced by placeholders, and column widths are
+ * Times, durations, sizes, process ids, worker names, generated ids and hashes are replaced by placeholders, and column widths are
  * ignored. All other text must match in order, except for lines sorted by due time, whose order depends on the time of
  * day.
  */
@@ -123,6 +123,7 @@ const KINDS: readonly (readonly [pattern: RegExp, kind: string])[] = [
   [/\b\d{4}-\d\d-\d\d\b/g, '<date>'],
   [/\b\d\d:\d\d(?::\d\d(?:\.\d+)?)?\b/g, '<time>'],
   [/\b(process|pid) \d+/g, '$1 <pid>'],
+  [/\S+\/\d+-[0-9a-f]{6}(?=: \d+ running)/g, '<worker>'],
   [/(?<![\w-])[0-9a-z]{12}_[0-9a-z]{9}(?![\w-])/g, '<id>'],
   [/@\d{13}\b/g, '@<instant>'],
   [/\b(?=[0-9a-f]*\d)[0-9a-f]{16,}\b/g, '<hash>'],
