@@ -19,7 +19,6 @@ import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
 import { dependencyIdsOf, describeDependencies, isDependencySchedule } from '../../model/task/when.ts'
 import { CliError, EXIT, omitUndefined, parseDurationArg, parseJsonArg, usageError } from '../arguments.ts'
 import type { CalendarLine } from '../backup/backup-file.ts'
-import { importOrderOf } from '../backup/fifo-order.ts'
 import { reportLines } from '../calendar-report.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode, storeOf } from '../find-node.ts'
@@ -354,6 +353,8 @@ async function* sendTasks(
   sizes: TaskFile['sizes'],
   onProgress: (done: number) => void,
 ): AsyncGenerator<readonly [number, RemoteScheduleResult]> {
+  // The record decoder belongs to the engine, which the help must not load.
+  const { importOrderOf } = await import('../backup/fifo-order.ts')
   const order = importOrderOf(tasks)
   const orderedSizes = order.map(i => sizes[i] as number)
   const results = new Map<number, RemoteScheduleResult>()
