@@ -62,7 +62,7 @@ export class Incidents {
     return { job }
   }
 
-  /** The tasks fail again at once, so a repeated page finds them dead again. */
+  /** The tasks fail again immediately, so a repeated page finds them dead again. */
   async retry(): Promise<void> {
     const { history } = this.#ports
     await this.#schedule('retry', { retry: false })

@@ -72,7 +72,7 @@ export function inFifoOrder(action: BulkAction, targets: readonly Target[]): Tar
 }
 
 /**
- * Applies `change` to all targets concurrently, except that the tasks of one FIFO queue take turns. After an error for
+ * Applies `change` to all targets concurrently, except that the tasks of one FIFO queue go in order. After an error for
  * which `blocks` is true, the queue's later tasks fail with the same error.
  */
 export function changeInOrder<T>(

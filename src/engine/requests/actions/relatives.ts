@@ -140,7 +140,7 @@ export function isLeftToRelative(
 ): boolean | Promise<boolean> {
   const { action, filter } = selection
   const { extras, policy } = record.definition
-  // A rollback is owed whatever happens to the remaining workflows. An operator can still discard one that is dead.
+  // A rollback must run whatever happens to the remaining workflows. An operator can still discard one that is dead.
   if (extras?.cleansUp !== undefined) return run === undefined && (action === 'cancel' || action === 'pause')
   if (action === 'retry' && policy.on !== undefined && run !== undefined && hostReportOf(run) !== undefined)
     // The hosts' tasks have the same handler and tenant as their run.
