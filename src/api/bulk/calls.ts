@@ -191,7 +191,10 @@ export class BulkCalls implements Bulk {
     if (task?.name === RESERVED_HANDLERS.bulk && task.state !== 'dead') return operation
     const end: Partial<BulkView> =
       task?.state === 'dead'
-        ? { state: 'failed', error: operation.error ?? 'Crashes interrupted the operation repeatedly.' }
+        ? {
+            state: 'failed',
+            error: operation.error ?? `The operation's task has failed. ${task.errorMessage ?? ''}`.trim(),
+          }
         : { state: 'stopped' }
     return this.#operations.update(operation, stored => ({ ...stored, ...end, endedAt: clock.now() }), call)
   }

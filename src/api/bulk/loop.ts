@@ -47,6 +47,8 @@ interface Checkpoint {
   readonly inDoubt?: number | undefined
   /** The remaining pause before the next batch. A duration is unaffected by the clock of the next node. */
   readonly waitMs: number
+  /** Counts the pages, because `run.each()` rejects a repeated cursor. A page of a FIFO pass changes no other field. */
+  readonly page?: number | undefined
 }
 
 /** This many targets fit into the 64 KiB of a loop's cursor. */
@@ -100,9 +102,10 @@ export class BulkLoop {
     const pages = this.#run.each('tasks', async (checkpoint: Checkpoint | undefined = first) => {
       const next = await this.#advanceOrFail(isFirstPage ? this.#recover(checkpoint) : checkpoint)
       isFirstPage = false
+      if (next === undefined) return { items: [], cursor: undefined }
       // During a shutdown, this process starts no further page.
-      const isLastPage = next !== undefined && this.#parts.worker.isHandingOverWorkflows
-      return { items: [], cursor: isLastPage ? { ...next, inDoubt: next.inDoubt ?? 0 } : next }
+      const inDoubt = next.inDoubt ?? (this.#parts.worker.isHandingOverWorkflows ? 0 : undefined)
+      return { items: [], cursor: { ...next, inDoubt, page: (checkpoint.page ?? 0) + 1 } }
     })
     // The page function does the work, because only its result can carry the counts into the next checkpoint.
     for await (const _ of pages);
