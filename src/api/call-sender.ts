@@ -54,6 +54,11 @@ export class CallSender {
     return Promise.resolve(this.#perTaskCallOrder.after([fields as unknown as { id: string }], send))
   }
 
+  /** Returns an ID by which a node recognizes a call that is sent again after a lost response. */
+  newRequestId(): string {
+    return this.#engineCalls.mintId()
+  }
+
   /** Sends a call that any mesh member can answer, even before the mesh is ready. */
   async queryMember<M extends MethodOf<'node'>>(
     method: M,

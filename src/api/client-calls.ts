@@ -283,7 +283,7 @@ export class ClientCalls {
   }
 
   thaw(options?: CallOptions): Promise<Thawed> {
-    return this.#sender.queryMember('thaw', {}, options)
+    return this.#sender.queryMember('thaw', { requestId: this.#sender.newRequestId() }, options)
   }
 
   async status(options?: CallOptions): Promise<StatusView> {

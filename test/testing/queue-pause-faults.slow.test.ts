@@ -2,6 +2,7 @@
 
 import { expect, test, vi } from 'vitest'
 import { watchAlerts } from '../../src/adapters/alerts/node-alerts.ts'
+import { CallSender } from '../../src/api/call-sender.ts'
 import type { LocalNode } from '../../src/api/local-node.ts'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
 import { QueuePauses } from '../../src/engine/limits/queue-pauses.ts'
@@ -149,4 +150,20 @@ test.each([
   expect(sent).toEqual(['other'])
   await clock.advanceBy(100_000)
   expect(sent).toEqual(['other', 'work'])
+})
+
+test.each([
+  ['resumeQueue', node => node.pauseQueue('work'), async node => (await node.resumeQueue('work')).resumed],
+  ['thaw', node => node.freeze({ for: '1h' }), async node => (await node.thaw()).thawed],
+])('%s() reports its effect if it is sent again after a restart', async (_, begin, end) => {
+  const bed = new NodeFixture()
+  await bed.start()
+  await bed.done(begin(bed.node))
+  const newRequestId = vi.spyOn(CallSender.prototype, 'newRequestId').mockReturnValue('first')
+  expect(await bed.done(end(bed.node))).toBe(true)
+  await bed.away(1000)
+  expect(await bed.done(end(bed.node))).toBe(true)
+  newRequestId.mockRestore()
+  expect(await bed.done(end(bed.node))).toBe(false)
+  await bed.stop()
 })

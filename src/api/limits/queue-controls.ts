@@ -63,5 +63,6 @@ export function sendControl(
   change: ControlChange,
   signal: AbortSignal | undefined,
 ): Promise<CallResponses['control-queue']> {
-  return sender.queryMember('control-queue', { change }, { signal })
+  const requestId = change.isEnded ? sender.newRequestId() : undefined
+  return sender.queryMember('control-queue', { change, requestId }, { signal })
 }

@@ -129,12 +129,12 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
 
     // Freezes
     freeze: async ({ forMs, why }) => ({ freeze: await parts.freeze.freeze(forMs, why) }),
-    thaw: () => parts.freeze.thaw(),
+    thaw: ({ requestId }) => parts.freeze.thaw(requestId),
     frozen: () => parts.freeze.progress(),
     'freeze-state': ({ state }) => parts.freeze.exchange(state),
 
     // Limits
-    'control-queue': ({ change }) => parts.queueControls.change(change),
+    'control-queue': ({ change, requestId }) => parts.queueControls.change(change, requestId),
     'queue-controls': ({ controls }) => parts.queueControls.exchange(controls),
     permits: request => parts.permits(request),
     'take-permit': (request, caller) => parts.callPermits.take(caller, request).then(() => ({})),

@@ -197,11 +197,13 @@ export class Freeze implements FreezeCalls {
   }
 
   /** Ends the freeze. The thaw is stored even if no freeze is known, because an unreachable node may be frozen. */
-  async thaw(): Promise<Thawed> {
+  async thaw(requestId?: string): Promise<Thawed> {
     await this.#exchangeWithAll()
-    const thawed = this.#isFrozen || this.#awaitsMeshState
+    const isRepeated = requestId !== undefined && this.#state?.endedBy === requestId
+    const thawed = this.#isFrozen || this.#awaitsMeshState || isRepeated
     const { since = 0, until = 0, why } = this.#state ?? {}
-    this.#change({ since, until: Math.min(until, Math.floor(this.#parts.clock.now())), why, isThawed: true })
+    const endedAt = Math.min(until, Math.floor(this.#parts.clock.now()))
+    this.#change({ since, until: endedAt, why, isThawed: true, endedBy: thawed ? requestId : undefined })
     return { thawed, silent: (await this.#exchangeWithAll()).silent }
   }
 

@@ -122,16 +122,20 @@ export class QueueControls {
   }
 
   /** Resolves when every reachable node has applied and stored the change. */
-  async change(change: ControlChange): Promise<CallResponses['control-queue']> {
+  async change(change: ControlChange, requestId?: string): Promise<CallResponses['control-queue']> {
     const { clock, endAutomaticPauses } = this.#parts
     const { kind, name, tenant, isEnded } = change
     this.refresh(clock.now())
-    let wasActive = isActive(this.#controls.get(controlKey(change)), clock.now())
+    const before = this.#controls.get(controlKey(change))
+    let wasActive =
+      isActive(before, clock.now()) || (requestId !== undefined && before?.endedBy === requestId)
     this.#check(change, wasActive)
     if (kind === 'pause' && isEnded && endAutomaticPauses(name, tenant ?? undefined)) wasActive = true
-    const first = await this.#publish(change)
+    const published =
+      isEnded && wasActive && requestId !== undefined ? { ...change, endedBy: requestId } : change
+    const first = await this.#publish(published)
     // A peer may know an earlier change that has a higher stamp, because its author's clock was ahead.
-    const result = this.#successorOf(first.control) === undefined ? first : await this.#publish(change)
+    const result = this.#successorOf(first.control) === undefined ? first : await this.#publish(published)
     return { ...result, wasActive }
   }
 

@@ -62,6 +62,8 @@ export interface FreezeState extends FreezeView {
   readonly stamp: number
   /** Set if `thaw()` ended the freeze. The freeze is then over even on a node whose clock is behind `until`. */
   readonly isThawed?: true | undefined
+  /** The ID of the `thaw()` request that ended the freeze. A repetition of that request gets the same response. */
+  readonly endedBy?: string | undefined
 }
 
 export const FREEZE_MS_MAX = 30 * 86_400_000

@@ -32,6 +32,8 @@ export interface ControlChange extends ControlTarget {
 export interface QueueControl extends QueuePause, Omit<ControlChange, 'forMs'>, Covering<QueueControl> {
   /** Higher than the stamp of every earlier change to this target that the author knew. */
   readonly stamp: number
+  /** The ID of the request that ended an active control. A repetition of that request gets the same response. */
+  readonly endedBy?: string | undefined
 }
 
 /** The maximum number of active controls. The same number of tombstones is retained. */

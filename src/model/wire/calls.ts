@@ -460,12 +460,12 @@ export const CALLS = {
   'forget-stores': defineNodeCall({ who: isString }, answer<{ forgotten: readonly ForgottenStore[] }>()),
   /** Pauses or resumes a queue on all nodes, or changes its concurrency. */
   'control-queue': defineNodeCall(
-    { change: isControlChange },
+    { change: isControlChange, requestId: optional(isString) },
     answer<{ control: QueueControl; wasActive: boolean; unconfirmed: readonly string[] }>(),
   ),
   /** Stops all nodes from starting runs for `forMs`. */
   freeze: defineNodeCall({ forMs: isNumber, why: optional(isString) }, answer<{ freeze: FreezeView }>()),
-  thaw: defineNodeCall({}, answer<Thawed>()),
+  thaw: defineNodeCall({ requestId: optional(isString) }, answer<Thawed>()),
   /** Collects the progress of the freeze from all nodes. */
   frozen: defineNodeCall({}, answer<FreezeProgress>()),
   /** Only clients of version 0.3.0 make this call. The response names the upgrade step. */
@@ -996,7 +996,7 @@ export interface FreezeCalls {
   /** The freeze state that this node includes in its response to the `clock` call. */
   readonly word: Pick<CallResponses['clock'], 'freeze'>
   freeze(forMs: number, why: string | undefined): Promise<FreezeView>
-  thaw(): Promise<Thawed>
+  thaw(requestId?: string): Promise<Thawed>
   progress(): Promise<FreezeProgress>
   exchange(theirs: FreezeState | undefined): Promise<NodeFreeze>
 }
