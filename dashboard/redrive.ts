@@ -3,7 +3,8 @@
  * task shares its payload between all runs, so the edited run becomes a separate one-shot task.
  */
 
-import { CarillonError } from '../src/errors.ts'
+import { changeInOrder, fifoTargetsOf } from '../src/api/bulk/fifo-targets.ts'
+import { CarillonError, isTransientError } from '../src/errors.ts'
 import type { HttpClient } from '../src/http/client.ts'
 import { isObject } from '../src/lib/json.ts'
 import { isFailed } from '../src/model/task/states.ts'
@@ -39,11 +40,19 @@ export async function redrive(
     for await (const changed of calls.each('retry', [...byId.keys()]))
       for (const each of changed.refused) refused.set(each.id, each)
   } else {
+    const tasks = new Map<string, TaskView | null>()
+    const refuse = (id: string) => (error: unknown) => void refused.set(id, errorOf(error))
+    const taskIdOf = (id: string): string => (byId.get(id) as RunView).task
+    const retry = (id: string): Promise<void> =>
+      retryWithEdit(calls, taskIdOf(id), tasks.get(id) ?? null, edit)
     await callEach([...byId.keys()], id =>
-      retryWithEdit(calls, byId.get(id) as RunView, edit).catch((error: unknown) => {
-        refused.set(id, errorOf(error))
-      }),
+      calls.task(taskIdOf(id)).then(task => tasks.set(id, task), refuse(id)),
     )
+    const others = [...tasks.keys()].filter(id => tasks.get(id)?.fifoPosition === undefined)
+    await callEach(others, id => retry(id).catch(refuse(id)))
+    const ordered = fifoTargetsOf('retry', tasks)
+    const retries = changeInOrder(ordered, ([id]) => retry(id), isTransientError)
+    await Promise.all(ordered.map(([id], i) => retries[i]?.catch(refuse(id))))
   }
   const wellIds = new Set<string>()
   await callEach([...refused.keys()], async id => {
@@ -84,9 +93,13 @@ export function parsePayloadPatch(text: string): object {
   throw new Error('Enter a JSON object with the fields to change, such as {"retries": 3}.')
 }
 
-async function retryWithEdit(calls: RedriveApi, run: RunView, edit: PayloadEdit): Promise<void> {
-  const task = await calls.task(run.task)
-  if (task === null) throw new CarillonError('NOT_FOUND', `Task ${run.task} has already finished.`)
+async function retryWithEdit(
+  calls: RedriveApi,
+  id: string,
+  task: TaskView | null,
+  edit: PayloadEdit,
+): Promise<void> {
+  if (task === null) throw new CarillonError('NOT_FOUND', `Task ${id} has already finished.`)
   const payload = edit(task.payload)
   if (task.schedule.kind === 'at') {
     await calls.retry(task.id, { payload })

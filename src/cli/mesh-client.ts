@@ -8,6 +8,7 @@ import { CarillonError } from '../errors.ts'
 import { audited } from '../http/audited.ts'
 import { errorBody } from '../http/error-responses.ts'
 import * as failures from '../http/failures.ts'
+import * as retries from '../http/retry-failures.ts'
 import { waitForResult } from '../http/routes/runs.ts'
 import type { Failures } from '../model/task/failure-groups.ts'
 import type { TaskOptions } from '../model/task/options/options.ts'
@@ -66,8 +67,8 @@ export class MeshClient extends LocalClient implements RemoteNode {
     return failures.groupFailures(this, filter)
   }
 
-  retryFailures(filter?: failures.RetryFilter, change?: RetryChange): AsyncGenerator<failures.Retried> {
-    return paginate(after => failures.retryFailures(this.#audited, { ...filter, after }, change))
+  retryFailures(filter?: retries.RetryFilter, change?: RetryChange): AsyncGenerator<retries.Retried> {
+    return paginate(after => retries.retryFailures(this.#audited, { ...filter, after }, change))
   }
 
   endWithin(id: string, waitMs: number): Promise<RunView | null> {

@@ -1,6 +1,7 @@
 /** The HTTP API client. Error responses become CarillonErrors. It uses only APIs that browsers also provide. */
 
 import { REAL_TIME } from '../adapters/system/real-time.ts'
+import { fifoTargetsOf } from '../api/bulk/fifo-targets.ts'
 import type { AccessKeyCalls, ApiCaller, MemberApi } from '../api/contracts/access.ts'
 import type { AuditFilter } from '../api/contracts/audit.ts'
 import { checkFilterValues, pollUntilEnded, sumOfPages } from '../api/contracts/bulk.ts'
@@ -35,11 +36,14 @@ import { WAIT_MS_MAX } from '../api/contracts/constants.ts'
 import { checkedFreeze, waitUntilFrozen } from '../api/contracts/freeze.ts'
 import { changesPayload, ignoresStepChanges } from '../api/contracts/retry.ts'
 import { matchingRuns, matchingTasks } from '../api/contracts/search.ts'
-import { CarillonError, TRANSIENT_REMOTE_CODES } from '../errors.ts'
+import { CarillonError, isCarillonError, TRANSIENT_REMOTE_CODES } from '../errors.ts'
+import { inParallel } from '../lib/in-parallel.ts'
 import { isDate } from '../lib/is-date.ts'
 import type { Static } from '../lib/json-schema.ts'
+import type { BulkAction } from '../model/task/bulk.ts'
 import type { Failures } from '../model/task/failure-groups.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
+import { parseRunId } from '../model/task/ids.ts'
 import { checkContentFilter } from '../model/task/options/content-filter.ts'
 import { checkStepName, invalid, serializeMessage } from '../model/task/options/invalid-input.ts'
 import type { Instant } from '../model/task/options/options.ts'
@@ -66,7 +70,8 @@ import type { ForgottenStore } from '../model/wire/calls.ts'
 import type { MeshEvent } from '../model/wire/events.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
 import { TASKS_PER_REQUEST_MAX } from './contract.ts'
-import type { FailureFilter, Retried, RetryFilter } from './failures.ts'
+import type { FailureFilter } from './failures.ts'
+import type { Retried, RetryFilter } from './retry-failures.ts'
 import type { BulkOperation } from './route.ts'
 import type { Api } from './routes.ts'
 import type { ErrorBody } from './schemas/shared.ts'
@@ -323,10 +328,25 @@ export class HttpClient implements CommonCalls {
     ids: readonly string[],
     { signal }: CallOptions = {},
   ): AsyncGenerator<ResponseOf<'POST /v1/each/pause'>> {
-    for (let from = 0; from < ids.length; from += IDS_PER_REQUEST) {
-      const body = JSON.stringify(ids.slice(from, from + IDS_PER_REQUEST))
+    // The node keeps the order of `inOrder` tasks only within a request.
+    const isSplit = ids.length > IDS_PER_REQUEST && call !== 'trigger'
+    const sorted = isSplit ? await this.#withFifoTasksLast(call, ids, { signal }) : ids
+    for (let from = 0; from < sorted.length; from += IDS_PER_REQUEST) {
+      const body = JSON.stringify(sorted.slice(from, from + IDS_PER_REQUEST))
       yield await this.#call(`POST /v1/each/${call}`, { body, signal })
     }
+  }
+
+  async #withFifoTasksLast(action: BulkAction, ids: readonly string[], call: CallOptions): Promise<string[]> {
+    const tasks = new Map<string, views.TaskView | null>()
+    await inParallel(ids, async id => {
+      const task = await this.task(parseRunId(id)?.taskId ?? id, call).catch((error: unknown) => {
+        // The change reports an invalid ID.
+        if (!isCarillonError(error, 'INVALID')) throw error
+      })
+      if (task?.fifoPosition !== undefined) tasks.set(id, task)
+    })
+    return [...ids.filter(id => !tasks.has(id)), ...fifoTargetsOf(action, tasks).map(([id]) => id)]
   }
 
   /** Sends a message to a run and returns the run's ID. */

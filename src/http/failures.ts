@@ -6,31 +6,24 @@
  * Errors are grouped by handler, name, code, status and message, ignoring other numbers and IDs.
  */
 
-import { changeInOrder, inFifoOrder } from '../api/bulk/fifo-targets.ts'
-import type { CallOptions, RetryChange } from '../api/contracts/common-calls.ts'
-import { ignoresStepChanges } from '../api/contracts/retry.ts'
-import { isTransientError } from '../errors.ts'
-import { type Fields, type ObjectOf, type Static, Type } from '../lib/json-schema.ts'
+import type { CallOptions } from '../api/contracts/common-calls.ts'
+import { type ObjectOf, Type } from '../lib/json-schema.ts'
 import { failureGroupOf } from '../model/task/failed-run.ts'
 import { type FailureGroup, FailureGroups, type Failures, FIRST_PART } from '../model/task/failure-groups.ts'
-import { parseRunId } from '../model/task/ids.ts'
 import { readPastInstant } from '../model/task/schedule/instant.ts'
 import type { RunView } from '../model/task/views.ts'
 import { SCAN_CURSOR_LENGTH_MAX } from '../model/wire/bulk.ts'
 import type { RunFilter } from '../model/wire/history.ts'
-import { collectRejections, type NodeCalls } from './route.ts'
+import type { NodeCalls } from './route.ts'
 import {
-  CURSOR,
   HANDLER_FILTER_PARAM,
   HANDLER_NAME_SCHEMA,
-  REJECTED_IDS,
   TAG_FILTER_PARAM,
   text,
   timestampSchema,
 } from './schemas/shared.ts'
 
-type Calls = Pick<NodeCalls, 'runs' | 'retry' | 'bulk' | 'historyPage'>
-type Reads = Omit<Calls, 'retry'>
+type Reads = Pick<NodeCalls, 'runs' | 'bulk' | 'historyPage'>
 
 export const FAILURE_FILTER = {
   since: text(40, 'a timestamp or a duration before now, such as 24h: only runs that failed since then'),
@@ -68,39 +61,11 @@ export const FAILURES_SCHEMA = Type.Object({
   after: Type.Optional(Type.String('if the scan stopped, the cursor that counts the remaining runs')),
 })
 
-export const RETRY_FILTER = {
-  failure: text(40, 'the id of an error group from GET /v1/failures (default: all groups)'),
-  name: HANDLER_FILTER_PARAM,
-  tag: TAG_FILTER_PARAM,
-  after: text(SCAN_CURSOR_LENGTH_MAX, 'the cursor from the previous response'),
-}
-export type RetryFilter = ObjectOf<typeof RETRY_FILTER>
-
-export const RETRY_RESULT_SCHEMA = Type.Object({
-  retried: Type.Integer(),
-  refused: REJECTED_IDS,
-  after: CURSOR,
-})
-export type Retried = Static<typeof RETRY_RESULT_SCHEMA>
-
-export const RETRY_BODY_SCHEMA = Type.Closed(
-  {
-    payload: Type.Optional(Type.Unknown()),
-    merge: Type.Optional(Type.Unknown()),
-    from: Type.Optional(text(300, 'the name of a finished step to rerun, together with all later steps')),
-    ignoreStepChanges: Type.Optional(
-      Type.Boolean('a boolean: true ignores recorded steps that the handler no longer calls'),
-    ),
-    asItIs: Type.Optional(Type.Boolean('a boolean (deprecated alias of ignoreStepChanges)')),
-  } satisfies Fields<RetryChange>,
-  'an object with any of payload, merge, from and ignoreStepChanges',
-)
-
 /** Maximum number of runs scanned per request, which bounds the response time. */
 const SCANNED_RUNS_MAX = 100_000
 const PAGE_SIZE = 500
 /** Below the request timeout of the clients. */
-const SCAN_MS_MAX = 10_000
+export const SCAN_MS_MAX = 10_000
 /** Runs with an unknown outcome also count as failures. */
 const FAILED_STATES = ['failed', 'unknown'] as const
 const HISTORY_START = `${FAILED_STATES[0]}:`
@@ -221,32 +186,6 @@ async function historyPage(
   )
   const next = state === 'failed' ? 'unknown:' : null
   return { runs: page.runs, after: page.after === null ? next : `${state}:${page.after}` }
-}
-
-/** Retries one page of the tasks that a bulk retry would select. The order of `inOrder` tasks holds within the page. */
-export async function retryFailures(
-  node: Calls,
-  { after, ...filter }: RetryFilter,
-  change: RetryChange = {},
-  options: CallOptions = {},
-): Promise<Retried> {
-  const selection = { action: 'retry', filter, ignoreStepChanges: ignoresStepChanges(change) } as const
-  const page = await node.bulk.scan({ selection, output: 'targets', after, limit: PAGE_SIZE }, options)
-  const targets = inFifoOrder('retry', page.targets)
-  const retries = changeInOrder(
-    targets,
-    ([id]) => node.retry(id, { ...change, ...options }),
-    isTransientError,
-  )
-  // `collectRejections` stops at the first error that is not a rejection.
-  await Promise.allSettled(retries)
-  const retryByTask = new Map(targets.map(([id], i) => [parseRunId(id)?.taskId ?? id, retries[i]]))
-  const refused = await collectRejections(
-    [...retryByTask.keys()],
-    async id => retryByTask.get(id),
-    options.signal,
-  )
-  return { retried: targets.length - refused.length, refused, after: page.after }
 }
 
 interface FailedPage {

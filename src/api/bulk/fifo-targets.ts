@@ -4,6 +4,7 @@
  */
 
 import type { BulkAction } from '../../model/task/bulk.ts'
+import type { TaskView } from '../../model/task/views.ts'
 import { type FifoPosition, type Target, weightOf } from '../../model/wire/bulk.ts'
 
 /** Identifies a task's place in the order. */
@@ -63,12 +64,15 @@ export function markOf([id, , , position]: Target): FifoMark {
   return [at, stamp, id]
 }
 
-/** Sorts the targets of one page. Other tasks come first. */
-export function inFifoOrder(action: BulkAction, targets: readonly Target[]): Target[] {
-  const ordered = targets
+/** Returns the `inOrder` tasks among `tasks`, in the order in which to change them. The keys are task IDs or run IDs. */
+export function fifoTargetsOf(
+  action: BulkAction,
+  tasks: ReadonlyMap<string, Pick<TaskView, 'fifoPosition'> | null>,
+): Target[] {
+  return [...tasks]
+    .map(([id, task]): Target => [id, 0, 0, task?.fifoPosition as FifoPosition])
     .filter(isFifoTarget)
     .sort((a, b) => directionOf(action) * compare(markOf(a), markOf(b)))
-  return [...targets.filter(target => !isFifoTarget(target)), ...ordered]
 }
 
 /**

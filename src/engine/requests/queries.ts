@@ -15,6 +15,7 @@ import type { Clock } from '../../ports/clock.ts'
 import type { RecordedEvent } from '../events/event-types.ts'
 import type { EventReader } from '../events/events.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
+import { fifoPositionOf } from '../runs/fifo-sequence.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import { withAllowedRetryTime } from '../runs/quiet-hours.ts'
 import { type TaskCalendarRules, withoutPastSkips } from '../runs/schedule-exceptions.ts'
@@ -79,8 +80,13 @@ export class Queries {
     const record = await this.#load(id)
     if (record === undefined) return { task: null }
     const { kept, life } = record
+    const visible = this.#store.visible(record)
+    const view = taskView(visible, this.#store.node)
     const entry = {
-      view: taskView(this.#store.visible(record), this.#store.node),
+      view:
+        visible.definition.policy.inOrder === true
+          ? { ...view, fifoPosition: fifoPositionOf(visible) }
+          : view,
       kept: [...kept],
       life,
       times: record,

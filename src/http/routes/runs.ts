@@ -14,6 +14,7 @@ import { EVENT_TYPES, type EventType } from '../../model/wire/events.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
 import { RESTORE_HISTORY_ROLE } from '../contract.ts'
 import * as failures from '../failures.ts'
+import * as retries from '../retry-failures.ts'
 import { type NodeCalls, route } from '../route.ts'
 import {
   CURSOR,
@@ -206,12 +207,12 @@ export const FAILURE_ROUTES = [
     role: 'operator',
     summary: 'Retry permanently failed tasks',
     description:
-      'Prefer `POST /v1/bulk`, which continues without the caller. Each request retries one page of tasks. Repeat the request with the `after` value of the response until that value is null. The body is the same as for retrying a single task. With `ignoreStepChanges`, only workflows whose recorded steps no longer match their handler are retried.',
-    query: failures.RETRY_FILTER,
-    body: failures.RETRY_BODY_SCHEMA,
+      'Prefer `POST /v1/bulk`, which continues without the caller. Each request retries a part of the tasks. `inOrder` tasks come last, and keep their order. Repeat the request with the `after` value of the response until that value is null. The body is the same as for retrying a single task. With `ignoreStepChanges`, only workflows whose recorded steps no longer match their handler are retried.',
+    query: retries.RETRY_FILTER,
+    body: retries.RETRY_BODY_SCHEMA,
     isBodyOptional: true,
-    answer: failures.RETRY_RESULT_SCHEMA,
-    handle: (node, { query, body, signal }) => failures.retryFailures(node, query, body, { signal }),
+    answer: retries.RETRY_RESULT_SCHEMA,
+    handle: (node, { query, body, signal }) => retries.retryFailures(node, query, body, { signal }),
   }),
 ]
 

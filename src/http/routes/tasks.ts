@@ -13,9 +13,10 @@ import { QUEUE_STATES } from '../../model/task/queues.ts'
 import type { OccurrenceSpec } from '../../model/task/schedule/recurrence.ts'
 import { TASK_STATES } from '../../model/task/states.ts'
 import { IDS_PER_REQUEST_MAX, IMPORT_ROLE, TASKS_PER_REQUEST_MAX } from '../contract.ts'
+import { changeEach } from '../each.ts'
 import { errorBody } from '../error-responses.ts'
-import { RETRY_BODY_SCHEMA } from '../failures.ts'
-import { type BulkOperation, collectRejections, route } from '../route.ts'
+import { RETRY_BODY_SCHEMA } from '../retry-failures.ts'
+import { type BulkOperation, route } from '../route.ts'
 import {
   CURSOR,
   cursorParam,
@@ -270,7 +271,7 @@ function bulkRoute<Call extends BulkOperation>(call: Call, role: Role, verb: str
     role,
     summary: `${verb} up to ${IDS_PER_REQUEST_MAX} tasks`,
     description:
-      'The body is an array of ids, which succeed or fail independently. In the response, `done` counts the successes and `refused` lists the rejected ids with their errors.',
+      'The body is an array of ids, which succeed or fail independently. In the response, `done` counts the successes and `refused` lists the rejected ids with their errors. The `inOrder` tasks of a request keep their order.',
     isRepeatable: true,
     body: Type.Array(id, {
       minItems: 1,
@@ -279,7 +280,7 @@ function bulkRoute<Call extends BulkOperation>(call: Call, role: Role, verb: str
     }),
     answer: Type.Object({ done: Type.Integer(), refused: REJECTED_IDS }),
     async handle(node, { body, signal, requestId }) {
-      const refused = await collectRejections(body, id => node[call](id, { signal, requestId }), signal)
+      const refused = await changeEach(node, call, body, { signal, requestId })
       return { done: body.length - refused.length, refused }
     },
   })

@@ -179,6 +179,12 @@ export const TASK = Type.Object({
       'the `when` dependencies that have not completed since the last run (omitted in lists)',
     ),
   ),
+  fifoPosition: Type.Optional(
+    Type.Array(
+      Type.Number(),
+      'for an `inOrder` task, a hash of its queue and two numbers by which that queue is sorted (omitted in lists)',
+    ),
+  ),
   isUntold: Type.Optional(
     Type.Boolean(
       'true if some dependencies (`when`) are not yet set up to notify this task when they complete',

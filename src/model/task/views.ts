@@ -60,6 +60,11 @@ export interface TaskView {
    */
   readonly waitsFor?: readonly string[]
   /**
+   * The place of an `inOrder` task. The first number identifies its queue, and the tasks of a queue run in the
+   * ascending order of the other two numbers. Returned by `task()`, but not by `tasks()`.
+   */
+  readonly fifoPosition?: readonly number[]
+  /**
    * True while Carillon is still linking a new task to the tasks listed in its `when` option, so that their
    * completions can trigger it.
    */
