@@ -58,6 +58,29 @@ describe.each([
     expect(await to.dead()).toEqual([])
   })
 
+  test.each(['the same', 'another'])(
+    'an edited import into %s mesh does not retry the child of a rolled-back saga',
+    async where => {
+      const from = await shop()
+      await from.mesh.node.schedule({
+        id: 'a',
+        name: 'order',
+        payload: { card: 'expired' },
+        retry: false,
+        guarantee,
+      })
+      await from.mesh.advance('1m')
+      const [child, parent] = (await from.dead()).toSorted((a, b) => a.name.localeCompare(b.name))
+      const to = where === 'another' ? await shop() : from
+      if (to !== from) await to.scheduleEach([parent as ExportedTask])
+      expect(await to.scheduleEach([{ ...child, payload: { card: 'valid' } }])).toMatchObject([
+        { code: 'CONFLICT', message: expect.stringContaining('was rolled back') },
+      ])
+      await to.mesh.advance('1m')
+      expect(to.effects).not.toContain('charge')
+    },
+  )
+
   test.each([false, true])('an edited import revokes the pending rollback (restart: %s)', async restarts => {
     const { mesh, effects, database, dead, scheduleEach } = await shop()
     await mesh.node.schedule({ id: 'a', name: 'order', payload: { card: 'valid' }, retry: false, guarantee })

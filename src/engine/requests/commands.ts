@@ -25,7 +25,13 @@ import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { OwnedTask, Ownership } from '../runs/ownership.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { askParent, isAttachedChild, NO_ROLE, type ParentRole } from './actions/relatives.ts'
+import {
+  askParent,
+  checkParentAllowsRetry,
+  isAttachedChild,
+  NO_ROLE,
+  type ParentRole,
+} from './actions/relatives.ts'
 import { planRetry } from './actions/retry.ts'
 import { reviveFailedRun } from './actions/revive-run.ts'
 import { meetsPrecondition } from './bulk/precondition.ts'
@@ -37,7 +43,7 @@ import type { HistoryQueries } from './history.ts'
 import { journalOvertaken, journalResponse } from './journal-response.ts'
 import { isOpenRemotely, notReplicatedYet } from './merge-responses.ts'
 import { notFound } from './queries.ts'
-import { definitionOf, restore } from './restore.ts'
+import { definitionOf, restore, retriedChildOf } from './restore.ts'
 import type { Responder } from './results.ts'
 import type { TaskCreator } from './schedule/task-creator.ts'
 import type { WaitedCalls } from './schedule/waited-calls.ts'
@@ -71,7 +77,7 @@ const BLOCKED_REPLAY_WAIT = { pauseMs: 10, forMs: 3000 }
 export class Commands {
   readonly #parts: CommandsParts
   readonly #history: HistoryQueries
-  /** What each pending retry has learned from its task's parent. */
+  /** What each pending retry or import has learned from its task's parent. */
   readonly #parentRoles = new WeakMap<CallRequest, ParentRole>()
 
   constructor(parts: CommandsParts, history: HistoryQueries) {
@@ -94,6 +100,7 @@ export class Commands {
       peeked !== undefined &&
       !needsCalendars(request, record) &&
       !mayRevokeRollback(request, record) &&
+      (!isNew || retriedChildOf(request, record) === undefined) &&
       (isNew || !this.#isUnknownTask(request.id, record))
     )
       return this.#apply(responder, call, request, round, record)
@@ -155,7 +162,10 @@ export class Commands {
   async #loadForCommand(request: CallRequest<Command>): Promise<LiveRecord | undefined> {
     const { method, id } = request
     const record = await this.#load(toTaskId(id))
-    if (needsCalendars(request, record) || mayRevokeRollback(request, record)) {
+    const child = request.method === 'restore' ? retriedChildOf(request, record) : undefined
+    if (child !== undefined || needsCalendars(request, record) || mayRevokeRollback(request, record)) {
+      if (child !== undefined)
+        this.#parentRoles.set(request, await askParent(this.#parts.lifecycle.context, child))
       if (needsCalendars(request, record)) await this.#parts.lifecycle.exceptions.calendars.refresh()
       if (mayRevokeRollback(request, record)) await this.#loadRollbacks(record?.runs ?? [])
       return this.#load(toTaskId(id))
@@ -229,11 +239,12 @@ export class Commands {
     }
     try {
       if (record !== undefined) checkBulkRules(request, record, now())
+      const role = this.#parentRoles.get(request) ?? NO_ROLE
       if (request.method === 'restore') {
+        checkParentAllowsRetry(`task ${id}`, role)
         const restored = restore({ ...parts, events: this.#parts.events }, request, record)
         return this.#finish(responder, call, request, restored.record, restored.answer, position)
       }
-      const role = this.#parentRoles.get(request) ?? NO_ROLE
       const answer = this.#withOvertaken(request, task, () => applyCommand(parts, request, record, role))
       // A retry with a new payload can give the task a new record.
       const changed = (method === 'retry' ? store.inMemory(taskId) : undefined) ?? record

@@ -16,7 +16,7 @@ import { isStrict } from '../../model/task/policy.ts'
 import { BEFORE_ALL_TIMES, NEVER, NO_WATERMARKS, TaskRecord } from '../../model/task/record.ts'
 import { isHidden } from '../../model/task/record-kind.ts'
 import { isRunEnd } from '../../model/task/states.ts'
-import { isTaskFinished, maxOccurrencesOf, retryManually } from '../../model/task/transitions.ts'
+import { deadRunOf, isTaskFinished, maxOccurrencesOf, retryManually } from '../../model/task/transitions.ts'
 import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
 import type { Events } from '../events/events.ts'
 import { sequenceKeyOf } from '../runs/fifo-sequence.ts'
@@ -26,6 +26,7 @@ import { withExistingJitter, withSkipsOf } from '../runs/replace-definition.ts'
 import { skipPausedOccurrences } from '../runs/skips.ts'
 import { decodeExport } from '../store/record-codec.ts'
 import type { CommandParts } from './actions/command-parts.ts'
+import { isAttachedChild } from './actions/relatives.ts'
 import { checkNewSchedule } from './calendars.ts'
 
 type RestoreRequest = CallRequest<'restore'>
@@ -72,6 +73,31 @@ export function restore(
   return { answer: { id, status: 'created' }, record }
 }
 
+/** Returns the dead child task that the request would run again. The task's parent must allow that. Throws INVALID. */
+export function retriedChildOf(
+  request: RestoreRequest,
+  existing: LiveRecord | undefined,
+): LiveRecord | undefined {
+  // Only the record's parent and runs are read, so its range does not matter.
+  const child = existing ?? decodeRecord(request, 0)
+  const failed = child !== undefined && isAttachedChild(child) ? deadRunOf(child) : undefined
+  if (child === undefined || failed === undefined) return undefined
+  const given = definitionOf(request)
+  const staysDead =
+    existing === undefined
+      ? isSameTask(child.definition, withExistingJitter(child.definition, given))
+      : given.ifAbsent && failed.steps === undefined
+  return staysDead ? undefined : child
+}
+
+function decodeRecord({ record }: RestoreRequest, range: number): LiveRecord | undefined {
+  const createRun = (owner: LiveRecord, instant: number, manual: boolean): LiveRun =>
+    new LiveRun(owner, instant, manual)
+  return record === undefined
+    ? undefined
+    : decodeOrThrow(() => decodeExport(Buffer.from(record, 'base64'), range, createRun))
+}
+
 /** Decodes the request's definition. Throws INVALID. */
 export function definitionOf({ id, definition }: RestoreRequest): Definition {
   const bytes = Buffer.from(definition, 'base64')
@@ -98,19 +124,15 @@ export function orderKeysOf(request: RestoreRequest): Array<{ readonly id: strin
 
 function create(
   parts: RestoreParts,
-  { record: copy, paused, fired }: RestoreRequest,
+  request: RestoreRequest,
   requested: Definition,
   existing: LiveRecord | undefined,
 ): LiveRecord {
   const { store, lifecycle, hlc, ownership, now } = parts
   const { id } = requested
+  const { paused, fired } = request
   const range = store.rangeOf(id)
-  const createRun = (record: LiveRecord, instant: number, manual: boolean): LiveRun =>
-    new LiveRun(record, instant, manual)
-  const before =
-    copy === undefined
-      ? undefined
-      : decodeOrThrow(() => decodeExport(Buffer.from(copy, 'base64'), range, createRun))
+  const before = decodeRecord(request, range)
   const original = before?.id === id ? before.definition : undefined
   const given = original === undefined ? requested : withExistingJitter(original, requested)
   const isSame = original !== undefined && isSameTask(original, given)

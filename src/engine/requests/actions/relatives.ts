@@ -110,17 +110,22 @@ export function hasRun({ state }: { readonly state: string }): boolean {
   return state !== 'skipped' && state !== 'missed'
 }
 
+/** Throws CONFLICT if the workflow no longer wants its child. `subject` names the child's run or task. */
+export function checkParentAllowsRetry(subject: string, { disownment }: ParentRole): void {
+  if (disownment !== null)
+    throw new CarillonError(
+      'CONFLICT',
+      `Cannot retry ${subject}, because it is a child task, and its workflow ${disownment.run} ${DISOWNMENT_TEXT[disownment.why]}.`,
+    )
+}
+
 /** Throws CONFLICT if a retry of the run would repeat work that a relative does. */
 export function checkRetryWithRelatives(
   { definition }: LiveRecord,
   run: Pick<RunView, 'id' | 'error'>,
-  { disownment }: ParentRole,
+  role: ParentRole,
 ): void {
-  if (disownment !== null)
-    throw new CarillonError(
-      'CONFLICT',
-      `Cannot retry run ${run.id}, because it is a child task, and its workflow ${disownment.run} ${DISOWNMENT_TEXT[disownment.why]}.`,
-    )
+  checkParentAllowsRetry(`run ${run.id}`, role)
   if (definition.policy.on !== undefined && hostReportOf(run) !== undefined)
     throw new CarillonError(
       'CONFLICT',
