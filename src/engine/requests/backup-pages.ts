@@ -32,7 +32,7 @@ import {
 } from '../store/history/history-format.ts'
 import type { Snapshot } from '../store/snapshots.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { stepsToBackUp } from './backup-steps.ts'
+import { chunksOfEarlierRuns, stepsToBackUp } from './backup-steps.ts'
 import type { HistoryQueries } from './history.ts'
 import { cursorOf, LAST_ID, parseTaskCursor, withNextRuns } from './queries.ts'
 import { estimateResponseBytes, listedView } from './task-lists.ts'
@@ -94,7 +94,7 @@ async function pageOf(
   const tasks = records.filter(({ definition }) => recordKind(definition) === 'task')
   const listed = await withNextRuns(
     parts.exceptions,
-    tasks.map(record => ({ view: listedView(parts.store, record, true), times: record })),
+    await Promise.all(tasks.map(async record => ({ view: await viewOf(parts, record), times: record }))),
   )
   return {
     tasks: [
@@ -126,6 +126,12 @@ async function pageOf(
     lastRuns: (await Promise.all(tasks.map(record => missingLastRun(parts, record)))).flat(),
     after,
   }
+}
+
+async function viewOf({ store }: PageParts, record: LiveRecord): Promise<TaskView> {
+  const view = listedView(store, record, true)
+  const chunks = await chunksOfEarlierRuns(store, record)
+  return chunks.length === 0 ? view : { ...view, pieces: [...(view.pieces ?? []), ...chunks] }
 }
 
 /**

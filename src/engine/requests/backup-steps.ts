@@ -3,10 +3,12 @@
  * does not contain the recent results. The format of a history entry has always had room for steps.
  */
 
-import { ByteWriter, fromBase64, toBase64 } from '../../lib/bytes.ts'
+import { fromBase64, toBase64 } from '../../lib/bytes.ts'
+import { isFailed } from '../../model/task/states.ts'
+import { chunkIdsOf, isChunked } from '../../model/task/steps/chunks.ts'
 import type { Steps } from '../../model/task/steps.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
-import type { LiveRun } from '../runs/live-run.ts'
+import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { EndedRun } from '../store/history/ended-run.ts'
 import { decodeHistoryRun, decodePosition, encodeHistoryRun } from '../store/history/history-format.ts'
 import type { TaskStore } from '../store/task-store.ts'
@@ -14,8 +16,6 @@ import type { TaskStore } from '../store/task-store.ts'
 type Entry = CopiedRuns['runs'][number]
 
 const ENTRIES_PER_READ = 50
-/** The summary of a completed run is always smaller. */
-const STEPS_BYTES_MAX = 128 * 1024
 const ADDED_LENGTH_MAX = 2_000_000
 
 /** Returns the entries with their steps. It returns only the first entries if the steps would make the page too large. */
@@ -44,15 +44,22 @@ export async function withSteps(store: TaskStore<LiveRun>, entries: readonly Ent
   return result
 }
 
-/** A retry replays the steps of a failed run, so those steps are copied either completely or not at all. */
-export function stepsToBackUp({ run: { state, steps }, recurring }: EndedRun): Steps | undefined {
-  if (steps === undefined) return undefined
-  const isRetryable = state === 'failed' || state === 'unknown'
-  // A dead task's record has the steps of its last run. The backup has result chunks only for the runs in records.
-  if (isRetryable && (!recurring || steps.chunkedCount > 0)) return undefined
-  const out = new ByteWriter()
-  steps.write(out, true)
-  return out.view().length <= STEPS_BYTES_MAX ? steps : undefined
+export function stepsToBackUp({ run, recurring }: EndedRun): Steps | undefined {
+  // A dead task's record has the steps of its last run.
+  return isFailed(run) && !recurring ? undefined : run.steps
+}
+
+/** Returns the IDs of the result chunks that a retry of a recurring task's earlier failed runs would read. */
+export async function chunksOfEarlierRuns(store: TaskStore<LiveRun>, record: LiveRecord): Promise<string[]> {
+  if (!record.definition.recurring || record.kept.length === 0) return []
+  const ended = await store.endedRuns(record.id, record, Number.POSITIVE_INFINITY)
+  return ended.flatMap(({ run }) =>
+    isFailed(run) && run.steps !== undefined && record.findRun(run.instant) === undefined
+      ? [...run.steps.values()]
+          .filter(isChunked)
+          .flatMap(entry => chunkIdsOf({ task: record.id, instant: run.instant }, entry))
+      : [],
+  )
 }
 
 function valueWithSteps(value: string, range: number, steps: Steps): string {

@@ -88,9 +88,14 @@ async function workflowNode() {
   const executed: string[] = []
   const handlers = {
     async flow(run: Run) {
-      const { steps = 2, fails = false } = run.payload as { steps?: number; fails?: boolean }
-      const step = (n: number) => run.step(`step ${n}`, () => executed.push(run.id) && 'x'.repeat(250))
-      await Promise.all(Array.from({ length: steps }, (_, n) => step(n)))
+      const {
+        steps = 2,
+        fails = false,
+        length = 250,
+      } = run.payload as { steps?: number; fails?: boolean; length?: number }
+      const step = (n: number) => run.step(`step ${n}`, () => executed.push(run.id) && 'x'.repeat(length))
+      const results = await Promise.all(Array.from({ length: steps }, (_, n) => step(n)))
+      expect(results.join('')).toHaveLength(steps * length)
       if (fails && run.attempt === 1) throw new Error('no luck')
     },
   }
@@ -120,20 +125,28 @@ test('a restore keeps the steps of finished runs, although they exceed one page'
   expect(await here.node.runs('yearly')).toEqual(runs)
 })
 
-test("a retry of a restored schedule's earlier failure repeats no step", async () => {
-  const [here, there, file] = [await workflowNode(), await workflowNode(), fileOf('')]
-  await here.node.schedule({
-    id: 'yearly',
-    name: 'flow',
-    cron: '0 0 1 1 *',
-    payload: { fails: true },
-    retry: false,
-  })
-  for (const _ of [1, 2, 3]) await here.node.result(await here.node.trigger('yearly')).catch(() => undefined)
-  const oldest = (await here.node.runs('yearly')).at(-1)?.id ?? ''
-  await here.cli('backup', file)
-  await there.cli('restore', file)
-  await there.node.retry(oldest)
-  expect(await there.node.result(oldest)).toMatchObject({ state: 'completed' })
-  expect(there.executed).toEqual([])
-})
+test.each([
+  [2, 250],
+  [20, 60_000],
+  [2, 500_000],
+])(
+  "a retry of a restored schedule's earlier failure repeats none of its %i steps of %i bytes",
+  async (steps, length) => {
+    const [here, there, file] = [await workflowNode(), await workflowNode(), fileOf('')]
+    await here.node.schedule({
+      id: 'yearly',
+      name: 'flow',
+      cron: '0 0 1 1 *',
+      payload: { fails: true, steps, length },
+      retry: false,
+    })
+    for (const _ of [1, 2, 3])
+      await here.node.result(await here.node.trigger('yearly')).catch(() => undefined)
+    const oldest = (await here.node.runs('yearly')).at(-1)?.id ?? ''
+    await here.cli('backup', file)
+    await there.cli('restore', file)
+    await there.node.retry(oldest)
+    expect(await there.node.result(oldest)).toMatchObject({ state: 'completed' })
+    expect(there.executed).toEqual([])
+  },
+)
