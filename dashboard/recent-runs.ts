@@ -111,7 +111,7 @@ export class RecentRuns {
 
   /**
    * Returns the statistics for each minute of the last hour. A minute takes the higher count, because `counted` lags
-   * behind the event stream, and lacks the runs from before a restart.
+   * behind the event stream, and can be incomplete.
    */
   minutes(now: number, counted?: RunsPerMinute): MinuteView[] {
     const countsByMinute = new Map(counted?.minutes.map(each => [each.at, each]))

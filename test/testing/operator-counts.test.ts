@@ -2,6 +2,7 @@
 
 import { expect, test } from 'vitest'
 import type { ClientCalls } from '../../src/api/client-calls.ts'
+import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { listed, NodeFixture, SHORT_SEGMENTS } from '../node/fixture.ts'
 import { meshOf } from './meshes.ts'
@@ -63,20 +64,50 @@ test.each([1, 3])(
   },
 )
 
-test('the counts per minute are incomplete after a restart, until the lost minutes are too old', async () => {
+test('the counts per minute survive a restart and a crash, and expire after two hours', async () => {
   // A restart counts the runs in the journal again. Short segments make the engine flush the runs first.
   const bed = new NodeFixture(SHORT_SEGMENTS)
   bed.handle('pass')
   await bed.start()
   const read = () => bed.done((bed.node as unknown as ClientCalls).runsPerMinute())
-  for (let i = 0; i < 20; i++)
-    await bed.done(bed.node.schedule(Array.from({ length: 20 }, () => ({ name: 'pass' }))))
-  await bed.clock.advanceBy(5000)
-  expect(await read()).toMatchObject({ minutes: [{ finished: 400 }], isWhole: true })
+  const complete400 = async () => {
+    for (let i = 0; i < 20; i++)
+      await bed.done(bed.node.schedule(Array.from({ length: 20 }, () => ({ name: 'pass' }))))
+    await bed.clock.advanceBy(5000)
+  }
+  await complete400()
   await bed.away(1000)
-  expect(await read()).toMatchObject({ isWhole: false })
-  await bed.clock.advanceBy(2 * 3_600_000)
-  expect(await read()).toEqual({ minutes: [], isWhole: true })
+  expect(await read()).toMatchObject({ minutes: [{ finished: 400 }], isWhole: true })
+  await complete400()
+  bed.crash()
+  await bed.start()
+  expect(await read()).toMatchObject({ minutes: [{ finished: 800 }], isWhole: true })
+  await bed.clock.advanceBy(2 * 3_600_000 - 10_000)
+  await complete400()
+  expect(await read()).toMatchObject({ minutes: [{ finished: 400 }], isWhole: true })
+  await bed.stop()
+})
+
+test('the further runs of a recurring task are counted after a backlog has evicted the task', async () => {
+  const dispatcher = { ...DEFAULT_OPTIONS.dispatcher, queueMax: 2 }
+  const bed = new NodeFixture({ ...SHORT_SEGMENTS, dispatcher, backlogMax: 2 })
+  await bed.start()
+  const ids = Array.from({ length: 40 }, (_, i) => `cron-${i}`)
+  await bed.done(
+    bed.node.schedule(ids.map(id => ({ id, name: 'work', cron: '0 0 1 7 *', overlap: 'allow' }))),
+  )
+  for (const id of [...ids, ...ids, ...ids]) await bed.done(bed.node.trigger(id))
+  for (const restarts of [false, true]) {
+    if (restarts) await bed.away(1000)
+    await bed.clock.advanceBy(120_000)
+    expect((await bed.done(bed.node.status())).tasks.inMemory).toBeLessThan(20)
+    expect(await bed.done(bed.node.queues())).toMatchObject([{ queued: 120, extraRuns: 80 }])
+  }
+  for (const id of ids.slice(10)) await bed.done(bed.node.cancel(id))
+  expect(await bed.done(bed.node.queues())).toMatchObject([{ queued: 30 }])
+  bed.handle('work')
+  await bed.clock.advanceBy(10_000)
+  expect(await bed.done(bed.node.queues())).toMatchObject([{ queued: 0, scheduled: 10 }])
   await bed.stop()
 })
 

@@ -503,7 +503,7 @@ export class TaskStore<R extends Run> {
     if (memory.mustRetain(record) || (!record.gone && this.#host.holds(draft ?? record))) return
     if (Number.isNaN(record.indexedDue) || this.#flusher.isWriting(record)) return
     memory.remove(record)
-    this.#counts.overdue.evicted(record)
+    this.#counts.evicted(record)
     if (!record.gone) this.#host.evicted(record)
     if (draft === undefined) return
     drafts?.records.delete(draft.id)

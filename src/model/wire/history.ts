@@ -70,5 +70,10 @@ export interface CopiedRuns {
   readonly successes?: readonly unknown[]
   /** The generations of recently finished tasks. Only a replica's first page has them, and older nodes omit them. */
   readonly generations?: readonly unknown[]
+  /** The counts of the latest minutes. Only a replica's first page has them, and older nodes omit them. */
+  readonly minutes?: readonly RangeMinute[]
   readonly after: string | null
 }
+
+/** The runs that finished in one range in one minute. `minute` is the number of minutes since the epoch. */
+export type RangeMinute = readonly [minute: number, range: number, finished: number, failed: number]

@@ -7,7 +7,7 @@ import type { MinuteCount } from './history.ts'
 export interface RunsPerMinute {
   /** The minutes in which runs finished, oldest first. */
   readonly minutes: readonly MinuteCount[]
-  /** False if runs are missing, because a node has restarted, has joined or runs 0.5.0. */
+  /** False if runs are missing, for example because version 0.5.0 or a restored backup has counted them. */
   readonly isWhole: boolean
 }
 

@@ -47,6 +47,8 @@ test('a joining node receives the run history and last successes of its ranges',
   expect(bed.actingFor(0).length + joined.engine.mesh!.ranges.status().acting).toBeGreaterThan(1)
   const runs = await bed.done(listed(joined.api.runs({})), 20_000)
   expect(runs.map(({ task }) => task).sort()).toEqual(ids.toSorted())
+  const { minutes, isWhole } = await bed.done(joined.api.runsPerMinute(), 20_000)
+  expect([minutes.reduce((sum, { finished }) => sum + finished, 0), isWhole]).toEqual([60, true])
   // These tasks all ran before the node joined.
   const taken = daily.filter(({ id }) => bed.ownerOf(id) === joined)
   expect(taken).not.toEqual([])

@@ -33,7 +33,7 @@ import { OverdueCounts } from './overdue-counts.ts'
 import { INVALIDATE_COUNTS, StoredCounts } from './stored-counts.ts'
 
 interface HandlerCounts extends Record<QueueState, number> {
-  /** The further runs of the tasks in memory. The stored counts cover only one run per task. */
+  /** The stored counts cover only one run per task. */
   furtherQueued: number
   furtherRunning: number
   /** When the oldest queued task in memory became due, or NEVER. */
@@ -47,6 +47,8 @@ export class TaskCounts<R extends Run> {
   readonly #memory: Memtable<R>
   /** Includes the batch in flight. A failed batch is either retried unchanged or stops the engine. */
   readonly #stored: StoredCounts
+  /** The further queued runs of the recurring tasks that a backlog has evicted, by task ID. Startup loads all such tasks. */
+  readonly #evictedRuns = new Map<string, { range: number; name: string; count: number }>()
 
   constructor(memory: Memtable<R>, { summariesFrom }: StoreMeta) {
     this.#memory = memory
@@ -119,6 +121,8 @@ export class TaskCounts<R extends Run> {
       if (ranges?.has(range) !== false && name !== FAMILIES.name) add(name, state, count)
     for (const [range, { name, state }, count] of this.overdue.entries(now))
       if (ranges?.has(range) !== false) add(name, state, -count).queued += count
+    for (const { range, name, count } of this.#evictedRuns.values())
+      if (ranges?.has(range) !== false) add(name, 'queued', 0).furtherQueued += count
     for (const tombstone of memory.tombstones.values()) subtractStored(tombstone)
     if (!memory.replicated) for (const record of memory.live.values()) addCurrent(record)
     for (const [range, { live, ended }] of memory.ranges()) {
@@ -162,12 +166,22 @@ export class TaskCounts<R extends Run> {
   loaded(record: TaskRecord<R>): void {
     record.indexedGroup = groupOf(record)
     this.overdue.loaded(record)
+    if (this.#evictedRuns.size > 0) this.#evictedRuns.delete(record.id)
+  }
+
+  evicted(record: TaskRecord<R>): void {
+    this.overdue.evicted(record)
+    // A queued run is queued at any time.
+    const count = furtherRunsOf(record, 'queued', 0)
+    if (count > 0)
+      this.#evictedRuns.set(record.id, { range: record.range, name: record.definition.name, count })
   }
 
   /** The next batch stores this. Until then, the deletion is in the journal, and replay repeats it. */
   rangeDeleted(range: number): void {
     this.#stored.clear(range)
     this.overdue.rangeDeleted(range)
+    for (const [id, runs] of this.#evictedRuns) if (runs.range === range) this.#evictedRuns.delete(id)
   }
 
   // --- flushing (make all calls for a batch in the turn that encodes its records)

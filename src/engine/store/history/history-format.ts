@@ -8,6 +8,7 @@
  * - `h t <range> <id> 0 <end> <instant>`: the run's class. This is the index by task, newest first.
  * - `h n <instant> <range> <id> 0 <start>`: the attempt notes that one process wrote (attempt-notes.ts).
  * - `h c <hour> <range>`: hourly counts by handler (run-counts.ts).
+ * - `h i <minute modulo 120>`: the counts of one of the latest minutes, by range (minute-counts.ts).
  * - `h b <start>`: the node of that process.
  * - `h l <range> <id>`: the last success of a recurring task (last-successes.ts).
  * - `h v`, `h s`: the ownership history (ownership-history.ts).
@@ -37,11 +38,13 @@ const RUN_PREFIX = 0x72
 const BY_TASK_PREFIX = 0x74
 const NOTES_PREFIX = 0x6e
 const COUNTS_PREFIX = 0x63
+const MINUTE_PREFIX = 0x69
 const START_ID_PREFIX = 0x62
 const META_PREFIX = 0x6d
 
 const FORMAT = 1
-const ENTRY_BYTES_MAX = 1024 * 1024
+/** An entry from a backup can include all steps of a failed run. */
+const ENTRY_BYTES_MAX = 64 * 1024 * 1024
 /** The run history omits results that are larger than this. */
 const HISTORY_RESULT_BYTES_MAX = 4096
 
@@ -266,6 +269,10 @@ export function countsKey(hour: number, range: number): Uint8Array {
   key[10] = range >> 8
   key[11] = range & 255
   return key
+}
+
+export function minuteKey(slot: number): Uint8Array {
+  return Uint8Array.of(HISTORY_PREFIX, MINUTE_PREFIX, slot)
 }
 
 /** The key range of the counts from hour `from` (inclusive) to hour `to` (exclusive). */

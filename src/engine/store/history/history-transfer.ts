@@ -165,7 +165,8 @@ export class HistoryTransfer {
     this.pagesServed++
     if (page.after === undefined) for (const range of ranges) this.servedRanges.add(range)
     const generations = after === undefined ? this.generations.exportRanges(ranges) : []
-    return generations.length === 0 ? page : { ...page, generations }
+    const minutes = after === undefined ? this.#history.counts.minutes.export(since, ranges) : []
+    return { ...page, ...(generations.length > 0 && { generations }), ...(minutes.length > 0 && { minutes }) }
   }
 
   /**
@@ -217,6 +218,7 @@ export class HistoryTransfer {
   async adopt(response: unknown): Promise<string | null> {
     const { runs, notes, starts, counts, successes, after } = decodeHistoryPage(response)
     const generations = parseGenerations((response as CopiedRuns).generations ?? [])
+    this.#history.counts.minutes.merge((response as CopiedRuns).minutes)
     for (const [range, id, success] of successes) this.#history.successes.merge({ range, id }, success)
     for (const [start, node] of starts) this.#history.nodesByStartId.learn(Buffer.from(start, 'hex'), node)
     const ops = [...notes, ...this.#history.nodesByStartId.takeOps()]

@@ -1,54 +1,115 @@
 /**
- * Counts the finished runs of the latest hours by range and minute, for the dashboard's chart. The counts are only in
- * memory. A reader compares their sum with the stored counts per hour to find out whether runs are missing.
+ * Counts the finished runs of the latest two hours by minute and range, for the dashboard's chart. Each minute is stored
+ * under one of 120 keys that are used in rotation, so nothing needs to be deleted. A reader compares the sum with the
+ * hourly counts to find out whether runs are missing, such as those that version 0.5.0 has counted.
  */
 
-import { LastLookupCachingMap } from '../../../lib/fast-maps.ts'
+import { toChecksummedJson, tryParseChecksummedJson } from '../../../lib/checksum.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
-import type { MinuteCount } from '../../../model/wire/history.ts'
-import { hourOf } from './history-format.ts'
+import type { MinuteCount, RangeMinute } from '../../../model/wire/history.ts'
+import type { StoreOp } from '../../../ports/store.ts'
+import { hourOf, minuteKey } from './history-format.ts'
 
 const MINUTE_MS = 60_000
-const MINUTES_PER_HOUR = 60
-/** The chart needs two hours. The others absorb runs that are replicated late, or that ended by a wrong clock. */
-const HOURS_MAX = 4
+const SLOTS = 120
+/** A slot that is further ahead of a run was filled under a wrong clock, and must not stay in use. */
+const LATENESS_MINUTES_MAX = 24 * 60
+
+export const MINUTE_KEYS: readonly Uint8Array[] = Array.from({ length: SLOTS }, (_, slot) => minuteKey(slot))
+
+interface Minute {
+  /** The number of minutes since the epoch. */
+  readonly number: number
+  readonly byRange: Map<number, [finished: number, failed: number]>
+}
 
 export class MinuteCounts {
-  /** By hour and range: the finished runs of each minute, followed by the failed runs of each minute. */
-  readonly #hours = new LastLookupCachingMap<number, Map<number, Uint32Array>>()
+  readonly #slots: Array<Minute | undefined> = Array(SLOTS).fill(undefined)
+  readonly #changedSlots = new Set<number>()
+
+  /** `values` belong to MINUTE_KEYS. A corrupt value is ignored, because the reader notices the missing runs. */
+  open(values: ReadonlyArray<Uint8Array | undefined>): void {
+    for (const value of values) this.merge(tryParseChecksummedJson(value))
+    this.#changedSlots.clear()
+  }
 
   add(range: number, state: RunEnd, endedAt: number, count: number): void {
-    const hour = hourOf(endedAt)
-    let ranges = this.#hours.get(hour)
-    if (ranges === undefined) {
-      ranges = new Map()
-      this.#hours.set(hour, ranges)
-      if (this.#hours.size > HOURS_MAX) this.#hours.delete(this.#hours.keys().next().value as number)
+    const counts = this.#countsToChange(Math.floor(endedAt / MINUTE_MS), range)
+    if (counts === undefined) return
+    counts[0] += count
+    if (state === 'failed' || state === 'unknown' || state === 'missed') counts[1] += count
+  }
+
+  /** Merges the result of `export`. The higher count wins, because either replica may have started counting late. */
+  merge(rows: unknown): void {
+    for (const [minute, range, finished, failed] of Array.isArray(rows) ? rows.filter(isRangeMinute) : []) {
+      const counts = this.#countsToChange(minute, range)
+      if (counts !== undefined)
+        counts.splice(0, 2, Math.max(counts[0], finished), Math.max(counts[1], failed))
     }
-    let counts = ranges.get(range)
-    if (counts === undefined) {
-      counts = new Uint32Array(2 * MINUTES_PER_HOUR)
-      ranges.set(range, counts)
-    }
-    const minute = Math.floor(endedAt / MINUTE_MS) % MINUTES_PER_HOUR
-    counts[minute]! += count
-    if (state === 'failed' || state === 'unknown' || state === 'missed')
-      counts[MINUTES_PER_HOUR + minute]! += count
+  }
+
+  export(since: number, ranges: ReadonlySet<number>): RangeMinute[] {
+    return this.#minutesSince(since)
+      .flatMap(rowsOf)
+      .filter(([, range]) => ranges.has(range))
+  }
+
+  /** Returns the writes for the minutes that have changed since the last call. */
+  takeOps(): StoreOp[] {
+    const ops = [...this.#changedSlots].map(
+      (slot): StoreOp => ({
+        type: 'put',
+        key: minuteKey(slot),
+        value: toChecksummedJson(rowsOf(this.#slots[slot] as Minute)),
+      }),
+    )
+    this.#changedSlots.clear()
+    return ops
   }
 
   /** Returns the minutes with runs, from the start of the hour that contains `since`. */
   since(since: number, wanted: ReadonlySet<number> | undefined): MinuteCount[] {
-    const minutes: MinuteCount[] = []
-    for (const [hour, ranges] of this.#hours) {
-      if (hour < hourOf(since)) continue
-      const parts = [...ranges].flatMap(([range, counts]) => (wanted?.has(range) === false ? [] : [counts]))
-      const sumAt = (i: number): number => parts.reduce((sum, counts) => sum + (counts[i] ?? 0), 0)
-      for (let minute = 0; minute < MINUTES_PER_HOUR; minute++) {
-        const [finished, failed] = [sumAt(minute), sumAt(MINUTES_PER_HOUR + minute)]
-        if (finished > 0)
-          minutes.push({ at: (hour * MINUTES_PER_HOUR + minute) * MINUTE_MS, finished, failed })
+    return this.#minutesSince(since).flatMap(({ number, byRange }) => {
+      const sum = { at: number * MINUTE_MS, finished: 0, failed: 0 }
+      for (const [range, [finished, failed]] of byRange) {
+        if (wanted?.has(range) === false) continue
+        sum.finished += finished
+        sum.failed += failed
       }
-    }
-    return minutes
+      return sum.finished > 0 ? sum : []
+    })
   }
+
+  #minutesSince(since: number): Minute[] {
+    return this.#slots.flatMap(minute =>
+      minute !== undefined && hourOf(minute.number * MINUTE_MS) >= hourOf(since) ? minute : [],
+    )
+  }
+
+  /** Returns undefined if a later minute has taken the slot. */
+  #countsToChange(number: number, range: number): [number, number] | undefined {
+    const slot = ((number % SLOTS) + SLOTS) % SLOTS
+    let minute = this.#slots[slot]
+    if (minute === undefined || minute.number < number || minute.number > number + LATENESS_MINUTES_MAX) {
+      minute = { number, byRange: new Map() }
+      this.#slots[slot] = minute
+    }
+    if (minute.number !== number) return undefined
+    this.#changedSlots.add(slot)
+    let counts = minute.byRange.get(range)
+    if (counts === undefined) {
+      counts = [0, 0]
+      minute.byRange.set(range, counts)
+    }
+    return counts
+  }
+}
+
+function rowsOf({ number, byRange }: Minute): RangeMinute[] {
+  return [...byRange].map(([range, counts]) => [number, range, ...counts])
+}
+
+function isRangeMinute(row: unknown): row is RangeMinute {
+  return Array.isArray(row) && row.length === 4 && row.every(each => Number.isSafeInteger(each) && each >= 0)
 }

@@ -74,7 +74,7 @@ export class RunCounts {
   }
 
   takeOps(): StoreOp[] {
-    const ops: StoreOp[] = []
+    const ops = this.minutes.takeOps()
     for (const [bucketId, counts] of this.#unflushed) {
       const known = this.#cache.get(bucketId)
       if (known === undefined) continue

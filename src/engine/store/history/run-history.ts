@@ -35,6 +35,7 @@ import {
 } from './history-format.ts'
 import { HistorySize, sizeOf } from './history-size.ts'
 import { LastSuccesses } from './last-successes.ts'
+import { MINUTE_KEYS } from './minute-counts.ts'
 import type { RunHistoryOptions } from './options.ts'
 import { LAST_OBSERVED_KEY, NodesByStartId, OwnershipHistory } from './ownership-history.ts'
 import { Retention } from './retention.ts'
@@ -141,11 +142,13 @@ export class RunHistoryStore {
     await this.nodesByStartId.open(ownStart, node)
     // Store this boot's node name now. The next boot may replay its runs before any flush has happened.
     await this.#store.write(this.nodesByStartId.takeOps(), false)
-    const [value, seen, notesSize] = await this.#store.getMany([
+    const [value, seen, notesSize, ...minutes] = await this.#store.getMany([
       HISTORY_META_KEY,
       LAST_OBSERVED_KEY,
       NOTES_SIZE_KEY,
+      ...MINUTE_KEYS,
     ])
+    this.counts.minutes.open(minutes)
     this.#size.open(notesSize, isFreshStore)
     this.owners.open(seen)
     this.isNew = value === undefined
