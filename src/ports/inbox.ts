@@ -14,7 +14,7 @@ export interface InboxRow {
 export interface InboxTable {
   /** Resolves when the row is durable and visible to every process. Inserting a row again has no further effect. */
   insert(row: InboxRow): Promise<void>
-  /** Returns up to `max` rows whose IDs follow `after`, in order. The page is empty only if there is no such row. */
+  /** Returns up to `max` rows whose IDs follow `after`, in order. A page that has fewer rows and less than 512 KiB is the last one. */
   page(after: string, max: number): Promise<InboxRow[]>
   /** Deletes at least one row, and ignores rows that do not exist. */
   delete(ids: readonly string[]): Promise<void>

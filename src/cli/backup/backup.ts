@@ -121,7 +121,7 @@ export function warnIfIncomplete(context: CommandContext, summary: BackupSummary
   const advice = 'Run `carillon freeze` before a backup to get a consistent snapshot.'
   if (isUnsure === true)
     context.warn(
-      'carillon: The backup may be missing tasks, because too few nodes were reachable when it was made.',
+      'carillon: The backup may be missing tasks, because too few nodes were reachable when it was made, or because calls that clients had stored in the database could not be executed.',
     )
   if (isConsistent === false)
     context.warn(

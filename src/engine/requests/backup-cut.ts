@@ -20,6 +20,7 @@ import type { BackupPage, BackupSnapshotSet, BackupStep, NodeSnapshot } from '..
 import type { CallRequest, CallResponses, PeerRequest } from '../../model/wire/calls.ts'
 import { snapshotLostError } from '../store/snapshots.ts'
 import { BackupParticipant, type BackupParts, DRAIN_MS } from './backup-participant.ts'
+import type { InboxReader } from './inbox/reader.ts'
 
 /** How long a failed snapshot is retried. Together with DRAIN_MS, this stays below a client's call deadline. */
 const RETRY_FOR_MS = 3000
@@ -27,18 +28,29 @@ const RETRY_PAUSE_MS = 250
 const RESPONSE_TIMEOUT_MS = DRAIN_MS + 2000
 const STANDALONE = 'standalone'
 
+interface CoordinatorParts extends BackupParts {
+  readonly inbox: Pick<InboxReader, 'waitForPass'> | undefined
+}
+
 export class BackupCoordinator {
   readonly participant: BackupParticipant
-  readonly #parts: BackupParts
+  readonly #parts: CoordinatorParts
   #attempts = 0
 
-  constructor(parts: BackupParts) {
+  constructor(parts: CoordinatorParts) {
     this.#parts = parts
     this.participant = new BackupParticipant(parts)
   }
 
   /** Rejects with CONFLICT if a node's version has no snapshots, and with NOT_OWNER if a later call may succeed. */
   async open(): Promise<BackupSnapshotSet> {
+    const { inbox } = this.#parts
+    if (inbox === undefined || (await inbox.waitForPass())) return this.#openWithRetries()
+    const { id, snapshots } = await this.#openWithRetries()
+    return { id, snapshots: snapshots.map(each => ({ ...each, isUnsure: true })) }
+  }
+
+  async #openWithRetries(): Promise<BackupSnapshotSet> {
     const { clock, store } = this.#parts
     const { meta } = store.identity
     const until = clock.monotonic() + RETRY_FOR_MS

@@ -21,7 +21,7 @@ export interface NodeSnapshot {
    * These tasks are in the snapshot, but may already have run.
    */
   readonly inDoubt: readonly string[]
-  /** True if the node may lack tasks that unreachable nodes store. */
+  /** True if the node may lack tasks that unreachable nodes store, or that are stuck in the database's inbox. */
   readonly isUnsure?: boolean | undefined
 }
 

@@ -286,6 +286,42 @@ test.each([
   }),
 )
 
+test('a backup has the deferred calls that no scheduler has noticed, or says that it may lack tasks', () =>
+  onSharedDatabase(async db => {
+    const web = await db.client(DEFERS)
+    await web.schedule(later('x'))
+    const restoreRows = keepRows(db)
+    db.clearRows()
+    const node = await db.node()
+    await db.sleep(2 * MINUTE_MS)
+    const backUp = () =>
+      node.call(async api => {
+        const { id, snapshots } = await api.openBackup()
+        const { tasks } = await api.readBackup(id, { node: snapshots[0].node })
+        await api.closeBackup(id)
+        return [tasks.map(({ view }) => view.id), snapshots[0].isUnsure === true]
+      })
+    const full = new CarillonError('STORE_FULL', 'The database is full.')
+    const refusal = vi.spyOn(node.host.instance.engine, 'writeRefusal', 'get').mockReturnValue(full)
+    restoreRows()
+    expect(await backUp()).toEqual([[], true])
+    refusal.mockRestore()
+    expect(await backUp()).toEqual([['x'], false])
+  }))
+
+test('I11: the dry run of a retry follows a deferred cancellation', () =>
+  onSharedDatabase(async db => {
+    const web = await db.client(DEFERS)
+    await web.cancel('x')
+    const restoreRows = keepRows(db)
+    db.clearRows()
+    const node = await db.node()
+    await node.schedule(later('x'))
+    await db.sleep(2 * MINUTE_MS)
+    restoreRows()
+    await expect(node.call(api => api.retry('x', { dryRun: true }))).rejects.toThrow(/already finished/)
+  }))
+
 test('I11: while a deferred call cannot be executed, only the changes to its task are rejected', () =>
   onSharedDatabase(async db => {
     const web = await db.client(DEFERS)

@@ -49,6 +49,7 @@ const TASK_QUERIES: ReadonlySet<Method> = new Set([
   'logs',
   'explain',
   'forecast',
+  'retry-plan',
 ])
 
 export class InboxGate implements SessionHost {

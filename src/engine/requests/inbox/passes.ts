@@ -5,7 +5,6 @@ import { backoffMs } from '../../../lib/try-again.ts'
 import type { Timer } from '../../../ports/clock.ts'
 import type { Inbox, InboxRow } from '../../../ports/inbox.ts'
 import type { EngineContext } from '../../runs/context.ts'
-import { PAGE_ROWS } from './rows.ts'
 
 export interface InboxPassesParts extends Pick<EngineContext, 'clock' | 'failed'> {
   readonly inbox: Inbox
@@ -39,6 +38,7 @@ const STUCK_MS = 4000
 export const TRANSIENT_STUCK_MS = 30_000
 /** Rows are executed together until they reach this size. */
 const BATCH_BYTES = 128 * 1024
+const ROWS_PER_DELETION = 250
 const TRANSIENT_CODES: readonly ErrorCode[] = ['STORE_UNREACHABLE', 'NOT_OWNER', 'NOT_DURABLE', 'CLOSED']
 
 /** Whether a later pass can succeed without the operator's help. */
@@ -126,8 +126,8 @@ export class InboxPasses<Row> {
     this.#idlePasses = 0
     const ids = await executor.execute(rows)
     rows.clear()
-    for (let from = 0; from < ids.length; from += PAGE_ROWS)
-      await this.#parts.inbox.table.delete(ids.slice(from, from + PAGE_ROWS))
+    for (let from = 0; from < ids.length; from += ROWS_PER_DELETION)
+      await this.#parts.inbox.table.delete(ids.slice(from, from + ROWS_PER_DELETION))
   }
 
   #onFailure(error: unknown): void {

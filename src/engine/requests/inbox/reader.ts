@@ -41,12 +41,17 @@ export class InboxReader {
    * creation of every acknowledged task.
    */
   async waitToScan({ after }: { readonly after?: string | undefined }): Promise<void> {
-    if (after !== undefined) return
     // A permanent failure must not prevent the operation, which may be the remedy for a full database.
-    const ignorePermanent = (error: unknown): void => {
+    if (after === undefined) await this.waitForPass()
+  }
+
+  /** Rejects if a later pass may succeed. Returns false if some rows cannot be executed without the operator's help. */
+  async waitForPass(): Promise<boolean> {
+    const ignorePermanent = (error: unknown): false => {
       if (!isCarillonError(error) || isTransientPassError(error)) throw error
+      return false
     }
-    await Promise.all(this.#read().map(pass => pass.catch(ignorePermanent)))
+    return !(await Promise.all(this.#read().map(pass => pass.catch(ignorePermanent)))).includes(false)
   }
 
   stop(): void {

@@ -6,6 +6,8 @@ import type { InboxRow, InboxTable } from '../../../ports/inbox.ts'
 
 /** A row can have 300 KiB, and some databases limit the size of a statement. */
 export const PAGE_ROWS = 32
+/** Some databases end a page at 1 MiB. A page below this size would have had room for the largest row. */
+const SMALL_PAGE_BYTES = 512 * 1024
 
 export interface RowRange {
   readonly page: InboxTable['page']
@@ -30,7 +32,9 @@ export async function* rowsOf({ page, prefix, before }: RowRange, beganAt: numbe
       yield row
     }
     // With busy writers, no page is ever empty.
-    if (rows.length < PAGE_ROWS && (generatedAt(after.slice(prefix.length)) ?? 0) > beganAt) return
+    const isLast =
+      rows.length < PAGE_ROWS && rows.reduce((sum, { bytes }) => sum + bytes.length, 0) < SMALL_PAGE_BYTES
+    if (isLast && (generatedAt(after.slice(prefix.length)) ?? 0) > beganAt) return
   }
 }
 

@@ -48,3 +48,13 @@ test('an ordered listing ends under steady traffic, and skips no earlier row of 
     }
   }
 })
+
+test('a page that the database has ended at 1 MiB does not end the listing, even if the clock of its writer is ahead', async () => {
+  const ids = new IdGenerator(new Uint8Array(8), () => BEGAN_AT + 60_000)
+  const rows = Array.from({ length: 30 }, () => ({
+    id: PREFIX + ids.next(),
+    bytes: new Uint8Array(100 * 1024),
+  }))
+  const page = async (after: string) => rows.filter(({ id }) => id > after).slice(0, 11)
+  expect(await Array.fromAsync(orderedRowsOf({ page, prefix: PREFIX }, BEGAN_AT))).toHaveLength(30)
+})
