@@ -55,7 +55,21 @@ export async function sendRetry(
 ): Promise<CallResponses['retry']> {
   const fields = { id, ...stepFieldsOf(change), ...(ifUnchanged && { ifUnchanged }) }
   if (!changesPayload(change)) return parts.sender.change('retry', fields, call)
-  const { payload, isOldOwner } = await correctedPayload(parts, id, change, { signal: call.signal })
+  let corrected: CorrectedPayload
+  try {
+    corrected = await correctedPayload(parts, id, change, { signal: call.signal })
+  } catch (error) {
+    if (!isCarillonError(error, 'NOT_FOUND') || call.requestId === undefined) throw error
+    // The first try of this request may have finished the task. The owner then has its response.
+    const repeated = await parts.sender.change(
+      'retry',
+      { ...fields, payload: 'null', ifUnchanged: NO_TASK },
+      call,
+    )
+    if (repeated.skipped === true) throw error
+    return repeated
+  }
+  const { payload, isOldOwner } = corrected
   try {
     return await parts.sender.change('retry', { ...fields, payload }, call)
   } catch (cause) {
@@ -87,7 +101,14 @@ export function checkRetryOptions({
     if (flag !== undefined && typeof flag !== 'boolean') throw invalid(field, flag, 'true or false')
 }
 
+interface CorrectedPayload {
+  readonly payload: string
+  readonly isOldOwner: boolean
+}
+
 const NO_PAYLOAD = { payload: undefined }
+/** No task meets this precondition. */
+const NO_TASK: Precondition = { createdAt: 0, revision: 0 }
 
 /** The wire format calls the second option `asItIs`. */
 function stepFieldsOf(change: RetryChange): Pick<RetryChange, 'from' | 'asItIs'> {
@@ -101,7 +122,7 @@ async function correctedPayload(
   id: string,
   { payload, merge }: RetryChange,
   call: CallOptions,
-): Promise<{ readonly payload: string; readonly isOldOwner: boolean }> {
+): Promise<CorrectedPayload> {
   const taskId = parseRunId(checkId(id))?.taskId ?? id
   const { task, runPayload } = await sender.query('task', { id: taskId, wantsRunPayload: true }, call)
   if (task === null)

@@ -1,7 +1,8 @@
 /** A retry or a replacement changes only what was asked. operator-actions.slow.test.ts covers related tasks. */
 
-import { describe, expect, test } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { FIFO_TARGETS_MAX, FifoTargets, markOf } from '../../src/api/bulk/fifo-targets.ts'
+import { SearchBudget } from '../../src/engine/requests/search/budget.ts'
 import { defineHandler, type Run } from '../../src/index.ts'
 import { meshOf } from './meshes.ts'
 
@@ -300,3 +301,29 @@ describe('a bulk operation on a FIFO queue', () => {
     ])
   })
 })
+
+test('a bulk operation on ordered tasks completes although their scan needs several pages', async () => {
+  const mesh = await meshOf({ nodes: 1 })
+  await mesh.node.schedule(Array.from({ length: 1200 }, () => ({ name: 'post', tenant: 'a', inOrder: true })))
+  const isSpent = vi.spyOn(SearchBudget.prototype, 'isSpent', 'get').mockReturnValue(true)
+  onTestFinished(() => isSpent.mockRestore())
+  expect(await apply(mesh, 'cancel', { name: 'post' })).toMatchObject({ state: 'completed', changed: 1200 })
+})
+
+test.each([1, 3])(
+  'on %i nodes, a repeated retry with a new payload gets its first response after the task has finished',
+  async nodes => {
+    const payloads: unknown[] = []
+    const job = ({ payload }: Run) =>
+      payloads.push(payload) === 1 ? Promise.reject(new Error('bad')) : undefined
+    const mesh = await meshOf({ nodes, handlers: { job } })
+    await mesh.node.schedule({ id: 'a', name: 'job', payload: { n: 1 }, retry: false })
+    await mesh.advance('1s')
+    const retry = (requestId: string) => mesh.until(mesh.node.retry('a', { merge: { n: 2 }, requestId }))
+    const run = await retry('first')
+    await mesh.advance('5s')
+    expect([await mesh.node.task('a'), await retry('first')]).toEqual([null, run])
+    await expect(retry('second')).rejects.toMatchObject({ code: 'NOT_FOUND' })
+    expect(payloads).toEqual([{ n: 1 }, { n: 2 }])
+  },
+)
