@@ -189,7 +189,7 @@ steps no longer match the handler.`,
     name: 'retry',
     also: ['rerun'],
     summary: 'retry failed runs or blocked workflows',
-    details: `For a recurring task, a task ID selects the latest run if that run failed. Use
+    details: `For a recurring task, a task ID selects the most recent failed run. Use
 a run ID to retry an earlier run. Failed runs are retained for 30 days by
 default.
 
