@@ -39,7 +39,7 @@ export class InstanceDrain {
       await waitUntil(this.#clock, () => !this.#awaitsMember, { pauseMs: POLL_MS, forMs: RESTART_MS_MAX })
     const mesh = this.#host.engine()?.mesh
     if (mesh !== undefined && this.#stage !== 'runs' && (mesh.isDraining || !this.#host.hasSuccessor())) {
-      const drain = mesh.departure.beginDrain()
+      const drain = mesh.departure.beginDrain(() => this.#refuseRunsIfBusy())
       this.#stage = 'tasks'
       return { drain }
     }
@@ -59,6 +59,13 @@ export class InstanceDrain {
   /** An engine that fails during its drain leaves its tasks to the slot's next holder. */
   engineEnded(): void {
     if (this.#stage === 'tasks') this.#finishRuns()
+  }
+
+  /** Returns the number of runs. Another scheduler could otherwise keep a relay busy forever. */
+  #refuseRunsIfBusy(): number {
+    const { runningCount } = this
+    if (runningCount > 0) for (const relay of this.#host.relays()) relay.refuseRuns()
+    return runningCount
   }
 
   get runningCount(): number {

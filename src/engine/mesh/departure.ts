@@ -62,8 +62,11 @@ export class Departure {
     await this.#drain.run(limitMs)
   }
 
-  /** Starts a drain without a time limit. The `drained` event reports its end. */
-  beginDrain(): DrainView {
+  /**
+   * Starts a drain without a time limit. The `drained` event reports its end. `ownRuns` counts the runs in this process.
+   * The engine does not know such a run until the run's new owner has resumed it.
+   */
+  beginDrain(ownRuns?: () => number): DrainView {
     if (this.#drain !== undefined) return this.#drain.view
     const self = this.#host.store.identity.meta.store
     if (!this.#parts.membership.isAdmitted)
@@ -73,7 +76,7 @@ export class Departure {
         'CONFLICT',
         'Cannot drain: no other live node can take over the tasks. Start another node first.',
       )
-    this.#drain = this.#makeDrain()
+    this.#drain = this.#makeDrain(ownRuns)
     this.#drain.run().then(
       () =>
         this.#parts.clock.setTimer(LINGER_MS, () => {
@@ -113,7 +116,7 @@ export class Departure {
     return message
   }
 
-  #makeDrain(): Drain {
+  #makeDrain(ownRuns = (): number => 0): Drain {
     const { clock, ranges, membership, replicas, audit } = this.#parts
     const renew = async (): Promise<void> => {
       // A member that stops before its removal keeps its identity.
@@ -127,7 +130,7 @@ export class Departure {
         membership,
         running,
         resumable,
-        hosted,
+        hosted: () => Math.max(hosted(), ownRuns()),
         pause,
         renew,
         audit,

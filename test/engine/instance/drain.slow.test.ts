@@ -93,25 +93,32 @@ test('a draining scheduler that hears late from a moved client leaves the attemp
     expect([leaver.host.instance?.isStopped, starts]).toEqual([true, IDS.length])
   }))
 
-test('a drained scheduler finishes its own runs before it closes', () =>
-  onSharedDatabase(async db => {
-    const events: string[] = []
-    const long = async ({ signal }: Run): Promise<void> => {
-      await db.sleep(15_000)
-      events.push(signal.aborted ? 'aborted' : 'ended')
-    }
-    const stayer = await db.node(TWO_SCHEDULERS)
-    const leaver = await db.node({ ...TWO_SCHEDULERS, handlers: { long } })
-    for (const id of IDS) await stayer.schedule({ id, name: 'long', guarantee: 'at-most-once' })
-    await db.sleep(2000)
-    await drain(leaver)
-    await leaver.call(api => api.closed)
-    leaver.host.exit()
-    expect(events).toEqual(IDS.map(() => 'ended'))
-    await db.sleep(1000)
-    const runs = await stayer.call(api => Array.fromAsync(api.runs({ since: 0 })))
-    expect(runs.map(({ state }) => state)).toEqual(IDS.map(() => 'completed'))
-  }))
+test.each([true, false])(
+  'a drained scheduler finishes its own runs before it closes (known to its engine: %s)',
+  isKnown =>
+    onSharedDatabase(async db => {
+      const events: string[] = []
+      const long = async ({ signal }: Run): Promise<void> => {
+        await db.sleep(15_000)
+        events.push(signal.aborted ? 'aborted' : 'ended')
+      }
+      const stayer = await db.node(TWO_SCHEDULERS)
+      const leaver = await db.node({ ...TWO_SCHEDULERS, handlers: { long } })
+      for (const id of IDS) await stayer.schedule({ id, name: 'long', guarantee: 'at-most-once' })
+      await db.sleep(2000)
+      const { dispatcher } = leaver.host.instance.engine.execution
+      const count = dispatcher.countKeptAttempts.bind(dispatcher)
+      // The engine does not know a run that waits to be resumed by its new owner.
+      if (!isKnown) dispatcher.countKeptAttempts = isHosted => (isHosted === undefined ? count() : 0)
+      await drain(leaver)
+      await leaver.call(api => api.closed)
+      leaver.host.exit()
+      expect(events).toEqual(IDS.map(() => 'ended'))
+      await db.sleep(1000)
+      const runs = await stayer.call(api => Array.fromAsync(api.runs({ since: 0 })))
+      expect(runs.map(({ state }) => state)).toEqual(IDS.map(() => 'completed'))
+    }),
+)
 
 test('a drain waits for the other scheduler if its slot is changing its holder', () =>
   onSharedDatabase(async db => {

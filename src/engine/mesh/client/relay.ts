@@ -200,6 +200,7 @@ export class Relay {
 
   /** Asks for no further runs. */
   refuseRuns(): void {
+    if (!this.#acceptsRuns) return
     this.#acceptsRuns = false
     this.#sendHello()
     this.#session?.flush()
