@@ -169,9 +169,12 @@ export class Shutdown {
     await mesh?.ranges.handOver(HANDOVER_TIMEOUT_MS)
     execution.recordTimers.stop()
     const { detached } = execution.forwardedRuns
-    // Outcomes are held until the markers are loaded.
+    const { heldOutcomes } = execution.lifecycle.attempts
+    // Outcomes are held until the markers are loaded, and some until a majority has responded.
+    const areOutcomesWritten = (): boolean =>
+      execution.recordCache.hasMarkers && (heldOutcomes.size === 0 || mesh?.ranges.owners.isPrimary !== true)
     const isDone = (): boolean =>
-      this.#awaitedAttempts(from) + detached.size === 0 && isAnswered() && execution.recordCache.hasMarkers
+      this.#awaitedAttempts(from) + detached.size === 0 && isAnswered() && areOutcomesWritten()
     await this.#waitUntil(isDone, until)
     if (!hasSuccessor) await this.#serveLastCalls(until)
     // The engine may have failed during the waits.

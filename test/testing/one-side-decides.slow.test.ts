@@ -204,27 +204,97 @@ describe('workflows', () => {
     expect(did).toEqual(IDS.map(() => 'ship'))
   })
 
-  test.each(['first step', 'child'])('a %s that fails on the minority side fails no workflow', async kind => {
-    const mesh = await meshOf({ nodes: 3 })
-    let isSplit = true
-    const once = { retry: { max: 1 } }
-    for (const [i, node] of mesh.nodes.entries()) {
-      const load = () => (i === 2 && isSplit ? Promise.reject(new Error('unreachable')) : mesh.sleep('30s'))
-      node.handle('load', load)
-      node.handle('order', run =>
-        kind === 'child' ? run.all([{ name: 'load', after: '15s', ...once }]) : run.step('load', load),
+  test.each(['first step', 'child', 'handler'])(
+    'a %s that fails on the minority side fails no workflow',
+    async kind => {
+      const mesh = await meshOf({ nodes: 3 })
+      let isSplit = true
+      const once = { retry: { max: 1 } }
+      for (const [i, node] of mesh.nodes.entries()) {
+        const load = () => (i === 2 && isSplit ? Promise.reject(new Error('unreachable')) : mesh.sleep('30s'))
+        node.handle('load', load)
+        node.handle('order', run => {
+          if (kind === 'handler') return load().then(() => run.step('load', load))
+          return kind === 'child'
+            ? run.all([{ name: 'load', after: '15s', ...once }])
+            : run.step('load', load)
+        })
+      }
+      await mesh.node.schedule(
+        IDS.map(id => ({ id, name: 'order', after: kind === 'child' ? 0 : '15s', ...once })),
       )
-    }
-    await mesh.node.schedule(
-      IDS.map(id => ({ id, name: 'order', after: kind === 'child' ? 0 : '15s', ...once })),
-    )
-    await mesh.advance('2s')
+      await mesh.advance('2s')
+      mesh.partition([2])
+      await mesh.advance('20s')
+      mesh.heal()
+      isSplit = false
+      expect(await finalStates(mesh)).toEqual(['completed'])
+    },
+  )
+
+  test('a timeout in the first seconds of a partition fails no workflow', async () => {
+    const mesh = await meshOf({ nodes: 3 })
+    for (const [i, node] of mesh.nodes.entries())
+      node.handle('order', run => (i === 2 && run.attempt === 1 ? mesh.sleep('1m') : run.sleep('30s')))
+    await mesh.node.schedule(IDS.map(id => ({ id, name: 'order', timeout: '40s', retry: { max: 1 } })))
+    await mesh.advance('39s')
     mesh.partition([2])
-    await mesh.advance('20s')
+    await mesh.advance('16s')
     mesh.heal()
-    isSplit = false
+    await mesh.advance('40s')
+    expect(await outcomes(mesh, async id => (await mesh.node.result(id)).state)).toEqual(['completed'])
+  })
+
+  test('a workflow that ends in the first seconds of a partition stays cancelled', async () => {
+    const mails = []
+    async function order(run) {
+      await run.step('approve', () => 1)
+      await mesh.sleep('10s', { signal: run.signal })
+      run.schedule({ name: 'mail', payload: run.taskId, after: '1m' })
+    }
+    const mesh = await meshOf({ nodes: 3, handlers: { order, mail: run => void mails.push(run.payload) } })
+    await mesh.node.schedule(IDS.map(id => ({ id, name: 'order' })))
+    await mesh.advance('9s')
+    const ids = mesh.ran({ handler: 'order', node: 2 }).map(({ task }) => task)
+    mesh.partition([2])
+    await mesh.advance('8s')
+    expect(await mesh.until(Promise.all(ids.map(id => mesh.node.cancel(id))))).toContain(true)
+    mesh.heal()
+    await mesh.advance('90s')
+    expect(mails.filter(id => ids.includes(id))).toEqual([])
+    expect(mails).toHaveLength(IDS.length - ids.length)
+  })
+
+  test('an isolated node does not cancel a running order while another node is down', async () => {
+    const rest = async (run, did, mesh) => {
+      await run.step('pack', () => mesh.sleep('20s'))
+      await ENDINGS['a step'](run, did)
+    }
+    const { mesh, did } = await orders({ nodes: 5 }, rest)
+    mesh.crash(1)
+    await mesh.advance('20s')
+    mesh.partition([4])
+    expect(await outcomes(mesh, id => mesh.nodes[4].cancel(id))).not.toContain(true)
+    await mesh.advance('30s')
+    mesh.heal()
+    await mesh.advance('70s')
+    expect(did).not.toContain('refund')
     expect(await finalStates(mesh)).toEqual(['completed'])
   })
+
+  test.each(['phase', 'completion'])(
+    'a failing interval from %s keeps running on an isolated node',
+    async from => {
+      const poll = () => Promise.reject(new Error('unreachable'))
+      const mesh = await meshOf({ nodes: 3, handlers: { poll } })
+      await mesh.node.schedule({ name: 'poll', every: '5s', from, retry: { max: 1 } })
+      mesh.partition([2])
+      await mesh.advance('20s')
+      const before = mesh.ran({ node: 2 }).length
+      await mesh.advance('20s')
+      expect(mesh.ran({ node: 2 }).length - before).toBe(4)
+    },
+  )
 
   test('a child that times out while no side has a majority fails its parent after the partition', async () => {
     const rest = run => run.all([{ name: 'slow', timeout: '8s', retry: { max: 1 } }])

@@ -73,6 +73,7 @@ export interface CommandsParts {
  * so the limit is short.
  */
 const BLOCKED_REPLAY_WAIT = { pauseMs: 10, forMs: 3000 }
+const PRIMACY_POLL_MS = 250
 
 export class Commands {
   readonly #parts: CommandsParts
@@ -101,6 +102,7 @@ export class Commands {
       !needsCalendars(request, record) &&
       !mayRevokeRollback(request, record) &&
       (!isNew || retriedChildOf(request, record) === undefined) &&
+      !this.#needsMajority(request, record) &&
       (isNew || !this.#isUnknownTask(request.id, record))
     )
       return this.#apply(responder, call, request, round, record)
@@ -162,6 +164,10 @@ export class Commands {
   async #loadForCommand(request: CallRequest<Command>): Promise<LiveRecord | undefined> {
     const { method, id } = request
     const record = await this.#load(toTaskId(id))
+    if (this.#needsMajority(request, record)) {
+      await this.#confirmMajority()
+      return this.#load(toTaskId(id))
+    }
     const child = request.method === 'restore' ? retriedChildOf(request, record) : undefined
     if (child !== undefined || needsCalendars(request, record) || mayRevokeRollback(request, record)) {
       if (child !== undefined)
@@ -171,6 +177,24 @@ export class Commands {
       return this.#load(toTaskId(id))
     }
     return method === 'retry' && record !== undefined ? this.#prepareRetry(record, request) : record
+  }
+
+  #needsMajority({ method }: CallRequest<Command>, record: LiveRecord | undefined): boolean {
+    return (
+      method === 'cancel' && record !== undefined && this.#parts.lifecycle.cancellation.needsMajority(record)
+    )
+  }
+
+  /** Also resolves when this node stops being primary. The command is then rejected. */
+  async #confirmMajority(): Promise<void> {
+    const { clock, ownership } = this.#parts
+    if (!ownership().isPrimary) return
+    const confirmed = new AbortController()
+    ownership().confirmMajority(() => confirmed.abort())
+    await waitUntil(clock, () => !ownership().isPrimary, {
+      pauseMs: PRIMACY_POLL_MS,
+      signal: confirmed.signal,
+    })
   }
 
   #apply(

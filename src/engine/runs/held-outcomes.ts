@@ -3,7 +3,7 @@
  * restarted those runs in the meantime, so the outcomes wait until this node has contacted its peers. A stale outcome
  * must not be written, because an ended run wins the merge against a newer running attempt (model/task/merge.ts).
  *
- * The outcomes of workflows also wait here while this node is cut off from the majority (step-barrier.ts).
+ * The outcomes of workflows and final failures also wait here for contact with a majority (step-barrier.ts).
  */
 
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
@@ -16,12 +16,13 @@ interface HeldOutcomesParts {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   readonly isInDoubt: (run: LiveRun) => boolean
   /** Called with a held outcome once ownership is known. `attempt` is the number of the attempt that produced it. */
-  readonly onReleased: (run: LiveRun, attempt: number, outcome: OutcomeMessage) => void
+  readonly onReleased: (run: LiveRun, attempt: number, outcome: OutcomeMessage | undefined) => void
 }
 
 interface HeldOutcome {
   readonly attempt: number
-  readonly outcome: OutcomeMessage
+  /** Undefined if the attempt has timed out. */
+  readonly outcome: OutcomeMessage | undefined
 }
 
 /** Held outcomes are also polled, because uncertainty about ownership can expire without an event. */
@@ -37,6 +38,10 @@ export class HeldOutcomes {
     this.#earliestTimer = new EarliestTimer(parts.clock, () => this.releaseResolved())
   }
 
+  get size(): number {
+    return this.#held.size
+  }
+
   has(run: LiveRun): boolean {
     return this.#held.size > 0 && this.#held.has(run)
   }
@@ -48,9 +53,9 @@ export class HeldOutcomes {
   }
 
   /** Holds the outcome if ownership of the run's range is uncertain. Otherwise, returns false. */
-  hold(run: LiveRun, outcome: OutcomeMessage): boolean {
+  hold(run: LiveRun, outcome: OutcomeMessage | undefined): boolean {
     if (!this.#parts.isInDoubt(run)) return false
-    this.#held.set(run, { attempt: run.attempt, outcome: cloneOutcome(outcome) })
+    this.#held.set(run, { attempt: run.attempt, outcome: outcome && cloneOutcome(outcome) })
     this.#earliestTimer.fireBy(this.#parts.clock.monotonic() + POLL_INTERVAL_MS)
     return true
   }
@@ -65,12 +70,15 @@ export class HeldOutcomes {
   /** Releases the outcomes of ranges whose ownership is now known. */
   releaseResolved(): void {
     if (this.#held.size === 0) return
-    for (const [run, { attempt, outcome }] of [...this.#held]) {
-      if (this.#parts.isInDoubt(run)) continue
-      this.#held.delete(run)
-      this.#parts.onReleased(run, attempt, outcome)
-    }
+    for (const run of [...this.#held.keys()]) this.releaseIfResolved(run)
     if (this.#held.size > 0) this.#earliestTimer.fireBy(this.#parts.clock.monotonic() + POLL_INTERVAL_MS)
+  }
+
+  releaseIfResolved(run: LiveRun): void {
+    const held = this.#held.get(run)
+    if (held === undefined || this.#parts.isInDoubt(run)) return
+    this.#held.delete(run)
+    this.#parts.onReleased(run, held.attempt, held.outcome)
   }
 
   stop(): void {

@@ -7,9 +7,12 @@
  *   when they confirmed the step.
  * - A node that may not decide records only completed steps. A failure or a new child task would affect the run on the
  *   majority side after the merge.
+ * - An outcome that ends a workflow is written only after new frames have arrived from a majority. The same holds for
+ *   every final failure, because a run without steps here may be a workflow on the majority side.
  */
 
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
+import { NEVER } from '../../model/task/record.ts'
 import type { StepEntry } from '../../model/task/steps/entries.ts'
 import { encodeHandOverRequest } from '../../model/wire/steps.ts'
 import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
@@ -18,6 +21,14 @@ import { isAtLeastOnceWorkflow, type LiveRecord, type LiveRun } from './live-run
 /** The polling interval while changes are in transit, and while this node is cut off. */
 const CATCH_UP_POLL_MS = 20
 const MINORITY_POLL_MS = 250
+/** A held failure is released this long before its task's next occurrence, so that the two runs do not overlap. */
+const OCCURRENCE_MARGIN_MS = 1000
+
+/** An outcome that would end its run. */
+interface HeldEnd {
+  readonly at: number
+  awaitsMajority: boolean
+}
 
 interface HeldMessages {
   /** Identifies the attempt that sent the messages. */
@@ -36,10 +47,9 @@ export class StepBarrier {
   readonly #held = new Map<LiveRun, HeldMessages>()
   /** The run whose held messages are being recorded. */
   #releasing: LiveRun | undefined
-  /** The handlers that have used steps since this engine started. */
+  /** The handlers that have used steps since this engine started. Their recurring tasks wait for the majority. */
   readonly #workflowHandlers = new Set<string>()
-  /** Runs that failed here without steps, although they may be part of a workflow on the majority side. */
-  readonly #presumedWorkflows = new WeakSet<LiveRun>()
+  readonly #ends = new WeakMap<LiveRun, HeldEnd>()
 
   /** `record` receives the step messages that were held. */
   constructor(
@@ -56,16 +66,42 @@ export class StepBarrier {
     const isWorkflow =
       isAtLeastOnceWorkflow(run) ||
       (this.#held.size > 0 && this.#held.has(run)) ||
-      this.#presumedWorkflows.has(run)
+      this.#heldEndOf(run) !== undefined
     return isWorkflow && !this.#lifecycle.context.ownership().mayDecide(run.record.range)
   }
 
-  /** Blocks a failed run without steps, if its failure could roll back its own workflow or its parent after the merge. */
-  attemptFailed(run: LiveRun): void {
-    const { range, definition } = run.record
-    if (run.isFenced || this.#lifecycle.context.ownership().mayDecide(range)) return
-    if (definition.extras?.parent !== undefined || this.#workflowHandlers.has(definition.name))
-      this.#presumedWorkflows.add(run)
+  /** Call for an outcome that would end the run. Calls `confirmed` later, unless this node needs no majority. */
+  confirmEnd(run: LiveRun, confirmed: () => void): void {
+    const { ownership, now } = this.#lifecycle.context
+    if (run.isFenced || !ownership().isShared) return
+    const end = { at: now(), awaitsMajority: true }
+    ownership().confirmMajority(() => {
+      end.awaitsMajority = false
+      if (this.#ends.get(run) === end) confirmed()
+    })
+    if (end.awaitsMajority) this.#ends.set(run, end)
+  }
+
+  /** Returns true if the outcome of the run's attempt must not be written yet. */
+  holdsOutcome(run: LiveRun): boolean {
+    return this.#heldEndOf(run)?.awaitsMajority === true || this.blocks(run)
+  }
+
+  /** Call when the outcome of an attempt is applied or discarded. */
+  outcomeReleased(run: LiveRun): void {
+    this.#ends.delete(run)
+  }
+
+  /** A recurring task without steps keeps running on a minority, so its failure is held only until its next run. */
+  #heldEndOf(run: LiveRun): HeldEnd | undefined {
+    const end = this.#ends.get(run)
+    const { definition } = run.record
+    if (end === undefined || !definition.recurring) return end
+    if (isAtLeastOnceWorkflow(run) || this.#workflowHandlers.has(definition.name)) return end
+    const { occurrences, context } = this.#lifecycle
+    const hasQueuedRun = run.record.runs.some(({ state }) => state === 'queued')
+    const nextAt = hasQueuedRun ? 0 : run.record.paused ? NEVER : occurrences.nextAfterEnd(run, end.at)
+    return context.now() < nextAt - OCCURRENCE_MARGIN_MS ? end : undefined
   }
 
   /**

@@ -143,7 +143,7 @@ export class Takeover {
       const running: LiveRun[] = []
       const unused: LiveRun[] = []
       for (const run of record.runs) {
-        if (run.place === 'sent') running.push(run)
+        if (this.#hasLocalAttempt(run)) running.push(run)
         else if (run.place !== 'idle') {
           dispatcher.withdraw(run)
           // Collect only the starts that this node wrote. A start written by another node may be executing there.
@@ -280,7 +280,12 @@ export class Takeover {
     const { store, lifecycle, ownership } = this.#parts
     const record = ownership().owns(range) ? store.recordIn(range, id) : undefined
     if (record !== undefined)
-      lifecycle.writer.writeRunning(record.runs.filter(({ place }) => place === 'sent'))
+      lifecycle.writer.writeRunning(record.runs.filter(run => this.#hasLocalAttempt(run)))
+  }
+
+  /** For other nodes, an attempt is running until its outcome is written. */
+  #hasLocalAttempt(run: LiveRun): boolean {
+    return run.place === 'sent' || this.#parts.lifecycle.attempts.heldOutcomes.has(run)
   }
 
   /**

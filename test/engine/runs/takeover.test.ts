@@ -50,21 +50,24 @@ test('trace 73: local attempts are journaled before their record is copied', () 
   const record = recordOf(definitionOf(), 1000) as unknown as LiveRecord
   const begun = (instant: number, place: LiveRun['place']): LiveRun =>
     Object.assign(new LiveRun(record, instant, true), { state: 'running', attempt: 2, actor: 1, n: 1, place })
-  const [here, elsewhere] = [begun(2000, 'sent'), begun(3000, 'idle')]
-  record.runs.push(here, elsewhere)
+  const [here, elsewhere, held] = [begun(2000, 'sent'), begun(3000, 'idle'), begun(4000, 'idle')]
+  record.runs.push(here, elsewhere, held)
   const written: LiveRun[] = []
   let owns = true
   const takeover = new Takeover({
     store: { recordIn: () => record },
-    lifecycle: { writer: { writeRunning: (runs: readonly LiveRun[]) => written.push(...runs) } },
+    lifecycle: {
+      attempts: { heldOutcomes: new Set([held]) },
+      writer: { writeRunning: (runs: readonly LiveRun[]) => written.push(...runs) },
+    },
     ownership: () => ({ owns: () => owns }),
   } as unknown as TakeoverParts)
   takeover.beforeCopy(record.range, record.id)
-  expect(written).toEqual([here])
+  expect(written).toEqual([here, held])
   // A former owner has already journaled its attempts when it released the range.
   owns = false
   takeover.beforeCopy(record.range, record.id)
-  expect(written).toEqual([here])
+  expect(written).toEqual([here, held])
 })
 
 test('a claimed but unstarted run is requeued when its range is released', () => {
@@ -79,6 +82,7 @@ test('a claimed but unstarted run is requeued when its range is released', () =>
     store: { rangeRecords: () => [record], actorOf: () => 1 },
     dispatcher: { withdraw: (each: LiveRun) => Object.assign(each, { place: 'idle' }) },
     lifecycle: {
+      attempts: { heldOutcomes: new Set() },
       writer: {
         writeRunning: () => undefined,
         writeRun: ({ state, attempt, returned }: LiveRun) => written.push([state, attempt, returned]),

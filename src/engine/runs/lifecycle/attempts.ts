@@ -8,11 +8,11 @@ import { mayRetry } from '../../../model/task/retry.ts'
 import { startAttempt } from '../../../model/task/transitions.ts'
 import { fenceText } from '../../../model/task/versions.ts'
 import { encodeRecordedSteps } from '../../../model/wire/steps.ts'
-import { type OutcomeMessage, outcomeWithoutResult, writeRun } from '../../../model/wire/worker-protocol.ts'
+import { type OutcomeMessage, writeRun } from '../../../model/wire/worker-protocol.ts'
 import type { OwnRunsHost } from '../../dispatch/due-run.ts'
 import type { AttemptLog } from '../attempt-log.ts'
 import { HeldOutcomes } from '../held-outcomes.ts'
-import { awaitsFirstAttempt, continueRunning, type LiveRun } from '../live-run.ts'
+import { awaitsFirstAttempt, continueRunning, isAtLeastOnceWorkflow, type LiveRun } from '../live-run.ts'
 import { setProgress } from '../progress-rate.ts'
 import type { LifecycleCore } from './core.ts'
 import type { RunContext } from './host.ts'
@@ -37,7 +37,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
       isInDoubt: run =>
         !host.recordCache.hasMarkers ||
         ownership().isInDoubt(run.record.range) ||
-        lifecycle.steps.barrier.blocks(run),
+        lifecycle.steps.barrier.holdsOutcome(run),
       onReleased: (run, attempt, outcome) => this.#applyHeldOutcome(run, attempt, outcome),
     })
   }
@@ -128,18 +128,42 @@ export class Attempts implements OwnRunsHost<LiveRun> {
       if (this.#uncalled.has(run)) run.startedAt = 0
       return requeueUnstarted(this.#lifecycle, run)
     }
-    if (outcome.kind === 'failed' || outcome.kind === 'fatal')
-      this.#lifecycle.steps.barrier.attemptFailed(run)
-    if (!this.heldOutcomes.hold(run, outcome)) this.#lifecycle.applyOutcome(run, outcome)
+    if (!this.#tryHold(run, outcome)) this.#lifecycle.applyOutcome(run, outcome)
   }
 
-  #applyHeldOutcome(run: LiveRun, attempt: number, outcome: OutcomeMessage): void {
+  /** `outcome` is undefined for a timeout. */
+  #tryHold(run: LiveRun, outcome: OutcomeMessage | undefined): boolean {
+    const { barrier } = this.#lifecycle.steps
+    const needsMajority = this.#needsMajority(run, outcome?.kind ?? 'failed')
+    if (needsMajority)
+      barrier.confirmEnd(run, () => {
+        this.heldOutcomes.releaseIfResolved(run)
+        this.#context.requestTurnEnd()
+      })
+    if (this.heldOutcomes.hold(run, outcome)) return true
+    if (needsMajority) barrier.outcomeReleased(run)
+    return false
+  }
+
+  /** Returns true for a final failure, and for the completion of a workflow. */
+  #needsMajority(run: LiveRun, kind: OutcomeMessage['kind']): boolean {
+    if (kind === 'completed') return isAtLeastOnceWorkflow(run)
+    if (kind !== 'failed') return kind === 'fatal'
+    return !mayRetry(
+      run.roundAttempts,
+      this.#context.host.dispatcher.defaults.policyOf(run.record.definition),
+    )
+  }
+
+  #applyHeldOutcome(run: LiveRun, attempt: number, outcome: OutcomeMessage | undefined): void {
+    this.#lifecycle.steps.barrier.outcomeReleased(run)
     const { record } = run
     const isOver = record.gone || !record.isOpen(run) || run.place !== 'idle'
     if (isOver || this.isRestartedElsewhere(run)) return this.lateEnd(run, this.label(run), attempt, outcome)
     // Another attempt has ended without ending the run. This outcome is newer, so it applies.
     if (run.state !== 'running') continueRunning(run)
-    this.#lifecycle.applyOutcome(run, outcome)
+    if (outcome === undefined) retryAfterTimeout(this.#lifecycle, run)
+    else this.#lifecycle.applyOutcome(run, outcome)
   }
 
   /** True if another node may be running a newer attempt than the one that this node dispatched. */
@@ -153,16 +177,13 @@ export class Attempts implements OwnRunsHost<LiveRun> {
 
   timedOut(run: LiveRun): void {
     if (run.record.tenure !== undefined && this.#context.host.diverts(run, { kind: 'timeout' })) return
-    this.#lifecycle.steps.barrier.attemptFailed(run)
-    if (!this.#lifecycle.steps.barrier.blocks(run)) return retryAfterTimeout(this.#lifecycle, run)
-    // The majority may be continuing the workflow. If it is not, the suspended run times out when it resumes.
-    const times = { startedAt: run.startedAt, endedAt: this.#context.now() }
-    this.heldOutcomes.hold(run, { ...outcomeWithoutResult(0, 'lost'), ...times, kind: 'waiting' })
+    if (!this.#tryHold(run, undefined)) retryAfterTimeout(this.#lifecycle, run)
   }
 
   /** Aborts the local attempt, or discards its held outcome. Returns false if the run has no local attempt. */
   abandon(run: LiveRun): boolean {
     const held = this.heldOutcomes.take(run)
+    this.#lifecycle.steps.barrier.outcomeReleased(run)
     if (held !== undefined) this.lateEnd(run, this.label(run), held.attempt, held.outcome)
     else if (run.place === 'sent') this.#lifecycle.withdrawRun(run, 'elsewhere')
     else return false

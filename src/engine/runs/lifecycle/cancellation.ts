@@ -58,9 +58,8 @@ export class Cancellation {
    * for that attempt.
    */
   #withdraw(run: LiveRun, reason: AbortReason): void {
-    const isElsewhere = run.state === 'running' && run.place === 'idle'
-    const isRolledBack = run.steps !== undefined && !run.isFenced && hasUndoableStep(run.steps)
-    if (isRolledBack && (isElsewhere || this.#mayCompleteUnnoticed(run))) run.fence = ROLLED_BACK_FENCE
+    const isElsewhere = this.#mayRunElsewhere(run)
+    if (this.#overridesCompletion(run)) run.fence = ROLLED_BACK_FENCE
     const isHere = run.place === 'sent' && this.#abort(run, reason)
     if (run.place !== 'sent') this.#lifecycle.withdrawRun(run, reason)
     this.#lifecycle.steps.cleanUps.beforeCancel(
@@ -70,14 +69,29 @@ export class Cancellation {
     )
   }
 
+  #mayRunElsewhere(run: LiveRun): boolean {
+    const { attempts } = this.#lifecycle
+    if (run.state !== 'running' || run.place !== 'idle') return false
+    return !attempts.heldOutcomes.has(run) || attempts.isRestartedElsewhere(run)
+  }
+
   /**
-   * Whether an unreachable node may complete the run. Otherwise, a concurrent completion shows that this node has itself
-   * been cut off. Its cancellation is then never confirmed, and must not override the completion.
+   * Returns true if the task's cancellation would win the merge against a completion on another node. A node that has
+   * been cut off unnoticed must not write such a cancellation, so the caller first confirms contact with a majority.
    */
-  #mayCompleteUnnoticed({ state }: LiveRun): boolean {
+  needsMajority(record: LiveRecord): boolean {
+    const { isShared, mayBothSidesDecide } = this.#lifecycle.context.ownership()
+    if (!isShared || mayBothSidesDecide) return false
+    return record.runs.some(run => !isRunEnd(run.state) && this.#overridesCompletion(run))
+  }
+
+  /** Whether the run will be rolled back, although another node may complete it. */
+  #overridesCompletion(run: LiveRun): boolean {
+    if (run.steps === undefined || run.isFenced || !hasUndoableStep(run.steps)) return false
     const ownership = this.#lifecycle.context.ownership()
+    if (ownership.mayBothSidesDecide || this.#mayRunElsewhere(run)) return true
     // A minority cannot complete a suspended run, because the replay must pass the step barrier first.
-    return ownership.mayBothSidesDecide || (state !== 'waiting' && ownership.hasUnreachableMember)
+    return run.state !== 'waiting' && ownership.hasUnreachableMember
   }
 
   /**

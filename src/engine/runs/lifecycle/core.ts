@@ -27,6 +27,10 @@ export interface LifecycleCore {
   readonly writer: RunWriter
   readonly events: RunEvents
   readonly steps: WorkflowSteps
+  readonly attempts: {
+    readonly heldOutcomes: { has(run: LiveRun): boolean }
+    isRestartedElsewhere(run: LiveRun): boolean
+  }
   settle(record: LiveRecord): void
   withdrawRun(run: LiveRun, reason: AbortReason): void
   startAttempt(run: LiveRun): void
@@ -42,7 +46,11 @@ interface WorkflowSteps {
     beforeCancel(run: LiveRun, reason: AbortReason, attempt: 'here' | 'elsewhere' | undefined): void
     attemptEnded(run: LiveRun): void
   }
-  readonly barrier: { blocks(run: LiveRun): boolean; attemptFailed(run: LiveRun): void }
+  readonly barrier: {
+    holdsOutcome(run: LiveRun): boolean
+    confirmEnd(run: LiveRun, confirmed: () => void): void
+    outcomeReleased(run: LiveRun): void
+  }
   onStepMessage(run: LiveRun, bytes: Uint8Array, isLate: boolean): void
   retry(run: LiveRun, change: () => () => void): void
   saveProgress(run: LiveRun): void
