@@ -2,6 +2,8 @@
 
 import { expect, test } from 'vitest'
 import type { ClientCalls } from '../../src/api/client-calls.ts'
+import { IdGenerator } from '../../src/lib/id-generator.ts'
+import { CALLER_BYTES } from '../../src/model/task/definition.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { meshOf } from './meshes.ts'
 
@@ -91,6 +93,29 @@ test.each([3, 5])('the minority of %i nodes never denies a task of the majority'
   for (let i = 0; i < 20; i++) {
     whileHealing.push(...reads(minority).map(read => read.catch(() => 'rejected')))
     await mesh.advance(300)
+  }
+  expect(await outcomesOf(mesh, whileHealing)).toEqual(['found'])
+})
+
+test('the majority never denies a task that two of five nodes have accepted', async () => {
+  const mesh = await meshOf({ nodes: 5, handlers })
+  const older = new IdGenerator(new Uint8Array(CALLER_BYTES), () => mesh.now).next()
+  await mesh.advance('2m')
+  mesh.partition([3, 4])
+  await mesh.advance('20s')
+  const tasks = await mesh.until(
+    (mesh.nodes[4] as Node).schedule(IDS.map(() => ({ name: 'renew', after: '30d' }))),
+  )
+  const read = () => tasks.map(({ id }) => mesh.node.task(id))
+  await mesh.advance('90s')
+  expect(await outcomesOf(mesh, read())).toEqual(['NOT_OWNER'])
+  expect(await outcomesOf(mesh, [mesh.node.task(older)])).toEqual(['null'])
+
+  mesh.heal()
+  const whileHealing: Promise<unknown>[] = []
+  for (let i = 0; i < 20; i++) {
+    whileHealing.push(...read().map(each => each.catch(() => 'rejected')))
+    await mesh.advance(600)
   }
   expect(await outcomesOf(mesh, whileHealing)).toEqual(['found'])
 })

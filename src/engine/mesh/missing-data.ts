@@ -1,9 +1,10 @@
 /**
  * Decides whether this node may report that a task does not exist, or that a list is complete. A node that owns a range
- * can still lack its data, in three ways:
+ * can still lack its data, in four ways:
  *
  * - The node is cut off from the majority, which may have created the task or reused its ID.
  * - The node took the range over while the replicas were unreachable.
+ * - Unreachable nodes have acknowledged a new task with a generated ID, which needs no majority.
  * - Another owner has committed strict changes that this node has not applied yet.
  */
 
@@ -22,7 +23,7 @@ import type { Ranges } from './ranges/ranges.ts'
 interface MissingDataParts {
   readonly self: string
   readonly store: TaskStore<LiveRun>
-  readonly ranges: Pick<Ranges, 'owners' | 'contact' | 'voters' | 'strict' | 'replica'>
+  readonly ranges: Pick<Ranges, 'absences' | 'owners' | 'contact' | 'voters' | 'strict' | 'replica'>
   readonly view: () => MemberView
   readonly wasRefused: (address: string) => boolean
 }
@@ -39,6 +40,10 @@ const COMPLETE_LISTS: ReadonlySet<CallRequest['method']> = new Set([
 ])
 /** If a confirmed owner still lacks a commit after this long, the commit was lost together with forgotten members. */
 const LOST_COMMIT_MS = 10_000
+/** A minority can acknowledge an ID that was generated this long before its absence was noticed. */
+const GENERATED_BEFORE_ABSENCE_MS = 90_000
+/** Time for a returning member to announce the replica sets that it has formed. */
+const RETURN_GRACE_MS = 5000
 const CATCHING_UP = 'The responsible node is still loading recent changes from other nodes. Retry the call.'
 
 export class MissingData implements MissingDataChecks {
@@ -55,7 +60,7 @@ export class MissingData implements MissingDataChecks {
     const isKnown = store.lastGenerationOf(id) !== undefined
     const reason =
       this.#minorityReason(range) ??
-      (isKnown ? undefined : this.#replicaReason(range, 'quorum')) ??
+      (isKnown ? undefined : (this.#replicaReason(range, 'quorum') ?? this.#otherSideReason(id, range))) ??
       this.#strictReason(range) ??
       (isKnown && generatedAt(id) !== undefined ? undefined : this.#votersReason())
     return reason === undefined ? undefined : missingDataError(id, reason, self)
@@ -114,6 +119,23 @@ export class MissingData implements MissingDataChecks {
     const nodes = stores.filter(({ store, state }) => state !== 'live' && missing.includes(store))
     if (nodes.length === 0) return CATCHING_UP
     return `The data is stored on unreachable nodes (${nodes.map(({ node }) => node).join(', ')}). Retry when they are back, or remove lost nodes with \`carillon forget\`.`
+  }
+
+  /** A write quorum of unreachable members may have stored the task, unless their hosts show that they have stopped. */
+  #otherSideReason(id: string, range: number): string | undefined {
+    const { ranges, view, wasRefused } = this.#parts
+    const createdAt = generatedAt(id)
+    const replica = ranges.replica(range)
+    if (createdAt === undefined || replica === undefined) return undefined
+    const absent = ranges.absences
+      .within(RETURN_GRACE_MS)
+      .filter(({ earliestAt }) => earliestAt <= createdAt + GENERATED_BEFORE_ABSENCE_MS)
+      .flatMap(absence => view().stores.find(({ store }) => store === absence.store) ?? [])
+      .filter(({ store, addresses }) => !replica.activation.isGone(store) && !addresses.some(wasRefused))
+    if (absent.length < replica.quorum) return undefined
+    const nodes = absent.filter(({ state }) => state !== 'live').map(({ node }) => node)
+    if (nodes.length === 0) return CATCHING_UP
+    return `Unreachable nodes (${nodes.join(', ')}) may have stored the task. Retry when they are back, or remove lost nodes with \`carillon forget\`.`
   }
 
   /** If both sides of a partition decide, as in a pair, the side with the voters can still create strict tasks. */

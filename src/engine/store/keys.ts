@@ -3,6 +3,7 @@
  *
  * - `m`: the store ID, the boot number and the start of the journal.
  * - `mr`: present if the next startup must take a new store ID.
+ * - `ma`: since when the unreachable members have been absent (engine/mesh/ranges/absences.ts).
  * - `md`: the header of the task counts (counts/stored-counts.ts).
  * - `me`: whether the latest boot shut down cleanly.
  * - `ms`: the clients that may be running attempts.
@@ -48,6 +49,7 @@ const LAST_RUN_PREFIX = 0x72
 
 export const META_KEY = Uint8Array.of(0x6d)
 export const RENEW_STORE_ID_KEY = Uint8Array.of(0x6d, 0x72)
+export const ABSENCES_KEY = Uint8Array.of(0x6d, 0x61)
 export const COUNTS_HEADER_KEY = Uint8Array.of(0x6d, 0x64)
 export const SHUTDOWN_MARKER_KEY = Uint8Array.of(0x6d, 0x65)
 export const REGISTRATIONS_KEY = Uint8Array.of(0x6d, 0x73)

@@ -13,6 +13,7 @@ import type { Random } from '../../ports/random.ts'
 import type { Store, StoreOp } from '../../ports/store.ts'
 import { type Actor, STORE_ID_BYTES } from './journal-blob.ts'
 import {
+  ABSENCES_KEY,
   AUDIT_MARKER_KEY,
   actorKey,
   keysWithPrefix,
@@ -74,6 +75,8 @@ export interface Identity {
   readonly auditMarker?: Uint8Array | undefined
   /** The value of RETAINED_RANGES_KEY at startup, unless a repair has deleted it. */
   readonly retainedRanges?: Uint8Array | undefined
+  /** The value of ABSENCES_KEY at startup, unless a repair has begun a new member. */
+  readonly absences?: Uint8Array | undefined
 }
 
 /** The persisted registration of a client that runs handlers (engine/dispatch/attempt-reconciler.ts). */
@@ -121,11 +124,12 @@ export async function registerBoot(
     mesh: (known === undefined && replicated) || known?.mesh === true ? true : undefined,
     summariesFrom: known?.summariesFrom ?? (known?.boot ?? 0) + 1,
   }
-  const [end, registrations, auditMarker, retainedRanges] = await store.getMany([
+  const [end, registrations, auditMarker, retainedRanges, absences] = await store.getMany([
     SHUTDOWN_MARKER_KEY,
     REGISTRATIONS_KEY,
     AUDIT_MARKER_KEY,
     RETAINED_RANGES_KEY,
+    ABSENCES_KEY,
   ])
   // Older versions do not update the marker, so it counts only if it names the previous boot.
   const wasUncleanShutdown =
@@ -157,6 +161,7 @@ export async function registerBoot(
     registrations: readRegistrations(registrations),
     auditMarker,
     retainedRanges: options.renew ? undefined : retainedRanges,
+    absences: options.renew ? undefined : absences,
   }
 }
 

@@ -30,6 +30,7 @@ import type { Takeover } from '../../runs/takeover.ts'
 import { AGING_PAUSE_MS } from '../../store/request-log.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import type { OpenedStore } from '../../store/task-store-contract.ts'
+import { Absences } from './absences.ts'
 import { type CommitOptions, Commits } from './commits.ts'
 import { followUpHost } from './follow-ups.ts'
 import { IncarnationTracker, Owners } from './owners.ts'
@@ -97,6 +98,7 @@ export class Ranges {
   readonly #options: RangesOptions
   readonly #parts: RangesParts
   readonly #started: OpenedStore
+  readonly absences: Absences
   readonly #goneSince: GoneSince
   readonly #incarnations: IncarnationTracker
   #replication: Replication | undefined
@@ -125,6 +127,10 @@ export class Ranges {
     this.#incarnations = new IncarnationTracker(Buffer.from(actor.startId).toString('hex'))
     const { goneRetireMs } = options.replication
     this.contact = new QuorumContact(clock, { probeMs: parts.probeMs, goneRetireMs })
+    this.absences = new Absences({
+      ...{ clock, store: store.shared, identity: store.identity, failed: parts.failed },
+      isConnected: id => this.transport.isConnected(id),
+    })
     this.rebalancing = new Rebalancing(clock)
     this.primacy = new Primacy({
       ...{ clock, self: network.self, probeMs: parts.probeMs, ping: parts.ping },
@@ -210,6 +216,7 @@ export class Ranges {
     this.voters.viewChanged(view)
     this.#incarnations.update(view)
     this.#goneSince.update(view, clock.now())
+    this.absences.viewChanged(view)
     this.owners.viewChanged()
     this.rebalancing.progressed()
     if (this.#replication === undefined) {
@@ -388,6 +395,7 @@ export class Ranges {
     if (now >= this.#sweepAt) {
       this.#sweepAt = wholeSecondWithin(SWEEP_MS, now)
       this.primacy.tick()
+      this.absences.tick()
       if (this.rebalancing.isActive && this.copying > 0) this.rebalancing.progressed()
       store.mesh.sweepEnded(clock.now())
     }
