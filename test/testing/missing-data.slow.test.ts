@@ -134,6 +134,21 @@ test('the node without the vote in a split pair never denies a strict task of th
   await expectPromptAbsence(mesh, voter)
 })
 
+test('a node of a pair never denies a strict task that the stopped voter created during its downtime', async () => {
+  const mesh = await meshOf({ nodes: 2, handlers })
+  const order = { name: 'renew', after: '30d', guarantee: 'exactly-once' } as const
+  await mesh.node.schedule(IDS.map(id => ({ ...order, id: `old-${id}` })))
+  const { store, mesh: status } = await mesh.node.status()
+  const self = status?.stores.find(each => each.store === store)?.node as string
+  const [voter, other] = status?.strict?.voters.includes(self) ? [0, 1] : [1, 0]
+  mesh.crash(other)
+  await mesh.until((mesh.nodes[voter] as Node).schedule({ ...order, id: 'new' }))
+  mesh.crash(voter)
+  const node = await mesh.restart(other)
+  await mesh.advance('20s')
+  expect(await outcomesOf(mesh, [node.task('new'), node.send('new', 'paid', 1)])).toEqual(['NOT_OWNER'])
+})
+
 test('a majority without any replica of some tasks rejects reads until the lost nodes are forgotten', async () => {
   const mesh = await meshOf({ nodes: 7, handlers })
   await mesh.node.schedule(

@@ -62,7 +62,7 @@ export class MissingData implements MissingDataChecks {
       this.#minorityReason(range) ??
       (isKnown ? undefined : (this.#replicaReason(range, 'quorum') ?? this.#otherSideReason(id, range))) ??
       this.#strictReason(range) ??
-      (isKnown && generatedAt(id) !== undefined ? undefined : this.#votersReason())
+      (isKnown && generatedAt(id) !== undefined ? undefined : this.#votersReason(range))
     return reason === undefined ? undefined : missingDataError(id, reason, self)
   }
 
@@ -139,14 +139,17 @@ export class MissingData implements MissingDataChecks {
   }
 
   /** If both sides of a partition decide, as in a pair, the side with the voters can still create strict tasks. */
-  #votersReason(): string | undefined {
+  #votersReason(range: number): string | undefined {
     const { ranges, view, wasRefused } = this.#parts
     if (view().stores.every(({ state }) => state === 'live') || !ranges.contact.canDiverge) return undefined
     const missed = ranges.strict?.waitsForVoters ? ranges.voters.missing() : ranges.voters.status()?.missed
     const isLive = (node: string): boolean =>
       view().stores.some(each => each.node === node && each.state === 'live')
     const voter = view().stores.find(
-      ({ node, addresses }) => missed?.includes(node) && !isLive(node) && !addresses.some(wasRefused),
+      ({ store, node, addresses }) =>
+        missed?.includes(node) &&
+        !isLive(node) &&
+        (!addresses.some(wasRefused) || mayLackChangesOf(ranges.replica(range), store)),
     )
     return (
       voter &&
@@ -165,6 +168,15 @@ export class MissingData implements MissingDataChecks {
     if (isConfirmed && (ranges.strict?.catchUpMs(range) ?? 0) >= LOST_COMMIT_MS) return undefined
     return ranges.strict?.refusal(range)?.message
   }
+}
+
+/** A stopped member writes nothing new, but it may have written while this node was down. */
+function mayLackChangesOf(replica: RangeReplica | undefined, store: string): boolean {
+  if (replica === undefined) return false
+  const sets = [replica.list, ...replica.lists.open.map(({ members }) => members)]
+  if (!sets.some(members => members.includes(store))) return false
+  const reported = replica.peers.get(store)?.reported
+  return reported === undefined || !replica.applied.contains(reported)
 }
 
 /**
