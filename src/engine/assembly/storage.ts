@@ -102,6 +102,8 @@ function storeHost(engine: StorageHost, space: DiskSpaceMonitor): TaskStoreHost<
     rangeStates: () => engine.mesh?.ranges.replication?.states() ?? [],
     keepsEnds: () => engine.mesh?.ranges.contact.mayHaveSecondQuorum === true,
     hasSpares: () => engine.mesh?.ranges.contact.hasSpares === true,
+    latestAbsenceAt: graceMs =>
+      Math.max(...(engine.mesh?.ranges.absences.within(graceMs) ?? []).map(({ noticedAt }) => noticedAt)),
     unreadable: (range, actor, n) =>
       engine.mesh?.ranges.replica(range)?.remoteChanges.markUnreadable(actor, n),
     dropped: (range, life) => engine.mesh?.ranges.replica(range)?.dropped(life),

@@ -37,7 +37,7 @@ export const ENDED_RUNS_MAX = 100
 const DISPLACED_BYTES_MAX = 8 * 1024 * 1024
 
 /** How long a client repeats a call with the same request ID. */
-const CLIENT_RETRY_MS = 15 * 60_000
+export const CLIENT_RETRY_MS = 15 * 60_000
 
 interface ChangeApplierParts<R extends Run> {
   readonly memory: Memtable<R>

@@ -50,8 +50,7 @@ class EndedRecordEntry<R extends Run> implements EndedEntry<R> {
   readonly record: TaskRecord<R>
   readonly endAt: number
   readonly bytes: number
-  /** True if the record was loaded from the index and has not changed since. */
-  readonly isRead: boolean
+  isRead: boolean
   slot = -1
 
   constructor(record: TaskRecord<R>, isRead: boolean) {

@@ -185,7 +185,14 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
       drafts: this.drafts,
       deferred: this.#deferred,
     })
-    this.#reads = new ReplicaReads({ ...parts, applyDeferred: range => this.applyDeferred(range) })
+    this.#reads = new ReplicaReads({
+      ...parts,
+      applyDeferred: range => this.applyDeferred(range),
+      release: record => {
+        this.#retention.dropIfExpired(record)
+        parts.release(record)
+      },
+    })
   }
 
   stop(): void {

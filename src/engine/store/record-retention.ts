@@ -1,14 +1,19 @@
 /**
  * Decides when a mesh member drops the record of a finished task. The record is retained until all replicas know that
  * the task has finished, so that a late change cannot revive it. An age limit and a size limit bound the wait.
+ *
+ * Invariant: the limits never drop an end that an absent member must learn (`isDecisive`). Such a record only leaves
+ * memory. It stays in the index, where merges and range copies find it. Only tasks from before the absence count, so a
+ * member that never returns costs a bounded amount of storage.
  */
 
 import { nextCorrection } from '../../model/task/actions/corrections.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
+import type { Steps } from '../../model/task/steps.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
-import type { ChangeApplier } from './change-applier.ts'
+import { type ChangeApplier, CLIENT_RETRY_MS } from './change-applier.ts'
 import type { DeferredChanges } from './deferred-changes.ts'
 import type { Drafts } from './drafts.ts'
 import type { Journal } from './journal.ts'
@@ -34,6 +39,8 @@ export interface RecordRetentionHost {
    * replica of a range.
    */
   hasSpares?(): boolean
+  /** When the latest absence of a member began, in epoch ms. Absences that ended within `graceMs` count too. */
+  latestAbsenceAt?(graceMs: number): number
 }
 
 interface RecordRetentionParts<R extends Run> {
@@ -60,6 +67,9 @@ const CANCEL_RETENTION_WINDOWS = 1.5
  * would accumulate over restarts. The usual pruning of a single run costs no write.
  */
 const JOURNALED_PRUNING_MIN = 4
+/** How long a returning member has to announce its changes, and how long it has to copy a large range. */
+const ANNOUNCE_GRACE_MS = 60_000
+const COPY_GRACE_MS = 3_600_000
 const NONE = Number.NEGATIVE_INFINITY
 
 export class RecordRetention<R extends Run> {
@@ -122,12 +132,15 @@ export class RecordRetention<R extends Run> {
       host.hasSpares?.() === true
         ? this.#parts.clock.now() - CANCEL_RETENTION_WINDOWS * this.#options.requestWindowMs
         : Number.POSITIVE_INFINITY
+    // An absent member leaves the replica sets, so the stable vector says nothing about that member.
+    const absenceAt = this.#absenceAt(ANNOUNCE_GRACE_MS)
     let lifeMax = NONE
     for (const record of records.ended.values()) {
       if (!isKnownToAll(record)) continue
       const isChild = !record.outbox && record.definition.extras?.parent !== undefined
       if (
         mayBeRevived(record, retriableSince) ||
+        isDecisive(record, absenceAt) ||
         ((record.cancelled || isChild) && host.keepsEnds?.() === true) ||
         (record.actions !== undefined && nextCorrection(record, this.#parts.clock.now()) !== undefined)
       ) {
@@ -157,30 +170,65 @@ export class RecordRetention<R extends Run> {
     const { memory } = this.#parts
     const { endedKeepMs, endedBytesMax } = this.#options
     this.#dropRetainedEnds()
+    const absenceAt = this.#absenceAt(COPY_GRACE_MS)
     if (memory.endedBytes > endedBytesMax) {
       for (const { record } of memory.ended()) {
         if (memory.endedBytes <= endedBytesMax) break
-        this.#dropEarly(record)
+        this.#dropEarly(record, absenceAt)
       }
     }
     if (now >= this.#sweptAt && now - this.#sweptAt < endedKeepMs * SWEEP_INTERVAL_FRACTION) return
     this.#sweptAt = now
-    for (const { record, endAt } of memory.ended()) if (endAt + endedKeepMs <= now) this.#dropEarly(record)
+    for (const { record, endAt } of memory.ended())
+      if (endAt + endedKeepMs <= now) this.#dropEarly(record, absenceAt)
+  }
+
+  /** Call for a record that a scan has read. The sweep does not see the records that are only in the index. */
+  dropIfExpired(record: TaskRecord<R>): void {
+    const entry = record.endedEntry
+    if (entry?.isRead !== true || entry.endAt + this.#options.endedKeepMs > this.#parts.clock.now()) return
+    this.#dropEarly(record, this.#absenceAt(COPY_GRACE_MS))
+  }
+
+  #absenceAt(graceMs: number): number {
+    return this.#parts.host.latestAbsenceAt?.(graceMs) ?? NONE
   }
 
   #dropRetainedEnds(): void {
     if (this.#rangesWithRetainedEnds.size === 0 || this.#parts.host.keepsEnds?.() === true) return
+    if (this.#absenceAt(ANNOUNCE_GRACE_MS) > NONE) return
     for (const range of [...this.#rangesWithRetainedEnds]) {
       this.#rangesWithRetainedEnds.delete(range)
       this.dropFullyReplicated(range)
     }
   }
 
-  #dropEarly(record: TaskRecord<R>): void {
+  #dropEarly(record: TaskRecord<R>, absenceAt: number): void {
+    if (isDecisive(record, absenceAt)) {
+      if (record.endedEntry !== undefined) record.endedEntry.isRead = true
+      return this.#parts.release(record)
+    }
     if (this.hasDeferredChanges(record.range, record.id)) return
     this.drop(record)
     this.#parts.host.dropped?.(record.range, record.life)
   }
+}
+
+/**
+ * True if a member that has been absent since `absenceAt` may have a copy of the task, and must learn how the task has
+ * ended. That member would otherwise revive a cancelled task, or leave a step or a child task of a workflow behind.
+ */
+function isDecisive({ outbox, cancelled, definition, life, runs }: TaskRecord, absenceAt: number): boolean {
+  // A creation that the absent member has stored may have been retried on another node.
+  if (outbox || (definition.extras?.cleansUp?.life ?? life) > absenceAt + CLIENT_RETRY_MS) return false
+  return (
+    cancelled ||
+    runs.some(({ state, steps }) => steps !== undefined && (state !== 'completed' || isParent(steps)))
+  )
+}
+
+function isParent(steps: Steps): boolean {
+  return [...steps.values()].some(({ kind }) => kind === 'all')
 }
 
 /**

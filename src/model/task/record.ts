@@ -497,7 +497,7 @@ export interface EndedEntry<R extends Run> {
   readonly record: TaskRecord<R>
   readonly endAt: number
   readonly bytes: number
-  /** True if the index has the record's current state, so the record can be evicted from memory. */
-  readonly isRead: boolean
+  /** True if the record may leave memory once the index has its current state. */
+  isRead: boolean
   slot: number
 }

@@ -20,7 +20,7 @@ interface AbsencesParts {
 }
 
 /** The times are in epoch ms. */
-export interface Absence {
+interface Absence {
   readonly store: string
   /** When this node noticed the absence. */
   readonly noticedAt: number
@@ -30,7 +30,7 @@ export interface Absence {
 }
 
 /** How long an absence is remembered after the member's return. */
-export const ABSENCE_MEMORY_MS = 3_600_000
+const ABSENCE_MEMORY_MS = 3_600_000
 
 export class Absences {
   readonly #parts: AbsencesParts
