@@ -139,6 +139,7 @@ export class Shutdown {
     await this.#finishWork(graceMs)
     events.record({ type: 'stopped', error: null })
     storage.store.stopRetrying()
+    execution.lifecycle.steps.late.reports.stop()
     await Promise.all([execution.clockRewind.stop(), execution.calendarEdits.stop()])
     await mesh?.stop()
     await execution.recordCache.stop()

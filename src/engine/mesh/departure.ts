@@ -19,6 +19,7 @@ export interface DepartureHost {
   readonly pause: () => void
   /** Returns the number of attempts running on this node. */
   readonly running: () => number
+  readonly hasLateReports: () => boolean
   /** Returns how many of those attempts another engine can resume. */
   readonly resumable: () => number
   /** Returns how many of the resumable attempts run in this node's own process. */
@@ -122,7 +123,7 @@ export class Departure {
       // A member that stops before its removal keeps its identity.
       if (!this.#isStopping) await renewStoreIdAtNextStart(this.#host.store.shared)
     }
-    const { running, resumable, hosted, pause, requestTurnEnd, store } = this.#host
+    const { running, resumable, hosted, hasLateReports, pause, requestTurnEnd, store } = this.#host
     return new Drain({
       ...{
         clock,
@@ -131,6 +132,7 @@ export class Departure {
         running,
         resumable,
         hosted: () => Math.max(hosted(), ownRuns()),
+        hasLateReports,
         pause,
         renew,
         audit,

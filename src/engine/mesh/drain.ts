@@ -43,6 +43,8 @@ const ANNOUNCEMENT_MS = 250
 const HEAD_START_MS = 1000
 /** The time in which the last runs reach their workers. A worker cannot report a run that is still in transit. */
 const RUNS_IN_TRANSIT_MS = 500
+/** The time in which the owners handle the reports of late workflow steps. */
+const LATE_REPORTS_MS = 5000
 
 interface DrainParts {
   readonly clock: Clock
@@ -66,6 +68,8 @@ interface DrainParts {
   readonly resumable: () => number
   /** Returns how many of the resumable attempts run in this node's own process. */
   readonly hosted: () => number
+  /** Returns true while this node has reports of late workflow steps to deliver. */
+  readonly hasLateReports: () => boolean
   /** Gives the data directory a new member identity at its next start. */
   readonly renew: () => Promise<void>
 }
@@ -115,6 +119,8 @@ export class Drain {
       await this.#awaitHistoryTransfer(copies, unreplicatedRanges, Math.min(limitMs, HISTORY_PAGE_TIMEOUT_MS))
     // The new owners reach the handlers of this process only through this member.
     if (this.#parts.hosted() > 0) await this.#waitUntil(() => this.#parts.hosted() === 0, limitMs)
+    if (this.#parts.hasLateReports())
+      await this.#waitUntil(() => !this.#parts.hasLateReports(), Math.min(limitMs, LATE_REPORTS_MS))
     const auditHandover = this.#parts.audit.handOver()
     if (auditHandover !== undefined) await this.#waitFor(auditHandover, limitMs)
     this.#step = 'leaving'

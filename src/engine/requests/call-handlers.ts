@@ -91,6 +91,9 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
     news: async request => ({ news: await services.attempts.news(request) }),
     'remote-steps': async request => ({ state: await parts.lifecycle.steps.remote.receive(request) }),
     'late-steps': async request => ({ isDone: await parts.lifecycle.steps.lateRollbacks.receive(request) }),
+    'superseded-steps': async request => ({
+      isDone: await parts.lifecycle.steps.lateRollbacks.receive(request),
+    }),
     'parent-state': async request => ({ state: await parentStateOf(parts.lifecycle.context, request) }),
     'parent-role': request => parentRoleOf(parts.lifecycle.context, services.isSelected, request),
     'child-state': async request => ({ state: await childStateOf(parts.lifecycle.context, request) }),

@@ -3,6 +3,7 @@
  *
  * - The owner created a task that already existed on the other side. The surviving generation inherits the triggers and messages of the
  *   other generation (model/task/inheritance.ts).
+ * - A rollback of the surviving generation must also undo the steps of the other generation (steps/late-steps.ts).
  * - The merged task differs from its action log (action-corrector.ts).
  * - The owner completed a run without knowing that a `when` task waits for it. The missing mark is written now.
  *
@@ -11,7 +12,12 @@
  */
 
 import { runIdOf } from '../../model/task/ids.ts'
-import { areConcurrent, inheritanceNotices, misdirectedActions } from '../../model/task/inheritance.ts'
+import {
+  areConcurrent,
+  inheritanceNotices,
+  misdirectedActions,
+  wereCreatedConcurrently,
+} from '../../model/task/inheritance.ts'
 import { recordKind } from '../../model/task/record-kind.ts'
 import type { CopyVectors } from '../../protocols/replication/replica-host.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
@@ -65,6 +71,10 @@ export class PartitionReconciler {
    */
   #repairSupersededTask(loser: LiveRecord, winner: LiveRecord, seen: VersionVector | undefined): void {
     const { now } = this.#parts
+    // A stale copy of an earlier task has a definition that the other replica has seen.
+    const isStale = seen?.coversAll([{ actor: loser.actor, n: loser.definedN }]) === true
+    if (!isStale && wereCreatedConcurrently(loser, winner))
+      this.#parts.lifecycle.steps.late.superseded(loser, winner)
     const isConcurrent = areConcurrent(loser, winner)
     if (!isConcurrent && misdirectedActions(loser, winner).length === 0) return
     if (seen?.coversAll(loser.dots) === true) return

@@ -131,7 +131,7 @@ export class StepRecorder {
     const isLocal = isLate ? this.cleanUps.awaitsAttempt(run) : this.#parts.ownership().ownsTask(run.record)
     if (!isLocal) this.remote.send(run, message, isLate)
     if (isLate) {
-      this.late.completedAfterAbort(run, message)
+      if (!isLocal || !run.isFenced) this.late.completedAfterAbort(run, message)
       if (run.record.tenure === undefined || !this.#parts.host.diverts(run, { kind: 'steps', bytes }))
         this.afterCancel(run, bytes)
       return

@@ -91,6 +91,7 @@ export class Takeover {
   viewChanged(view: MemberView): void {
     const { stores } = view
     this.#parts.lifecycle.steps.family.viewChanged(view)
+    this.#parts.lifecycle.steps.late.reports.resume()
     // A node that has replaced its data is listed twice.
     const live = new Set(stores.flatMap(({ node, state }) => (state === 'live' ? node : [])))
     this.#parts.dispatcher.setUnreachable(

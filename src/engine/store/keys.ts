@@ -17,6 +17,7 @@
  * - `mp`: the queue pauses and concurrency changes (engine/requests/queue-controls.ts).
  * - `mu`: present if the audit log has been used. The value is the time up to which the log was truncated.
  * - `mv`: present once the range states cover the store's early standalone boots (early-boots.ts).
+ * - `mw/<boot>/<number>`: an undelivered report of late workflow steps (engine/runs/steps/late-reports.ts).
  * - `a/<actor>`: the store, boot and start ID of an actor index.
  * - `b/<row>`: the task counts of one handler.
  * - `c`: the index's version vector as of the last flush (standalone).
@@ -61,6 +62,7 @@ export const RATE_USAGE_KEYS = { gte: Uint8Array.of(0x6d, 0x6c), lt: Uint8Array.
 export const ORDER_HORIZON_KEY = Uint8Array.of(0x6d, 0x6f)
 export const AUDIT_MARKER_KEY = Uint8Array.of(0x6d, 0x75)
 export const EARLY_BOOTS_COVERED_KEY = Uint8Array.of(0x6d, 0x76)
+export const LATE_REPORT_KEYS = { gte: Uint8Array.of(0x6d, 0x77), lt: Uint8Array.of(0x6d, 0x78) } as const
 export const INDEX_VECTOR_KEY = Uint8Array.of(0x63)
 export const REQUESTS_KEY = Uint8Array.of(0x71)
 
@@ -71,6 +73,10 @@ export function journalKey(seq: number): Uint8Array {
 /** The key for the requests of the segment that ends at blob `seq`. */
 export function requestsKey(seq: number): Uint8Array {
   return numberedKey(0x71, seq)
+}
+
+export function lateReportKey(boot: number, number: number): Uint8Array {
+  return Uint8Array.of(0x6d, ...numberedKey(0x77, boot), ...numberedKey(0, number))
 }
 
 export function stateKey(range: number): Uint8Array {

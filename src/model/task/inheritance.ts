@@ -33,6 +33,17 @@ export const UNKNOWN_DEFINITION_REV = 0
 export function areConcurrent(loser: TaskRecord, winner: TaskRecord): boolean {
   if (winner.outbox || isStrict(winner.definition.policy)) return false
   if (hasEnded(winner) && (winner.cancelled || unfinishedTriggersOf(loser).length === 0)) return false
+  return mayBeUnawareOf(winner, loser)
+}
+
+/** Like `areConcurrent`, but also for a winner that has ended. The loser's definition must be known. */
+export function wereCreatedConcurrently(loser: TaskRecord, winner: TaskRecord): boolean {
+  if (winner.outbox || isStrict(winner.definition.policy) || loser.rev === UNKNOWN_DEFINITION_REV)
+    return false
+  return mayBeUnawareOf(winner, loser)
+}
+
+function mayBeUnawareOf(winner: TaskRecord, loser: TaskRecord): boolean {
   // If the winner knew of no earlier task with this id (`firstLife`), it cannot have seen the loser. Otherwise it may
   // simply have been created later, unless both tasks come from the same request.
   return winner.firstLife || (!loser.firstLife && !hasEnded(loser) && isSameRequest(loser, winner))

@@ -251,6 +251,14 @@ export const CALLS = {
     { retryRound: isCount, isRolledBack: isBoolean, steps: isString, cleanUp: isString },
     answer<{ isDone: boolean }>(),
   ),
+  /**
+   * Like `late-steps`, for steps that the surviving run never receives. `life` and `instant` identify that run. Version
+   * 0.5.0 rejects the call, so the caller repeats it until the owner is upgraded.
+   */
+  'superseded-steps': defineTaskQuery(
+    { life: isNumber, instant: isNumber, steps: isString, cleanUp: isString },
+    answer<{ isDone: boolean }>(),
+  ),
   /** Asks whether a run still needs the task `child`, which it started under `key`. */
   'parent-state': defineTaskQuery(
     { life: isNumber, instant: isNumber, child: isString, key: isString, isAttached: isBoolean },

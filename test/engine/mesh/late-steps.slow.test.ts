@@ -2,15 +2,15 @@
 
 import { expect, onTestFinished, test } from 'vitest'
 import { NonRetryableError, type Run } from '../../../src/index.ts'
-import { type FixtureHandlers, StrictFixture } from './strict-fixture.ts'
+import { EXACTLY_ONCE, type FixtureHandlers, idsOf, StrictFixture } from './strict-fixture.ts'
 
 /** Starts the task `t`, and isolates its owner after a second. */
-async function cutOff(size: number, order: FixtureHandlers[string], after = '0s') {
+async function cutOff(size: number, order: FixtureHandlers[string], after = '0s', task = {}) {
   const bed = new StrictFixture(size, { routed: true, replicas: Math.min(3, size) })
   onTestFinished(() => bed.stop())
   bed.handle('order', order)
   await bed.found()
-  await bed.done(bed.api.schedule({ id: 't', name: 'order', after }))
+  await bed.done(bed.api.schedule({ id: 't', name: 'order', after, ...task }))
   await bed.advance(1000)
   const isolated = bed.ownerOf('t')
   bed.isolate(isolated)
@@ -139,6 +139,116 @@ test.each([0, 1])(
     expect(undone).toEqual(['ship'])
   },
 )
+
+/** The first attempt packs during the partition. Later attempts never finish that step. */
+async function cutOffWhilePacking(task = {}) {
+  const { undone, book } = ledger()
+  const order: FixtureHandlers[string] = async (run, node) => {
+    await book(run, 'charge')
+    await book(run, 'pack', () =>
+      run.attempt === 1 ? node.sleep(2000) : node.sleep(45_000).then(outOfStock),
+    )
+    await run.waitFor('never')
+  }
+  return { undone, ...(await cutOff(3, order, '0s', task)) }
+}
+
+test.each(['cancellation', 'failure'])('a cut-off exactly-once step is undone long after a %s', async end => {
+  const { bed, api, undone } = await cutOffWhilePacking(EXACTLY_ONCE)
+  await bed.advance(20_000)
+  if (end === 'cancellation') await bed.done(api.cancel('t'))
+  await bed.advance(100_000)
+  expect(undone).toEqual(['charge'])
+  await bed.heal()
+  await bed.advance(70_000)
+  expect(undone).toEqual(['charge', 'pack'])
+})
+
+test('the step of a superseded exactly-once attempt is undone if the run is cancelled after the partition', async () => {
+  const { bed, api, undone } = await cutOffWhilePacking(EXACTLY_ONCE)
+  await bed.advance(15_000)
+  await bed.heal()
+  expect(undone).toEqual([])
+  await bed.done(api.cancel('t'))
+  await bed.advance(100_000)
+  expect(undone.toSorted()).toEqual(['charge', 'pack'])
+})
+
+test('a slow exactly-once step is undone by an owner that joined after the cancellation', async () => {
+  const undone: string[] = []
+  const bed = await StrictFixture.start({
+    async order(run, node) {
+      await run.step('check', () => undefined)
+      await run.step('charge', () => node.sleep(90_000), { undo: () => void undone.push(run.taskId) })
+    },
+  })
+  const ids = idsOf('t', 16)
+  await bed.done(bed.api.schedule(ids.map(id => ({ id, name: 'order', ...EXACTLY_ONCE }))), 10_000)
+  await bed.advance(500)
+  await bed.done(Promise.all(ids.map(id => bed.api.cancel(id))))
+  await bed.advance(4000)
+  await bed.restart(bed.add())
+  await bed.advance(160_000)
+  expect(undone.toSorted()).toEqual(ids.toSorted())
+})
+
+test('a node that drains just after a partition reports its steps first', async () => {
+  const { bed, api, undone, isolated } = await cutOffWhilePacking(EXACTLY_ONCE)
+  await bed.advance(20_000)
+  await bed.done(api.cancel('t'))
+  await bed.advance(100_000)
+  bed.switch.heal()
+  await bed.until(() => isolated.engine.mesh?.ranges.contact.hasUnreachableMember === false)
+  await bed.done(isolated.api.drain())
+  await bed.until(() => isolated.engine.mesh?.departure.drain?.view.step === 'left', 60_000)
+  isolated.crash()
+  await bed.advance(30_000)
+  expect(undone).toEqual(['charge', 'pack'])
+})
+
+test('a step is undone although all nodes crash just after reconnecting', async () => {
+  const { bed, api, undone, isolated } = await cutOffWhilePacking()
+  await bed.advance(20_000)
+  await bed.done(api.cancel('t'))
+  await bed.advance(100_000)
+  bed.switch.heal()
+  await bed.until(() => isolated.engine.storage.store.inMemory('t') === undefined)
+  await bed.advance(1000)
+  expect(undone).toEqual(['charge'])
+  for (const node of bed.nodes) node.crash()
+  for (const node of bed.nodes) await bed.restart(node)
+  await bed.advance(30_000)
+  expect(undone).toEqual(['charge', 'pack'])
+})
+
+test.each([
+  { end: 'is cancelled during the partition', expected: ['charge'] },
+  { end: 'is cancelled after the partition', expected: ['charge'] },
+  { end: 'completes', expected: [] },
+])('the step of a second copy is undone if the surviving copy $end', async ({ end, expected }) => {
+  const { undone, book } = ledger()
+  const bed = new StrictFixture(2, { routed: true, replicas: 2 })
+  onTestFinished(() => bed.stop())
+  bed.handle('order', async run => {
+    if (run.payload === 0) await book(run, 'charge')
+    await run.waitFor('shipped')
+  })
+  await bed.found()
+  const [first, second] = bed.nodes
+  bed.isolate(first)
+  await bed.advance(20_000)
+  for (const { api, number } of [first, second]) {
+    await bed.done(api.schedule({ id: 't', name: 'order', payload: number }))
+    await bed.advance(5000)
+  }
+  if (end === 'is cancelled during the partition') await bed.done(second.api.cancel('t'))
+  if (end === 'completes') await bed.done(second.api.send('t', 'shipped', 1))
+  await bed.advance(1000)
+  await bed.heal()
+  if (end === 'is cancelled after the partition') await bed.done(second.api.cancel('t'))
+  await bed.advance(70_000)
+  expect(undone).toEqual(expected)
+})
 
 function outOfStock(): never {
   throw new NonRetryableError('out of stock')

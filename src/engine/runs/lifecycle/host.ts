@@ -45,7 +45,13 @@ export interface LifecycleHost {
   runsAtReplicas(taskId: string): Promise<RunsAtReplicas>
 }
 
-export type WorkflowMethod = 'remote-steps' | 'late-steps' | 'parent-state' | 'parent-role' | 'child-state'
+export type WorkflowMethod =
+  | 'remote-steps'
+  | 'late-steps'
+  | 'superseded-steps'
+  | 'parent-state'
+  | 'parent-role'
+  | 'child-state'
 
 /** A task's recent runs as the other reachable replicas know them. Several replicas can report the same run. */
 export interface RunsAtReplicas {

@@ -10,7 +10,8 @@ import { ByteReader, tryDecode } from '../../../lib/bytes.ts'
 import { POISON_FENCE } from '../../../model/task/compatibility-codec.ts'
 import { type CancelledRun, Definition } from '../../../model/task/definition.ts'
 import { cleanUpIdOf, lateCleanUpIdOf } from '../../../model/task/derived-ids.ts'
-import { runIdOf } from '../../../model/task/ids.ts'
+import { parseRunId, runIdOf } from '../../../model/task/ids.ts'
+import { isStrict } from '../../../model/task/policy.ts'
 import type { Run } from '../../../model/task/record.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
 import { haveDifferentResults } from '../../../model/task/steps/divergence.ts'
@@ -23,16 +24,20 @@ import {
   uncoveredSteps,
 } from '../../../model/task/steps/rollback.ts'
 import type { Steps } from '../../../model/task/steps.ts'
-import type { CallRequest } from '../../../model/wire/calls.ts'
 import { decodeSteps, shiftToClock } from '../../../model/wire/steps.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord } from '../live-run.ts'
+import type { OwnedTask } from '../ownership.ts'
 import { errorCodeOf } from '../views.ts'
 import { type CleanUps, encodeCleanUp, stepsOf } from './clean-ups.ts'
+import type { LateReport } from './late-reports.ts'
 import { readStoredRuns, type StoredRun } from './stored-run.ts'
 
-interface Report extends Pick<CallRequest<'late-steps'>, 'isRolledBack' | 'retryRound'> {
+type Verdict = 'roll back' | 'keep' | 'wait'
+
+interface Report {
+  readonly request: LateReport
   readonly definition: Definition
   readonly of: CancelledRun
   readonly steps: Steps
@@ -57,7 +62,7 @@ export class LateRollbacks {
   }
 
   /** Resolves to false if the sender must repeat the report. */
-  async receive(request: CallRequest<'late-steps'>): Promise<boolean> {
+  async receive(request: LateReport): Promise<boolean> {
     const report = parseReport(request, this.#parts.now())
     if (this.#busy.has(request.id)) return false
     this.#busy.add(request.id)
@@ -70,18 +75,28 @@ export class LateRollbacks {
 
   async #process(report: Report): Promise<boolean> {
     const { store, ownership } = this.#parts
-    const { of, steps } = report
+    const { request, definition, of, steps } = report
     const { runs } = await readStoredRuns(store, of.task)
-    const own = runs.find(({ life, run }) => life === of.life && run.instant === of.instant)
+    const deciding = request.method === 'superseded-steps' ? request : of
+    const own = runs.find(({ life, run }) => life === deciding.life && run.instant === deciding.instant)
+    // Steps with the same key have the same idempotency key only if their runs have the same ID.
+    const isSameRun = deciding.instant === of.instant && (deciding.life === of.life || of.firstLife)
+    const ownSteps = isSameRun && own?.run.steps?.generation === steps.generation ? own.run.steps : undefined
     // The replay reaches the late steps only with the sender's results.
-    for (const entry of own?.run.steps?.generation === steps.generation ? own.run.steps.values() : [])
+    for (const entry of ownSteps?.values() ?? [])
       if (!haveDifferentResults(entry, steps.get(entry.kind, entry.key))) steps.take(entry)
+    const needsReplicas = own === undefined && request.method === 'superseded-steps'
+    const verdictOfReplicas = needsReplicas ? await this.#askReplicas(of.task, deciding.instant) : undefined
     const earlier = await this.#readCleanUps(report)
-    await store.loadForEngine([of.task, ...earlier.runs.map(({ id }) => id)])
+    await store.loadForEngine([of.task, earlier.unusedId, ...earlier.runs.map(({ id }) => id)])
     const range = store.rangeOf(of.task)
-    if (!ownership().owns(range) || !ownership().mayDecide(range)) return false
+    const subject = store.changeTargetIn(range, isStrict(definition.policy))
+    if (!ownership().ownsTask(subject) || !ownership().mayDecide(range)) return false
 
-    const verdict = verdictOn(report, own)
+    const verdict =
+      request.method === 'late-steps'
+        ? verdictOn(request, steps, own)
+        : (verdictOfReplicas ?? verdictOnSuperseded(steps, own, ownSteps))
     if (verdict !== 'roll back') return verdict === 'keep'
     // Only the surviving cleanup shows which steps of a discarded cleanup remain.
     if (isCleanUp(steps) && earlier.runs.length === 0) return true
@@ -91,11 +106,10 @@ export class LateRollbacks {
     const run = task?.life === of.life ? task.findRun(of.instant) : undefined
     // A user has retried the run during the reads.
     if (run?.record.isOpen(run) === true) return false
-    const subject = store.changeTargetIn(range, false)
     let cleanUp: LiveRecord | undefined
     this.#parts.commitLog().atomically(subject, () => {
       const open = earlier.runs.find(({ end }) => end === undefined)
-      cleanUp = open ? this.#join(open.id, steps, late) : this.#create(report, late, earlier)
+      cleanUp = open ? this.#join(open.id, steps, late) : this.#create(subject, report, late, earlier)
       if (cleanUp === undefined || run?.state !== 'failed' || run.steps === undefined) return
       // A manual retry must not rely on the steps that the cleanup undoes.
       if (!run.steps.isCompensating) run.steps.add(failureEntry(run))
@@ -104,6 +118,15 @@ export class LateRollbacks {
       this.#lifecycle.writer.writeIncomingEntries(run)
     })
     return cleanUp !== undefined && this.#cleanUps.isCommitted(cleanUp)
+  }
+
+  /** An owner that received the range after the run's end has no record of the run. */
+  async #askReplicas(task: string, instant: number): Promise<Verdict> {
+    const { runs, isWhole } = await this.#parts.host.runsAtReplicas(task)
+    const states = runs.filter(({ id }) => parseRunId(id)?.instant === instant).map(({ state }) => state)
+    if (states.includes('completed')) return 'keep'
+    if (states.includes('cancelled')) return 'roll back'
+    return isWhole ? 'keep' : 'wait'
   }
 
   async #readCleanUps({ of: { task, life, firstLife, instant }, steps }: Report): Promise<EarlierCleanUps> {
@@ -142,17 +165,19 @@ export class LateRollbacks {
   }
 
   #create(
+    subject: OwnedTask,
     { definition, of, steps }: Report,
     late: readonly StepEntry[],
     { runs, unusedId }: EarlierCleanUps,
   ): LiveRecord | undefined {
     const { store, now } = this.#parts
+    // The creation of a strict cleanup may still be waiting for its commit.
+    if (store.inMemory(unusedId) !== undefined) return undefined
     // The steps with `always` that an earlier cleanup has executed are replayed last.
     for (const { run } of runs)
       for (const entry of run.steps?.values() ?? [])
         if (entry.kind === 'step' && steps.get('step', entry.key) === undefined)
           steps.take({ ...entry, order: steps.nextOrder, undo: false })
-    const subject = store.changeTargetIn(store.rangeOf(of.task), false)
     const bytes = encodeCleanUp(definition, of, now(), unusedId)
     this.#cleanUps.createLate(subject, bytes, steps.generation, entriesToUndo(steps, late), false)
     return store.inMemory(unusedId)
@@ -175,12 +200,25 @@ export function stepsToReport(steps: Steps): Steps {
 }
 
 /** The owner's state of the run takes precedence over the sender's, unless the owner has not received the end yet. */
-function verdictOn(report: Report, own: StoredRun | undefined): 'roll back' | 'keep' | 'wait' {
+function verdictOn(
+  report: Extract<LateReport, { method: 'late-steps' }>,
+  steps: Steps,
+  own: StoredRun | undefined,
+): Verdict {
   if (own === undefined || own.end === 'unknown') return report.isRolledBack ? 'roll back' : 'keep'
   const { run, end } = own
   if (end === undefined) return report.isRolledBack && run.retryRound <= report.retryRound ? 'wait' : 'keep'
-  if (!isRolledBack(run, end) || (run.steps?.generation ?? 0) > report.steps.generation) return 'keep'
-  return report.isRolledBack || hasCoverageNote(report.steps) ? 'roll back' : 'keep'
+  if (!isRolledBack(run, end) || (run.steps?.generation ?? 0) > steps.generation) return 'keep'
+  return report.isRolledBack || hasCoverageNote(steps) ? 'roll back' : 'keep'
+}
+
+/** An open run may still be rolled back without the steps. `ownSteps` are its steps, if they can repeat the reported ones. */
+function verdictOnSuperseded(steps: Steps, own: StoredRun | undefined, ownSteps: Steps | undefined): Verdict {
+  if (own === undefined || (own.run.steps?.generation ?? 0) > steps.generation) return 'keep'
+  if (own.end !== undefined) return isRolledBack(own.run, own.end) ? 'roll back' : 'keep'
+  return uncoveredSteps(steps).every(({ key }) => ownSteps?.get('step', key)?.state === 'done')
+    ? 'keep'
+    : 'wait'
 }
 
 /** Returns the run's entries, with all steps except the late ones marked as undone. */
@@ -198,7 +236,7 @@ function failureEntry({ body, endedAt }: Run): StepEntry {
   return { ...STEP_ENTRY_DEFAULTS, kind: 'failure', key: '', state: 'done', at: endedAt, body }
 }
 
-function parseReport(request: CallRequest<'late-steps'>, now: number): Report {
+function parseReport(request: LateReport, now: number): Report {
   const bytes = new Uint8Array(Buffer.from(request.cleanUp, 'base64'))
   const definition = tryDecode(() => new Definition(new ByteReader(bytes), bytes.length))
   const message = tryDecode(() => decodeSteps(Buffer.from(request.steps, 'base64')))
@@ -206,5 +244,5 @@ function parseReport(request: CallRequest<'late-steps'>, now: number): Report {
   if (definition === undefined || message === undefined || of?.task !== request.id)
     throw new CarillonError('INVALID', `The late steps of task "${request.id}" are malformed.`)
   const entries = message.entries.map(entry => shiftToClock(entry, message.now, now))
-  return { ...request, definition, of, steps: stepsOf(message.generation, entries) }
+  return { request, definition, of, steps: stepsOf(message.generation, entries) }
 }

@@ -4,53 +4,57 @@
  * complete such a step.
  *
  * Every node that sees a late step reports it, because the owner may never receive the step through replication.
+ * Replication never adds the steps of a superseded strict attempt, or of a generation that has lost a merge. The report of
+ * such steps therefore waits until the surviving run has ended or has repeated them.
+ *
  * Tested by test/engine/mesh/late-steps.slow.test.ts.
  */
 
-import { isCarillonError } from '../../../errors.ts'
-import { EarliestTimer } from '../../../lib/earliest-timer.ts'
-import { hasCoverageNote, uncoveredSteps } from '../../../model/task/steps/rollback.ts'
+import {
+  coverageNote,
+  hasCoverageNote,
+  hasUndoableStep,
+  uncoveredSteps,
+} from '../../../model/task/steps/rollback.ts'
 import { Steps } from '../../../model/task/steps.ts'
-import type { CallRequest } from '../../../model/wire/calls.ts'
 import { encodeSteps, type StepsMessage } from '../../../model/wire/steps.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import { cleanUpDefinition, isCompleted, mayNeedCleanUp, stepsOf } from './clean-ups.ts'
+import { type LateReport, LateReports } from './late-reports.ts'
 import { isRolledBack, stepsToReport } from './late-rollbacks.ts'
 import { endOf } from './stored-run.ts'
 
-/** A report waits this long, so that the run's other changes arrive first. It is repeated at the same interval. */
-const REPORT_DELAY_MS = 2000
-const REPORT_TIMEOUT_MS = 86_400_000
-const CONCURRENT_REPORTS = 32
-/** A range copy can drop any number of runs. Their reports are omitted while this many reports are waiting. */
-const DROPPED_RUNS_MAX = 10_000
-
 export class LateSteps {
+  readonly reports: LateReports
   readonly #parts: RunContext
   readonly #startedAt: number
-  readonly #timer: EarliestTimer
-  /** The runs to report, with the monotonic time at which each last changed. */
-  readonly #waiting = new Map<LiveRun, number>()
+  /** The runs whose reports are stored after this turn. */
+  readonly #changed = new Set<LiveRun>()
+  readonly #reportKeys = new WeakMap<LiveRun, Uint8Array>()
   /** The steps that aborted attempts have completed. They are not part of their runs. */
   readonly #afterAbort = new WeakMap<LiveRun, Steps>()
-  #isReporting = false
+  /** For the run of a generation that has lost a merge, the run that takes its place. */
+  readonly #successors = new WeakMap<LiveRun, { readonly life: number; readonly instant: number }>()
 
   constructor(parts: RunContext) {
     this.#parts = parts
     this.#startedAt = parts.clock.now()
-    this.#timer = new EarliestTimer(parts.clock, () => void this.#reportWaiting().catch(parts.failed))
+    this.reports = new LateReports(parts)
   }
 
   stop(): void {
-    this.#timer.stop()
-    this.#waiting.clear()
+    this.reports.stop()
+    this.#changed.clear()
   }
 
   /** Called after a change or a copied record from another node has been merged. */
   merged(record: LiveRecord, forgotten: readonly LiveRun[]): void {
-    for (const run of record.runs)
-      if (run.steps !== undefined && isRolledBack(run, endOf(run)) && mayNeedCleanUp(run)) this.check(run)
+    for (const run of record.runs) {
+      if (run.steps === undefined || run.isFenced) continue
+      if (this.#reportKeys.has(run) || (isRolledBack(run, endOf(run)) && mayNeedCleanUp(run)))
+        this.#check(run)
+    }
     if (forgotten.length > 0) this.dropped(forgotten)
   }
 
@@ -59,80 +63,83 @@ export class LateSteps {
    * both sides have cancelled a run, one side's cleanup leaves in this way.
    */
   dropped(runs: readonly LiveRun[]): void {
-    for (const run of runs)
-      if (run.steps !== undefined && run.endedAt === 0 && this.#waiting.size < DROPPED_RUNS_MAX)
-        this.check(run)
+    for (const run of runs) if (run.steps !== undefined && run.endedAt === 0) this.check(run)
   }
 
+  /** Called when both sides of a partition have created the task, and `winner` replaces `loser`. */
+  superseded(loser: LiveRecord, { life, definition, runs }: LiveRecord): void {
+    for (const run of loser.runs) {
+      if (run.steps === undefined || run.isFenced || endOf(run) !== undefined || !mayNeedCleanUp(run))
+        continue
+      const instant = definition.recurring || run.manual ? run.instant : (runs[0]?.instant ?? definition.at)
+      this.#successors.set(run, { life, instant })
+      this.#check(run)
+    }
+  }
+
+  /** Called for steps that may never become part of their run. */
   completedAfterAbort(run: LiveRun, { generation, entries }: StepsMessage): void {
     if (!mayNeedCleanUp(run)) return
     const steps = this.#afterAbort.get(run) ?? new Steps()
     steps.merge(stepsOf(generation, entries.filter(isCompleted)))
     this.#afterAbort.set(run, steps)
-    this.check(run)
+    this.#check(run)
   }
 
   /** Reports the run if it has steps that no known rollback covers. */
   check(run: LiveRun): void {
+    if (!run.isFenced) this.#check(run)
+  }
+
+  #check(run: LiveRun): void {
     const { store, clock } = this.#parts
-    if (!store.options.replicated || run.isFenced) return
-    if (!this.#waiting.has(run) && uncoveredSteps(this.#stepsOf(run)).length === 0) return
-    this.#waiting.set(run, clock.monotonic())
-    this.#scheduleReports()
+    if (!store.options.replicated || this.#changed.has(run)) return
+    if (!this.#reportKeys.has(run) && uncoveredSteps(this.#stepsOf(run)).length === 0) return
+    if (this.#changed.add(run).size === 1) clock.defer(() => this.#storeReports())
   }
 
   #stepsOf(run: LiveRun): Steps {
     const steps = new Steps()
-    for (const each of [run.steps, this.#afterAbort.get(run)]) if (each !== undefined) steps.merge(each)
-    return stepsToReport(steps)
+    const afterAbort = this.#afterAbort.get(run)
+    for (const each of [run.steps, afterAbort]) if (each !== undefined) steps.merge(each)
+    if (!run.isFenced) return stepsToReport(steps)
+    // The other steps of a strict attempt are committed, so every rollback covers them.
+    const committed = [...steps.values()].filter(({ kind, key }) => afterAbort?.get(kind, key) === undefined)
+    const covered = stepsOf(steps.generation, committed)
+    if (hasUndoableStep(covered)) steps.take(coverageNote(covered))
+    return steps
   }
 
-  #scheduleReports(): void {
-    if (!this.#isReporting && this.#waiting.size > 0)
-      this.#timer.fireBy(this.#parts.clock.monotonic() + REPORT_DELAY_MS)
-  }
-
-  async #reportWaiting(): Promise<void> {
-    const { clock } = this.#parts
-    const due = [...this.#waiting].filter(([, at]) => at + REPORT_DELAY_MS <= clock.monotonic()).values()
-    const reportDue = async (): Promise<void> => {
-      for (const [run, at] of due) {
-        if (this.#waiting.get(run) !== at) continue
-        const isDone = clock.monotonic() > at + REPORT_TIMEOUT_MS || (await this.#report(run))
-        if (isDone && this.#waiting.get(run) === at) this.#waiting.delete(run)
-      }
+  #storeReports(): void {
+    for (const run of this.#changed) {
+      const key = this.reports.replace(this.#reportKeys.get(run), this.#reportOf(run))
+      if (key === undefined) this.#reportKeys.delete(run)
+      else this.#reportKeys.set(run, key)
     }
-    this.#isReporting = true
-    await Promise.all(Array.from({ length: CONCURRENT_REPORTS }, reportDue))
-    this.#isReporting = false
-    this.#scheduleReports()
+    this.#changed.clear()
   }
 
-  /** Resolves to false if the report must be repeated. */
-  async #report(run: LiveRun): Promise<boolean> {
-    const { host, now } = this.#parts
+  #reportOf(run: LiveRun): LateReport | undefined {
+    const { now } = this.#parts
     const steps = this.#stepsOf(run)
     const [late] = uncoveredSteps(steps)
-    if (run.state === 'completed' || late === undefined) return true
+    if ((run.state === 'completed' && !run.isFenced) || late === undefined) return undefined
     const isLocal = this.#afterAbort.get(run)?.get('step', late.key) !== undefined
     const entries = [...steps.values()]
       .filter(({ kind }) => kind !== 'message')
       .map(entry => run.steps?.divergence?.seenBy(late, entry, isLocal) ?? entry)
     const message = { now: now(), number: 0, generation: steps.generation, entries, children: [], tried: [] }
-    const request: CallRequest<'late-steps'> = {
-      method: 'late-steps',
+    const report = {
       id: run.record.definition.extras?.cleansUp?.task ?? run.record.id,
-      retryRound: run.retryRound,
-      isRolledBack: isRolledBack(run, endOf(run)) && this.#knowsCoverage(run, steps),
       steps: Buffer.from(encodeSteps(message)).toString('base64'),
       cleanUp: Buffer.from(cleanUpDefinition(run, now())).toString('base64'),
     }
-    try {
-      return (await host.askOwner<'late-steps'>(request)).isDone
-    } catch (error) {
-      if (!isCarillonError(error)) throw error
-      return false
-    }
+    const successor = run.isFenced
+      ? { life: run.record.life, instant: run.instant }
+      : this.#successors.get(run)
+    if (successor !== undefined) return { method: 'superseded-steps', ...report, ...successor }
+    const isKnownAsRolledBack = isRolledBack(run, endOf(run)) && this.#knowsCoverage(run, steps)
+    return { method: 'late-steps', ...report, retryRound: run.retryRound, isRolledBack: isKnownAsRolledBack }
   }
 
   /** A run lacks the note if the node that ended it knew no steps, or if that node ran a release before 0.5.0. */

@@ -161,10 +161,12 @@ export class AttemptHandover {
     const { store, lifecycle, clock, ownership } = this.#parts
     const { id, range, life, definition } = run.record
     const { event, fence } = about
+    const message = event.kind === 'steps' ? decodeSteps(event.bytes) : undefined
+    // The owner discards the steps if the attempt has been superseded, but a rollback must still undo them.
+    if (message !== undefined) lifecycle.steps.late.completedAfterAbort(run, message)
     if (!ownership().isReplicaOf(range)) return
     const by = run.by && { node: run.by.node || (store.node ?? ''), worker: run.by.worker }
     const notes = event.kind === 'steps' ? undefined : run.notes
-    const message = event.kind === 'steps' ? decodeSteps(event.bytes) : undefined
     const cleanUp =
       message?.entries.some(isBeginEntry) === true && mayNeedCleanUp(run)
         ? { life, instant: run.instant, definition: cleanUpDefinition(run, clock.now()) }
