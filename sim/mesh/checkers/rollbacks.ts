@@ -17,7 +17,6 @@ import { lastProgressAt, type StepEvent, type WorkflowInvocation } from '../step
 import type { MeshChecker } from './checker.ts'
 import { describeCalls } from './decisions.ts'
 import { hadAnyFault, mayBothSidesHaveDecided } from './fault-queries.ts'
-import { wasCreatedOnBothSides } from './sagas.ts'
 import { failureKindOf, invocationLines, UNFINISHED_MESSAGE } from './steps.ts'
 import { hasPoisonRun, mayBeDelayedByClockReset } from './task-log.ts'
 
@@ -31,16 +30,41 @@ export const rollbackChecker: MeshChecker = {
         !mayBeDelayedByClockReset(history, lastProgressAt(entries)) && !hasPoisonRun(history, checkout)
       history.count(`checkouts ${checkout.end?.state ?? 'without a result'}`)
       const answeredAt = checkout.calls[0]?.replies.map(({ at }) => at) ?? []
-      const hasOneCopy = !wasCreatedOnBothSides(history, plan, answeredAt, entries)
+      const hasReturned = entries.some(
+        ({ taskId, notes }) => taskId === checkout.id && notes.some(({ kind }) => kind === 'returns'),
+      )
+      const hasCompletedCopy = hasReturned && wasCreatedOnBothSides(history, plan, answeredAt, entries)
       const violation =
         findStepsAfterRollback(log) ??
-        (hasOneCopy ? findCompletionAfterRollback(log) : undefined) ??
+        (hasCompletedCopy ? undefined : findCompletionAfterRollback(log)) ??
         (mustBeOver ? findUnfinishedTask(log) : undefined) ??
-        (mustBeOver && hasOneCopy ? findUncompensatedStep(log) : undefined)
+        (mustBeOver && !hasCompletedCopy ? findUncompensatedStep(log) : undefined)
       if (violation !== undefined)
         fail(describeCalls(history, checkout, violation, invocationLines(entries)), failureKindOf(violation))
     }
   },
+}
+
+/**
+ * Whether two deciding sides may each have created the saga. It is a known bug that a rollback of one copy does not
+ * undo a copy that has completed. `answeredAt` has the time of each response to the creation and its retries.
+ */
+function wasCreatedOnBothSides(
+  history: MeshHistory,
+  plan: MeshPlan,
+  answeredAt: readonly number[],
+  entries: readonly WorkflowInvocation[],
+): boolean {
+  const [first] = entries
+  if (first === undefined || first.isStrict) return false
+  const startsOver = entries.some(
+    ({ taskId, node, attempt, notes }) =>
+      taskId === first.taskId && node !== first.node && attempt === 1 && notes[0]?.kind !== 'given',
+  )
+  if (!startsOver || !answeredAt.slice(1).some(at => mayBothSidesHaveDecided(history, plan, at, at)))
+    return false
+  history.count('known bug: one of two copies of a saga completes')
+  return true
 }
 
 interface CheckoutLog extends Checkout {

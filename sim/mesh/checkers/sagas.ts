@@ -12,18 +12,16 @@
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
-import type { MeshPlan } from '../planner.ts'
 import { itemKey } from '../steps/sagas.ts'
 import type { BatchSaga, SagaTask, StepEvent, TripSaga, WorkflowInvocation } from '../steps/step-history.ts'
 import type { MeshChecker } from './checker.ts'
 import { explainSplitBrain, ownersOf, replicationDeadline } from './duplicate-causes.ts'
-import { mayBothSidesHaveDecided } from './fault-queries.ts'
 import { failureKindOf, formatStepTimeline, UNFINISHED_MESSAGE } from './steps.ts'
 import { mayBeDelayedByClockReset } from './task-log.ts'
 
 export const sagasChecker: MeshChecker = {
   name: 'sagas',
-  check(history, plan, fail) {
+  check(history, _, fail) {
     const { steps: stepHistory, pastRuns = [] } = history.tasks ?? {}
     for (const task of stepHistory?.sagas ?? []) {
       const { story, saga } = task
@@ -32,8 +30,6 @@ export const sagasChecker: MeshChecker = {
       const failedByCrashes = pastRuns.some(
         ({ task: id, error }) => id.split('@')[0] === story.id && error?.code === 'ATTEMPT_LOST',
       )
-      const answeredAt = story.ops[0]?.answers.map(({ at }) => at) ?? []
-      if (saga.kind === 'trip' && wasCreatedOnBothSides(history, plan, answeredAt, entries)) continue
       const log = new SagaLog(history, entries, failedByCrashes)
       const why = saga.kind === 'trip' ? checkTripSaga(log, task, saga) : checkBatchSaga(log, task, saga)
       if (why !== undefined)
@@ -43,28 +39,6 @@ export const sagasChecker: MeshChecker = {
         )
     }
   },
-}
-
-/**
- * Whether two deciding sides may each have created the saga. It is a known bug that a rollback then covers only one
- * copy. `answeredAt` has the time of each response to the creation and its retries.
- */
-export function wasCreatedOnBothSides(
-  history: MeshHistory,
-  plan: MeshPlan,
-  answeredAt: readonly number[],
-  entries: readonly WorkflowInvocation[],
-): boolean {
-  const [first] = entries
-  if (first === undefined || first.isStrict) return false
-  const startsOver = entries.some(
-    ({ taskId, node, attempt, notes }) =>
-      taskId === first.taskId && node !== first.node && attempt === 1 && notes[0]?.kind !== 'given',
-  )
-  if (!startsOver || !answeredAt.slice(1).some(at => mayBothSidesHaveDecided(history, plan, at, at)))
-    return false
-  history.count('known bug: a saga is created on both sides')
-  return true
 }
 
 /** The handler invocations of a saga and its child tasks. */
