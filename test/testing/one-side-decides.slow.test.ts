@@ -1,6 +1,10 @@
 /** In a partition, only the majority side changes named tasks and advances workflows. */
 
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
+import { Primacy } from '../../src/engine/mesh/ranges/primacy.ts'
+import { HeldOutcomes } from '../../src/engine/runs/held-outcomes.ts'
+import { HELD_OUTCOMES_MAX } from '../../src/engine/runs/step-barrier.ts'
+import { RateLimitError } from '../../src/index.ts'
 import { meshOf } from './meshes.ts'
 
 const IDS = Array.from({ length: 15 }, (_, i) => `t${i}`)
@@ -295,6 +299,46 @@ describe('workflows', () => {
       expect(mesh.ran({ node: 2 }).length - before).toBe(4)
     },
   )
+
+  /** Starts the tasks when no node has a majority. */
+  async function attemptsWithoutMajority(error, tasks, options = {}) {
+    const mesh = await meshOf({ nodes: 3 })
+    for (const node of mesh.nodes) node.handle('call', () => Promise.reject(error), options)
+    await mesh.node.schedule(tasks.map(task => ({ name: 'call', retry: false, ...task })))
+    mesh.crash(1)
+    mesh.crash(2)
+    await mesh.advance('45s')
+    return mesh
+  }
+
+  test('held failures open a circuit breaker', async () => {
+    const tasks = Array.from({ length: 30 }, (_, i) => ({ after: 38_000 + 200 * i }))
+    const mesh = await attemptsWithoutMajority(new Error('down'), tasks, { circuitBreaker: true })
+    expect(mesh.ran({ node: 0 }).length).toBeGreaterThan(0)
+    expect(mesh.ran({ node: 0 }).length).toBeLessThan(30)
+  })
+
+  test('a last attempt that hits a rate limit is repeated without a majority', async () => {
+    const mesh = await attemptsWithoutMajority(new RateLimitError({ retryAfter: '2s' }), [{ after: '35s' }])
+    expect(mesh.ran({ node: 0 }).length).toBeGreaterThan(2)
+  })
+
+  test('a released failure no longer waits for a majority', async () => {
+    using confirm = vi.spyOn(Primacy.prototype, 'confirm')
+    const cancel = vi.fn()
+    confirm.mockReturnValue(cancel)
+    const mesh = await attemptsWithoutMajority(new Error('down'), [{ every: '5s' }])
+    expect(mesh.ran({ node: 0 }).length).toBeGreaterThan(2)
+    expect(cancel.mock.calls.length).toBeGreaterThanOrEqual(mesh.ran({ node: 0 }).length - 1)
+  })
+
+  test('a node without a majority holds a limited number of failures', async () => {
+    const tasks = Array.from({ length: HELD_OUTCOMES_MAX + 20 }, () => ({ after: '35s' }))
+    using hold = vi.spyOn(HeldOutcomes.prototype, 'hold')
+    const mesh = await attemptsWithoutMajority(new Error('down'), tasks)
+    expect(mesh.ran({ node: 0 })).toHaveLength(tasks.length)
+    expect(hold.mock.results.filter(({ value }) => value)).toHaveLength(HELD_OUTCOMES_MAX)
+  })
 
   test('a child that times out while no side has a majority fails its parent after the partition', async () => {
     const rest = run => run.all([{ name: 'slow', timeout: '8s', retry: { max: 1 } }])

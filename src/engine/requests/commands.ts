@@ -190,11 +190,12 @@ export class Commands {
     const { clock, ownership } = this.#parts
     if (!ownership().isPrimary) return
     const confirmed = new AbortController()
-    ownership().confirmMajority(() => confirmed.abort())
+    const cancel = ownership().confirmMajority(() => confirmed.abort())
     await waitUntil(clock, () => !ownership().isPrimary, {
       pauseMs: PRIMACY_POLL_MS,
       signal: confirmed.signal,
     })
+    cancel()
   }
 
   #apply(

@@ -50,8 +50,11 @@ export interface Ownership {
   readonly isInMinority: boolean
   /** Returns true if this node is primary, and has caught up with the range since it was last cut off. */
   mayDecide(range: number): boolean
-  /** Calls `done` once new frames have arrived from a majority, or synchronously if this node needs no majority. */
-  confirmMajority(done: () => void): void
+  /**
+   * Calls `done` once new frames have arrived from a majority, or synchronously if this node needs no majority.
+   * Returns a function that cancels the wait.
+   */
+  confirmMajority(done: () => void): () => void
   /** Requests the changes that the range's replicas have reported so far. The returned function tells the progress. */
   catchUpWithReplicas(range: number): () => CatchUpState
   /** True if both sides of a partition would decide, as in a pair. */
@@ -94,7 +97,10 @@ export const STANDALONE_OWNERSHIP: Ownership = {
   isPrimary: true,
   isInMinority: false,
   mayDecide: () => true,
-  confirmMajority: done => done(),
+  confirmMajority: done => {
+    done()
+    return () => undefined
+  },
   catchUpWithReplicas: () => () => 'done',
   mayBothSidesDecide: false,
   hasUnreachableMember: false,

@@ -8,7 +8,8 @@
  * - A node that may not decide records only completed steps. A failure or a new child task would affect the run on the
  *   majority side after the merge.
  * - An outcome that ends a workflow is written only after new frames have arrived from a majority. The same holds for
- *   every final failure, because a run without steps here may be a workflow on the majority side.
+ *   every final failure, because a run without steps here may be a workflow on the majority side. The exceptions
+ *   are lost attempts, and the failures beyond HELD_OUTCOMES_MAX.
  */
 
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
@@ -24,10 +25,14 @@ const MINORITY_POLL_MS = 250
 /** A held failure is released this long before its task's next occurrence, so that the two runs do not overlap. */
 const OCCURRENCE_MARGIN_MS = 1000
 
+/** Held runs stay in memory. Beyond this number, a failure is held only if it is known to concern a workflow. */
+export const HELD_OUTCOMES_MAX = 1000
+
 /** An outcome that would end its run. */
 interface HeldEnd {
   readonly at: number
   awaitsMajority: boolean
+  cancelWait?: () => void
 }
 
 interface HeldMessages {
@@ -74,12 +79,19 @@ export class StepBarrier {
   confirmEnd(run: LiveRun, confirmed: () => void): void {
     const { ownership, now } = this.#lifecycle.context
     if (run.isFenced || !ownership().isShared) return
-    const end = { at: now(), awaitsMajority: true }
-    ownership().confirmMajority(() => {
+    if (this.#lifecycle.attempts.heldOutcomes.size >= HELD_OUTCOMES_MAX && !this.#concernsWorkflow(run))
+      return
+    const end: HeldEnd = { at: now(), awaitsMajority: true }
+    end.cancelWait = ownership().confirmMajority(() => {
       end.awaitsMajority = false
       if (this.#ends.get(run) === end) confirmed()
     })
     if (end.awaitsMajority) this.#ends.set(run, end)
+  }
+
+  #concernsWorkflow(run: LiveRun): boolean {
+    const { extras, name } = run.record.definition
+    return isAtLeastOnceWorkflow(run) || extras?.parent !== undefined || this.#workflowHandlers.has(name)
   }
 
   /** Returns true if the outcome of the run's attempt must not be written yet. */
@@ -89,6 +101,7 @@ export class StepBarrier {
 
   /** Call when the outcome of an attempt is applied or discarded. */
   outcomeReleased(run: LiveRun): void {
+    this.#ends.get(run)?.cancelWait?.()
     this.#ends.delete(run)
   }
 

@@ -260,8 +260,8 @@ export class Owners implements Ownership {
     return this.#parts.contact.hasUnreachableMember
   }
 
-  confirmMajority(done: () => void): void {
-    this.#parts.primacy.confirm(done)
+  confirmMajority(done: () => void): () => void {
+    return this.#parts.primacy.confirm(done)
   }
 
   get mayBothSidesDecide(): boolean {

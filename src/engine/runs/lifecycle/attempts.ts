@@ -7,6 +7,7 @@ import type { ByteWriter } from '../../../lib/bytes.ts'
 import { mayRetry } from '../../../model/task/retry.ts'
 import { startAttempt } from '../../../model/task/transitions.ts'
 import { fenceText } from '../../../model/task/versions.ts'
+import { splitRetryHint } from '../../../model/wire/retry-hint.ts'
 import { encodeRecordedSteps } from '../../../model/wire/steps.ts'
 import { type OutcomeMessage, writeRun } from '../../../model/wire/worker-protocol.ts'
 import type { OwnRunsHost } from '../../dispatch/due-run.ts'
@@ -14,6 +15,7 @@ import type { AttemptLog } from '../attempt-log.ts'
 import { HeldOutcomes } from '../held-outcomes.ts'
 import { awaitsFirstAttempt, continueRunning, isAtLeastOnceWorkflow, type LiveRun } from '../live-run.ts'
 import { setProgress } from '../progress-rate.ts'
+import { countForBreaker } from './breaker-counts.ts'
 import type { LifecycleCore } from './core.ts'
 import type { RunContext } from './host.ts'
 import { requeueUnstarted, retryAfterTimeout, retryLostAttempt } from './retries.ts'
@@ -25,6 +27,8 @@ export class Attempts implements OwnRunsHost<LiveRun> {
   readonly #attemptLog: AttemptLog
   /** The runs with `startWithin` whose handler has never been called. Their deadline still applies if a worker returns them. */
   readonly #uncalled = new WeakSet<LiveRun>()
+  /** The run whose held failure is being applied. */
+  #releasedFailure: LiveRun | undefined
 
   constructor(lifecycle: LifecycleCore, attemptLog: AttemptLog) {
     this.#lifecycle = lifecycle
@@ -134,21 +138,25 @@ export class Attempts implements OwnRunsHost<LiveRun> {
   /** `outcome` is undefined for a timeout. */
   #tryHold(run: LiveRun, outcome: OutcomeMessage | undefined): boolean {
     const { barrier } = this.#lifecycle.steps
-    const needsMajority = this.#needsMajority(run, outcome?.kind ?? 'failed')
+    const needsMajority = this.#needsMajority(run, outcome)
     if (needsMajority)
       barrier.confirmEnd(run, () => {
         this.heldOutcomes.releaseIfResolved(run)
         this.#context.requestTurnEnd()
       })
-    if (this.heldOutcomes.hold(run, outcome)) return true
+    if (this.heldOutcomes.hold(run, outcome)) {
+      // The failure may be held for a whole partition, and the breaker must open in the meantime.
+      if (isCountedFailure(outcome)) countForBreaker(this.#lifecycle, run, true)
+      return true
+    }
     if (needsMajority) barrier.outcomeReleased(run)
     return false
   }
 
   /** Returns true for a final failure, and for the completion of a workflow. */
-  #needsMajority(run: LiveRun, kind: OutcomeMessage['kind']): boolean {
-    if (kind === 'completed') return isAtLeastOnceWorkflow(run)
-    if (kind !== 'failed') return kind === 'fatal'
+  #needsMajority(run: LiveRun, outcome: OutcomeMessage | undefined): boolean {
+    if (outcome?.kind === 'completed') return isAtLeastOnceWorkflow(run)
+    if (!isCountedFailure(outcome)) return outcome?.kind === 'fatal'
     return !mayRetry(
       run.roundAttempts,
       this.#context.host.dispatcher.defaults.policyOf(run.record.definition),
@@ -162,8 +170,15 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     if (isOver || this.isRestartedElsewhere(run)) return this.lateEnd(run, this.label(run), attempt, outcome)
     // Another attempt has ended without ending the run. This outcome is newer, so it applies.
     if (run.state !== 'running') continueRunning(run)
+    if (isCountedFailure(outcome)) this.#releasedFailure = run
     if (outcome === undefined) retryAfterTimeout(this.#lifecycle, run)
     else this.#lifecycle.applyOutcome(run, outcome)
+    this.#releasedFailure = undefined
+  }
+
+  /** True while a failure is applied that the circuit breaker counted when the failure was held. */
+  isCountedForBreaker(run: LiveRun): boolean {
+    return run === this.#releasedFailure
   }
 
   /** True if another node may be running a newer attempt than the one that this node dispatched. */
@@ -252,4 +267,11 @@ export class Attempts implements OwnRunsHost<LiveRun> {
   noWorker(name: string, waiting: number): void {
     this.#context.events.record({ type: 'no-worker', name, waiting })
   }
+}
+
+/** True for a timeout (`undefined`) or a retryable error. An attempt that has hit a rate limit does not count. */
+function isCountedFailure(outcome: OutcomeMessage | undefined): boolean {
+  return (
+    outcome === undefined || (outcome.kind === 'failed' && splitRetryHint(outcome.body).pauseMs === undefined)
+  )
 }

@@ -12,7 +12,8 @@ import type { LifecycleCore } from './core.ts'
 export function countForBreaker(lifecycle: LifecycleCore, run: LiveRun, hasFailed: boolean): void {
   const { pauses } = lifecycle.context.host.limits
   const { definition } = run.record
-  if (pauses.hasBreakers && definition.extras?.cleansUp === undefined && definition.policy.on === undefined)
+  if (!pauses.hasBreakers || lifecycle.attempts.isCountedForBreaker(run)) return
+  if (definition.extras?.cleansUp === undefined && definition.policy.on === undefined)
     pauses.recordAttempt(handlerOf(run.name), hasFailed)
 }
 

@@ -28,7 +28,8 @@ export interface LifecycleCore {
   readonly events: RunEvents
   readonly steps: WorkflowSteps
   readonly attempts: {
-    readonly heldOutcomes: { has(run: LiveRun): boolean }
+    readonly heldOutcomes: { readonly size: number; has(run: LiveRun): boolean }
+    isCountedForBreaker(run: LiveRun): boolean
     isRestartedElsewhere(run: LiveRun): boolean
   }
   settle(record: LiveRecord): void
