@@ -198,7 +198,7 @@ export class Engine {
       },
       pause: () => this.shutdown.pauseDispatch(),
       running: () => execution.dispatcher.counts().running,
-      hasLateReports: () => execution.lifecycle.steps.late.reports.isPending,
+      lateReports: execution.lifecycle.steps.late.reports,
       resumable: () => execution.dispatcher.countKeptAttempts(),
       hosted: () =>
         execution.dispatcher.countKeptAttempts(({ isHosted }, via) => isHosted === true && !via.isRemote),

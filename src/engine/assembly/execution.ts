@@ -153,6 +153,10 @@ export class Execution implements LifecycleHost {
     return { runs: answers.flatMap(({ runs }) => runs), isWhole }
   }
 
+  warn(line: string): void {
+    this.#engine.ports.log?.(line)
+  }
+
   /** The running attempts of this engine's own tasks. */
   readonly running = (): LiveRun[] => this.dispatcher.runningRuns().filter(run => !run.isForwarded)
 

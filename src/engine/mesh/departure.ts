@@ -7,6 +7,7 @@ import type { Membership } from '../../protocols/membership/membership.ts'
 import type { Events } from '../events/events.ts'
 import type { AuditLog } from '../requests/audit-log.ts'
 import type { LiveRun } from '../runs/live-run.ts'
+import type { LateReports } from '../runs/steps/late-reports.ts'
 import { renewStoreIdAtNextStart } from '../store/meta.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { Drain } from './drain.ts'
@@ -19,7 +20,7 @@ export interface DepartureHost {
   readonly pause: () => void
   /** Returns the number of attempts running on this node. */
   readonly running: () => number
-  readonly hasLateReports: () => boolean
+  readonly lateReports: Pick<LateReports, 'isPending' | 'handOver'>
   /** Returns how many of those attempts another engine can resume. */
   readonly resumable: () => number
   /** Returns how many of the resumable attempts run in this node's own process. */
@@ -123,7 +124,7 @@ export class Departure {
       // A member that stops before its removal keeps its identity.
       if (!this.#isStopping) await renewStoreIdAtNextStart(this.#host.store.shared)
     }
-    const { running, resumable, hosted, hasLateReports, pause, requestTurnEnd, store } = this.#host
+    const { running, resumable, hosted, lateReports, pause, requestTurnEnd, store } = this.#host
     return new Drain({
       ...{
         clock,
@@ -132,7 +133,7 @@ export class Departure {
         running,
         resumable,
         hosted: () => Math.max(hosted(), ownRuns()),
-        hasLateReports,
+        lateReports,
         pause,
         renew,
         audit,

@@ -29,6 +29,7 @@ import type { Membership } from '../../protocols/membership/membership.ts'
 import type { ViewMember } from '../../protocols/membership/view.ts'
 import type { RangeReplica } from '../../protocols/replication/range/range-replica.ts'
 import type { AuditLog } from '../requests/audit-log.ts'
+import type { LateReports } from '../runs/steps/late-reports.ts'
 import type { HistoryTransfer } from '../store/history/history-transfer.ts'
 import type { Ranges } from './ranges/ranges.ts'
 
@@ -68,8 +69,7 @@ interface DrainParts {
   readonly resumable: () => number
   /** Returns how many of the resumable attempts run in this node's own process. */
   readonly hosted: () => number
-  /** Returns true while this node has reports of late workflow steps to deliver. */
-  readonly hasLateReports: () => boolean
+  readonly lateReports: Pick<LateReports, 'isPending' | 'handOver'>
   /** Gives the data directory a new member identity at its next start. */
   readonly renew: () => Promise<void>
 }
@@ -119,8 +119,9 @@ export class Drain {
       await this.#awaitHistoryTransfer(copies, unreplicatedRanges, Math.min(limitMs, HISTORY_PAGE_TIMEOUT_MS))
     // The new owners reach the handlers of this process only through this member.
     if (this.#parts.hosted() > 0) await this.#waitUntil(() => this.#parts.hosted() === 0, limitMs)
-    if (this.#parts.hasLateReports())
-      await this.#waitUntil(() => !this.#parts.hasLateReports(), Math.min(limitMs, LATE_REPORTS_MS))
+    const { lateReports } = this.#parts
+    if (lateReports.isPending)
+      await this.#waitFor(lateReports.handOver(Math.min(limitMs, LATE_REPORTS_MS)), limitMs)
     const auditHandover = this.#parts.audit.handOver()
     if (auditHandover !== undefined) await this.#waitFor(auditHandover, limitMs)
     this.#step = 'leaving'

@@ -502,7 +502,7 @@ export class StepRecorder {
     const { record, steps } = run
     if (record.definition.extras === undefined && steps === undefined) return NO_FOLLOW_UPS
     this.held.set(run, undefined)
-    if (state !== 'completed' && this.#parts.store.options.replicated && isAtLeastOnceWorkflow(run))
+    if (state !== 'completed' && this.#parts.store.options.replicated && needsCoverageNote(run))
       steps?.add(coverageNote(steps))
     const cleanUp = state === 'cancelled' ? this.cleanUps.definitionOf(run) : []
     const isRetryable = state === 'failed' || state === 'unknown'
@@ -537,6 +537,12 @@ export class StepRecorder {
   sweepsOf({ runs }: LiveRecord): Uint8Array[] {
     return runs.flatMap(run => this.#chunks.sweepOf(run))
   }
+}
+
+/** The note outlasts the summary of a long run, so a step that is reported later is not undone again. */
+function needsCoverageNote(run: LiveRun): boolean {
+  if (run.record.definition.policy.guarantee !== 'exactly-once') return isAtLeastOnceWorkflow(run)
+  return run.steps !== undefined && hasUndoableStep(run.steps)
 }
 
 function unreadMessagesOf(runs: readonly LiveRun[]): StepEntry[] {

@@ -48,6 +48,8 @@ export interface StoreMeta {
    * their summaries or the task counts, and drop this field.
    */
   readonly summariesFrom?: number | undefined
+  /** The first boot whose reports of late steps are valid. Versions up to 0.5.0 ignore the reports, and drop this field. */
+  readonly reportsFrom?: number | undefined
 }
 
 /** The metadata and the actors of an open store. */
@@ -75,7 +77,7 @@ export interface Identity {
   readonly auditMarker?: Uint8Array | undefined
   /** The value of RETAINED_RANGES_KEY at startup, unless a repair has deleted it. */
   readonly retainedRanges?: Uint8Array | undefined
-  /** The value of ABSENCES_KEY at startup, unless a repair has begun a new member. */
+  /** The value of ABSENCES_KEY at startup, unless a repair has deleted it. */
   readonly absences?: Uint8Array | undefined
 }
 
@@ -123,6 +125,7 @@ export async function registerBoot(
     journalFrom: known?.journalFrom ?? 1,
     mesh: (known === undefined && replicated) || known?.mesh === true ? true : undefined,
     summariesFrom: known?.summariesFrom ?? (known?.boot ?? 0) + 1,
+    reportsFrom: known?.reportsFrom ?? (known?.boot ?? 0) + 1,
   }
   const [end, registrations, auditMarker, retainedRanges, absences] = await store.getMany([
     SHUTDOWN_MARKER_KEY,
@@ -144,6 +147,7 @@ export async function registerBoot(
       { type: 'put', key: META_KEY, value: encodeMeta(meta) },
       { type: 'del', key: RENEW_STORE_ID_KEY },
       ...(options.renew && retainedRanges ? [{ type: 'del', key: RETAINED_RANGES_KEY } as const] : []),
+      ...(options.renew && absences ? [{ type: 'del', key: ABSENCES_KEY } as const] : []),
       { type: 'put', key: SHUTDOWN_MARKER_KEY, value: Buffer.from(runningMarker(meta.boot)) },
       { type: 'put', key: actorKey(actor.index), value: Buffer.from(name) },
     ],

@@ -1,7 +1,12 @@
 /** A rollback also compensates the steps that a cut-off node has completed. */
 
-import { expect, onTestFinished, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
+import { Execution } from '../../../src/engine/assembly/execution.ts'
+import { LateRollbacks } from '../../../src/engine/runs/steps/late-rollbacks.ts'
+import { LATE_REPORT_KEYS, lateReportKey, META_KEY } from '../../../src/engine/store/keys.ts'
+import { encodeMeta } from '../../../src/engine/store/meta.ts'
 import { NonRetryableError, type Run } from '../../../src/index.ts'
+import type { FixtureNode } from './fixture.ts'
 import { EXACTLY_ONCE, type FixtureHandlers, idsOf, StrictFixture } from './strict-fixture.ts'
 
 /** Starts the task `t`, and isolates its owner after a second. */
@@ -190,6 +195,103 @@ test('a slow exactly-once step is undone by an owner that joined after the cance
   await bed.restart(bed.add())
   await bed.advance(160_000)
   expect(undone.toSorted()).toEqual(ids.toSorted())
+})
+
+/** Drops the owners' confirmations, so that every report is repeated. */
+function repeatReports() {
+  const { receive } = LateRollbacks.prototype
+  return vi.spyOn(LateRollbacks.prototype, 'receive').mockImplementation(async function (
+    this: LateRollbacks,
+    request,
+  ) {
+    await receive.call(this, request)
+    return false
+  })
+}
+
+async function storedReportCount(bed: StrictFixture, { engine }: FixtureNode): Promise<number> {
+  const cursor = engine.storage.store.shared.cursor(LATE_REPORT_KEYS)
+  return (await bed.done(cursor.next(100).finally(() => cursor.close()))).length
+}
+
+test('an owner that joined after the cleanup does not undo a reported exactly-once step again', async () => {
+  using _ = repeatReports()
+  const undone: string[] = []
+  const bed = await StrictFixture.start({
+    async order(run, node) {
+      await run.step('check', () => undefined)
+      await run.step('charge', () => node.sleep(20_000), { undo: () => void undone.push(run.taskId) })
+      await run.waitFor('never')
+    },
+  })
+  const ids = idsOf('t', 16)
+  await bed.done(bed.api.schedule(ids.map(id => ({ id, name: 'order', ...EXACTLY_ONCE }))), 10_000)
+  await bed.advance(500)
+  for (const id of ids) bed.renewEpoch(id)
+  await bed.advance(25_000)
+  await bed.done(Promise.all(ids.map(id => bed.api.cancel(id))))
+  await bed.advance(5000)
+  expect(undone.toSorted()).toEqual(ids.toSorted())
+  await bed.restart(bed.add())
+  await bed.advance(70_000)
+  expect(undone.toSorted()).toEqual(ids.toSorted())
+})
+
+test('a repeated report does not undo the step of a long exactly-once workflow again', async () => {
+  using _ = repeatReports()
+  const { undone, book } = ledger()
+  const order: FixtureHandlers[string] = async (run, node) => {
+    await Promise.all(idsOf('check', 110).map(key => run.step(key, () => undefined)))
+    await book(run, 'pack', () => node.sleep(run.attempt === 1 ? 2000 : 45_000))
+    await run.waitFor('never')
+  }
+  const { bed, api } = await cutOff(3, order, '0s', EXACTLY_ONCE)
+  await bed.advance(20_000)
+  await bed.done(api.cancel('t'))
+  await bed.advance(70_000)
+  await bed.heal()
+  await bed.advance(70_000)
+  expect(undone).toEqual(['pack'])
+})
+
+test('a drain names the tasks whose reports of an earlier process remain', async () => {
+  using warn = vi.spyOn(Execution.prototype, 'warn')
+  const { bed, isolated } = await cutOffWhilePacking(EXACTLY_ONCE)
+  await bed.advance(15_000)
+  isolated.crash()
+  bed.switch.heal()
+  await bed.restart(isolated)
+  await bed.advance(10_000)
+  await bed.done(isolated.api.drain())
+  await bed.until(() => isolated.engine.mesh?.departure.drain?.view.step === 'left', 60_000)
+  expect(warn.mock.calls).toEqual([[expect.stringMatching(/may not undo.*: t\.$/)]])
+})
+
+test('a report is discarded after an earlier release has opened the store', async () => {
+  const { bed, isolated } = await cutOffWhilePacking(EXACTLY_ONCE)
+  await bed.advance(15_000)
+  expect(await storedReportCount(bed, isolated)).toBe(1)
+  const { shared, identity } = isolated.engine.storage.store
+  const value = encodeMeta({ ...identity.meta, reportsFrom: undefined })
+  await bed.done(shared.write([{ type: 'put', key: META_KEY, value }], { sync: true }))
+  isolated.crash()
+  bed.switch.heal()
+  await bed.restart(isolated)
+  await bed.advance(10_000)
+  expect(await storedReportCount(bed, isolated)).toBe(0)
+})
+
+test('a corrupt report is discarded with a warning', async () => {
+  using warn = vi.spyOn(Execution.prototype, 'warn')
+  const bed = await StrictFixture.start({})
+  const [node] = bed.nodes
+  const put = { type: 'put', key: lateReportKey(1, 1), value: Buffer.from('corrupt') } as const
+  await bed.done(node.engine.storage.store.shared.write([put], { sync: true }))
+  node.crash()
+  await bed.restart(node)
+  await bed.advance(10_000)
+  expect(await storedReportCount(bed, node)).toBe(0)
+  expect(warn).toHaveBeenCalledOnce()
 })
 
 test('a node that drains just after a partition reports its steps first', async () => {

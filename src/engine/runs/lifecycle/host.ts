@@ -43,6 +43,8 @@ export interface LifecycleHost {
   /** Sends a call about a workflow to the node that owns the task. */
   askOwner<M extends WorkflowMethod>(request: CallRequest<M> & TaskRequest): Promise<CallResponses[M]>
   runsAtReplicas(taskId: string): Promise<RunsAtReplicas>
+  /** Writes a warning to the node's log. */
+  warn(line: string): void
 }
 
 export type WorkflowMethod =

@@ -2,12 +2,14 @@
  * Stores the reports of late steps (late-steps.ts), and delivers them to the owners of their tasks. A report is stored
  * outside the ranges, because this node may no longer be a replica of the task.
  *
- * Invariant: a report is deleted only after the owner has committed its effect, or after it has expired.
+ * Invariant: a report is deleted only after the owner has committed its effect, or after it has expired or become
+ * unusable.
  */
 
 import { isCarillonError, isTransientStoreError } from '../../../errors.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
 import { EarliestTimer } from '../../../lib/earliest-timer.ts'
+import { waitUntil } from '../../../lib/try-again.ts'
 import type { CallRequest } from '../../../model/wire/calls.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import { LATE_REPORT_KEYS, lateReportKey } from '../../store/keys.ts'
@@ -25,10 +27,14 @@ interface StoredReport {
 const DELAY = { minMs: 2000, maxMs: 30_000 }
 const EXPIRY_MS = 30 * 86_400_000
 const CONCURRENT_REPORTS = 32
+const WRITE_OPS_MAX = 500
+const POLL_INTERVAL_MS = 50
 
 export class LateReports {
   readonly #parts: RunContext
   readonly #timer: EarliestTimer
+  readonly #unwritten: StoreOp[] = []
+  #isWriting = false
   #count = 0
   #delayMs = DELAY.minMs
   #isDelivering = false
@@ -44,9 +50,28 @@ export class LateReports {
     )
   }
 
-  /** True if a report that this process has stored may be undelivered. */
+  /** True if a report may be undelivered. */
   get isPending(): boolean {
-    return this.#count > 0 && (this.#needsRound || this.#isDelivering)
+    return this.#isWriting || this.#needsRound || this.#isDelivering
+  }
+
+  /** Delivers the reports before this node leaves the mesh, and warns about those that remain after `forMs`. */
+  async handOver(forMs: number): Promise<void> {
+    const { clock, host } = this.#parts
+    try {
+      if (!this.#isWriting && (await this.#readPage(LATE_REPORT_KEYS.gte)).length === 0) return
+      this.resume()
+      await waitUntil(clock, () => !this.isPending, { pauseMs: POLL_INTERVAL_MS, forMs })
+      const remaining = await this.#readPage(LATE_REPORT_KEYS.gte)
+      const ids = new Set(remaining.flatMap(([key, value]) => this.#parse(key, value)?.request.id ?? []))
+      if (ids.size === 0) return
+      const more = remaining.length === CONCURRENT_REPORTS ? ' Other tasks may be affected too.' : ''
+      host.warn(
+        `This node leaves the mesh with workflow steps that a rollback may not undo. Check these tasks if they fail or are cancelled: ${[...ids].join(', ')}.${more}`,
+      )
+    } catch (error) {
+      this.#failed(error)
+    }
   }
 
   stop(): void {
@@ -60,23 +85,31 @@ export class LateReports {
     this.#scheduleRound()
   }
 
-  /** Stores `request` in place of the report with the key `replaced`. Returns the new key. */
+  /** Puts `request` in place of the report with the key `replaced`, and returns the new key. Call `flush` afterwards. */
   replace(replaced: Uint8Array | undefined, request: LateReport | undefined): Uint8Array | undefined {
     const { store, clock } = this.#parts
-    const ops: StoreOp[] = replaced === undefined ? [] : [{ type: 'del', key: replaced }]
     // Each version has its own key, so that the delivery of an earlier version cannot delete it.
     const key = request && lateReportKey(store.identity.meta.boot, ++this.#count)
     if (key !== undefined)
-      ops.push({ type: 'put', key, value: toChecksummedJson({ at: clock.now(), request }) })
-    if (ops.length === 0) return undefined
-    store.shared.write(ops, { sync: true }).then(
-      () => {
+      this.#unwritten.push({ type: 'put', key, value: toChecksummedJson({ at: clock.now(), request }) })
+    // The deletion comes last, because a batch can end between the two operations.
+    if (replaced !== undefined) this.#unwritten.push({ type: 'del', key: replaced })
+    return key
+  }
+
+  /** Writes the changed reports, one batch at a time. */
+  flush(): void {
+    if (this.#isWriting || this.#unwritten.length === 0) return
+    this.#isWriting = true
+    void this.#parts.store.shared
+      .write(this.#unwritten.splice(0, WRITE_OPS_MAX), { sync: true })
+      .catch(error => this.#failed(error))
+      .then(() => {
+        this.#isWriting = false
         this.#needsRound = true
         this.resume()
-      },
-      error => this.#failed(error),
-    )
-    return key
+        this.flush()
+      })
   }
 
   #scheduleRound(): void {
@@ -101,30 +134,44 @@ export class LateReports {
   }
 
   /** Each page has its own cursor, because a delivery can take many seconds. */
+  #readPage(gte: Uint8Array): Promise<ReadonlyArray<readonly [Uint8Array, Uint8Array]>> {
+    const cursor = this.#parts.store.shared.cursor({ gte, lt: LATE_REPORT_KEYS.lt })
+    return cursor.next(CONCURRENT_REPORTS).finally(() => cursor.close())
+  }
+
   async #deliverAll(): Promise<void> {
     const { shared } = this.#parts.store
     let gte: Uint8Array = LATE_REPORT_KEYS.gte
     while (!this.#isStopped) {
-      const cursor = shared.cursor({ gte, lt: LATE_REPORT_KEYS.lt })
-      const page = await cursor.next(CONCURRENT_REPORTS).finally(() => cursor.close())
+      const page = await this.#readPage(gte)
       const [lastKey] = page.at(-1) ?? []
       if (lastKey === undefined) return
       gte = Uint8Array.of(...lastKey, 0)
-      const areDone = await Promise.all(page.map(([, value]) => this.#deliver(value)))
+      const areDone = await Promise.all(page.map(([key, value]) => this.#deliver(this.#parse(key, value))))
       const ops = page.filter((_, i) => areDone[i]).map(([key]): StoreOp => ({ type: 'del', key }))
       if (ops.length < page.length) this.#needsRound = true
       if (ops.length > 0 && !this.#isStopped) await shared.write(ops, { sync: false })
     }
   }
 
+  /** Returns undefined for a report that must be discarded. */
+  #parse(key: Uint8Array, value: Uint8Array): StoredReport | undefined {
+    const { store, host } = this.#parts
+    // While an earlier release ran, the owner may have forgotten the cleanup that has undone the steps.
+    if (Buffer.compare(key, lateReportKey(store.identity.meta.reportsFrom ?? 0, 0)) < 0) return undefined
+    try {
+      return parseChecksummedJson(value, 'a report of late steps', json => json as StoredReport)
+    } catch {
+      host.warn('Discarded a corrupt record of workflow steps. A rollback may not undo those steps.')
+      return undefined
+    }
+  }
+
   /** Resolves to false if the report must be repeated. */
-  async #deliver(value: Uint8Array): Promise<boolean> {
+  async #deliver(report: StoredReport | undefined): Promise<boolean> {
+    if (report === undefined) return true
     const { host, clock } = this.#parts
-    const { at, request } = parseChecksummedJson(
-      value,
-      'a report of late steps',
-      json => json as StoredReport,
-    )
+    const { at, request } = report
     const ageMs = clock.now() - at
     if (ageMs > EXPIRY_MS) return true
     if (ageMs >= 0 && ageMs < DELAY.minMs) {

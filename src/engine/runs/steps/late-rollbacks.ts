@@ -13,9 +13,10 @@ import { cleanUpIdOf, lateCleanUpIdOf } from '../../../model/task/derived-ids.ts
 import { parseRunId, runIdOf } from '../../../model/task/ids.ts'
 import { isStrict } from '../../../model/task/policy.ts'
 import type { Run } from '../../../model/task/record.ts'
-import type { RunEnd } from '../../../model/task/states.ts'
+import { isRunEnd, type RunEnd } from '../../../model/task/states.ts'
 import { haveDifferentResults } from '../../../model/task/steps/divergence.ts'
 import { STEP_ENTRY_DEFAULTS, type StepEntry } from '../../../model/task/steps/entries.ts'
+import { stepDisplayName } from '../../../model/task/steps/keys.ts'
 import { isCleanUp, isCoverageNote, NOTE, noteEntry, noteOf } from '../../../model/task/steps/notes.ts'
 import {
   coverageNote,
@@ -24,6 +25,7 @@ import {
   uncoveredSteps,
 } from '../../../model/task/steps/rollback.ts'
 import type { Steps } from '../../../model/task/steps.ts'
+import type { RunView } from '../../../model/task/views.ts'
 import { decodeSteps, shiftToClock } from '../../../model/wire/steps.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
@@ -45,8 +47,13 @@ interface Report {
 
 interface EarlierCleanUps {
   readonly runs: ReadonlyArray<StoredRun & { readonly id: string }>
+  /** The finished cleanups that only other replicas know. Undefined if a replica may know more. */
+  readonly atReplicas: readonly RunView[] | undefined
   readonly unusedId: string
 }
+
+/** The view of a finished run with more steps may be truncated, because hidden entries count towards the summary's limit. */
+const COMPLETE_VIEW_STEPS_MAX = 25
 
 export class LateRollbacks {
   readonly #lifecycle: FeatureLifecycle
@@ -100,7 +107,11 @@ export class LateRollbacks {
     if (verdict !== 'roll back') return verdict === 'keep'
     // Only the surviving cleanup shows which steps of a discarded cleanup remain.
     if (isCleanUp(steps) && earlier.runs.length === 0) return true
-    const late = uncoveredSteps(stepsToReport(steps), ...earlier.runs.map(({ run }) => run.steps))
+    const { atReplicas } = earlier
+    if (atReplicas === undefined) return false
+    const late = uncoveredSteps(stepsToReport(steps), ...earlier.runs.map(({ run }) => run.steps)).filter(
+      step => !atReplicas.some(cleanUp => mayHaveUndone(cleanUp, step)),
+    )
     if (late.length === 0) return true
     const task = store.inMemory(of.task)
     const run = task?.life === of.life ? task.findRun(of.instant) : undefined
@@ -129,14 +140,26 @@ export class LateRollbacks {
     return isWhole ? 'keep' : 'wait'
   }
 
-  async #readCleanUps({ of: { task, life, firstLife, instant }, steps }: Report): Promise<EarlierCleanUps> {
+  /** A superseded attempt also reports steps that a cleanup has received, and that cleanup may predate this owner. */
+  async #readCleanUps({ request, of, steps }: Report): Promise<EarlierCleanUps> {
+    const { task, life, firstLife, instant } = of
     const runId = runIdOf(task, life, firstLife, instant)
     const runs: Array<StoredRun & { id: string }> = []
+    const atReplicas: RunView[] = []
+    let isComplete = true
+    const readAtReplicas = async (id: string): Promise<boolean> => {
+      const { runs: views, isWhole } = await this.#parts.host.runsAtReplicas(id)
+      const ended = views.filter(({ state }) => isRunEnd(state))
+      const end = ended.find(view => view.steps !== undefined) ?? ended[0]
+      if (end !== undefined) atReplicas.push(end)
+      else if (views.length > 0 || !isWhole) isComplete = false
+      return end !== undefined
+    }
     const read = async (id: string): Promise<boolean> => {
       const [found] = (await readStoredRuns(this.#parts.store, id)).runs
       if (found !== undefined && (found.run.steps?.generation ?? 0) >= steps.generation)
         runs.push({ ...found, id })
-      return found !== undefined
+      return found !== undefined || (request.method === 'superseded-steps' && readAtReplicas(id))
     }
     const first = cleanUpIdOf(task, runId)
     const rollback = noteOf<string>(steps, NOTE.rollback)
@@ -145,7 +168,8 @@ export class LateRollbacks {
     if (rollback !== undefined) await read(rollback)
     for (let n = 1; ; n++) {
       const id = lateCleanUpIdOf(task, runId, n)
-      if (!(await read(id))) return { runs, unusedId: isFirstUnused ? first : id }
+      if (await read(id)) continue
+      return { runs, atReplicas: isComplete ? atReplicas : undefined, unusedId: isFirstUnused ? first : id }
     }
   }
 
@@ -219,6 +243,12 @@ function verdictOnSuperseded(steps: Steps, own: StoredRun | undefined, ownSteps:
   return uncoveredSteps(steps).every(({ key }) => ownSteps?.get('step', key)?.state === 'done')
     ? 'keep'
     : 'wait'
+}
+
+/** In doubt, the step counts as undone, because a second compensation is worse than none. */
+function mayHaveUndone({ steps }: RunView, step: StepEntry): boolean {
+  if (steps === undefined || steps.length > COMPLETE_VIEW_STEPS_MAX) return true
+  return steps.some(({ name, state }) => name === stepDisplayName(step) && state === 'completed')
 }
 
 /** Returns the run's entries, with all steps except the late ones marked as undone. */

@@ -10,6 +10,7 @@
  * Tested by test/engine/mesh/late-steps.slow.test.ts.
  */
 
+import { isCoverageNote } from '../../../model/task/steps/notes.ts'
 import {
   coverageNote,
   hasCoverageNote,
@@ -99,10 +100,15 @@ export class LateSteps {
   }
 
   #stepsOf(run: LiveRun): Steps {
-    const steps = new Steps()
+    const merged = new Steps()
     const afterAbort = this.#afterAbort.get(run)
-    for (const each of [run.steps, afterAbort]) if (each !== undefined) steps.merge(each)
-    if (!run.isFenced) return stepsToReport(steps)
+    for (const each of [run.steps, afterAbort]) if (each !== undefined) merged.merge(each)
+    if (!run.isFenced) return stepsToReport(merged)
+    // The note of a strict run may stem from an end that was never committed.
+    const steps = stepsOf(
+      merged.generation,
+      [...merged.values()].filter(entry => !isCoverageNote(entry)),
+    )
     // The other steps of a strict attempt are committed, so every rollback covers them.
     const committed = [...steps.values()].filter(({ kind, key }) => afterAbort?.get(kind, key) === undefined)
     const covered = stepsOf(steps.generation, committed)
@@ -117,6 +123,7 @@ export class LateSteps {
       else this.#reportKeys.set(run, key)
     }
     this.#changed.clear()
+    this.reports.flush()
   }
 
   #reportOf(run: LiveRun): LateReport | undefined {
