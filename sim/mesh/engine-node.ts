@@ -409,8 +409,8 @@ export class EngineNode implements MeshNode, TaskNode {
    * unnecessary, or if another node has newer data.
    */
   async recover(): Promise<boolean> {
-    const missed = await this.#engine?.mesh?.ranges.voters.recover().catch(() => undefined)
-    return missed !== undefined
+    const missed = await this.#engine?.mesh?.ranges.voters.recover().catch(() => [])
+    return missed !== undefined && missed.length > 0
   }
 
   /** Returns this node's state of a range, or undefined if there is no engine or the read fails. */

@@ -408,11 +408,12 @@ export interface Node<H = NoHandlers, Deferred extends 'deferred' = never>
    * Resumes at-most-once and exactly-once tasks after a disaster. A group of nodes (the voters, listed in
    * `status().mesh.strict`) coordinates these tasks by Raft consensus, so the tasks run only while a majority
    * of the voters is reachable. If that majority is permanently lost, this call makes the current node the
-   * only voter.
+   * only voter. The call also resumes the tasks whose latest changes were stored only on nodes that you have
+   * removed with `forget()`. It can take up to 20 seconds.
    *
    * **Runs that were recorded only on the lost nodes may run again.**
-   * @returns The ids of the lost voters.
-   * @throws `CONFLICT` if a majority of the voters is still reachable, or if another node has newer data.
+   * @returns The ids of the lost voters, or an empty list if a majority of the voters is reachable.
+   * @throws `CONFLICT` if there is nothing to recover, or if another node has newer data.
    * The message then names the node on which to call `recover()`.
    * @example
    * ```ts

@@ -156,8 +156,8 @@ export async function forget(context: CommandContext, [who = '']: readonly strin
 }
 
 /**
- * `carillon recover`: resumes at-most-once and exactly-once tasks after a majority of their Raft voters is permanently
- * lost.
+ * `carillon recover`: resumes at-most-once and exactly-once tasks after their Raft voters or their replicas are
+ * permanently lost.
  */
 export async function recover(context: CommandContext): Promise<number> {
   if (!context.flags.has('--i-accept-duplicates'))
@@ -167,7 +167,9 @@ export async function recover(context: CommandContext): Promise<number> {
   const missed = await (await findNode(context)).recover({ acceptDuplicates: true })
   if (context.json) await context.printJson({ missed })
   await context.printUnlessJson(
-    `This node now coordinates at-most-once and exactly-once tasks, replacing ${missed.map(id => shortNode(id)).join(', ')}.`,
+    missed.length === 0
+      ? 'At-most-once and exactly-once tasks have resumed without the changes that the lost nodes stored.'
+      : `This node now coordinates at-most-once and exactly-once tasks, replacing ${missed.map(id => shortNode(id)).join(', ')}.`,
   )
   return EXIT.done
 }

@@ -162,11 +162,13 @@ restart, it joins as a new member with its data.`,
     name: 'recover',
     summary: 'resume at-most-once and exactly-once tasks after most nodes are lost',
     details: `At-most-once and exactly-once tasks wait while a majority of their
-coordinating nodes is unreachable. Use this command only if those nodes will
-not return.
+coordinating nodes is unreachable, or while no reachable node has their latest
+changes. Use this command only if those nodes will not return. Remove them
+with carillon forget first.
 
-The node that receives the command takes over coordination, using its own
-data. Runs that only the lost nodes had recorded may run again.`,
+If the majority is lost, the node that receives the command takes over
+coordination, using its own data. Runs that only the lost nodes had recorded
+may run again.`,
     words: [],
     options: [
       { flags: '--i-accept-duplicates', text: 'confirm that some runs may be repeated (required)' },

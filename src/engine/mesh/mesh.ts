@@ -56,6 +56,7 @@ import { missingMajority } from './ranges/majority.ts'
 import type { Placement } from './ranges/placement/placement.ts'
 import { Ranges, type RangesOptions } from './ranges/ranges.ts'
 import { MeshRejection, Readiness } from './readiness.ts'
+import { abandonLostCommits, recover } from './recovery.ts'
 import { ReplicaLocator } from './replica-locator.ts'
 import { meshView, type RingParts, ringView } from './status.ts'
 
@@ -478,7 +479,11 @@ export class Mesh implements MeshCalls {
       case 'drain':
         return { drain: this.departure.beginDrain() }
       case 'recover':
-        return { missed: await this.ranges.voters.recover() }
+        return {
+          missed: await recover({ clock: this.#ports.clock, ranges: this.ranges, others: this.others }),
+        }
+      case 'abandon-commits':
+        return abandonLostCommits(this.ranges)
       case 'ready':
         return this.#readiness.waitUntilReady(Math.min(request.waitMs, READY_WAIT_MS_MAX))
       case 'ring': {

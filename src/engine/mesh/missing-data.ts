@@ -38,8 +38,6 @@ const COMPLETE_LISTS: ReadonlySet<CallRequest['method']> = new Set([
   'search-tasks',
   'scan-tasks',
 ])
-/** If a confirmed owner still lacks a commit after this long, the commit was lost together with forgotten members. */
-const LOST_COMMIT_MS = 10_000
 /** A minority can acknowledge an ID that was generated this long before its absence was noticed. */
 const GENERATED_BEFORE_ABSENCE_MS = 90_000
 /** Time for a returning member to announce the replica sets that it has formed. */
@@ -164,8 +162,7 @@ export class MissingData implements MissingDataChecks {
     // The survivor of a pair may never get the epoch. It can lack only the changes whose intents it stores.
     const canGetEpoch = ranges.voters.status()?.missed.length === 0
     if (!canGetEpoch && findStagedItems(store, range, 'intent').length === 0) return undefined
-    const isConfirmed = ranges.replica(range)?.lists.open.length === 0 && !ranges.replica(range)?.unsure
-    if (isConfirmed && (ranges.strict?.catchUpMs(range) ?? 0) >= LOST_COMMIT_MS) return undefined
+    if (ranges.strict?.hasLostCommits(range) === true) return undefined
     return ranges.strict?.refusal(range)?.message
   }
 }

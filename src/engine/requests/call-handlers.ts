@@ -179,6 +179,7 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
     },
     drain: request => delegateToMesh(parts, request),
     recover: request => delegateToMesh(parts, request),
+    'abandon-commits': request => delegateToMesh(parts, request),
     clock: () => ({
       now: parts.wallNow(),
       isConfirmed: parts.mesh()?.isClockConfirmed === true,

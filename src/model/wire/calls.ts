@@ -480,7 +480,7 @@ export const CALLS = {
   older: defineNodeCall({}, answer<never>()),
   /** Begins to leave the mesh, or reports the progress. */
   drain: defineNodeCall({}, answer<{ drain: DrainView }>(), { isLocal: true }),
-  /** Restarts the Raft group from this member after a majority of the voters was lost. */
+  /** Resumes strict tasks after members were lost. `missed` is empty if the Raft group still had its quorum. */
   recover: defineNodeCall({}, answer<{ missed: readonly string[] }>(), { isLocal: true }),
   /**
    * Stops accepting and starting work, waits up to `graceMs` for running attempts, aborts the rest, syncs and closes.
@@ -520,6 +520,11 @@ export const CALLS = {
     { worker: isString, session: isCount },
     answer<{ count: number | null }>(),
   ),
+  /**
+   * Makes the receiver abandon its ranges' lost commits during a recovery. `abandoned` counts those ranges. `isWaiting`
+   * is true while the receiver cannot serve the strict tasks of all its ranges.
+   */
+  'abandon-commits': defineNodeCall({}, answer<{ abandoned: number; isWaiting: boolean }>()),
   /** Sends the caller's freeze state, and returns the receiver's state after merging. */
   'freeze-state': defineNodeCall({ state: optional(isFreezeState) }, answer<NodeFreeze>()),
   /** Sends queue controls, and returns the receiver's controls that supersede them. */
@@ -917,7 +922,7 @@ export function decodeRangeSet(text: unknown): Set<number> {
 // --- Mesh administration calls.
 
 export type MeshRequest = CallRequest<
-  'forget-stores' | 'drain' | 'recover' | 'ring' | 'ready' | 'attempt' | 'outbox'
+  'forget-stores' | 'drain' | 'recover' | 'abandon-commits' | 'ring' | 'ready' | 'attempt' | 'outbox'
 >
 
 export interface ForgottenStore {

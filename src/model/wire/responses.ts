@@ -243,6 +243,7 @@ export const RESPONSES = {
     queueControls: optional(QUEUE_CONTROLS),
   }),
   'queue-controls': object({ isStored: boolean, later: QUEUE_CONTROLS }),
+  'abandon-commits': object({ abandoned: number, isWaiting: boolean }),
   'freeze-state': object({
     state: optional(matching<FreezeState>('a freeze state', isFreezeState)),
     isKept: boolean,

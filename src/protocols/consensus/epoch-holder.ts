@@ -14,7 +14,7 @@ import { CarillonError, InvariantError } from '../../errors.ts'
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { EpochService } from './epoch-service.ts'
-import type { CommitWatermarks, EpochResult, EpochStep } from './epochs.ts'
+import { type CommitWatermarks, type EpochResult, type EpochStep, IMPLIED_MARK } from './epochs.ts'
 
 export interface EpochLifecycle {
   /**
@@ -36,6 +36,8 @@ interface EpochHolderParts {
   /** The number of ranges in the mesh. */
   readonly rangeCount: number
   readonly owns: (range: number) => boolean
+  /** This node has the changes of the range's current and former replicas, except for those that are lost. */
+  readonly isConfirmed: (range: number) => boolean
   /** The unreachable voters if the remaining voters are not a majority, or else an empty list. */
   readonly missed: () => readonly string[]
   /** This node sees every member of the mesh as live. */
@@ -94,6 +96,8 @@ const REACQUIRE_DELAY_MS = 2000
 const EPOCH_CONTENTION_WINDOW_MS = 10_000
 /** How long Raft has to confirm an epoch, ms. An election fits into this time. */
 const EPOCH_CHECK_TIMEOUT_MS = 3000
+/** If a confirmed owner still lacks a commit after this long, the commit was lost together with its replicas. */
+const LOST_COMMIT_MS = 10_000
 const LONG_AGO = Number.NEGATIVE_INFINITY
 
 export class EpochHolder {
@@ -125,10 +129,37 @@ export class EpochHolder {
     return false
   }
 
-  /** Returns how long this node has been waiting for the range's committed changes, or 0 if it is not waiting. */
-  catchUpMs(range: number): number {
+  /** Whether the range waits for committed changes that no remaining member has. */
+  hasLostCommits(range: number): boolean {
+    const { clock, isConfirmed } = this.#parts
     const known = this.#ranges.get(range)
-    return known?.state === 'lacking' ? this.#parts.clock.monotonic() - known.grantedAt : 0
+    return (
+      known?.state === 'lacking' &&
+      clock.monotonic() - known.grantedAt >= LOST_COMMIT_MS &&
+      isConfirmed(range)
+    )
+  }
+
+  /**
+   * Deletes the commit marks of the ranges that have lost commits, and returns the number of those ranges. Each range
+   * then gets a new epoch, so that a delayed duplicate of the deletion is rejected.
+   */
+  abandonLostCommits(): number {
+    const steps = [...this.#rangesCatchingUp]
+      .filter(range => this.hasLostCommits(range))
+      .map((range): EpochStep => {
+        const known = this.#ranges.get(range) as StrictRange
+        const marks = new Map([...known.needs.keys()].map(actor => [actor, IMPLIED_MARK]))
+        this.#rangesCatchingUp.delete(range)
+        known.state = 'asked'
+        known.asked = { kind: 'commit', range, epoch: known.epoch, marks }
+        return known.asked
+      })
+    if (steps.length === 0) return 0
+    this.#ask(steps, () => {
+      for (const step of steps) if (this.#ranges.get(step.range)?.asked === step) this.renew(step.range)
+    })
+    return steps.length
   }
 
   /** True while this node owns a range whose epoch it has requested, but does not hold yet. */
@@ -162,10 +193,10 @@ export class EpochHolder {
 
   refusal(range: number): CarillonError | undefined {
     if (this.isHeld(range)) return undefined
-    return new CarillonError(
-      'NOT_OWNER',
-      `At-most-once and exactly-once tasks are unavailable: ${this.#unavailableReason(range)}. Retry later.`,
-    )
+    const detail = this.hasLostCommits(range)
+      ? 'some committed changes are stored only on nodes that were removed or have stopped. Restart those nodes, or run `carillon recover`'
+      : `${this.#unavailableReason(range)}. Retry later`
+    return new CarillonError('NOT_OWNER', `At-most-once and exactly-once tasks are unavailable: ${detail}.`)
   }
 
   #unavailableReason(range: number): string {

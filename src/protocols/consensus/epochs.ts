@@ -36,8 +36,8 @@ const ACTORS_MAX = 100_000
 export type CommitWatermarks = ReadonlyMap<string, number>
 
 /**
- * In a commit, this value deletes an actor's mark, because the commit's other marks imply it. Versions before 0.5.0
- * ignore the value and keep the mark, which is redundant but still true.
+ * In a commit, this value deletes an actor's mark, because the commit's other marks imply it, or because a
+ * recovery has abandoned the marked changes.
  */
 export const IMPLIED_MARK = 0
 
@@ -144,6 +144,14 @@ export class Epochs {
     for (const at of this.#ranges.values()) {
       at.epoch += by
       at.holder = ''
+    }
+  }
+
+  /** Raises the epochs of the first `rangeCount` ranges to at least `epoch`, including the ranges that have none yet. */
+  raiseAll(rangeCount: number, epoch: number): void {
+    for (let range = 0; range < rangeCount; range++) {
+      const at = this.#ranges.get(range) ?? { epoch, holder: '', marks: new Map() }
+      this.#ranges.set(range, { ...at, epoch: Math.max(at.epoch, epoch) })
     }
   }
 

@@ -309,8 +309,11 @@ export class Group {
   /**
    * Recovers from the loss of a voter majority. Starts a new generation from this member's state, with this member as
    * the only voter. Entries that only the lost voters had are discarded.
+   *
+   * A member that has never been a voter knows no epochs. The first `rangeCount` ranges therefore get a minimum epoch,
+   * which keeps their fencing tokens increasing.
    */
-  async recover(): Promise<void> {
+  async recover(rangeCount = 0): Promise<void> {
     await this.open()
     const id = Buffer.from(Array.from({ length: GENERATION_BYTES }, () => this.#parts.random.float() * 256))
     const generation = { number: this.known.generation + 1, id: id.toString('hex') }
@@ -320,6 +323,7 @@ export class Group {
     for (const entry of log?.from(this.#appliedIndex + 1) ?? [])
       if (entry.kind === 'data') epochs.apply(decode(EPOCH_STEPS_LAYOUT, entry.data))
     epochs.revokeAll(RECOVERY_EPOCH_GAP)
+    epochs.raiseAll(rangeCount, generation.number * RECOVERY_EPOCH_GAP)
     const voters = { voters: [this.#parts.self], learners: [] }
     const base = { index: (log?.last ?? 0) + 1, term: this.#hardState.term + 1, voters }
     const hard = { term: base.term, vote: undefined }

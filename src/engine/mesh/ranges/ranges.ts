@@ -312,6 +312,10 @@ export class Ranges {
       tenures: proposals,
       rangeCount: store.identity.meta.ranges,
       owns: range => owners.owns(range),
+      isConfirmed: range => {
+        const replica = replication.replica(range)
+        return replica?.lists.open.length === 0 && !replica.unsure
+      },
       missed: () => this.voters.missing(),
       seesAll: () => this.#view?.stores.every(({ state }) => state === 'live') === true,
       askForVoters: this.#parts.askForVoters,

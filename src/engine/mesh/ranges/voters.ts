@@ -162,15 +162,11 @@ export class Voters {
     }
   }
 
-  /** Recreates the Raft group on this member after a loss of quorum. Returns the unreachable former voters. */
+  /** Recreates the Raft group on this member if the group has lost its quorum. Returns the unreachable former voters. */
   async recover(): Promise<readonly string[]> {
     const group = this.#epochs?.group
     const { away = [], left = [] } = group?.missingQuorum ?? {}
-    if (group === undefined || away.length === 0)
-      throw new CarillonError(
-        'CONFLICT',
-        'No recovery is needed: the nodes that coordinate at-most-once and exactly-once tasks are reachable.',
-      )
+    if (group === undefined || away.length === 0) return []
     const others = left.map(id => this.#nodeOf(id))
     if (others.length > 0 && !others.includes(this.#parts.self))
       throw new CarillonError(
@@ -178,7 +174,9 @@ export class Voters {
         `Run the recovery on ${others.join(' or ')}, which has newer data about at-most-once and exactly-once tasks.`,
       )
     const missed = away.map(id => this.#nodeOf(id))
-    await group.recover()
+    const strict = this.#parts.strict()
+    const hasStrictTasks = group.isUsed || strict?.isInUse === true || strict?.isAcquiring === true
+    await group.recover(hasStrictTasks ? this.#view?.ranges : 0)
     this.#parts.requestTurnEnd()
     return missed
   }
