@@ -10,7 +10,7 @@
  * Without registrations, there are no queries and no delays.
  */
 
-import { handlerOf } from '../../model/task/policy-text.ts'
+import { handlerOf, processLabelIn } from '../../model/task/policy-text.ts'
 import type {
   AttemptQuery,
   AttemptReportEntry,
@@ -124,6 +124,15 @@ export class AttemptReconciler<R extends DueRun> {
   get expectedProcesses(): string[] {
     return [...this.#clients.values()].flatMap(({ via, registration }) =>
       via === undefined ? (registration.processIdentity ?? []) : [],
+    )
+  }
+
+  /** True while a client of the previous engine that accepts broadcasts may still reconnect. */
+  get expectsBroadcastTarget(): boolean {
+    const now = this.#parts.clock.monotonic()
+    return [...this.#clients.values()].some(
+      ({ via, registration, until }) =>
+        via === undefined && now < until && registration.handlers.some(isBroadcastQueue),
     )
   }
 
@@ -283,8 +292,8 @@ export class AttemptReconciler<R extends DueRun> {
   }
 
   /**
-   * Called at shutdown. If no attempts remain on clients, clears the stored registrations so that the next engine does
-   * not wait.
+   * Called at shutdown. If no attempts remain on clients, clears the stored registrations so that the next engine's
+   * runs do not wait. Only the broadcast queues stay, because a broadcast must wait for their processes.
    */
   end(isAnyLeft: boolean): void {
     // A client that the previous engine left its attempts to may not have reached this engine yet.
@@ -294,8 +303,13 @@ export class AttemptReconciler<R extends DueRun> {
         registration.processIdentity !== undefined &&
         (registration.left !== undefined || (respondedAt === undefined && now < until)),
     )
+    const targets = [...this.#clients.values()].flatMap(({ registration }) => {
+      const { worker, isHosted, processIdentity } = registration
+      const handlers = registration.handlers.filter(isBroadcastQueue)
+      return handlers.length === 0 || isHosted === true ? [] : { worker, handlers, processIdentity }
+    })
     if (!isAnyLeft && !isAnyAwaited && this.#storedRegistrationsJson !== '[]')
-      this.#parts.onRegistrationsChanged([])
+      this.#parts.onRegistrationsChanged(targets)
     this.#hasEnded = true
   }
 
@@ -339,4 +353,8 @@ export class AttemptReconciler<R extends DueRun> {
       this.#saveRegistrations()
     })
   }
+}
+
+function isBroadcastQueue(queue: string): boolean {
+  return processLabelIn(queue) !== undefined
 }

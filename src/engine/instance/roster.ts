@@ -43,14 +43,14 @@ export class Roster {
     let isReconnecting = predecessor !== undefined
     this.#predecessor = undefined
     this.#reported = new Map()
+    const { reconciler } = engine.execution.dispatcher
+    const isReconnected = (): boolean => !isReconnecting && !reconciler.expectsBroadcastTarget
     engine.requests.services.status.instance = {
       id: this.self,
       startedAt,
+      isReconnected,
       standbys: () => [...this.#withRole('standby').keys()],
-      reconnected: async () => {
-        await waitUntil(this.#clock, () => !isReconnecting, { pauseMs: POLL_MS, forMs: STATUS_WAIT_MS })
-        return !isReconnecting
-      },
+      waitBriefly: isDone => waitUntil(this.#clock, isDone, { pauseMs: POLL_MS, forMs: STATUS_WAIT_MS }),
       addStandbys: (status, schedulers) => this.#addStandbys(status, schedulers),
     }
     if (predecessor === undefined) return

@@ -23,8 +23,9 @@ export interface HostInstance {
   readonly startedAt: number
   /** Returns the IDs of the connected standbys. */
   standbys(): readonly string[]
-  /** Waits briefly for the previous scheduler's standbys. Resolves to false if some are still expected. */
-  reconnected(): Promise<boolean>
+  /** False while the previous scheduler's standbys, or its clients that accept broadcasts, are still expected. */
+  readonly isReconnected: () => boolean
+  waitBriefly(isDone: () => boolean): Promise<void>
   addStandbys(status: StatusView, schedulers: readonly StatusView[]): StatusView
 }
 
@@ -52,15 +53,19 @@ export class NodeStatus {
   /** Merges the statuses of all reachable nodes, unless `isOwn` is true. */
   async read(isOwn: boolean): Promise<StatusView> {
     if (isOwn) return this.#ofInstance()
-    const isReconnecting = this.instance !== undefined && !(await this.instance.reconnected())
+    if (this.instance !== undefined) await this.instance.waitBriefly(this.instance.isReconnected)
     const [own, others = []] = await Promise.all([this.#ofInstance(), this.#parts.mesh()?.others.statuses()])
-    const merged = mergedStatus(isReconnecting ? { ...own, isReconnecting } : own, others)
+    const isOtherReconnecting = own.isReconnecting !== true && others.some(each => each.isReconnecting)
+    // Callers repeat the query without a pause.
+    if (isOtherReconnecting) await this.instance?.waitBriefly(() => false)
+    const merged = mergedStatus(isOtherReconnecting ? { ...own, isReconnecting: true } : own, others)
     return this.#parts.standIns.addCounts(this.instance?.addStandbys(merged, [own, ...others]) ?? merged)
   }
 
   /** Lists the hosts that this engine can send runs to. */
   async hosts(handler: string, label: string | undefined): Promise<CallResponses['hosts']> {
-    const isReconnected = (await this.instance?.reconnected()) !== false
+    await this.instance?.waitBriefly(this.instance.isReconnected)
+    const isReconnected = this.instance?.isReconnected() !== false
     const workers = this.#parts.workers()
     const { store: self, mesh } = this.#parts.status()
     const members = mesh?.stores ?? []
@@ -74,7 +79,12 @@ export class NodeStatus {
   /** An instance can be older than its engine. */
   #ofInstance(): Promise<StatusView> {
     if (this.instance === undefined) return this.own()
-    const { id, startedAt } = this.instance
-    return this.own().then(own => ({ ...own, instance: id, startedAt }))
+    const { id, startedAt, isReconnected } = this.instance
+    return this.own().then(own => ({
+      ...own,
+      instance: id,
+      startedAt,
+      ...(!isReconnected() && { isReconnecting: true }),
+    }))
   }
 }

@@ -735,7 +735,7 @@ export interface StatusView {
   readonly role?: 'scheduler' | 'standby'
   /** On a shared database, the id of the node's process. It stays the same when the role changes. */
   readonly instance?: string
-  /** True shortly after a takeover, while `processes` and `mesh.stores` may lack standbys that are reconnecting. */
+  /** True shortly after a takeover, while `processes` and `mesh.stores` may lack processes that are reconnecting. */
   readonly isReconnecting?: true
   /** On a standby, the counts of the scheduler that it uses. */
   readonly schedulerCounts?: Pick<StatusView, 'tasks' | 'runs' | 'counters'>

@@ -213,3 +213,68 @@ test('a finished task keeps its result while the run history moves from a draini
     }
     expect(new Set(await Promise.all(states))).toEqual(new Set(['completed']))
   }))
+
+describe('broadcast() after a takeover', () => {
+  const register = (member: Member) =>
+    member.call(async api => void api.handle('clear', () => undefined, { broadcast: true }))
+  const countTargets = (member: Member) =>
+    member.call(async api => (await api.broadcast({ name: 'clear' })).length)
+
+  test.each([
+    ['a client', 0, 'closes'],
+    ['a client', 0, 'crashes'],
+    ['a standby', 1, 'closes'],
+    ['a standby', 1, 'crashes'],
+  ])('waits for %s (%i) if the scheduler %s and a new process takes over', (_, schedulers, end) =>
+    onSharedDatabase(async db => {
+      const first = await db.node()
+      const slow = await db.node({ schedulers })
+      await Promise.all([register(first), register(slow)])
+      await db.sleep(3000)
+      if (end === 'crashes') first.host.exit()
+      slow.host.process.stop(true)
+      if (end === 'closes') await first.host.close(1000)
+      const next = await db.node()
+      await register(next)
+      const [count] = await Promise.all([
+        countTargets(next),
+        db.sleep(3000).then(() => slow.host.process.stop(false)),
+      ])
+      expect(count).toBe(2)
+    }),
+  )
+
+  test('does not wait for a process that has closed', () =>
+    onSharedDatabase(async db => {
+      const [first, client] = [await db.node(), await db.client()]
+      await Promise.all([register(first), register(client)])
+      await db.sleep(3000)
+      await client.host.close(1000)
+      await first.host.close(1000)
+      const next = await db.node()
+      await register(next)
+      const from = db.history.now
+      expect(await countTargets(next)).toBe(1)
+      expect(db.history.now - from).toBeLessThan(500)
+    }))
+})
+
+test('broadcast() on another scheduler waits for the client of a scheduler that has crashed', () =>
+  onSharedDatabase(async db => {
+    const nodes = [await db.node(TWO_SCHEDULERS), await db.node(TWO_SCHEDULERS)]
+    const [successor, client] = [await db.node(TWO_SCHEDULERS), await db.client()]
+    await client.call(async api => void api.handle('clear', () => undefined, { broadcast: true }))
+    await db.sleep(3000)
+    const { state, peers } = client.host.instance
+    const [leaver, stayer] =
+      nodes[0].host.name === peers.states.get(state.gateway).name ? nodes : nodes.toReversed()
+    client.host.process.stop(true)
+    leaver.host.exit()
+    while (!successor.host.isScheduler) await db.sleep(100)
+    await db.sleep(2000)
+    const [tasks] = await Promise.all([
+      stayer.call(api => api.broadcast({ name: 'clear' })),
+      db.sleep(3000).then(() => client.host.process.stop(false)),
+    ])
+    expect(tasks).toHaveLength(1)
+  }))
