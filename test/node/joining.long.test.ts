@@ -1,6 +1,6 @@
 /** Tests mesh admission by secret and by token over real loopback connections. */
 
-import { readFile, stat } from 'node:fs/promises'
+import { readFile, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { createNode, type Run } from '../../src/index.ts'
@@ -64,6 +64,28 @@ describe('a join token', () => {
     const late = await start({ name: 'c', to: [token], secret: undefined })
     await eventually(() => late.refusals.includes('TOKEN_REFUSED'), 'the second to use it is refused')
   })
+
+  test.each(['carillon', 'other'])(
+    'replaces a saved secret of the mesh "%s" only if the token is valid',
+    async mesh => {
+      const member = await start({ name: 'a' })
+      const saved = `${JSON.stringify({ mesh, secrets: ['the secret of an earlier mesh'] })}\n`
+      const pathOf = (name: string): string => join(all.directory, name, 'MESH_SECRET')
+      for (const name of ['b', 'c']) {
+        await (await createNode({ dataDir: join(all.directory, name) })).close()
+        await writeFile(pathOf(name), saved, { mode: 0o600 })
+      }
+      const token = await member.node.token({ ttl: '1m' })
+      const joined = await start({ name: 'b', to: [token], secret: undefined })
+      await eventually(async () => (await liveOf(joined)) === 2, 'two live nodes')
+      expect(joined.refusals).toEqual([])
+      expect(JSON.parse(await readFile(pathOf('b'), 'utf8'))).toEqual({ mesh: 'carillon', secrets: [SECRET] })
+
+      const late = await start({ name: 'c', to: [token], secret: undefined })
+      await eventually(() => late.refusals.includes('TOKEN_REFUSED'), 'the used token is rejected')
+      expect(await readFile(pathOf('c'), 'utf8')).toBe(saved)
+    },
+  )
 
   test('cannot be created by a standalone node or last longer than a week', async () => {
     const alone = all.add(await createNode({ handlers: { work: (_: Run<unknown>) => '' } }))

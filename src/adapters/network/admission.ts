@@ -40,7 +40,7 @@ export interface AdmissionContext {
   readonly peer: string
   /** The keys derived from the mesh secrets, or undefined while this node has no secret. */
   readonly keys: MeshKeys | undefined
-  /** The join token of a node without a secret. */
+  /** A join token, which is used only if there are no keys. */
   readonly token: JoinToken | undefined
   /** Called with the new connection's ID once the peer has proved that it knows the secret. */
   proven(id: string): void

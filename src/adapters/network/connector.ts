@@ -59,12 +59,16 @@ export class Connector {
     this.#host = host
   }
 
-  /** Dials the endpoint and runs the admission handshake. Never rejects. */
+  /**
+   * Dials the endpoint and runs the admission handshake. Never rejects. If the issuer of an unexpired join token rejects
+   * this node's secrets, a second dial redeems the token. The secrets stay in use unless that succeeds.
+   */
   async dial(
     wire: LinkTransport,
     endpoint: Endpoint,
     address: string,
     signal: AbortSignal,
+    prefersToken = false,
   ): Promise<DialResult> {
     const dialling = this.#createTimeoutSignal(this.#options.dialMs, signal)
     const link = await wire.dial(endpoint, dialling.signal)
@@ -78,7 +82,8 @@ export class Connector {
     const pending = new PendingLink(link)
     // Only the dialler opens streams, so a stream from the listener is a protocol violation.
     link.listen({ stream: () => link.abort(), closed: why => pending.ended(why) })
-    const { keys, token } = { keys: this.#host.keys(), token: this.#host.token() }
+    const token = this.#host.token()
+    const keys = prefersToken && token !== undefined ? undefined : this.#host.keys()
     if (keys === undefined && token?.issuer !== link.peer) {
       void link.close()
       return { kind: 'failed', why: 'rejected' }
@@ -87,7 +92,15 @@ export class Connector {
     admitting.signal.addEventListener('abort', () => {
       if (pending.connection?.state !== 'up') link.abort()
     })
-    const outcome = await this.#requestAdmission(pending, address, admitting.signal)
+    const context = { ...this.#createAdmissionContext(pending, address), keys }
+    const outcome = await this.#requestAdmission(link, context, admitting.signal)
+    const hasOtherSecrets = outcome.kind === 'refused' && ['secret', 'mesh'].includes(outcome.reason)
+    const canRedeem = token?.issuer === link.peer && token.expiresAt > this.#ports.clock.now()
+    if (hasOtherSecrets && canRedeem && keys !== undefined) {
+      admitting.clear()
+      void link.close()
+      return this.dial(wire, endpoint, address, signal, true)
+    }
     const result = await this.#finishDial(outcome, pending, address, admitting.signal)
     admitting.clear()
     return result
@@ -118,17 +131,17 @@ export class Connector {
   }
 
   async #requestAdmission(
-    pending: PendingLink,
-    address: string,
+    link: EncryptedLink,
+    context: AdmissionContext,
     signal: AbortSignal,
   ): Promise<AdmissionOutcome> {
     let stream: ByteStream
     try {
-      stream = await pending.link.open(ADMISSION_PROTOCOL, signal)
+      stream = await link.open(ADMISSION_PROTOCOL, signal)
     } catch {
       return { kind: 'broken' }
     }
-    return admitAsDialler(this.#createAdmissionContext(pending, address), stream)
+    return admitAsDialler(context, stream)
   }
 
   async #finishDial(

@@ -79,7 +79,8 @@ export class Libp2pNetwork implements Network {
   readonly #rejections: RejectionReporter
   readonly #usedTokens: UsedTokens
   readonly #connections: DuplicateConnections<PeerConnection>
-  readonly #token: JoinToken | undefined
+  /** Undefined once the token has been redeemed. */
+  #token: JoinToken | undefined
   #keys: MeshKeys | undefined
   /** Undefined if the network does not listen, or if `advertise` gives the addresses. */
   #ownAddresses: OwnAddresses | undefined
@@ -171,7 +172,7 @@ export class Libp2pNetwork implements Network {
     this.#connector = new Connector(ports, parts.limits, {
       self: this.self,
       keys: () => this.#keys,
-      token: () => (this.#keys === undefined ? this.#token : undefined),
+      token: () => this.#token,
       useToken: (claim, peer) => this.#useToken(claim, peer),
       gotSecrets: secrets => this.#adoptSecrets(secrets),
       proven: (link, id, address) =>
@@ -443,9 +444,10 @@ export class Libp2pNetwork implements Network {
 
   async #adoptSecrets(secrets: readonly string[]): Promise<void> {
     const token = this.#token
-    if (token === undefined || this.#keys !== undefined) return
+    if (token === undefined) return
     const mesh = { name: token.mesh, secrets }
     this.#keys = await deriveMeshKeys(mesh)
+    this.#token = undefined
     this.#options.gotSecret?.(mesh)
   }
 

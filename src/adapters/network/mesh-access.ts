@@ -12,7 +12,7 @@ import { DEFAULT_MESH_NAME, generateSecret, type MeshAccess } from './mesh-secre
 /** How a node or a client joins the mesh. */
 export interface JoinSettings {
   readonly join: readonly string[]
-  /** A join token, instead of addresses. The token is redeemed only if no secret is configured or stored. */
+  /** A join token, instead of addresses. The token is redeemed if there is no secret, or if its issuer rejects the stored secret. */
   readonly token: string | undefined
   /** The mesh name. Defaults to the name in the token or in storage, or else `carillon`. */
   readonly name: string | undefined
@@ -25,6 +25,8 @@ export interface JoinSettings {
 export interface ChosenAccess {
   /** Undefined if the join token must be redeemed. */
   readonly access: MeshAccess | undefined
+  /** True if the join token replaces `access` in case the token's issuer rejects it. */
+  readonly fallsBackToToken?: boolean
   /** The remedy in case the mesh rejects the secrets, if the usual remedies would have no effect. */
   readonly remedy?: string | undefined
 }
@@ -54,7 +56,8 @@ export async function chooseMeshAccess(
   )
     return {
       access: stored,
-      remedy: token === undefined ? undefined : storedSecretRemedy(environmentSecrets),
+      fallsBackToToken: token !== undefined && !isInDatabase,
+      remedy: token === undefined ? undefined : storedSecretRemedy(environmentSecrets, isInDatabase),
     }
   const access = { name: stored.name, secrets: environmentSecrets }
   // The next step of the rotation shares a secret only with this step.
@@ -67,9 +70,15 @@ function continuesRotation(stored: readonly string[], next: readonly string[]): 
   return next.some(secret => stored.includes(secret))
 }
 
-function storedSecretRemedy(environmentSecrets: readonly string[] | undefined): string {
-  const ignored = environmentSecrets === undefined ? 'the token' : 'the token and CARILLON_SECRET'
-  return `This process uses the secret that it saved after an earlier join, and ignores ${ignored}. To join with a new token, delete the file MESH_SECRET in the data directory. To use CARILLON_SECRET, join through an address`
+function storedSecretRemedy(
+  environmentSecrets: readonly string[] | undefined,
+  isInDatabase: boolean,
+): string {
+  if (isInDatabase)
+    return 'This process uses the secret in its database, and ignores the token. Set CARILLON_SECRET to use another secret'
+  const ignored =
+    environmentSecrets === undefined ? '' : ', and ignores CARILLON_SECRET unless it joins through an address'
+  return `This process uses the secret that it saved earlier${ignored}. To replace that secret, join with a new token from \`carillon token\``
 }
 
 function missingSecretError(join: readonly string[]): CarillonError {

@@ -82,8 +82,12 @@ export async function openNetwork(
       { field: 'listen' },
     )
   const isFounded = (await database?.isBootstrapped()) === true
-  const { access: mesh, remedy } = await chooseMeshAccess(settings, credentials, database !== undefined)
-  const token = mesh === undefined ? settings.token : undefined
+  const {
+    access: mesh,
+    remedy,
+    fallsBackToToken,
+  } = await chooseMeshAccess(settings, credentials, database !== undefined)
+  const token = mesh === undefined || fallsBackToToken === true ? settings.token : undefined
   const key = (await credentials?.nodeKey()) ?? generateNodeKey()
   const isOnlyWay = settings.join.length === 0 && (await database?.isCopy()) === true
   const { Libp2pNetwork } = await import('./libp2p-network.ts')

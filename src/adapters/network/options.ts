@@ -11,7 +11,7 @@ export interface Libp2pNetworkOptions {
   readonly key: Uint8Array
   /** The mesh name and secrets. Not needed with a join token. */
   readonly mesh?: MeshAccess | undefined
-  /** The join token of a node without a secret. The caller must still `connect` to the token's addresses. */
+  /** A join token, for a node whose secret is missing or is rejected by the issuer. The caller must still `connect` to the token's addresses. */
   readonly token?: string | undefined
   /**
    * For example '0.0.0.0:7400', '[::]:7400' (includes IPv4) or '127.0.0.1:0' (any port). If omitted, the network makes

@@ -62,7 +62,8 @@ test('an unrelated secret in the environment does not lock out a node that joine
   const start = nodeWith([OLD])
   expect(await start({ environmentSecrets: [OTHER] })).toEqual({
     access: { name: 'mail', secrets: [OLD] },
-    remedy: expect.stringContaining('ignores the token and CARILLON_SECRET'),
+    fallsBackToToken: true,
+    remedy: expect.stringContaining('ignores CARILLON_SECRET'),
   })
   expect((await start()).access?.secrets).toEqual([OLD])
 })
