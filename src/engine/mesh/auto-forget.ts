@@ -3,8 +3,8 @@
  *
  * Invariant: a removal loses no acknowledged change that the live members could have received, and it does not change
  * the write quorum. All live members must report, under the same view, that each range has a confirmed owner and a full
- * set of ready replicas. The live members must also be a majority of the roster. If both sides of a partition removed
- * each other, they would never rejoin.
+ * set of ready replicas. At most one side of a partition may remove members, because two sides that removed each other
+ * would never rejoin.
  *
  * Hazard: members that were only partitioned may have acknowledged changes among themselves. These changes return when
  * such a member restarts, and are lost if its disk is deleted first.
@@ -14,6 +14,7 @@ import { sleep } from '../../lib/try-again.ts'
 import type { MeshView } from '../../model/task/views.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { MemberView, StoreId } from '../../protocols/membership/view.ts'
+import { type MajorityBasis, missingMajority } from './ranges/majority.ts'
 
 /** How often the mesh's health is checked while a member is due for removal. */
 const CHECK_INTERVAL_MS = 10_000
@@ -24,6 +25,7 @@ export type HealthReport = Pick<MeshView, 'view' | 'ranges' | 'strict' | 'draini
 interface AutoForgetParts {
   readonly clock: Clock
   readonly view: () => MemberView
+  readonly voterSets: () => MajorityBasis['voterSets']
   /** Collects reports from this member and all members that respond. */
   readonly healthReports: () => Promise<readonly HealthReport[]>
   readonly forget: (store: StoreId) => Promise<void>
@@ -57,7 +59,7 @@ export class AutoForget {
   }
 
   async #watch(): Promise<void> {
-    const { clock, view, healthReports, forget } = this.#parts
+    const { clock, view, voterSets, healthReports, forget } = this.#parts
     const { signal } = this.#stopped
     while (this.#goneSince.size > 0 && !signal.aborted) {
       await sleep(clock, CHECK_INTERVAL_MS, signal)
@@ -65,7 +67,8 @@ export class AutoForget {
       const reports = await healthReports()
       // Remove one member per check. The next removal needs reports about the new view.
       const store = this.#findOverdueMember()
-      if (store !== undefined && !signal.aborted && isSafeToForget(view(), reports)) await forget(store)
+      if (store !== undefined && !signal.aborted && isSafeToForget(view(), voterSets(), reports))
+        await forget(store)
     }
     this.#isWatching = false
   }
@@ -80,10 +83,15 @@ export class AutoForget {
 /** Whether the mesh is fully replicated and healthy without its `gone` members. */
 export function isSafeToForget(
   { id, stores, replicas, ranges }: MemberView,
+  voterSets: MajorityBasis['voterSets'],
   reports: readonly HealthReport[],
 ): boolean {
-  const live = stores.filter(({ state }) => state === 'live').length
-  if (live < replicas || live * 2 <= stores.length || reports.length !== live) return false
+  const live = stores.flatMap(({ node, state }) => (state === 'live' ? node : []))
+  if (live.length < Math.max(2, replicas) || reports.length !== live.length) return false
+  // Without a majority of the voters, the absent members must be too few to remove anyone themselves.
+  const hasMajority =
+    missingMajority({ nodes: stores.map(({ node }) => node), voterSets }, live) === undefined
+  if (!hasMajority && stores.length - live.length >= Math.max(2, replicas)) return false
   const isHealthy = ({
     view,
     ranges: { unsure, belowReplicas, copying },

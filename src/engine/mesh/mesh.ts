@@ -366,6 +366,7 @@ export class Mesh implements MeshCalls {
       this.#autoForget = new AutoForget(
         {
           ...{ clock, failed, view: peers.view },
+          voterSets: () => this.ranges.voters.nodeSets,
           healthReports: async () => [
             ...(await this.others.statuses()).flatMap(({ mesh }) => mesh ?? []),
             this.status(),

@@ -54,6 +54,18 @@ test('each replaced node is forgotten only after the delay, and each task runs o
   expect(mesh.entered.map(({ task }) => task).toSorted()).toEqual(IDS.toSorted())
 })
 
+test('half of the members are forgotten if they have stopped one at a time', async () => {
+  const mesh = await found(6, { forgetAfterMs: 300_000 })
+  for (const node of mesh.nodes.slice(3)) {
+    await node.stop()
+    await mesh.advance(80_000)
+  }
+  expect(rosters(mesh)).toEqual([6, 6, 6])
+  await mesh.advance(370_000)
+  expect(rosters(mesh)).toEqual([3, 3, 3])
+  expect(mesh.entered.map(({ task }) => task).toSorted()).toEqual(IDS.toSorted())
+})
+
 test('no member is forgotten by default', async () => {
   const mesh = await found(3, {})
   await replace(mesh, mesh.nodes.slice(0, 1))
@@ -138,16 +150,26 @@ test('a node forgotten during a partition stops with REMOVED and rejoins after a
 
 test('each failed safety condition alone prevents forgetting', () => {
   const viewOf = (...states: string[]) =>
-    ({ id: 'v', replicas: 3, ranges: 3, stores: states.map(state => ({ state })) }) as unknown as MemberView
+    ({
+      id: 'v',
+      replicas: 3,
+      ranges: 3,
+      stores: states.map((state, i) => ({ state, node: `n${i}` })),
+    }) as unknown as MemberView
   const ranges = { owned: 1, unsure: 0, kept: 3, of: 3, belowReplicas: 0, belowQuorum: 0, copying: 0 }
   const well: HealthReport = { view: 'v', ranges, strict: null, draining: null }
   const view = viewOf('live', 'live', 'live', 'gone')
-  expect(isSafeToForget(view, [well, well, well])).toBe(true)
-  expect(isSafeToForget(view, [well, { ...well, ranges: { ...ranges, owned: 2 } }])).toBe(false)
-  expect(isSafeToForget(viewOf('live', 'live', 'live', 'gone', 'gone', 'away'), [well, well, well])).toBe(
-    false,
-  )
-  expect(isSafeToForget({ ...view, replicas: 4 }, [well, well, well])).toBe(false)
+  const voters = [['n0', 'n1', 'n3']]
+  expect(isSafeToForget(view, voters, [well, well, well])).toBe(true)
+  expect(isSafeToForget(view, voters, [well, { ...well, ranges: { ...ranges, owned: 2 } }])).toBe(false)
+  const half = viewOf('live', 'live', 'live', 'gone', 'gone', 'away')
+  const mostlyAbsent = [['n0', 'n3', 'n4']]
+  expect(isSafeToForget(half, mostlyAbsent, [well, well, well])).toBe(false)
+  expect(isSafeToForget(half, voters, [well, well, well])).toBe(true)
+  expect(
+    isSafeToForget(viewOf('live', 'live', 'live', 'gone', 'gone'), mostlyAbsent, [well, well, well]),
+  ).toBe(true)
+  expect(isSafeToForget({ ...view, replicas: 4 }, voters, [well, well, well])).toBe(false)
   const doubts: Array<Partial<HealthReport>> = [
     { view: 'other' },
     { draining: { step: 'copies', acting: 0, running: 0, holding: 1 } },
@@ -156,7 +178,8 @@ test('each failed safety condition alone prevents forgetting', () => {
       ranges: { ...ranges, ...each },
     })),
   ]
-  for (const doubt of doubts) expect(isSafeToForget(view, [well, well, { ...well, ...doubt }])).toBe(false)
+  for (const doubt of doubts)
+    expect(isSafeToForget(view, voters, [well, well, { ...well, ...doubt }])).toBe(false)
 })
 
 test('forgetAfter must be at least one minute', () => {
