@@ -4,7 +4,7 @@
  */
 
 import { decodePosition } from '../../engine/store/history/history-format.ts'
-import { isCarillonError } from '../../errors.ts'
+import { type ErrorCode, isCarillonError } from '../../errors.ts'
 import { fromBase64 } from '../../lib/bytes.ts'
 import { paginate } from '../../model/task/options/run-filter.ts'
 import type { StatusView } from '../../model/task/views.ts'
@@ -28,6 +28,9 @@ const LISTED_NAMES_MAX = 5
  * snapshot.
  */
 const BACKUP_ATTEMPTS_MAX = 4
+/** The errors of a process that stops. Another process may soon respond at its address, for example in a deploy. */
+const STOPPED_CODES: readonly ErrorCode[] = ['UNREACHABLE', 'CLOSED', 'ENGINE_STOPPED']
+const RESTART_PAUSE_MS = 5000
 
 export async function backup(context: CommandContext, [path = '']: readonly string[]): Promise<number> {
   if (path === '-' && context.json)
@@ -45,11 +48,13 @@ async function writeWithRetries(
   node: RemoteNode,
   path: string,
 ): Promise<BackupSummary> {
+  let hasResponded = false
   for (let attempt = 1; ; attempt++) {
     let snapshotId: string | undefined
     let canRetry = attempt < BACKUP_ATTEMPTS_MAX
     try {
       const before = await node.status()
+      hasResponded = true
       const cut = await node.openBackup()
       snapshotId = cut.id
       if (canRetry && !mayBeMissingWrites(before) && unacknowledgedFollowUpHandlers(cut).length > 0) continue
@@ -58,7 +63,9 @@ async function writeWithRetries(
       if (path === '-') canRetry = false
       return await writeBackup(context, path, add => writeBackupContent(context, node, add, before, cut))
     } catch (error) {
-      if (!canRetry || !isCarillonError(error, 'NOT_OWNER')) throw error
+      const hasStopped = hasResponded && STOPPED_CODES.some(code => isCarillonError(error, code))
+      if (!canRetry || !(hasStopped || isCarillonError(error, 'NOT_OWNER'))) throw error
+      if (hasStopped) await context.world.sleep(RESTART_PAUSE_MS)
     } finally {
       // A snapshot that can't be discarded now expires by itself.
       if (snapshotId !== undefined) await node.closeBackup(snapshotId).catch(() => undefined)

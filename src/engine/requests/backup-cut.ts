@@ -120,7 +120,7 @@ export class BackupCoordinator {
       if (isCarillonError(error, 'NOT_OWNER') || isCarillonError(error, 'INVALID')) throw error
       // Wrap any other error as a lost snapshot. Rethrowing a peer's STORE_FAILED would stop this engine as if its own
       // store had failed.
-      throw snapshotLostError((error as Error).message)
+      throw snapshotLostError((error as Error).message.replace(/\.$/, ''))
     }
   }
 

@@ -247,6 +247,20 @@ test('a restore lists paused tasks that already exist unpaused on the target', a
   expect((await there.cli('restore', file)).err).toContain('already exist here and are not paused: held.')
 })
 
+test.each(['UNREACHABLE', 'CLOSED'] as const)(
+  'a backup starts over after a read fails with %s',
+  async code => {
+    const [{ node }, file] = [await noted(), fileOf('')]
+    await node.schedule({ name: 'echo', after: '1h' })
+    const restarting = (remote: RemoteNode): void =>
+      void vi.spyOn(remote, 'readBackup').mockRejectedValueOnce(new CarillonError(code, 'stopped'))
+    expect(await through(node, restarting, ['backup', file])).toMatchObject({
+      code: 0,
+      out: expect.stringContaining('1 task'),
+    })
+  },
+)
+
 describe('an incomplete backup', () => {
   test('does not replace the previous backup', async () => {
     const [{ node }, file] = [await noted(), fileOf('earlier')]
