@@ -74,7 +74,8 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
     })
     if (target.known.held === undefined) opened.engine.slotHandover.servedSince = host.servedSince
     await startWithStoreTimeout(opened.engine, data)
-    await open.shared?.announce(opened.network?.network.addresses ?? [])
+    const network = opened.network?.network
+    await open.shared?.publishAddresses(() => network?.addresses ?? [])
     await new IncidentStore(opened.engine).open()
     await openAlerts(opened.engine, clock, { commands: data.commands, log, copiedAt: open.copiedAt })
   } catch (error) {

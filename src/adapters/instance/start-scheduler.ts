@@ -88,7 +88,7 @@ export async function startScheduler(
     const { lack } = engine.status
     if (lack !== undefined) warn(dataLossText(lack))
     // The database network announces its own address.
-    if (data.mesh?.listen !== DATABASE) await shared.announce(network?.network.addresses ?? [])
+    if (data.mesh?.listen !== DATABASE) await shared.publishAddresses(() => network?.network.addresses ?? [])
     const joins = network?.join.includes(OTHERS_IN_DATABASE) === true
     if (joins && !(await waitForAdmission(host, shared, () => engine.mesh?.membership.isAdmitted === true))) {
       await engine.stop(0)

@@ -95,6 +95,20 @@ export class SharedDatabase {
     return this.#lease.announce(addresses)
   }
 
+  /** Like `announce`, but also publishes later changes. A failed update is repeated after the next lease renewal. */
+  async publishAddresses(current: () => readonly string[]): Promise<void> {
+    let published = current()
+    await this.announce(published)
+    this.watchSlots(() => {
+      const addresses = current()
+      if (addresses.join() === published.join()) return
+      published = addresses
+      this.announce(addresses).catch(() => {
+        published = []
+      })
+    })
+  }
+
   /** Returns the addresses of all other nodes with unexpired leases. */
   async addresses(): Promise<readonly string[]> {
     const held = await this.#databaseSlots.held(SLOTS_MAX)
