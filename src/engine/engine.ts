@@ -66,6 +66,8 @@ export class Engine {
   state: EngineState = 'new'
   /** Since when at least one node has been up continuously, according to the nodes that started earlier. */
   upSince = Number.POSITIVE_INFINITY
+  /** The latest database outage that this engine's process saw before the engine started, in epoch ms. */
+  outageBeforeStart: { readonly from: number; readonly until: number } | undefined
   /** The number of journaled changes that startup has replayed. */
   replayedChanges = 0
   mirror: Mirror | undefined

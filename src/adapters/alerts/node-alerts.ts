@@ -84,6 +84,7 @@ export function watchAlerts(
     upSince: at => {
       engine.upSince = Math.min(engine.upSince, at)
     },
+    outageBeforeStart: () => engine.outageBeforeStart,
     changed: look => settings.onNotification('alerts', look),
     reportFailuresSince: at => services.alertHistory.reportFailuresSince(at),
     succeededAt: subject => services.alertHistory.succeededAt(subject),

@@ -4,7 +4,7 @@
  * in a single message (queue.ts).
  *
  * If the queue cannot be written, one of the connected nodes sends directly and updates the queue later. If that node
- * stops first, no resolution is sent. A node that may not run the alert's command leaves the sending to the other
+ * stops first, a standby that saw the outage and takes over assumes that it was reported. A node that may not run the alert's command leaves the sending to the other
  * nodes.
  *
  * Alert settings are read periodically, and whenever a node announces a change. Failures shortly before an alert was
@@ -42,6 +42,7 @@ import {
 import {
   AlertRules,
   canConfirmResolved,
+  DATABASE_OUTAGE,
   type Incident,
   type NodeObservation,
   outageOf,
@@ -57,6 +58,8 @@ export interface AlertsParts {
   readonly isLeaving: () => boolean
   /** Publishes the time since which at least one node has been up continuously. */
   readonly upSince: (at: number) => void
+  /** Returns the latest database outage that this process saw before the engine started, in epoch ms. */
+  readonly outageBeforeStart?: () => { readonly from: number; readonly until: number } | undefined
   /** Registers a callback for changes to the alert settings. */
   readonly changed: (listener: () => void) => void
   /**
@@ -103,6 +106,8 @@ const DIRECT_SEND_AFTER_MS = 30_000
  * fact exists only in memory until then.
  */
 const MARK_SENT_RETRY_MS = 2000
+/** A takeover within this time after a database outage may have been caused by the outage. */
+const TAKEOVER_MS_MAX = 60_000
 /** A new alert also reports failures from this long before it was added. */
 const FAILURE_LOOKBACK_MS = 600_000
 /** The maximum number of incidents per alert and check. */
@@ -121,6 +126,7 @@ export class Alerts {
   #isChecking = false
   #needsRecheck = false
   #knowsPeerUptime = false
+  #hasAdoptedOutage = false
   readonly #startedAt: number
   /** This node's latest copy of each alert's queue. */
   readonly #queues = new Map<string, AlertQueue>()
@@ -237,6 +243,7 @@ export class Alerts {
     if (this.#outage === 'unknown') this.#outage = outageOf(seen, await others()) ?? 'unknown'
     if (!seen.status.takesWork) this.#lastNotReadyAt = clock.now()
     const isCutOff = clock.now() - this.#lastNotReadyAt < INCIDENT_STALE_MS
+    this.#adoptOutage()
     const evaluated = rules.snapshot(seen)
     const enqueued = [...this.#alerts].map(([name, { value }]) => {
       const alert = { ...DEFAULT_ALERT, ...(value as Alert) }
@@ -249,6 +256,21 @@ export class Alerts {
     if ((await Promise.all(enqueued)).includes(false)) return
     if (typeof this.#outage === 'object') this.#outage = 'none'
     rules.acknowledge(seen, isCutOff, evaluated)
+  }
+
+  /** Records the outage before a takeover as reported, because the previous scheduler could not store that fact. */
+  #adoptOutage(): void {
+    const outage = this.#parts.outageBeforeStart?.()
+    if (outage === undefined || this.#hasAdoptedOutage) return
+    this.#hasAdoptedOutage = true
+    const { from, until } = outage
+    if (until - from < DIRECT_SEND_AFTER_MS || this.#startedAt - until > TAKEOVER_MS_MAX) return
+    const entry = { at: until, sent: until, from, last: until, label: DATABASE_OUTAGE.label }
+    for (const name of this.#alerts.keys())
+      this.#sentButNotStored.set(name, {
+        [incidentKeyOf(DATABASE_OUTAGE)]: entry,
+        ...this.#sentButNotStored.get(name),
+      })
   }
 
   /** Attaches the rules. If the set of alerts has changed, also loads recent failures for the new alerts. */

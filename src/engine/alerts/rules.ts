@@ -444,6 +444,9 @@ function calendars({ calendars: all = [], awaited = [], now }: NodeObservation):
 /** The default `free` threshold for stores of up to 1 GiB. The smallest stores reject new tasks when half is free. */
 const SMALL_STORE_FREE_FRACTION = 0.625
 
+/** All nodes share the database, so the incident has no node as its subject. */
+export const DATABASE_OUTAGE = { kind: 'disk', subject: '', label: 'the database' } as const
+
 function diskIncidents(
   { freeBytes }: Alert,
   { status, node, nameOf = shortNode, isCutOff, storageBytes = Number.POSITIVE_INFINITY }: NodeObservation,
@@ -453,10 +456,9 @@ function diskIncidents(
   const threshold = isSmallStore ? storageBytes * SMALL_STORE_FREE_FRACTION : freeBytes
   const isLow = free !== null && free < threshold
   if (!isLow && takesWork) return []
-  // All nodes share the database, so the incident has no node as its subject.
   if (isCutOff === true) {
     const text = `the database is unreachable, so new tasks are rejected: ${rejectionCause(refusal)}`
-    return [{ kind: 'disk', subject: '', label: 'the database', text }]
+    return [{ ...DATABASE_OUTAGE, text }]
   }
   const label = nameOf(node)
   const space = free === null ? '' : `${Math.round(free / 2 ** 20)} MiB of disk space is free`

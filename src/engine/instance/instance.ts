@@ -111,6 +111,8 @@ export class Instance {
   readonly #closeBegan = Promise.withResolvers<void>()
   readonly #ended = Promise.withResolvers<void>()
   #survey: SlotSurvey = { holders: [], replaced: [], hasVacancy: false, isSteady: false, outage: undefined }
+  /** The latest database outage that this instance has seen, in epoch ms. */
+  #lastOutage: Engine['outageBeforeStart']
   #workerCount = 0
   #successor: string | undefined
   #isSuccessor = false
@@ -133,7 +135,7 @@ export class Instance {
         if (role !== 'client' && this.#appRelay.session === undefined) ports.slots.refresh()
       },
     })
-    this.#roster = new Roster(ports.clock, ports.network.self, this.peers.states)
+    this.#roster = new Roster(ports.clock, ports.network.self, this.peers)
     this.#workerWatch = new WorkerWatch(ports, this.peers)
     this.#drain = new InstanceDrain(ports.clock, {
       engine: () => this.engine,
@@ -318,6 +320,10 @@ export class Instance {
   // --- Roles
 
   #onSurvey(survey: SlotSurvey): void {
+    const now = this.#ports.clock.now()
+    if (this.#survey.outage !== undefined)
+      this.#lastOutage = { from: this.#lastOutage?.from ?? now, until: now }
+    else if (survey.outage !== undefined) this.#lastOutage = { from: now, until: now }
     this.#survey = survey
     // A stalled engine may wake after its successor has started. Its runs must not be accepted.
     for (const id of survey.replaced) this.peers.dropReplaced(id)
@@ -405,6 +411,7 @@ export class Instance {
     this.#isSuccessor = false
     if (this.isStopped) return void engine.stop(0)
     this.#roster.attach(engine, this.#startedAt)
+    engine.outageBeforeStart = this.#lastOutage
     engine.stopped.catch(() => this.#drain.engineEnded())
     this.#workerWatch.check(engine, this.#survey.isSteady)
     engine.events.subscribe({

@@ -3,7 +3,7 @@
  * when the state changes, and repeats it as a heartbeat. The heartbeat also reveals a message that the database has lost.
  */
 
-import { decodeInstanceState, type InstanceState } from '../../model/wire/instances.ts'
+import { type ClockReading, decodeInstanceState, type InstanceState } from '../../model/wire/instances.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Network, NetworkEvents } from '../../ports/network.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
@@ -23,6 +23,8 @@ interface Peer extends WorkerContact {
   /** The number of heartbeat intervals since the peer's last message. */
   silentBeats: number
   hasCurrentState: boolean
+  /** How far the peer's clock is at least ahead and at least behind, in ms. Undefined until it has sent its time. */
+  skew?: { readonly aheadMs: number; readonly behindMs: number }
 }
 
 export const HEARTBEAT_MS = 2000
@@ -45,7 +47,7 @@ export class InstancePeers {
   readonly #peers = new Map<string, Peer>()
   readonly #failed = new Set<string>()
   #dialled: readonly string[] = []
-  #ownState = ''
+  #ownState: InstanceState | undefined
 
   constructor(
     { clock, network }: { readonly clock: Clock; readonly network: Network },
@@ -88,8 +90,15 @@ export class InstancePeers {
       if (peer.state === 'late') this.#host.recovered()
       peer.state = 'responsive'
       if (channel === 'calls') return this.#channels.frame(id, frame)
-      const state = decodeInstanceState(frame)
-      if (state === undefined) return this.#network.disconnect(id)
+      const message = decodeInstanceState(frame)
+      if (message === undefined) return this.#network.disconnect(id)
+      const { clock, ...state } = message
+      // A message's delay only makes its sender look slower. Each side therefore measures how far the other is ahead.
+      if (clock !== undefined)
+        peer.skew = {
+          aheadMs: Math.max(0, Math.round(clock.now - this.#clock.now())),
+          behindMs: clock.leadMs,
+        }
       if (JSON.stringify(state) === JSON.stringify(this.states.get(id))) return
       this.states.set(id, state)
       this.#host.changed()
@@ -102,6 +111,12 @@ export class InstancePeers {
     return [...this.states].flatMap(([id, { role }]) =>
       role === 'scheduler' && !this.#failed.has(id) ? id : [],
     )
+  }
+
+  /** Returns the minimum by which the peer's clock is ahead (negative if behind) in ms, or null if that is unknown. */
+  skewOf(id: string): number | null {
+    const skew = this.#peers.get(id)?.skew
+    return skew === undefined ? null : skew.aheadMs - skew.behindMs
   }
 
   open(id: string, kind: SessionKind): WorkerChannel | undefined {
@@ -146,9 +161,8 @@ export class InstancePeers {
   }
 
   announce(state: InstanceState): void {
-    const text = JSON.stringify(state)
-    if (text === this.#ownState) return
-    this.#ownState = text
+    if (JSON.stringify(state) === JSON.stringify(this.#ownState)) return
+    this.#ownState = state
     this.#resendState()
   }
 
@@ -168,7 +182,11 @@ export class InstancePeers {
   }
 
   #sendState(): void {
-    for (const [id, peer] of this.#peers)
-      peer.hasCurrentState ||= this.#network.send(id, 'bulk', Buffer.from(this.#ownState))
+    for (const [id, peer] of this.#peers) {
+      if (peer.hasCurrentState) continue
+      const clock: ClockReading = { now: this.#clock.now(), leadMs: peer.skew?.aheadMs ?? 0 }
+      const message = JSON.stringify({ ...this.#ownState, clock })
+      peer.hasCurrentState = this.#network.send(id, 'bulk', Buffer.from(message))
+    }
   }
 }

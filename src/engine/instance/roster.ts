@@ -9,6 +9,7 @@ import type { MeshView, StatusView } from '../../model/task/views.ts'
 import type { InstanceState } from '../../model/wire/instances.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Engine } from '../engine.ts'
+import type { InstancePeers } from './peers.ts'
 
 type Member = MeshView['stores'][number]
 type Predecessor = InstanceState & { readonly instance: string }
@@ -23,7 +24,7 @@ export class Roster {
   /** This instance's public ID. */
   readonly self: string
   readonly #clock: Clock
-  readonly #states: ReadonlyMap<string, InstanceState>
+  readonly #peers: Pick<InstancePeers, 'states' | 'skewOf'>
   /** The standbys that the engine has reported as live, by public ID. */
   #reported = new Map<string, InstanceState>()
   /** The connected schedulers, by public ID. */
@@ -31,10 +32,10 @@ export class Roster {
   /** The last scheduler that stopped while this instance stood by. */
   #predecessor: Predecessor | undefined
 
-  constructor(clock: Clock, self: string, states: ReadonlyMap<string, InstanceState>) {
+  constructor(clock: Clock, self: string, peers: Pick<InstancePeers, 'states' | 'skewOf'>) {
     this.#clock = clock
     this.self = publicIdOf(self)
-    this.#states = states
+    this.#peers = peers
   }
 
   /** Adds the standbys to the `status` responses of an engine that has started in this process. */
@@ -80,7 +81,8 @@ export class Roster {
   }
 
   get standbyCount(): number {
-    return [...this.#states.values()].filter(({ role, isClosing }) => role === 'standby' && !isClosing).length
+    return [...this.#peers.states.values()].filter(({ role, isClosing }) => role === 'standby' && !isClosing)
+      .length
   }
 
   #haveStandbysReconnected({ instance, standbyCount = 0 }: Predecessor): boolean {
@@ -108,7 +110,7 @@ export class Roster {
   }
 
   #withRole(role: InstanceState['role']): Map<string, InstanceState> {
-    const found = [...this.#states].filter(([, state]) => state.role === role)
+    const found = [...this.#peers.states].filter(([, state]) => state.role === role)
     return new Map(found.map(([id, state]) => [publicIdOf(id), state]))
   }
 
@@ -119,10 +121,12 @@ export class Roster {
       const { instance, name } = schedulers.find(({ store }) => store === member.store) ?? {}
       return { ...member, role: 'scheduler', ...(instance && { instance }), ...(name && { name }) }
     })
+    const skews = new Map([...this.#peers.states.keys()].map(id => [publicIdOf(id), this.#peers.skewOf(id)]))
     for (const [id, state] of [...this.#withRole('standby')].sort(
       ([, a], [, b]) => a.startedAt - b.startedAt,
     ))
-      if (!schedulers.some(({ instance }) => instance === id)) members.push(standbyMember(id, state))
+      if (!schedulers.some(({ instance }) => instance === id))
+        members.push(standbyMember(id, state, skews.get(id) ?? null))
     const byName = Map.groupBy(members, ({ name }) => name)
     const stores = members.map((member): Member => {
       const { name, instance = member.store } = member
@@ -151,10 +155,14 @@ function reportStandby({ events }: Engine, id: string, name: string, state: 'liv
   })
 }
 
-function standbyMember(id: string, { name, version, startedAt, addresses = [] }: InstanceState): Member {
+function standbyMember(
+  id: string,
+  { name, version, startedAt, addresses = [] }: InstanceState,
+  skewMs: number | null,
+): Member {
   return {
     ...{ store: id, node: id, instance: id, name, role: 'standby', boot: 1, state: 'live', suspect: false },
-    ...{ zone: '', weight: 0, addresses, skewMs: null },
+    ...{ zone: '', weight: 0, addresses, skewMs },
     told: { version, startedAt, queued: 0, running: 0, copying: 0 },
   }
 }

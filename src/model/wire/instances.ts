@@ -43,6 +43,16 @@ export interface InstanceState {
   readonly usesDeferredCalls?: boolean | undefined
 }
 
+/** Accompanies each state message, except those of version 0.5.0. */
+export interface ClockReading {
+  /** The sender's time, in epoch ms. */
+  readonly now: number
+  /** How far the receiver's clock is at least ahead of the sender's, in ms. */
+  readonly leadMs: number
+}
+
+const MESSAGE = object({ clock: optional(object({ now: number, leadMs: number })) })
+
 const STATE: Shape<InstanceState> = object({
   name: string,
   version: string,
@@ -64,7 +74,9 @@ const STATE: Shape<InstanceState> = object({
 })
 
 /** Returns undefined if the message is malformed. */
-export function decodeInstanceState(bytes: Uint8Array): InstanceState | undefined {
+export function decodeInstanceState(
+  bytes: Uint8Array,
+): (InstanceState & { readonly clock?: ClockReading }) | undefined {
   const value = tryDecode(() => parseJson(utf8Of(bytes)))
-  return STATE(value) === undefined ? (value as InstanceState) : undefined
+  return (STATE(value) ?? MESSAGE(value)) === undefined ? (value as InstanceState) : undefined
 }

@@ -1,0 +1,65 @@
+/** What a scheduler learns from its standbys, and what a standby brings to a takeover. */
+
+import { beforeAll, expect, onTestFinished, test, vi } from 'vitest'
+import { watchAlerts } from '../../../src/adapters/alerts/node-alerts.ts'
+import { Alerts } from '../../../src/engine/alerts/notifier.ts'
+import { Roster } from '../../../src/engine/instance/roster.ts'
+import { loadModules, onSharedDatabase } from './shared-database.ts'
+
+beforeAll(loadModules)
+
+/** Makes every engine record its alerts, instead of delivering them. */
+function recordAlerts(): string[] {
+  const texts: string[] = []
+  const [{ start }, { attach }] = [Alerts.prototype, Roster.prototype]
+  const started = vi.spyOn(Alerts.prototype, 'start').mockReturnValue()
+  vi.spyOn(Roster.prototype, 'attach').mockImplementation(function (this: Roster, engine, startedAt) {
+    attach.call(this, engine, startedAt)
+    started.mockImplementationOnce(start)
+    watchAlerts(engine, {
+      clock: engine.clock,
+      deliver: async (_, { text }) => void texts.push(text),
+      log() {},
+    })
+  })
+  onTestFinished(() => void vi.restoreAllMocks())
+  return texts
+}
+
+test.each([60_000, -60_000, 0])('the status reports that the clock of a standby is off by %i ms', offsetMs =>
+  onSharedDatabase(async db => {
+    const [scheduler, standby] = [await db.node(), await db.node()]
+    const { clock } = standby.host.process
+    const now = clock.now.bind(clock)
+    vi.spyOn(clock, 'now').mockImplementation(() => now() + offsetMs)
+    await db.sleep(5000)
+    // A delayed message must not look like a slow clock.
+    scheduler.host.process.stop(true)
+    await db.sleep(1500)
+    scheduler.host.process.stop(false)
+    await db.sleep(offsetMs === 0 ? 0 : 5000)
+    const { mesh } = await scheduler.call(api => api.status())
+    const skewMs = mesh?.stores.find(({ role }) => role === 'standby')?.skewMs ?? Number.NaN
+    expect(Math.abs(skewMs - offsetMs)).toBeLessThan(100)
+  }),
+)
+
+test.each(['exits during', 'survives', 'closes just after'])(
+  'a database outage gets one recovery notice if the scheduler %s the outage',
+  end =>
+    onSharedDatabase(async db => {
+      const texts = recordAlerts()
+      const [scheduler] = [await db.node(), await db.node()]
+      await scheduler.call(api => api.alerts.set('ops', { command: 'notify' }))
+      await db.sleep(40_000)
+      for (const connection of db.server.connections) connection.interrupt('refused')
+      await db.sleep(90_000)
+      expect(texts).toEqual([expect.stringContaining('the database is unreachable')])
+      if (end === 'exits during') scheduler.host.exit()
+      for (const connection of db.server.connections) connection.restore()
+      await db.sleep(45_000)
+      if (end === 'closes just after') await scheduler.host.close(5000)
+      await db.sleep(180_000)
+      expect(texts.slice(1)).toEqual([expect.stringContaining('the database is reachable again')])
+    }),
+)
