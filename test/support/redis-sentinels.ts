@@ -44,11 +44,18 @@ export class Sentinel {
       })
       child.once('error', reject).once('exit', () => reject(new Error('redis-sentinel did not start')))
     })
+    // By default, a sentinel asks the servers about their replication only every 10 seconds.
+    sentinel.cli('sentinel', 'debug', 'info-period', '200')
     return sentinel
   }
 
   cli(...args: readonly string[]): string {
     return execFileSync('redis-cli', ['-p', String(this.port), ...args], { encoding: 'utf8' }).trim()
+  }
+
+  /** The number of replicas whose replication link this sentinel has last seen working. */
+  get linkedReplicas(): number {
+    return this.cli('sentinel', 'replicas', MASTER_NAME).match(/master-link-status\nok/g)?.length ?? 0
   }
 
   /** Suspends the sentinel. Its connections stay open. */
@@ -92,7 +99,8 @@ export class SentinelSet {
     ]
     const sentinels = await Promise.all([1, 2, 3].map(() => Sentinel.start(primary.port, lines)))
     const isReady = (sentinel: Sentinel): boolean =>
-      sentinel.cli('info', 'sentinel').includes(`slaves=${replicaCount},sentinels=3`)
+      sentinel.cli('info', 'sentinel').includes(`slaves=${replicaCount},sentinels=3`) &&
+      sentinel.linkedReplicas === replicaCount
     await eventually(() => sentinels.every(isReady), 'the sentinels know all servers')
     return new SentinelSet(primary, replicas, sentinels)
   }
@@ -102,7 +110,7 @@ export class SentinelSet {
   }
 
   stopReplication(): Promise<void> {
-    return stopReplication(this.primary, this.replicas)
+    return stopReplication(this.primary, this.replicas, this.sentinels)
   }
 
   /** Lets the sentinels replace a primary that has been silent for two seconds. */
@@ -128,8 +136,12 @@ export class SentinelSet {
   }
 }
 
-/** Waits until the replicas have all writes, and then keeps all further writes from them. */
-export async function stopReplication(primary: RedisServer, replicas: readonly RedisServer[]): Promise<void> {
+/** Waits until the replicas have all writes, keeps all further writes from them, and waits until the sentinels notice. */
+export async function stopReplication(
+  primary: RedisServer,
+  replicas: readonly RedisServer[],
+  sentinels: readonly Sentinel[],
+): Promise<void> {
   primary.cli('set', 'replicated', 'yes')
   for (const replica of replicas) {
     await eventually(() => replica.cli('get', 'replicated') === 'yes', 'the replica has caught up')
@@ -137,6 +149,10 @@ export async function stopReplication(primary: RedisServer, replicas: readonly R
     replica.cli('config', 'set', 'masteruser', 'nobody', 'masterauth', 'wrong')
   }
   primary.cli('client', 'kill', 'type', 'replica')
+  await eventually(
+    () => sentinels.every(each => each.linkedReplicas === 0),
+    'the sentinels see the broken links',
+  )
 }
 
 export function sentinelUrl(sentinels: ReadonlyArray<{ readonly port: number }>): string {

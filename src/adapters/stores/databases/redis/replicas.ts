@@ -1,41 +1,119 @@
 /**
- * Waits for a replica to confirm a write, if the primary has `min-replicas-to-write`. That setting alone lets an isolated
- * primary acknowledge writes for 10 more seconds, and a failover discards those writes.
+ * Waits until every healthy replica has confirmed a write, so that the sentinels can promote any of them
+ * (docs/internals/redis-failover.md, rule F7).
  *
- * Without the setting, the operator has chosen to keep writing while no replica is up, so nothing waits.
+ * Invariant: only the sentinels can lower the number of required replicas. An isolated primary also sees no replicas, but
+ * a failover discards its writes.
  */
 
-/** The part of the driver's client that this file uses. Only server.ts imports the driver. */
-interface Client {
-  sendCommand<T>(args: string[]): Promise<T>
+import type { ReplicaCount } from './replica-count.ts'
+
+/** Sends a command on the connection that has made the write. */
+export type Send = (args: string[]) => Promise<unknown>
+
+interface ReplicasParts {
+  readonly primary: string
+  /** Resolves to undefined if no sentinel names this primary. */
+  readonly askSentinels: () => Promise<ReplicaCount | undefined>
+  readonly warn: (line: string) => void
 }
 
 /** WAIT blocks the connection, so its timeout must be below that of a lost connection (../database-server.ts). */
 const WAIT_MS = 1000
-/** An operator can change the setting at any time. */
-const SETTING_MAX_AGE_MS = 1000
+/** Replicas can connect, and an operator can change the settings, at any time. */
+const INFO_MAX_AGE_MS = 1000
+/** A replica reports its progress once a second. */
+const CURRENT_REPLICA = /^slave\d+:.*state=online.*lag=[01]\b/gm
 
+/** The replicas of one primary. */
 export class Replicas {
-  #setting: { readonly client: Client; readonly readAt: number; readonly isRequired: boolean } | undefined
+  readonly #parts: ReplicasParts
+  /** Undefined until a sentinel has responded. */
+  #healthyCount: number | undefined
+  /** 1 if the primary has `min-replicas-to-write`. That setting alone lets an isolated primary write for 10 more seconds. */
+  #requiredMin = 0
+  #infoReadAt = Number.NEGATIVE_INFINITY
+  #asking: Promise<void> | undefined
+  /** Each connection's latest WAIT. Later writes share it until it is sent. */
+  readonly #waits = new WeakMap<object, { readonly confirmed: Promise<number>; isSent: boolean }>()
+  #isWaitForbidden = false
+
+  constructor(parts: ReplicasParts) {
+    this.#parts = parts
+  }
 
   /** Resolves when the earlier writes of this connection may be acknowledged. */
-  async confirm(client: Client): Promise<void> {
-    if (!(await this.#isRequired(client))) return
-    if ((await client.sendCommand<number>(['WAIT', '1', String(WAIT_MS)])) > 0) return
-    // The store treats this error like the server's own NOREPLICAS reply.
+  async confirm(connection: object, send: Send): Promise<void> {
+    if (this.#healthyCount === undefined) await this.#askSentinels()
+    await this.#readInfo(send)
+    // The store treats these errors like the server's own NOREPLICAS reply.
+    if (this.#healthyCount === undefined)
+      throw new Error(
+        `NOREPLICAS No sentinel lists the replicas of ${this.#parts.primary}. Check the sentinels.`,
+      )
+    const required = this.#required
+    if (required === 0) return
+    const confirmed = await this.#wait(connection, send)
+    if (confirmed >= Math.min(required, this.#required)) return
+    await this.#askSentinels()
+    if (confirmed >= this.#required) return
     throw new Error(
-      `NOREPLICAS No replica confirmed the write within ${WAIT_MS} ms. The primary has min-replicas-to-write, so check its replicas.`,
+      `NOREPLICAS Only ${confirmed} of ${this.#required} replicas confirmed the write within ${WAIT_MS} ms. Check the replicas, min-replicas-to-write, and that a majority of the sentinels is up.`,
     )
   }
 
-  async #isRequired(client: Client): Promise<boolean> {
-    const readAt = performance.now()
-    if (this.#setting?.client === client && readAt - this.#setting.readAt < SETTING_MAX_AGE_MS)
-      return this.#setting.isRequired
+  get #required(): number {
+    return Math.max(this.#requiredMin, this.#isWaitForbidden ? 0 : (this.#healthyCount ?? 0))
+  }
+
+  /** Resolves to the number of replicas that have the connection's earlier writes. */
+  #wait(connection: object, send: Send): Promise<number> {
+    const latest = this.#waits.get(connection)
+    if (latest?.isSent === false) return latest.confirmed
+    const start = (): Promise<number> => {
+      next.isSent = true
+      return send(['WAIT', String(this.#required), String(WAIT_MS)]).then(Number, error =>
+        this.#waitFailed(error),
+      )
+    }
+    const next = { confirmed: Promise.resolve(latest?.confirmed).then(start, start), isSent: false }
+    this.#waits.set(connection, next)
+    return next.confirmed
+  }
+
+  /** Before Redis 7, WAIT is not in the `@connection` category, so an existing user may lack that permission. */
+  #waitFailed(error: unknown): number {
+    if (this.#requiredMin > 0 || !/\bNOPERM\b|unknown command/.test(String(error))) throw error
+    this.#isWaitForbidden = true
+    this.#parts.warn(
+      'Redis rejects the WAIT command, so a failover can lose tasks. Grant +wait, and restart this process.',
+    )
+    return 0
+  }
+
+  async #readInfo(send: Send): Promise<void> {
+    const now = performance.now()
+    if (now - this.#infoReadAt < INFO_MAX_AGE_MS) return
+    const info = String(await send(['INFO', 'replication']))
+    this.#infoReadAt = now
     // INFO has this field only while the setting is in effect. CONFIG GET may be forbidden.
-    const info = await client.sendCommand<string>(['INFO', 'replication'])
-    const isRequired = String(info).includes('min_slaves_good_slaves:')
-    this.#setting = { client, readAt, isRequired }
-    return isRequired
+    this.#requiredMin = info.includes('min_slaves_good_slaves:') ? 1 : 0
+    // The sentinels notice a new replica up to 10 seconds later.
+    if (this.#healthyCount !== undefined)
+      this.#healthyCount = Math.max(this.#healthyCount, info.match(CURRENT_REPLICA)?.length ?? 0)
+  }
+
+  #askSentinels(): Promise<void> {
+    const { primary, askSentinels, warn } = this.#parts
+    this.#asking ??= askSentinels().then(count => {
+      this.#asking = undefined
+      const before = this.#healthyCount
+      this.#healthyCount = count?.healthy ?? before ?? count?.listed
+      if (this.#healthyCount === 0 && before !== 0)
+        warn(
+          `The Redis primary ${primary} has no healthy replica. Until it has one, a failover can lose tasks.`,
+        )
+    })
+    return this.#asking
   }
 }

@@ -3,6 +3,7 @@
 import { CarillonError, isCarillonError } from '../../../../errors.ts'
 import type { Space } from '../../../../ports/store.ts'
 import { type DatabaseStoreOptions, UNLIMITED_SPACE } from '../database-store.ts'
+import { replyToMap } from './replies.ts'
 import type { Server } from './server.ts'
 import { CLUSTER_ADVICE, SENTINEL_URL_EXAMPLE } from './url.ts'
 
@@ -37,6 +38,7 @@ export function serverCheck(server: Server): (options: DatabaseStoreOptions) => 
     }
   })
   return async options => {
+    server.warn = options.tell
     const info = await infoOf(server)
     checkRole(server, info)
     if (info.get('cluster_enabled') === '1') await checkCluster(server, options.tell)
@@ -127,15 +129,5 @@ async function infoOf(server: Server, sections: readonly string[] = []): Promise
   const text = String(await server.command<Buffer>('INFO', sections))
   return new Map(
     text.split(/\r?\n/).map(line => [line.slice(0, line.indexOf(':')), line.slice(line.indexOf(':') + 1)]),
-  )
-}
-
-/** Converts a flat RESP2 list of names and values, or a RESP3 map, to a Map. */
-function replyToMap(response: unknown): ReadonlyMap<string, string> {
-  if (response instanceof Map)
-    return new Map([...response].map(([name, value]) => [String(name), String(value)]))
-  const list = Array.isArray(response) ? response : Object.entries(response as object).flat()
-  return new Map(
-    list.flatMap((name, i) => (i % 2 === 0 ? [[String(name), String(list[i + 1])] as const] : [])),
   )
 }

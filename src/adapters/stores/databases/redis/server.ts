@@ -23,7 +23,7 @@ import { type Address, addressText, type Login, parseSentinelUrl } from './url.t
 
 export type Argument = Uint8Array | string | number
 
-/** With 'replicated', a Sentinel connection also waits for a replica if the primary requires one (replicas.ts). */
+/** With 'replicated', a Sentinel connection also waits for the healthy replicas (replicas.ts). */
 export type Confirmation = 'replicated' | undefined
 
 const CONNECT_MS = 5000
@@ -40,8 +40,10 @@ export class Server {
   readonly name: string
   /** The address of the primary that the sentinels have named, or '' without Sentinel. */
   primary = ''
+  warn: (line: string) => void = () => undefined
   readonly #failoverListeners = new Set<() => void>()
   #watch: PrimaryWatch | undefined
+  /** The replicas of the current primary. Undefined without Sentinel. */
   #replicas: Replicas | undefined
   /** True from a failover until the connection to the new primary is ready. */
   #isPrimaryNew = false
@@ -85,14 +87,17 @@ export class Server {
     const sentinelUrl = parseSentinelUrl(url)
     const { createClient, createSentinel } = await redisDriver('the store')
     let watch: PrimaryWatch | undefined
-    let replicas: Replicas | undefined
+    let replicasOf: ((primary: string) => Replicas) | undefined
     let options = (): RedisClientOptions => (password === undefined ? { url } : loginOptions(url, password))
     if (sentinelUrl !== undefined) {
-      const [{ PrimaryWatch }, { Replicas }] = await Promise.all([
+      const [{ PrimaryWatch }, { Replicas }, { ReplicaCounter }] = await Promise.all([
         import('./sentinel.ts'),
         import('./replicas.ts'),
+        import('./replica-count.ts'),
       ])
-      replicas = new Replicas()
+      const counter = new ReplicaCounter(sentinelUrl, createClient)
+      replicasOf = primary =>
+        new Replicas({ primary, askSentinels: () => counter.count(primary), warn: line => server.warn(line) })
       const login = primaryLoginOptions(sentinelUrl.login, password)
       watch = await PrimaryWatch.start({ name, url: sentinelUrl, login, createSentinel })
       options = () => ({ ...login, database: sentinelUrl.database })
@@ -116,8 +121,7 @@ export class Server {
       throw new CarillonError('INVALID', `store: cannot use ${name}: ${why}`, { field: 'store' })
     }
     const server = new Server(name, namespace === undefined ? 'carillon' : `carillon:${namespace}`, client)
-    if (watch !== undefined) server.#follow(watch)
-    server.#replicas = replicas
+    if (watch !== undefined && replicasOf !== undefined) server.#follow(watch, replicasOf)
     const { promise, reject } = Promise.withResolvers<never>()
     client.once('error', reject)
     try {
@@ -254,12 +258,14 @@ export class Server {
     let bytes = 0
     for (const args of sent) for (const value of args) if (typeof value === 'object') bytes += value.length
     if (!this.#client.isReady) await this.#ready()
-    const client = this.#client
+    const [client, replicas] = [this.#client, this.#replicas]
     try {
       const statement = { connection: () => client, bytes }
       const reply = await this.#stallDetector.track(work(client), statement)
-      if (confirmation === 'replicated' && this.#replicas !== undefined)
-        await this.#stallDetector.track(this.#replicas.confirm(client), statement)
+      if (confirmation === 'replicated')
+        await replicas?.confirm(client, args =>
+          this.#stallDetector.track(client.sendCommand(args), statement),
+        )
       return reply
     } catch (error) {
       if (isDemoted(error) && client === this.#client) this.reconnect()
@@ -293,12 +299,14 @@ export class Server {
     })
   }
 
-  #follow(watch: PrimaryWatch): void {
+  #follow(watch: PrimaryWatch, replicasOf: (primary: string) => Replicas): void {
     this.#watch = watch
     this.primary = addressText(watch.primary)
+    this.#replicas = replicasOf(this.primary)
     watch.onPrimary = address => {
       if (addressText(address) === this.primary) return
       this.primary = addressText(address)
+      this.#replicas = replicasOf(this.primary)
       this.#isPrimaryNew = true
       this.#replaceClient(address)
       if (this.#blockingConnection !== undefined) this.#blockingConnection.#replaceClient(address)

@@ -46,16 +46,9 @@ type SlotReply = [
 
 export class RedisSlots implements DatabaseSlots {
   readonly #server: Server
-  /** The versions of the mesh record that this process has replaced, and the version that it stored last. */
-  #meshRecord: { readonly replaced: readonly string[]; readonly stored: string } | undefined
 
   constructor(server: Server) {
     this.#server = server
-    // The record holds the generated mesh secret. Without it, later nodes would generate another secret.
-    server.afterFailover(async () => {
-      const { replaced = [], stored = '' } = this.#meshRecord ?? {}
-      for (const before of replaced) await this.#swap(before, stored)
-    })
   }
 
   get name(): string {
@@ -85,8 +78,8 @@ export class RedisSlots implements DatabaseSlots {
     const args = [LEASE_MS, token, JSON.stringify(holder), dead, asMesh ? '[]' : '']
     // The grace period after a failover protects the real holder, so that holder does not wait for it.
     const epoch = await (isReclaim === true
-      ? this.#server.run<Buffer | null>(ACQUIRE_SLOT_SCRIPT, keys, [...args, ''])
-      : this.#server.runWithPrimary<Buffer | null>(ACQUIRE_SLOT_SCRIPT, keys, args))
+      ? this.#server.run<Buffer | null>(ACQUIRE_SLOT_SCRIPT, keys, [...args, ''], 'replicated')
+      : this.#server.runWithPrimary<Buffer | null>(ACQUIRE_SLOT_SCRIPT, keys, args, 'replicated'))
     return epoch === null ? undefined : String(epoch)
   }
 
@@ -135,10 +128,8 @@ export class RedisSlots implements DatabaseSlots {
   }
 
   async swapMeshRecord(before: string | undefined, next: string): Promise<boolean> {
-    const isSwapped = await this.#swap(before ?? '', next)
-    if (isSwapped)
-      this.#meshRecord = { replaced: [...(this.#meshRecord?.replaced ?? []), before ?? ''], stored: next }
-    return isSwapped
+    const keys = [this.#server.key('mesh', 'access')]
+    return (await this.#server.run(SWAP_SCRIPT, keys, [before ?? '', next], 'replicated')) === 1
   }
 
   /** Redis has no identity that survives a failover, so the operator must mark a copy (docs/databases/redis.md). */
@@ -148,10 +139,6 @@ export class RedisSlots implements DatabaseSlots {
 
   async messages(token: string): Promise<Mailbox> {
     return new RedisMessages(this.#server, token)
-  }
-
-  async #swap(before: string, next: string): Promise<boolean> {
-    return (await this.#server.run(SWAP_SCRIPT, [this.#server.key('mesh', 'access')], [before, next])) === 1
   }
 
   async #renew(

@@ -12,6 +12,7 @@ import {
   type DatabaseStoreOptions,
 } from '../../../../../src/adapters/stores/databases/database-store.ts'
 import { redisDatabase } from '../../../../../src/adapters/stores/databases/redis/entries.ts'
+import { thisProcess } from '../../../../../src/adapters/system/process-identity.ts'
 import { REAL_TIME } from '../../../../../src/adapters/system/real-time.ts'
 import { tryAgain } from '../../../../../src/lib/try-again.ts'
 import { NEVER_MS, put, textAt } from '../../../../conformance/database.ts'
@@ -41,13 +42,17 @@ async function servers({ onTestFinished }: TestContext) {
   }
   const old = stopLater(await RedisServer.start())
   const next = stopLater(await RedisServer.standbyOf(old.port))
-  const sentinelOf = async (server: RedisServer): Promise<Sentinel> =>
-    stopLater(await Sentinel.start(server.port))
+  const sentinelOf = async (server: RedisServer): Promise<Sentinel> => {
+    const sentinel = stopLater(await Sentinel.start(server.port))
+    // After four of these periods, the sentinel would demote a replica that the test has promoted.
+    sentinel.cli('sentinel', 'debug', 'publish-period', '600000')
+    return sentinel
+  }
   const sentinel = await sentinelOf(old)
   const url = sentinelUrl([sentinel])
   return {
     ...{ old, next, sentinel, sentinelOf },
-    stopReplication: () => stopReplication(old, [next]),
+    stopReplication: () => stopReplication(old, [next], [sentinel]),
     failOver: (informed = sentinel): void => {
       next.promote()
       informed.cli('sentinel', 'remove', MASTER_NAME)
@@ -79,6 +84,66 @@ function recovered(store: DatabaseStore): Promise<void> {
   return eventually(reopens, 'the store reopens')
 }
 
+describe.runIf(hasSentinel)('by default', () => {
+  async function withTwoReplicas({ onTestFinished }: TestContext) {
+    const set = await SentinelSet.start(2)
+    onTestFinished(() => set.stop())
+    const lines: string[] = []
+    const store = new DatabaseStore(connector(set.url), { tell: line => void lines.push(line) })
+    onTestFinished(() => store.close())
+    await store.open()
+    return { set, store, lines }
+  }
+
+  test('no write, claim, inbox change or mesh record is acknowledged before all replicas have it', async context => {
+    const { set, store } = await withTwoReplicas(context)
+    const { inbox, slots, close } = await connector(set.url)()
+    context.onTestFinished(close)
+    await inbox.insert({ id: 'old', bytes: Buffer.from('row') })
+    // The replica still answers the sentinels, but applies no changes.
+    set.replicas[0].cli('client', 'pause', '60000', 'write')
+    const changes = [
+      store.write([put('a', 'unconfirmed')], SYNC),
+      slots.take(2, { token: 'token', holder: thisProcess(), dead: '', asMesh: false }),
+      inbox.insert({ id: 'new', bytes: Buffer.from('row') }),
+      inbox.delete(['old']),
+      slots.swapMeshRecord(undefined, 'name'),
+    ]
+    await Promise.all(changes.map(change => context.expect(change).rejects.toThrow('Only 1 of 2 replicas')))
+    set.replicas[0].cli('client', 'unpause')
+    await recovered(store)
+    await store.write([put('b', 'confirmed')], SYNC)
+    context.expect(set.replicas.map(replica => storedValue(replica, 'b'))).toEqual(['confirmed', 'confirmed'])
+  })
+
+  test('writes continue after replicas die, with a warning when none is left', async context => {
+    const { set, store, lines } = await withTwoReplicas(context)
+    for (const replica of set.replicas) {
+      context.expect(lines).toEqual([])
+      await replica.crash()
+      await store.write([put('a', 'acknowledged')], SYNC)
+    }
+    context.expect(lines).toEqual([context.expect.stringContaining('has no healthy replica')])
+  })
+
+  test('a primary that is cut off with one sentinel acknowledges nothing', async context => {
+    const { set, store } = await withTwoReplicas(context)
+    await Promise.all([...set.sentinels.slice(1), ...set.replicas].map(each => each.stop()))
+    await context.expect(store.write([put('a', 'isolated')], SYNC)).rejects.toThrow('Only 0 of 2 replicas')
+    const { inbox, close } = await connector(set.url)()
+    context.onTestFinished(close)
+    const inserted = inbox.insert({ id: 'a', bytes: Buffer.from('row') })
+    await context.expect(inserted).rejects.toThrow('Only 0 of 2 replicas')
+  })
+
+  test('a user without the WAIT permission gets a warning', async context => {
+    const { set, store, lines } = await withTwoReplicas(context)
+    set.primary.cli('acl', 'setuser', 'default', '-wait')
+    for (const key of 'ab') await store.write([put(key, 'acknowledged')], SYNC)
+    context.expect(lines).toEqual([context.expect.stringContaining('Grant +wait')])
+  })
+})
+
 describe.runIf(hasSentinel)('with min-replicas-to-write', () => {
   /** The long lag keeps the primary accepting writes, as in the first 10 seconds of a partition. */
   const requireReplica = async (server: RedisServer): Promise<void> => {
@@ -98,7 +163,7 @@ describe.runIf(hasSentinel)('with min-replicas-to-write', () => {
     await expect(store.write([put('b', 'isolated')], SYNC)).rejects.toMatchObject(failed)
     expect(storedValue(old, 'b')).toBe('isolated')
     await expect(store.reopen()).rejects.toMatchObject(failed)
-    await expect(inbox.insert({ id: 'a', bytes: Buffer.from('row') })).rejects.toThrow('No replica confirmed')
+    await expect(inbox.insert({ id: 'a', bytes: Buffer.from('row') })).rejects.toThrow('Only 0 of 1 replicas')
     next.resume()
     await recovered(store)
     await store.write([put('c', 'later')], SYNC)
@@ -111,7 +176,7 @@ describe.runIf(hasSentinel)('with min-replicas-to-write', () => {
     const store = await open()
     await requireReplica(old)
     next.pause()
-    await expect(store.write([put('a', 'isolated')], SYNC)).rejects.toThrow('No replica confirmed')
+    await expect(store.write([put('a', 'isolated')], SYNC)).rejects.toThrow('Only 0 of 1 replicas')
     old.cli('config', 'set', 'min-replicas-to-write', '0')
     await recovered(store)
     await store.write([put('b', 'later')], SYNC)
@@ -233,95 +298,6 @@ describe.runIf(hasSentinel)('after a failover', () => {
     expect([storedValue(next, 'a'), storedValue(next, 'b')]).toEqual(['', 'later'])
     expect(await store.inbox.page('', 9)).toEqual([])
     await old.crash()
-  })
-
-  test('a process restores its lost inbox rows and mesh record, but no deleted row', async context => {
-    const { expect } = context
-    const { next, connect, stopReplication, failOver } = await servers(context)
-    const { inbox, slots } = await connect()
-    await inbox.insert({ id: 'deleted', bytes: Buffer.from('a') })
-    await inbox.delete(['deleted'])
-    await stopReplication()
-    await inbox.insert({ id: 'lost', bytes: Buffer.from('b') })
-    await slots.swapMeshRecord(undefined, 'name')
-    await slots.swapMeshRecord('name', 'name and secret')
-    const stored = (): string[] => [
-      next.cli('hkeys', '{carillon:mesh}:inbox-values'),
-      next.cli('get', '{carillon:mesh}:access'),
-    ]
-    expect(stored()).toEqual(['', ''])
-    failOver()
-    await expect.poll(stored).toEqual(['lost', 'name and secret'])
-  })
-
-  test('a row whose insert and deletion were both lost does not return', async context => {
-    const { expect } = context
-    const { next, open, connect, stopReplication, failOver } = await servers(context)
-    const [scheduler, client] = [await open(), await connect()]
-    await stopReplication()
-    const deleted = Array.from({ length: 501 }, (_, n) => `r${n}`)
-    const insert = (id: string): Promise<void> => client.inbox.insert({ id, bytes: Buffer.from('row') })
-    await Promise.all(deleted.map(insert))
-    await insert('unread')
-    await scheduler.inbox.delete(deleted)
-    failOver()
-    const rows = (): string => next.cli('hkeys', '{carillon:mesh}:inbox-values')
-    await expect.poll(rows).toBe('unread')
-  })
-
-  test.for(['first', 'last'] as const)(
-    'a scheduler that reaches the new primary %s does not read a deleted row again',
-    async (order, context) => {
-      const { expect } = context
-      const { old, next, open, connect, stopReplication, failOver, sentinelOf } = await servers(context)
-      const other = await sentinelOf(old)
-      const [scheduler, client] = [await open(), await connect(sentinelUrl([other]))]
-      await stopReplication()
-      for (const id of ['deleted', 'unread']) await client.inbox.insert({ id, bytes: Buffer.from('row') })
-      await scheduler.write([put('a', 'cancelled')], SYNC)
-      await scheduler.inbox.delete(['deleted'])
-      const moveClient = async (): Promise<void> => {
-        failOver(other)
-        await expect.poll(() => next.cli('hexists', '{carillon:mesh}:inbox-values', 'unread')).toBe('1')
-      }
-      if (order === 'last') await moveClient()
-      failOver()
-      // Read without a pause, so that a read arrives before the deletion is repeated.
-      const seen = new Set<string>()
-      for (let isDone = false; !isDone; ) {
-        for (const { id } of await scheduler.inbox.page('', 9).catch(() => [])) seen.add(id)
-        isDone =
-          next.cli('exists', '{carillon:mesh}:inbox-receipt:deleted') === '1' && storedValue(next, 'a') !== ''
-      }
-      if (order === 'first') await moveClient()
-      for (const { id } of await scheduler.inbox.page('', 9)) seen.add(id)
-      expect([...seen]).toEqual(['unread'])
-    },
-  )
-
-  test('a scheduler that cannot restore its writes does not delete a restored row', async context => {
-    const { expect } = context
-    const { next, open, connect, stopReplication, failOver } = await servers(context)
-    const [scheduler, client] = [await open({ recentWritesBytesMax: 10_000 }), await connect()]
-    const { inbox } = scheduler
-    await stopReplication()
-    await client.inbox.insert({ id: 'only', bytes: Buffer.from('row') })
-    for (const key of 'abc') await scheduler.write([put(key, key.repeat(6000))], SYNC)
-    await inbox.delete(['only'])
-    failOver()
-    await expect.poll(() => inbox.page('', 9)).toMatchObject([{ id: 'only' }])
-    expect(next.cli('hkeys', '{carillon:mesh}:inbox-values')).toBe('only')
-  })
-
-  test('a process retains only its last 32 MiB of inbox rows', async context => {
-    const { next, connect, stopReplication, failOver } = await servers(context)
-    const { inbox } = await connect()
-    await stopReplication()
-    for (let n = 0; n < 130; n++) await inbox.insert({ id: `r${n}`, bytes: new Uint8Array(256 * 1024) })
-    failOver()
-    const has = (id: string): string => next.cli('hexists', '{carillon:mesh}:inbox-values', id)
-    await context.expect.poll(() => has('r129')).toBe('1')
-    context.expect([has('r2'), has('r3')]).toEqual(['0', '1'])
   })
 
   test('messages arrive even if the clock of the new primary is behind', async context => {
