@@ -59,6 +59,19 @@ describe.runIf(hasPostgres)('instances on PostgreSQL', { timeout: 240_000 }, () 
     await expect(connect({ join: [token] })).rejects.toMatchObject({ code: 'TOKEN_REFUSED' })
   })
 
+  test("reject a node that joins at a standby's address", async () => {
+    const store = server.database()
+    await start(store, TCP)
+    const standby = await start(store, TCP)
+    const stranger = await createNode({ ...TCP, join: [standby.address as string], log: false })
+    onTestFinished(() => stranger.close({ graceMs: 0 }))
+    const refusals = async () => (await stranger.status()).mesh?.refusals
+    const line = expect.stringContaining('is a standby')
+    await expect
+      .poll(refusals, { ...PATIENT, timeout: 20_000 })
+      .toContainEqual({ code: 'NOT_ADMITTED', line })
+  })
+
   test("keep a standby's queue pause and handler defaults through a handover", async () => {
     const store = server.database()
     const scheduler = await start(store)

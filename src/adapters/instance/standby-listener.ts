@@ -3,6 +3,8 @@
 import type { Instance } from '../../engine/instance/instance.ts'
 import { PeerChannels } from '../../engine/mesh/peers/channels.ts'
 import { CarillonError } from '../../errors.ts'
+import { tryDecode } from '../../lib/bytes.ts'
+import { decodeMessage, encodeMessage } from '../../protocols/membership/messages.ts'
 import { type Credentials, generateNodeKey } from '../network/credentials.ts'
 import { type NetworkSettings, type OpenedNetwork, openNetwork } from '../network/open-network.ts'
 import { MeshRecord } from '../stores/databases/mesh-record.ts'
@@ -51,6 +53,8 @@ export async function openStandbyListener(
     dialFailed: address => stopDialling([address]),
     frame: (peer, channel, frame) => {
       if (channel === 'calls') channels.frame(peer, frame)
+      const rejection = channel === 'liveness' ? rejectionOfJoin(frame) : undefined
+      if (rejection !== undefined) network.send(peer, channel, rejection)
     },
     drained: peer => channels.drained(peer),
   })
@@ -64,6 +68,22 @@ export async function openStandbyListener(
     if (rejection !== undefined) throw rejection
   }
   return { network, listensAt, checkSecret }
+}
+
+/** Returns the response to the greeting of a node that wants to join. A member may only have an outdated address. */
+function rejectionOfJoin(frame: Uint8Array): Uint8Array | undefined {
+  const { startId = '', message } = tryDecode(() => decodeMessage(frame)) ?? {}
+  if (message?.type !== 'hello' || message.role !== 'node' || message.admitted) return undefined
+  const line =
+    'the node at the join address is a standby on a shared database. Start this node with the same store URL instead of join'
+  // A standby is no member, so it has no start ID of its own.
+  return encodeMessage(undefined, startId, {
+    type: 'refuse',
+    code: 'NOT_ADMITTED',
+    store: message.record.store,
+    startId,
+    line,
+  })
 }
 
 function temporaryCredentials(record: MeshRecord): Credentials {
