@@ -7,6 +7,7 @@
  *
  * - A node syncs a freeze before confirming it, and reads the stored state at startup.
  * - A new member starts no runs until an existing member sends it the state or an operator thaws the mesh.
+ *   That wait survives a restart.
  * - All nodes are queried twice. A member that the second round misses was admitted after all members knew of the
  *   freeze.
  *
@@ -58,6 +59,9 @@ const DISK_SYNC_TIMEOUT_MS = 1500
 /** Every new member briefly lacks the freeze state, so only a wait longer than this is reported. */
 const STATE_WAIT_WARNING_MS = 5000
 
+/** Stored instead of a state while a new member waits for the mesh's state. Version 0.5.0 reads it as no freeze. */
+const UNKNOWN_STATE = 'unknown'
+
 export class Freeze implements FreezeCalls {
   readonly #parts: FreezeParts
   #state: FreezeState | undefined
@@ -78,6 +82,7 @@ export class Freeze implements FreezeCalls {
   start(bytes: Uint8Array | undefined): void {
     const state = tryParseChecksummedJson(bytes)
     if (isFreezeState(state)) this.#state = state
+    if (state === UNKNOWN_STATE) this.#awaitMeshState()
     this.#applyStartupFreeze()
     this.refresh()
   }
@@ -117,9 +122,14 @@ export class Freeze implements FreezeCalls {
 
   /** Blocks runs after this node has joined an existing mesh, until the freeze state arrives. */
   joined(): void {
+    this.#awaitMeshState()
+    this.#persist(this.#state)
+    this.refresh()
+  }
+
+  #awaitMeshState(): void {
     this.#awaitsMeshState = true
     this.#joinedAt = this.#parts.clock.monotonic()
-    this.refresh()
   }
 
   get awaitsMeshState(): boolean {
@@ -149,7 +159,7 @@ export class Freeze implements FreezeCalls {
   receiveState(received: unknown): void {
     if (received === 'unheard') return
     const state = isFreezeState(received) ? received : undefined
-    const isNewer = this.#awaitsMeshState ? state !== this.#state : state && isLaterFreeze(state, this.#state)
+    const isNewer = this.#awaitsMeshState || (state && isLaterFreeze(state, this.#state))
     this.#awaitsMeshState = false
     if (isNewer === true) {
       this.#persist(state)
@@ -235,10 +245,9 @@ export class Freeze implements FreezeCalls {
   #persist(state: FreezeState | undefined): void {
     const { store, failed } = this.#parts
     this.#state = state
+    const value = toChecksummedJson(this.#awaitsMeshState ? UNKNOWN_STATE : (state ?? null))
     const write = (): Promise<void> =>
-      store().write([{ type: 'put', key: FREEZE_KEY, value: toChecksummedJson(state ?? null) }], {
-        sync: true,
-      })
+      store().write([{ type: 'put', key: FREEZE_KEY, value }], { sync: true })
     this.#lastWrite = this.#lastWrite.then(write).then(
       () => true,
       (error: unknown) => {

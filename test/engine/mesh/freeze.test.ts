@@ -4,7 +4,7 @@ import { expect, onTestFinished, test, vi } from 'vitest'
 import { Freeze } from '../../../src/engine/requests/freeze.ts'
 import { type FixtureNode, MeshFixture } from './fixture.ts'
 
-test.each(['that member', 'a thaw'])(
+test.each(['that member', 'a thaw', 'that member, after a restart'])(
   'new members with an unknown freeze state start no runs and report why (resolved by %s)',
   async end => {
     const bed = new MeshFixture(1, { routed: true })
@@ -20,6 +20,11 @@ test.each(['that member', 'a thaw'])(
     await bed.advance(30_000)
     founder.crash()
     word.mockRestore()
+    if (end.endsWith('restart'))
+      for (const node of joined) {
+        node.crash()
+        await bed.restart(node)
+      }
     await bed.advance(30_000)
     const tasks = Array.from({ length: 20 }, (_, i) => ({ id: `t${i}`, name: 'work' }))
     await bed.call(node => node.schedule(tasks))
@@ -32,10 +37,18 @@ test.each(['that member', 'a thaw'])(
       verdict: 'waiting',
       reasons: expect.arrayContaining([{ code: 'frozen', text }]),
     })
-    if (end === 'that member') await bed.restart(founder)
+    if (end !== 'a thaw') await bed.restart(founder)
     else expect(await bed.call(node => node.thaw())).toMatchObject({ thawed: true })
     await bed.advance(30_000)
     expect(bed.entered).toHaveLength(20)
+    expect(await refusals()).toEqual([])
+    // The answer is stored too.
+    founder.crash()
+    for (const node of joined) {
+      node.crash()
+      await bed.restart(node)
+    }
+    await bed.advance(10_000)
     expect(await refusals()).toEqual([])
   },
 )
