@@ -13,6 +13,7 @@
  * - `mh`: the handlers' default `retry` and `timeout` (engine/dispatch/stored-defaults.ts).
  * - `mi`: recent event loop blocks and out-of-memory crashes (adapters/watchdog/incident-store.ts).
  * - `ml<hash>`: the recent usage of a rate limit (engine/limits/usage-store.ts).
+ * - `mn`: the ranges whose copies descend from a confirmed owner (engine/mesh/ranges/inherited-ranges.ts).
  * - `mo`: an upper bound on the due times of accepted `inOrder` tasks.
  * - `mp`: the queue pauses and concurrency changes (engine/requests/queue-controls.ts).
  * - `mu`: present if the audit log has been used. The value is the time up to which the log was truncated.

@@ -79,6 +79,8 @@ export interface Identity {
   readonly retainedRanges?: Uint8Array | undefined
   /** The value of ABSENCES_KEY at startup, unless a repair has deleted it. */
   readonly absences?: Uint8Array | undefined
+  /** The value of INHERITED_RANGES_KEY at startup, unless this start is a repair. */
+  readonly inheritedRanges?: Uint8Array | undefined
 }
 
 /** The persisted registration of a client that runs handlers (engine/dispatch/attempt-reconciler.ts). */
@@ -93,6 +95,8 @@ export interface StoredRegistration {
 
 /** The key `mc` lists the ranges whose new replicas have lost tasks (engine/mesh/ranges/retained-ranges.ts). */
 export const RETAINED_RANGES_KEY = Uint8Array.of(0x6d, 0x63)
+/** The key `mn` lists the ranges whose copies descend from a confirmed owner (engine/mesh/ranges/inherited-ranges.ts). */
+export const INHERITED_RANGES_KEY = Uint8Array.of(0x6d, 0x6e)
 
 interface IdentityOptions {
   readonly ranges: number
@@ -127,12 +131,13 @@ export async function registerBoot(
     summariesFrom: known?.summariesFrom ?? (known?.boot ?? 0) + 1,
     reportsFrom: known?.reportsFrom ?? (known?.boot ?? 0) + 1,
   }
-  const [end, registrations, auditMarker, retainedRanges, absences] = await store.getMany([
+  const [end, registrations, auditMarker, retainedRanges, absences, inheritedRanges] = await store.getMany([
     SHUTDOWN_MARKER_KEY,
     REGISTRATIONS_KEY,
     AUDIT_MARKER_KEY,
     RETAINED_RANGES_KEY,
     ABSENCES_KEY,
+    INHERITED_RANGES_KEY,
   ])
   // Older versions do not update the marker, so it counts only if it names the previous boot.
   const wasUncleanShutdown =
@@ -148,6 +153,7 @@ export async function registerBoot(
       { type: 'del', key: RENEW_STORE_ID_KEY },
       ...(options.renew && retainedRanges ? [{ type: 'del', key: RETAINED_RANGES_KEY } as const] : []),
       ...(options.renew && absences ? [{ type: 'del', key: ABSENCES_KEY } as const] : []),
+      ...(options.renew && inheritedRanges ? [{ type: 'del', key: INHERITED_RANGES_KEY } as const] : []),
       { type: 'put', key: SHUTDOWN_MARKER_KEY, value: Buffer.from(runningMarker(meta.boot)) },
       { type: 'put', key: actorKey(actor.index), value: Buffer.from(name) },
     ],
@@ -166,6 +172,7 @@ export async function registerBoot(
     auditMarker,
     retainedRanges: options.renew ? undefined : retainedRanges,
     absences: options.renew ? undefined : absences,
+    inheritedRanges: options.renew ? undefined : inheritedRanges,
   }
 }
 

@@ -33,6 +33,8 @@ interface ReplicationInitialState {
   /** The persisted range states. A range with records but no state was being deleted or copied. */
   readonly states: ReadonlyMap<number, RangeState>
   readonly withRecords: ReadonlySet<number>
+  /** The ranges whose persisted copies descend from a confirmed owner. */
+  readonly inherited?: ReadonlySet<number>
   /** True if this member has persistent storage. */
   readonly durable: boolean
   /** True if this member helped to bootstrap the mesh, so its initial ranges have no data to copy. */
@@ -145,7 +147,7 @@ export class Replication {
     this.#view = view
     this.#parts.pollPacer.viewChanged(view.roster())
     const now = this.#host.clock.monotonic()
-    const { self, ranges, states, withRecords, isFounder } = this.#initialState
+    const { self, ranges, states, withRecords, inherited, isFounder } = this.#initialState
     for (let range = 0; range < ranges; range++) {
       let replica = this.#replicas.get(range)
       if (replica === undefined) {
@@ -153,6 +155,8 @@ export class Replication {
         const isHeld = isFirst && (states.has(range) || withRecords.has(range))
         if (!isListed && !isHeld) continue
         replica = this.#createReplica(range, isFirst, before)
+        if (isFirst && replica.ready && inherited?.has(range) === true)
+          replica.activation.inheritedVector = replica.applied
         if (isFirst && isFounder && !states.has(range)) {
           replica.ready = true
           replica.knowsAllLists = true

@@ -33,6 +33,7 @@ import type { OpenedStore } from '../../store/task-store-contract.ts'
 import { Absences } from './absences.ts'
 import { type CommitOptions, Commits } from './commits.ts'
 import { followUpHost } from './follow-ups.ts'
+import { InheritedRanges } from './inherited-ranges.ts'
 import { IncarnationTracker, Owners } from './owners.ts'
 import type { Placement } from './placement/placement.ts'
 import { Primacy } from './primacy.ts'
@@ -100,6 +101,7 @@ export class Ranges {
   readonly #started: OpenedStore
   readonly absences: Absences
   readonly #goneSince: GoneSince
+  readonly #inheritedRanges: InheritedRanges
   readonly #incarnations: IncarnationTracker
   #replication: Replication | undefined
   readonly #catchUp = new CatchUp()
@@ -123,6 +125,7 @@ export class Ranges {
     const { clock, network, store, detectClockJump, events, requestTurnEnd } = parts
     const { meta, actor } = store.identity
     const nodeOf = (id: string): string | undefined => this.#nodes.get(id)
+    this.#inheritedRanges = new InheritedRanges(store.shared, store.identity)
     this.#goneSince = new GoneSince(parts.isRemoved)
     this.#incarnations = new IncarnationTracker(Buffer.from(actor.startId).toString('hex'))
     const { goneRetireMs } = options.replication
@@ -266,6 +269,7 @@ export class Ranges {
       firstNumber: Math.floor(random.float() * 0x7fff_ffff),
       states,
       withRecords,
+      inherited: this.#inheritedRanges.atStartup,
       durable: this.#parts.durable,
       // A bootstrap member that already has data is treated like any other member.
       isFounder: isFounder && states.size === 0 && withRecords.size === 0,
@@ -401,6 +405,8 @@ export class Ranges {
       this.primacy.tick()
       this.absences.tick()
       if (this.rebalancing.isActive && this.copying > 0) this.rebalancing.progressed()
+      if (this.#view !== undefined)
+        this.#inheritedRanges.update(this.#view, this.#replication?.replicas() ?? [])
       store.mesh.sweepEnded(clock.now())
     }
     store.mesh.applyOverdue()

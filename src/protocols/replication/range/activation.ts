@@ -27,7 +27,7 @@ export class Activation {
   #hasJustResumed = false
   /**
    * A state of the range that a confirmed owner had, or that reached this member from such an owner through other
-   * replicas. Undefined if this member has learned none since it started or entered the replica set.
+   * replicas. Undefined if this member has learned none since it entered the replica set, or has not stored it.
    */
   inheritedVector: VersionVector | undefined
 
