@@ -87,6 +87,19 @@ describe('a join token', () => {
     },
   )
 
+  test("of another mesh does not replace a member's saved secret", async () => {
+    const stranger = await start({ name: 'a' })
+    const member = await start({ name: 'b', secret: undefined })
+    await member.node.schedule({ name: 'work', after: '1h' })
+    await member.node.close()
+    const path = join(all.directory, 'b', 'MESH_SECRET')
+    const saved = await readFile(path, 'utf8')
+    const again = await start({ name: 'b', to: [await stranger.node.token()], secret: undefined })
+    await eventually(() => again.refusals.length > 0, 'the member is rejected')
+    expect(again.refusals[0]).toBe('SECRET_DIFFERS')
+    expect(await readFile(path, 'utf8')).toBe(saved)
+  })
+
   test('cannot be created by a standalone node or last longer than a week', async () => {
     const alone = all.add(await createNode({ handlers: { work: (_: Run<unknown>) => '' } }))
     await expect(alone.token()).rejects.toMatchObject({ code: 'CONFLICT' })

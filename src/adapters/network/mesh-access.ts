@@ -12,7 +12,7 @@ import { DEFAULT_MESH_NAME, generateSecret, type MeshAccess } from './mesh-secre
 /** How a node or a client joins the mesh. */
 export interface JoinSettings {
   readonly join: readonly string[]
-  /** A join token, instead of addresses. The token is redeemed if there is no secret, or if its issuer rejects the stored secret. */
+  /** A join token, instead of addresses. The token is redeemed if there is no secret, or if its issuer rejects the stored secret of a non-member. */
   readonly token: string | undefined
   /** The mesh name. Defaults to the name in the token or in storage, or else `carillon`. */
   readonly name: string | undefined
@@ -33,12 +33,14 @@ export interface ChosenAccess {
 
 /**
  * Generates a secret if there is none and this node bootstraps the mesh. A database never replaces its stored secret,
- * so there the environment always wins over a redeemed token. Rejects with INVALID or a store error.
+ * so there the environment always wins over a redeemed token. A token never replaces a member's secret, because the token
+ * may belong to another mesh. Rejects with INVALID or a store error.
  */
 export async function chooseMeshAccess(
   settings: JoinSettings,
   credentials: Pick<Credentials, 'access' | 'keep'> | undefined,
   isInDatabase: boolean,
+  isMember = false,
 ): Promise<ChosenAccess> {
   const { token, secrets, join, environmentSecrets } = settings
   const name = token === undefined ? (settings.name ?? DEFAULT_MESH_NAME) : readToken(token).mesh
@@ -56,8 +58,9 @@ export async function chooseMeshAccess(
   )
     return {
       access: stored,
-      fallsBackToToken: token !== undefined && !isInDatabase,
-      remedy: token === undefined ? undefined : storedSecretRemedy(environmentSecrets, isInDatabase),
+      fallsBackToToken: token !== undefined && !isInDatabase && !isMember,
+      remedy:
+        token === undefined ? undefined : storedSecretRemedy(environmentSecrets, isInDatabase, isMember),
     }
   const access = { name: stored.name, secrets: environmentSecrets }
   // The next step of the rotation shares a secret only with this step.
@@ -73,12 +76,16 @@ function continuesRotation(stored: readonly string[], next: readonly string[]): 
 function storedSecretRemedy(
   environmentSecrets: readonly string[] | undefined,
   isInDatabase: boolean,
+  isMember: boolean,
 ): string {
   if (isInDatabase)
     return 'This process uses the secret in its database, and ignores the token. Set CARILLON_SECRET to use another secret'
   const ignored =
     environmentSecrets === undefined ? '' : ', and ignores CARILLON_SECRET unless it joins through an address'
-  return `This process uses the secret that it saved earlier${ignored}. To replace that secret, join with a new token from \`carillon token\``
+  const remedy = isMember
+    ? 'A member of a mesh ignores the token. To redeem a new token of the same mesh, delete the file MESH_SECRET in the data directory'
+    : 'To replace that secret, join with a new token from `carillon token`'
+  return `This process uses the secret that it saved earlier${ignored}. ${remedy}`
 }
 
 function missingSecretError(join: readonly string[]): CarillonError {

@@ -86,7 +86,7 @@ export async function openNetwork(
     access: mesh,
     remedy,
     fallsBackToToken,
-  } = await chooseMeshAccess(settings, credentials, database !== undefined)
+  } = await chooseMeshAccess(settings, credentials, database !== undefined, isOfMesh)
   const token = mesh === undefined || fallsBackToToken === true ? settings.token : undefined
   const key = (await credentials?.nodeKey()) ?? generateNodeKey()
   const isOnlyWay = settings.join.length === 0 && (await database?.isCopy()) === true

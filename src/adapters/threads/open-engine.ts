@@ -153,14 +153,13 @@ async function openMeshNetwork(
 }
 
 async function networkStorageOf({ path, store, shared }: OpenStore): Promise<NetworkStorage> {
-  if (shared !== undefined) {
-    const isOfMesh = (await store.get(MESH_KEY)) !== undefined
+  const isOfMesh = (await store.get(MESH_KEY)) !== undefined
+  if (shared !== undefined)
     return { credentials: new DatabaseCredentials(store, shared), database: shared, isOfMesh }
-  }
   if (path === undefined) return {}
   const credentials = new FileCredentials(path)
   if (await needsNewNodeKey(store)) await credentials.renewNodeKey()
-  return { credentials }
+  return { credentials, isOfMesh }
 }
 
 function withSlotPorts(mesh: MeshSettings, slot: number | undefined): MeshSettings {
