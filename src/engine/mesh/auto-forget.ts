@@ -12,6 +12,7 @@
 
 import { sleep } from '../../lib/try-again.ts'
 import type { MeshView } from '../../model/task/views.ts'
+import { isNewerThanOldestPeer } from '../../model/wire/capabilities.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { MemberView, StoreId } from '../../protocols/membership/view.ts'
 import { type MajorityBasis, missingMajority } from './ranges/majority.ts'
@@ -38,6 +39,9 @@ export class AutoForget {
   readonly #stopped = new AbortController()
   /** Since when each member has been continuously `gone`, as observed by this process. */
   #goneSince = new Map<StoreId, number>()
+  /** The nodes whose latest announcement to this process showed a version after 0.5.0. They stay listed while they are down. */
+  readonly #upgraded = new Set<string>()
+  #nodes = new Set<string>()
   #isWatching = false
 
   constructor(parts: AutoForgetParts, afterMs: number) {
@@ -45,7 +49,15 @@ export class AutoForget {
     this.#afterMs = afterMs
   }
 
+  announced(node: string, capabilities: readonly string[] | undefined): void {
+    if (isNewerThanOldestPeer(capabilities)) this.#upgraded.add(node)
+    else this.#upgraded.delete(node)
+  }
+
   viewChanged({ stores }: MemberView): void {
+    const nodes = new Set(stores.map(({ node }) => node))
+    for (const node of this.#nodes) if (!nodes.has(node)) this.#upgraded.delete(node)
+    this.#nodes = nodes
     const now = this.#parts.clock.monotonic()
     const gone = stores.filter(({ state }) => state === 'gone')
     this.#goneSince = new Map(gone.map(({ store }) => [store, this.#goneSince.get(store) ?? now]))
@@ -67,10 +79,16 @@ export class AutoForget {
       const reports = await healthReports()
       // Remove one member per check. The next removal needs reports about the new view.
       const store = this.#findOverdueMember()
-      if (store !== undefined && !signal.aborted && isSafeToForget(view(), voterSets(), reports))
-        await forget(store)
+      if (store === undefined || signal.aborted || this.#mayOlderSideForget(view())) continue
+      if (isSafeToForget(view(), voterSets(), reports)) await forget(store)
     }
     this.#isWatching = false
+  }
+
+  /** Version 0.5.0 removes members if it sees a majority of the roster, whichever side has the voters. */
+  #mayOlderSideForget({ stores }: MemberView): boolean {
+    const absent = stores.filter(({ state }) => state !== 'live')
+    return 2 * absent.length >= stores.length && absent.some(({ node }) => !this.#upgraded.has(node))
   }
 
   /** Returns the first member due for removal. The order is the same on every node. */

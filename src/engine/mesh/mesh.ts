@@ -301,6 +301,7 @@ export class Mesh implements MeshCalls {
         statusChanged: wrongByMs => this.#onClockStatusChanged(wrongByMs),
         answered: (node, { group, name, freeze, capabilities, queueControls = [] }) => {
           this.names.learn(node, name)
+          this.#autoForget?.announced(node, capabilities)
           if (!this.versionGate.admit(node, capabilities)) return
           this.ranges.voters.learn(node, group)
           this.ranges.transport.versionAccepted(node)

@@ -49,6 +49,11 @@ export function isSupportedPeer(capabilities: readonly string[] | undefined): bo
   return capabilities?.includes(REQUIRED_CAPABILITY) === true
 }
 
+/** Whether the peer runs a version after 0.5.0. Every such version announces this capability. */
+export function isNewerThanOldestPeer(capabilities: readonly string[] | undefined): boolean {
+  return capabilities?.includes('deferred-calls') === true
+}
+
 export function unsupportedVersionText(subject: string): string {
   return `${subject} runs a Carillon version older than 0.5.0. Upgrade every node to 0.5.0 first, or stop all nodes and upgrade them together`
 }

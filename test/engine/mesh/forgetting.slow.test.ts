@@ -1,8 +1,8 @@
 /** `mesh.forgetAfter` removes dead members automatically, but only if no data can be lost. */
 
-import { afterEach, expect, test } from 'vitest'
+import { afterEach, expect, test, vi } from 'vitest'
 import { meshSettings } from '../../../src/api/mesh-options.ts'
-import { type HealthReport, isSafeToForget } from '../../../src/engine/mesh/auto-forget.ts'
+import { AutoForget, type HealthReport, isSafeToForget } from '../../../src/engine/mesh/auto-forget.ts'
 import type { MemberView } from '../../../src/protocols/membership/view.ts'
 import { type FixtureNode, MeshFixture, type MeshFixtureOptions } from './fixture.ts'
 
@@ -64,6 +64,28 @@ test('half of the members are forgotten if they have stopped one at a time', asy
   await mesh.advance(370_000)
   expect(rosters(mesh)).toEqual([3, 3, 3])
   expect(mesh.entered.map(({ task }) => task).toSorted()).toEqual(IDS.toSorted())
+})
+
+test('half of the members are not forgotten if they may run version 0.5.0', async () => {
+  const { announced } = AutoForget.prototype
+  using _ = vi.spyOn(AutoForget.prototype, 'announced').mockImplementation(function (
+    this: AutoForget,
+    node,
+    capabilities,
+  ) {
+    announced.call(
+      this,
+      node,
+      node === 'n5' ? capabilities?.filter(each => each !== 'deferred-calls') : capabilities,
+    )
+  })
+  const mesh = await found(6, { forgetAfterMs: 300_000 })
+  for (const node of mesh.nodes.slice(3)) {
+    await node.stop()
+    await mesh.advance(80_000)
+  }
+  await mesh.advance(370_000)
+  expect(rosters(mesh)).toEqual([6, 6, 6])
 })
 
 test('no member is forgotten by default', async () => {
