@@ -87,12 +87,13 @@ export class SentinelSet {
   }
 
   /** The sentinels start no failover until `allowFailover` or `failOverManually` is called. */
-  static async start(replicaCount = 1): Promise<SentinelSet> {
+  static async start(replicaCount = 1, otherReplicasPriority = 0): Promise<SentinelSet> {
     const primary = await RedisServer.start()
     const replicas = await Promise.all(
       Array.from({ length: replicaCount }, () => RedisServer.standbyOf(primary.port)),
     )
-    for (const replica of replicas.slice(1)) replica.cli('config', 'set', 'replica-priority', '0')
+    for (const replica of replicas.slice(1))
+      replica.cli('config', 'set', 'replica-priority', String(otherReplicasPriority))
     const lines = [
       `sentinel down-after-milliseconds ${MASTER_NAME} 600000`,
       `sentinel failover-timeout ${MASTER_NAME} 10000`,

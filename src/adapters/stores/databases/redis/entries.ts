@@ -41,12 +41,17 @@ interface WriteStatement extends Statement {
 export function redisDatabase(url: string, password?: PasswordSource): ConnectDatabase {
   return async () => {
     const server = await Server.connect(url, password)
+    const inbox = new RedisInbox(server)
     return {
       slots: new RedisSlots(server),
       prepare: serverCheck(server),
-      inbox: new RedisInbox(server),
-      entries: async context =>
-        new RedisEntries(server, context, await readLastWriteId(server, context.lease.slot)),
+      inbox,
+      entries: async context => {
+        const entries = new RedisEntries(server, context, await readLastWriteId(server, context.lease.slot))
+        // Any read restores the lost writes. A failover engine's slot is held only temporarily.
+        if (context.options.deadSlot === undefined) inbox.slotAcquired(() => entries.values([]))
+        return entries
+      },
       space: { full: 'no memory left (maxmemory)', ask: () => spaceOf(server) },
       close: () => server.close(),
     }

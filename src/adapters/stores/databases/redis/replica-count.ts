@@ -4,10 +4,12 @@ import { replyToMap } from './replies.ts'
 import { type Address, addressText, type SentinelUrl } from './url.ts'
 
 export interface ReplicaCount {
-  /** All replicas that a sentinel knows, including dead ones. */
+  /** All promotable replicas that a sentinel knows, including dead ones. */
   readonly listed: number
   /** Undefined unless a sentinel is in contact with the primary and with a majority of the sentinels. */
   readonly healthy: number | undefined
+  /** The addresses of the replicas with `replica-priority 0`, which the sentinels never promote. */
+  readonly unpromotable: ReadonlySet<string>
 }
 
 /** The part of the driver's client that this file uses. Only server.ts imports the driver. */
@@ -60,10 +62,8 @@ export class ReplicaCounter {
     this.#discovered = others.map(addressOf)
     const reachable = others.filter(each => isUp(each, CONTACT_SILENCE_MS))
     const isTrusted = isUp(master, CONTACT_SILENCE_MS) && 2 * (reachable.length + 1) > others.length + 1
-    const healthy = replicas.filter(
-      each => isUp(each, REPLICA_SILENCE_MS) && each.get('master-link-status') === 'ok',
-    )
-    return { listed: replicas.length, healthy: isTrusted ? healthy.length : undefined }
+    const count = countReplicas(replicas)
+    return isTrusted ? count : { ...count, healthy: undefined }
   }
 
   async #read(sentinel: Address): Promise<[master: Report, replicas: Report[], sentinels: Report[]]> {
@@ -95,6 +95,22 @@ export class ReplicaCounter {
       clearTimeout(timer)
       if (client.isOpen) client.destroy()
     }
+  }
+}
+
+/** A sentinel can list one server under several addresses. It knows the run ID of every server that has responded. */
+export function countReplicas(replicas: readonly Report[]): ReplicaCount {
+  const address = (report: Report): string => addressText(addressOf(report))
+  const distinct = (reports: readonly Report[]): number =>
+    new Set(reports.map(each => each.get('runid') || address(each))).size
+  const isPromotable = (report: Report): boolean => report.get('slave-priority') !== '0'
+  const promotable = replicas.filter(isPromotable)
+  return {
+    listed: distinct(promotable),
+    healthy: distinct(
+      promotable.filter(each => isUp(each, REPLICA_SILENCE_MS) && each.get('master-link-status') === 'ok'),
+    ),
+    unpromotable: new Set(replicas.filter(each => !isPromotable(each)).map(address)),
   }
 }
 

@@ -7,6 +7,7 @@
  */
 
 import type { ReplicaCount } from './replica-count.ts'
+import { addressText } from './url.ts'
 
 /** Sends a command on the connection that has made the write. */
 export type Send = (args: string[]) => Promise<unknown>
@@ -23,7 +24,7 @@ const WAIT_MS = 1000
 /** Replicas can connect, and an operator can change the settings, at any time. */
 const INFO_MAX_AGE_MS = 1000
 /** A replica reports its progress once a second. */
-const CURRENT_REPLICA = /^slave\d+:.*state=online.*lag=[01]\b/gm
+const CURRENT_REPLICA = /^slave\d+:ip=(.*),port=(\d+),state=online,offset=(\d+),lag=[01]\b/gm
 
 /** The replicas of one primary. */
 export class Replicas {
@@ -32,6 +33,10 @@ export class Replicas {
   #healthyCount: number | undefined
   /** 1 if the primary has `min-replicas-to-write`. That setting alone lets an isolated primary write for 10 more seconds. */
   #requiredMin = 0
+  #unpromotable: ReadonlySet<string> = new Set()
+  /** The addresses of the replicas that had reached the primary's offset of the previous INFO. */
+  #upToDate: readonly string[] = []
+  #primaryOffset = 0
   #infoReadAt = Number.NEGATIVE_INFINITY
   #asking: Promise<void> | undefined
   /** Each connection's latest WAIT. Later writes share it until it is sent. */
@@ -55,6 +60,7 @@ export class Replicas {
     if (required === 0) return
     const confirmed = await this.#wait(connection, send)
     if (confirmed >= Math.min(required, this.#required)) return
+    await this.#readInfo(send)
     await this.#askSentinels()
     if (confirmed >= this.#required) return
     throw new Error(
@@ -63,7 +69,9 @@ export class Replicas {
   }
 
   get #required(): number {
-    return Math.max(this.#requiredMin, this.#isWaitForbidden ? 0 : (this.#healthyCount ?? 0))
+    if (this.#isWaitForbidden || !this.#healthyCount) return this.#requiredMin
+    // WAIT also counts unpromotable replicas, so one that keeps up could otherwise confirm in place of a healthy replica.
+    return this.#healthyCount + this.#upToDate.filter(each => this.#unpromotable.has(each)).length
   }
 
   /** Resolves to the number of replicas that have the connection's earlier writes. */
@@ -95,12 +103,20 @@ export class Replicas {
     const now = performance.now()
     if (now - this.#infoReadAt < INFO_MAX_AGE_MS) return
     const info = String(await send(['INFO', 'replication']))
+    // A concurrent write has read it too. A replica needs a second to reach the offset of that response.
+    if (now - this.#infoReadAt < INFO_MAX_AGE_MS) return
     this.#infoReadAt = now
     // INFO has this field only while the setting is in effect. CONFIG GET may be forbidden.
     this.#requiredMin = info.includes('min_slaves_good_slaves:') ? 1 : 0
+    const current = Array.from(info.matchAll(CURRENT_REPLICA), ([, host = '', port, offset]) => ({
+      address: addressText({ host, port: Number(port) }),
+      offset: Number(offset),
+    }))
+    this.#upToDate = current.flatMap(({ address, offset }) => (offset >= this.#primaryOffset ? address : []))
+    this.#primaryOffset = Number(/^master_repl_offset:(\d+)/m.exec(info)?.[1] ?? 0)
     // The sentinels notice a new replica up to 10 seconds later.
-    if (this.#healthyCount !== undefined)
-      this.#healthyCount = Math.max(this.#healthyCount, info.match(CURRENT_REPLICA)?.length ?? 0)
+    const promotable = current.filter(({ address }) => !this.#unpromotable.has(address))
+    if (this.#healthyCount !== undefined) this.#healthyCount = Math.max(this.#healthyCount, promotable.length)
   }
 
   #askSentinels(): Promise<void> {
@@ -108,6 +124,7 @@ export class Replicas {
     this.#asking ??= askSentinels().then(count => {
       this.#asking = undefined
       const before = this.#healthyCount
+      this.#unpromotable = count?.unpromotable ?? this.#unpromotable
       this.#healthyCount = count?.healthy ?? before ?? count?.listed
       if (this.#healthyCount === 0 && before !== 0)
         warn(

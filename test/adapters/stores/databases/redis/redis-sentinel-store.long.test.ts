@@ -85,8 +85,8 @@ function recovered(store: DatabaseStore): Promise<void> {
 }
 
 describe.runIf(hasSentinel)('by default', () => {
-  async function withTwoReplicas({ onTestFinished }: TestContext) {
-    const set = await SentinelSet.start(2)
+  async function withTwoReplicas({ onTestFinished }: TestContext, secondPriority = 100) {
+    const set = await SentinelSet.start(2, secondPriority)
     onTestFinished(() => set.stop())
     const lines: string[] = []
     const store = new DatabaseStore(connector(set.url), { tell: line => void lines.push(line) })
@@ -114,6 +114,22 @@ describe.runIf(hasSentinel)('by default', () => {
     await recovered(store)
     await store.write([put('b', 'confirmed')], SYNC)
     context.expect(set.replicas.map(replica => storedValue(replica, 'b'))).toEqual(['confirmed', 'confirmed'])
+  })
+
+  test('a replica with priority 0 neither blocks writes nor confirms in place of another replica', async context => {
+    const { set, store } = await withTwoReplicas(context, 0)
+    const [promotable, unpromotable] = set.replicas as unknown as [RedisServer, RedisServer]
+    const knowsPriority = (sentinel: Sentinel): boolean =>
+      sentinel.cli('sentinel', 'replicas', MASTER_NAME).includes('slave-priority\n0')
+    await eventually(() => set.sentinels.every(knowsPriority), 'the sentinels know the priority')
+    promotable.cli('client', 'pause', '60000', 'write')
+    await context.expect(store.write([put('a', 'unconfirmed')], SYNC)).rejects.toThrow('Only 1 of 2 replicas')
+    promotable.cli('client', 'unpause')
+    unpromotable.cli('client', 'pause', '600000', 'write')
+    await recovered(store)
+    await store.write([put('b', 'confirmed')], SYNC)
+    context.expect(set.replicas.map(replica => storedValue(replica, 'b'))).toEqual(['confirmed', ''])
+    unpromotable.cli('client', 'unpause')
   })
 
   test('writes continue after replicas die, with a warning when none is left', async context => {
@@ -298,6 +314,43 @@ describe.runIf(hasSentinel)('after a failover', () => {
     expect([storedValue(next, 'a'), storedValue(next, 'b')]).toEqual(['', 'later'])
     expect(await store.inbox.page('', 9)).toEqual([])
     await old.crash()
+  })
+
+  test('a scheduler does not read a deleted row again', async context => {
+    const { expect } = context
+    const { next, open, stopReplication, failOver } = await servers(context)
+    const scheduler = await open()
+    const deleted = Array.from({ length: 501 }, (_, n) => `r${n}`)
+    await Promise.all(
+      [...deleted, 'unread'].map(id => scheduler.inbox.insert({ id, bytes: Buffer.from('row') })),
+    )
+    await stopReplication()
+    await scheduler.write([put('a', 'cancelled')], SYNC)
+    await scheduler.inbox.delete(deleted)
+    expect(next.cli('hlen', '{carillon:mesh}:inbox-values')).toBe('502')
+    failOver()
+    // Read without a pause, so that a read arrives before the deletion is repeated.
+    const seen = new Set<string>()
+    while (next.cli('hlen', '{carillon:mesh}:inbox-values') !== '1') {
+      for (const { id } of await scheduler.inbox.page('', 9).catch(() => [])) seen.add(id)
+      expect([...seen].filter(id => id !== 'unread')).toEqual([])
+    }
+    expect(storedValue(next, 'a')).toBe('cancelled')
+    expect(await scheduler.inbox.page('', 9)).toMatchObject([{ id: 'unread' }])
+  })
+
+  test('a scheduler that cannot restore its writes does not delete a row', async context => {
+    const { expect } = context
+    const { next, open, stopReplication, failOver } = await servers(context)
+    const scheduler = await open({ recentWritesBytesMax: 10_000 })
+    const { inbox } = scheduler
+    await inbox.insert({ id: 'only', bytes: Buffer.from('row') })
+    await stopReplication()
+    for (const key of 'abc') await scheduler.write([put(key, key.repeat(6000))], SYNC)
+    await inbox.delete(['only'])
+    failOver()
+    await expect.poll(() => inbox.page('', 9)).toMatchObject([{ id: 'only' }])
+    expect(next.cli('hkeys', '{carillon:mesh}:inbox-values')).toBe('only')
   })
 
   test('messages arrive even if the clock of the new primary is behind', async context => {
