@@ -413,8 +413,8 @@ export interface Node<H = NoHandlers, Deferred extends 'deferred' = never>
    *
    * **Runs that were recorded only on the lost nodes may run again.**
    * @returns The ids of the lost voters, or an empty list if a majority of the voters is reachable.
-   * @throws `CONFLICT` if there is nothing to recover, or if another node has newer data.
-   * The message then names the node on which to call `recover()`.
+   * @throws `CONFLICT` if there is nothing to recover, if the recovery cannot finish on every running node, or
+   * if another node has newer data. The message says what to do next.
    * @example
    * ```ts
    * await node.recover({ acceptDuplicates: true })

@@ -6,6 +6,7 @@
  */
 
 import { CarillonError } from '../../errors.ts'
+import { shortNode } from '../../lib/text.ts'
 import { waitUntil } from '../../lib/try-again.ts'
 import type { CallResponses } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -23,28 +24,53 @@ const RECOVERY_MS_MAX = 20_000
 const POLL_MS = 500
 const RESPONSE_TIMEOUT_MS = 2000
 
-/** Returns the unreachable former voters. Rejects with CONFLICT if it had nothing to repair. */
+/**
+ * Returns the unreachable former voters. Rejects with CONFLICT if it had nothing to repair, or if it could not finish on
+ * every live node.
+ */
 export async function recover(parts: RecoveryParts): Promise<readonly string[]> {
   const { clock, ranges, others } = parts
   const missed = await ranges.voters.recover()
   let hasRepaired = missed.length > 0
-  let isWaiting = false
+  let obstacle: string | undefined
   const isSettled = async (): Promise<boolean> => {
     const request = { method: 'abandon-commits' } as const
-    const { responses } = await others.askAll(others.live, request, RESPONSE_TIMEOUT_MS)
+    const { responses, unreachable, rejected } = await others.askAll(
+      others.live,
+      request,
+      RESPONSE_TIMEOUT_MS,
+    )
     const reports = [abandonLostCommits(ranges), ...responses.values()]
     hasRepaired ||= reports.some(({ abandoned }) => abandoned > 0)
-    isWaiting = reports.some(report => report.isWaiting)
-    return !isWaiting
+    const isWaiting = reports.some(report => report.isWaiting)
+    // A recovery of the voters succeeds even if the lost nodes have not been removed yet.
+    obstacle = describeObstacle(unreachable, rejected, isWaiting && missed.length === 0)
+    return !isWaiting && obstacle === undefined
   }
   await waitUntil(clock, isSettled, { pauseMs: POLL_MS, forMs: RECOVERY_MS_MAX })
+  if (obstacle !== undefined)
+    throw new CarillonError(
+      'CONFLICT',
+      `${hasRepaired ? 'The recovery is incomplete' : 'Cannot recover yet'}: ${obstacle}, and run the recovery again.`,
+    )
   if (hasRepaired) return missed
   throw new CarillonError(
     'CONFLICT',
-    isWaiting
-      ? 'Cannot recover yet: some at-most-once and exactly-once tasks wait for data from other nodes. Remove the lost nodes with `carillon forget`, and run the recovery again.'
-      : 'No recovery is needed: the nodes that coordinate at-most-once and exactly-once tasks are reachable.',
+    'No recovery is needed: the nodes that coordinate at-most-once and exactly-once tasks are reachable.',
   )
+}
+
+function describeObstacle(
+  unreachable: readonly string[],
+  rejected: readonly string[],
+  isWaiting: boolean,
+): string | undefined {
+  const list = (nodes: readonly string[]): string => nodes.map(node => shortNode(node)).join(', ')
+  if (rejected.length > 0)
+    return `${list(rejected)} rejected the request to check for lost changes, as Carillon 0.5.0 does. If tasks still wait, upgrade those nodes`
+  if (unreachable.length > 0) return `${list(unreachable)} did not respond. Check those nodes`
+  if (!isWaiting) return undefined
+  return 'some at-most-once and exactly-once tasks wait for data from other nodes. Restart each stopped node or remove it with `carillon forget`'
 }
 
 /** This node's part of a recovery. */

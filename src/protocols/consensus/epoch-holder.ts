@@ -12,6 +12,7 @@
 
 import { CarillonError, InvariantError } from '../../errors.ts'
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
+import { RANGES_MAX } from '../../lib/hash.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { EpochService } from './epoch-service.ts'
 import { type CommitWatermarks, type EpochResult, type EpochStep, IMPLIED_MARK } from './epochs.ts'
@@ -22,6 +23,10 @@ export interface EpochLifecycle {
    * Otherwise returns false, and is called again after each turn.
    */
   begin(range: number, epoch: number, marks: CommitWatermarks): boolean
+  /**
+   * Lowers `marks` to the changes that this node has applied or can publish. Returns undefined while that is unknown.
+   */
+  storedMarks(range: number, marks: CommitWatermarks): CommitWatermarks | undefined
   end(range: number): void
   /** A proposal has waited too long for its commit, so no new work should start. */
   isStalled(range: number): boolean
@@ -141,25 +146,31 @@ export class EpochHolder {
   }
 
   /**
-   * Deletes the commit marks of the ranges that have lost commits, and returns the number of those ranges. Each range
-   * then gets a new epoch, so that a delayed duplicate of the deletion is rejected.
+   * Lowers the commit marks of the ranges that have lost commits to what this node stores, and returns the number of those
+   * ranges. Each range then gets a new epoch, so that a delayed duplicate of the request is rejected.
    */
   abandonLostCommits(): number {
-    const steps = [...this.#rangesCatchingUp]
-      .filter(range => this.hasLostCommits(range))
-      .map((range): EpochStep => {
-        const known = this.#ranges.get(range) as StrictRange
-        const marks = new Map([...known.needs.keys()].map(actor => [actor, IMPLIED_MARK]))
-        this.#rangesCatchingUp.delete(range)
-        known.state = 'asked'
-        known.asked = { kind: 'commit', range, epoch: known.epoch, marks }
-        return known.asked
-      })
+    const { seesAll, tenures } = this.#parts
+    // Replication ignores a member that has been gone for a day, but that member may still return with the commits.
+    if (!seesAll()) return 0
+    const steps: EpochStep[] = []
+    for (const range of this.#rangesCatchingUp) {
+      const known = this.#ranges.get(range) as StrictRange
+      const { epoch, needs } = known
+      const stored = this.hasLostCommits(range) ? tenures.storedMarks(range, needs) : undefined
+      if (stored === undefined || steps.length + 2 > RANGES_MAX) continue
+      this.#rangesCatchingUp.delete(range)
+      known.state = 'asked'
+      known.asked = { kind: 'commit', range, epoch, marks: stored }
+      // A commit can only raise or delete a mark, so one entry deletes the marks and then sets the lower ones.
+      const deleted = new Map([...needs.keys()].map(actor => [actor, IMPLIED_MARK]))
+      steps.push({ kind: 'commit', range, epoch, marks: deleted }, known.asked)
+    }
     if (steps.length === 0) return 0
     this.#ask(steps, () => {
       for (const step of steps) if (this.#ranges.get(step.range)?.asked === step) this.renew(step.range)
     })
-    return steps.length
+    return steps.length / 2
   }
 
   /** True while this node owns a range whose epoch it has requested, but does not hold yet. */

@@ -7,7 +7,7 @@
  *   change that a former holder failed to mark never started a run and was never acknowledged.
  * - A new holder starts only after catching up to the marks, so it knows every committed start, end and cancellation.
  *
- * Applying an entry is deterministic. An entry lists each range once, even if it commits thousands of changes.
+ * Applying an entry is deterministic. A range needs only one step in an entry, even if it commits thousands of changes.
  */
 
 import { RANGES_MAX } from '../../lib/hash.ts'

@@ -123,6 +123,26 @@ export class IntentStore {
   }
 
   /**
+   * Lowers `marks` to the changes that the replica has applied, or that `catchUp` can publish. Returns undefined until
+   * the stored proposals are loaded.
+   */
+  storedMarks(replica: RangeReplica, marks: CommitWatermarks): CommitWatermarks | undefined {
+    const { range, applied } = replica
+    if (!this.#loadedRanges.has(range) || this.#rangesBeingLoaded.has(range)) return undefined
+    const stored = new Map<string, number>()
+    for (const [name, mark] of marks) {
+      const actor = this.#actorNamed(name)
+      let last = applied.contiguousOf(actor)
+      // A proposal cannot be published into a gap.
+      let intent = last === applied.of(actor) ? this.#committedAt(range, name, last + 1, mark) : undefined
+      for (; intent !== undefined; intent = this.#committedAt(range, name, last + 1, mark))
+        last = intent.n + intent.count - 1
+      stored.set(name, Math.min(mark, last))
+    }
+    return stored
+  }
+
+  /**
    * Deletes the stored proposals from ownership terms before `epoch`. The committed ones have been applied, and the
    * others can never commit.
    */
@@ -157,8 +177,12 @@ export class IntentStore {
     )
       return undefined
     const next = replica.applied.of(this.#actorNamed(name)) + 1
-    const mark = marks.get(name) as number
-    return this.#intentsOf(replica.range).find(
+    return this.#committedAt(replica.range, name, next, marks.get(name) as number)
+  }
+
+  /** Returns the stored proposal that contains the writer's change number `next`, if `mark` covers that proposal. */
+  #committedAt(range: number, name: string, next: number, mark: number): Intent | undefined {
+    return this.#intentsOf(range).find(
       ({ actorName, n, count, isComplete }) =>
         isComplete && actorName === name && n <= next && next < n + count && n + count - 1 <= mark,
     )

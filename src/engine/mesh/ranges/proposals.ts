@@ -122,6 +122,10 @@ export class Proposals implements EpochLifecycle {
     return true
   }
 
+  storedMarks(range: number, marks: CommitWatermarks): CommitWatermarks | undefined {
+    return this.#intents.storedMarks(this.#parts.replication.writerOf(range), marks)
+  }
+
   /**
    * Chooses the writer ID for a new ownership term. The previous ID is reused if all its changes were applied, so that
    * the version vector does not grow with each term.

@@ -316,10 +316,7 @@ export class Ranges {
       tenures: proposals,
       rangeCount: store.identity.meta.ranges,
       owns: range => owners.owns(range),
-      isConfirmed: range => {
-        const replica = replication.replica(range)
-        return replica?.lists.open.length === 0 && !replica.unsure
-      },
+      isConfirmed: range => replication.replica(range)?.hasAllKnownChanges === true,
       missed: () => this.voters.missing(),
       seesAll: () => this.#view?.stores.every(({ state }) => state === 'live') === true,
       askForVoters: this.#parts.askForVoters,

@@ -171,6 +171,16 @@ export class RangeReplica implements Replica {
     return this.inbox.isBusy || this.activeCopies.isBusy
   }
 
+  /** True if this owner is confirmed, is not catching up, and has every change that a live replica has reported. */
+  get hasAllKnownChanges(): boolean {
+    if (this.unsure || this.lists.open.length > 0) return false
+    if (this.rejoin.isPending || this.activeCopies.incoming !== undefined) return false
+    return this.others.every(store => {
+      const reported = this.peers.get(store)?.reported
+      return reported !== undefined && this.applied.contains(reported)
+    })
+  }
+
   // --- Views and roles
 
   viewChanged(now: number): void {
