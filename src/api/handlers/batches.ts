@@ -8,6 +8,7 @@ import { trackRun } from '../../adapters/watchdog/current-run.ts'
 import { CarillonError } from '../../errors.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import type { Duration } from '../../model/task/options/options.ts'
+import { NEVER } from '../../model/task/record.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
 import type { AbortReason } from '../../model/wire/worker-protocol.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
@@ -36,7 +37,7 @@ export interface BatchConfig {
 }
 
 interface BatchParts {
-  readonly clock: Pick<Clock, 'defer' | 'setTimer'>
+  readonly clock: Pick<Clock, 'defer' | 'setTimer' | 'now'>
   /** Maximum number of concurrent batches. */
   readonly concurrency: number
   /** Called when the executor's `capacity` changes. */
@@ -51,6 +52,8 @@ interface BatchOutcomes {
 
 const BATCH_MAX = 1000
 const WAIT_MS_MAX = 60_000
+/** A batch starts this long before a run's deadline, because a timer can fire late. */
+const DEADLINE_MARGIN_MS = 100
 /** How long a batch waits for runs whose middleware has not called `next()` yet. */
 const MIDDLEWARE_WAIT_MS = 100
 
@@ -83,6 +86,8 @@ export class BatchExecutor implements Executor {
   readonly #activeBatches = new Set<{ readonly size: number }>()
   /** True if the start of the next batch has been scheduled. */
   #isStartScheduled = false
+  /** The earliest start deadline of a waiting run, if the wait could exceed it. */
+  #deadline: { readonly at: number; readonly timer: Timer } | undefined
 
   constructor(batches: BatchConfig, parts: BatchParts) {
     this.#config = batches
@@ -104,6 +109,25 @@ export class BatchExecutor implements Executor {
       return host.ended(run, 'unstarted', undefined, true)
     this.#waiting.push(run)
     this.#scheduleBatch()
+    if (run.message.startBy !== undefined) this.#startBatchBefore(Number(run.message.startBy))
+  }
+
+  /** Ends the wait for a full batch early, because a waiting run must not start after `deadline`. */
+  #startBatchBefore(deadline: number): void {
+    const { clock } = this.#parts
+    const waitMs = deadline - DEADLINE_MARGIN_MS - clock.now()
+    if (
+      waitMs >= this.#config.waitMs ||
+      this.#config.waitMs === 0 ||
+      deadline >= (this.#deadline?.at ?? NEVER)
+    )
+      return
+    this.#deadline?.timer.cancel()
+    const timer = clock.setTimer(Math.max(0, waitMs), () => {
+      this.#deadline = undefined
+      if (this.#waiting.some(({ message }) => message.startBy !== undefined)) this.#tryStartBatch()
+    })
+    this.#deadline = { at: deadline, timer }
   }
 
   release(): void {
@@ -126,18 +150,26 @@ export class BatchExecutor implements Executor {
     const begin = (): void => {
       this.#isStartScheduled = false
       // Check again, because a full batch may have started in the meantime.
-      if (this.#waiting.length > 0 && this.#activeBatches.size < this.#parts.concurrency)
-        void inEmptyContext(() => this.#executeBatch())
+      this.#tryStartBatch()
     }
     // Defer even without a wait time, so that the other runs from the same message join the batch.
     if (isFull || waitMs === 0) this.#parts.clock.defer(begin)
     else this.#parts.clock.setTimer(waitMs, begin)
   }
 
+  #tryStartBatch(): void {
+    if (this.#waiting.length > 0 && this.#activeBatches.size < this.#parts.concurrency)
+      void inEmptyContext(() => this.#executeBatch())
+  }
+
   async #executeBatch(): Promise<void> {
     const { max } = this.#config
     const host = this.#host as ExecutorHost
     const taken = this.#waiting.splice(0, max)
+    this.#deadline?.timer.cancel()
+    this.#deadline = undefined
+    for (const { message } of this.#waiting)
+      if (message.startBy !== undefined) this.#startBatchBefore(Number(message.startBy))
     const batch = { size: taken.length }
     this.#activeBatches.add(batch)
     this.#parts.onCapacityChanged()

@@ -34,7 +34,7 @@ interface HandlerRegistryParts {
   readonly engineCalls: Pick<EngineCalls, 'call'>
   /** Undefined if dedicated threads and processes are not supported, as on a client. */
   readonly handlerWorkers: HandlerWorkers | undefined
-  readonly clock: Pick<Clock, 'defer' | 'setTimer'>
+  readonly clock: Pick<Clock, 'defer' | 'setTimer' | 'now'>
 }
 
 interface HandlerRegistryOptions {

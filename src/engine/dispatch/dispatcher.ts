@@ -505,6 +505,10 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return run.timeoutMs || (this.#hostOf(run).defaultTimeoutOf?.(run) ?? 0)
   }
 
+  startByOf(run: R): number | undefined {
+    return this.#hostOf(run).startByOf?.(run) ?? run.startBy
+  }
+
   paidCostsOf(run: R): string | undefined {
     const costs = this.#attempts.permitOf(run.handle)?.computedCosts
     return costs === undefined ? run.paidCosts : JSON.stringify(costs)

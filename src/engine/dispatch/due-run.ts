@@ -34,6 +34,8 @@ export interface DueRun {
   readonly paidCosts?: string | undefined
   /** The number of attempts that do not count towards the backoff. */
   readonly earlierAttempts?: number | undefined
+  /** For a forwarded run, the result of its owner's `startByOf`. */
+  readonly startBy?: number | undefined
   /**
    * True if the run came from another engine. Such a run goes only to local workers, so it is never forwarded twice.
    */
@@ -106,6 +108,8 @@ export interface DispatcherHost<R extends DueRun> {
   write(run: R, out: ByteWriter, handle: number, handler: number, isTimed: boolean): void
   /** Returns the timeout for a run that has none of its own, or 0. */
   defaultTimeoutOf?(run: R): number
+  /** Returns the time from which the run may no longer be allowed to start, in epoch ms. A batch must not wait that long. */
+  startByOf?(run: R): number | undefined
   /** Called when the handler has been invoked. */
   started(run: R, at: number): void
   /**

@@ -131,6 +131,10 @@ export class ForwardedRun implements DueRun {
     return this.#message.meta
   }
 
+  get startBy(): number | undefined {
+    return Number(this.#message.startBy) || undefined
+  }
+
   get earlierAttempts(): number {
     return Number(this.#message.earlierAttempts ?? 0)
   }

@@ -143,6 +143,8 @@ export interface ConnectionHost<R extends DueRun>
   timeoutOf(run: R): number
   /** Returns the run's computed costs as JSON, if their rate tokens have been taken. */
   paidCostsOf(run: R): string | undefined
+  /** Returns the time before which the run must start, in epoch ms. */
+  startByOf(run: R): number | undefined
   /** Called when the number of runs that the worker holds has changed. */
   onLoadChanged(): void
   /** Called when the worker's handlers or windows have changed. */
@@ -480,6 +482,8 @@ export class WorkerConnection<R extends DueRun> {
       if (this.#wantsMeta) writeAnnotation(out, MESSAGE.meta, handle, run.meta)
       if (this.#wantsRounds && run.earlierAttempts)
         writeAnnotation(out, MESSAGE.earlierAttempts, handle, String(run.earlierAttempts))
+      if (this.#wantsRounds)
+        writeAnnotation(out, MESSAGE.startBy, handle, this.#host.startByOf(run)?.toString())
       if (this.#supportsCosts) writeAnnotation(out, MESSAGE.paidCosts, handle, this.#host.paidCostsOf(run))
     }
   }

@@ -96,6 +96,11 @@ export const MESSAGE = {
    * varuint attempt handle, utf8 number.
    */
   earlierAttempts: 54,
+  /**
+   * When a run in the next `runs` message must have started, if the hello requested it: varuint attempt handle, utf8
+   * epoch ms.
+   */
+  startBy: 55,
 } as const
 
 /** The maximum size of the JSON in a request, a response or an event. */

@@ -6,13 +6,20 @@ import { TENANT_BYTES_MAX } from '../task/policy-text.ts'
 import { ITEMS_PER_MESSAGE_MAX, MESSAGE } from './frame.ts'
 import type { RunMessage } from './worker-protocol.ts'
 
-const COUNT_BYTES_MAX = 16
+const NUMBER_BYTES_MAX = 32
+
+type Annotations = Pick<RunMessage, 'tenant' | 'meta' | 'paidCosts' | 'earlierAttempts' | 'startBy'>
+
+const FIELD_BY_TYPE: ReadonlyMap<number, readonly [field: keyof Annotations, bytesMax: number]> = new Map([
+  [MESSAGE.tenant, ['tenant', TENANT_BYTES_MAX]],
+  [MESSAGE.meta, ['meta', JSON_BYTES_MAX]],
+  [MESSAGE.paidCosts, ['paidCosts', JSON_BYTES_MAX]],
+  [MESSAGE.earlierAttempts, ['earlierAttempts', NUMBER_BYTES_MAX]],
+  [MESSAGE.startBy, ['startBy', NUMBER_BYTES_MAX]],
+])
 
 export class RunAnnotations {
-  readonly #byHandle = new Map<
-    number,
-    Pick<RunMessage, 'tenant' | 'meta' | 'paidCosts' | 'earlierAttempts'>
-  >()
+  readonly #byHandle = new Map<number, Annotations>()
 
   get size(): number {
     return this.#byHandle.size
@@ -20,26 +27,14 @@ export class RunAnnotations {
 
   /** Reads an annotation. Returns false for any other type. */
   read(type: number, reader: ByteReader): boolean {
-    if (
-      type !== MESSAGE.tenant &&
-      type !== MESSAGE.meta &&
-      type !== MESSAGE.paidCosts &&
-      type !== MESSAGE.earlierAttempts
-    )
-      return false
+    const [field, bytesMax = 0] = FIELD_BY_TYPE.get(type) ?? []
+    if (field === undefined) return false
     if (this.size > ITEMS_PER_MESSAGE_MAX)
       throw new CorruptBytes(
         `more than ${ITEMS_PER_MESSAGE_MAX} tenant or meta values arrived before their runs`,
       )
     const handle = reader.varuint()
-    const known = this.#byHandle.get(handle)
-    this.#byHandle.set(handle, {
-      tenant: type === MESSAGE.tenant ? reader.utf8(TENANT_BYTES_MAX) : known?.tenant,
-      meta: type === MESSAGE.meta ? reader.utf8(JSON_BYTES_MAX) : known?.meta,
-      paidCosts: type === MESSAGE.paidCosts ? reader.utf8(JSON_BYTES_MAX) : known?.paidCosts,
-      earlierAttempts:
-        type === MESSAGE.earlierAttempts ? reader.utf8(COUNT_BYTES_MAX) : known?.earlierAttempts,
-    })
+    this.#byHandle.set(handle, { ...this.#byHandle.get(handle), [field]: reader.utf8(bytesMax) })
     return true
   }
 

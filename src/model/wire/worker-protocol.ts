@@ -38,7 +38,7 @@ export interface Hello {
   readonly tenants?: true | undefined
   /** Requests the meta of each run. */
   readonly meta?: true | undefined
-  /** Requests the `earlierAttempts` of each run. */
+  /** Requests the `earlierAttempts` and the `startBy` of each run. */
   readonly rounds?: true | undefined
   /** The worker answers `costQuery` messages, and reads `paidCosts` messages. */
   readonly costs?: true | undefined
@@ -121,6 +121,8 @@ export interface RunMessage {
   readonly paidCosts?: string | undefined
   /** The number of attempts that were lost or preceded a manual retry, as text. It also arrives before the run. */
   readonly earlierAttempts?: string | undefined
+  /** The time after which the run must not start, in epoch ms as text. It also arrives before the run. */
+  readonly startBy?: string | undefined
   /**
    * The frame that holds the JSON payload in bytes [payloadStart, payloadEnd). The span is empty if there is no
    * payload.

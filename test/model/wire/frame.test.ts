@@ -31,6 +31,7 @@ describe('wire enum values', () => {
       deferrable: 13,
       deferred: 53,
       earlierAttempts: 54,
+      startBy: 55,
       kept: 11,
       costAnswer: 12,
       ...{

@@ -187,6 +187,7 @@ export class ProxiedRuns {
       writeAnnotation(out, MESSAGE.meta, number, message.meta)
       writeAnnotation(out, MESSAGE.paidCosts, number, message.paidCosts)
       writeAnnotation(out, MESSAGE.earlierAttempts, number, message.earlierAttempts)
+      writeAnnotation(out, MESSAGE.startBy, number, message.startBy)
       if (withheld === undefined) begun++
       const list = withheld === undefined ? runs : writeHead(withheld, MESSAGE.runs, 1)
       list.varuint(number)

@@ -20,6 +20,8 @@ import type { LifecycleCore } from './core.ts'
 import type { RunContext } from './host.ts'
 import { requeueUnstarted, retryAfterTimeout, retryLostAttempt } from './retries.ts'
 
+const MINUTE_MS = 60_000
+
 export class Attempts implements OwnRunsHost<LiveRun> {
   readonly heldOutcomes: HeldOutcomes
   readonly #lifecycle: LifecycleCore
@@ -111,6 +113,16 @@ export class Attempts implements OwnRunsHost<LiveRun> {
 
   defaultTimeoutOf({ record }: LiveRun): number {
     return this.#context.host.dispatcher.defaults.policyOf(record.definition).timeoutMs
+  }
+
+  startByOf(run: LiveRun): number | undefined {
+    const { startWithinMs, calendars } = run.record.definition.policy
+    const deadline =
+      startWithinMs !== undefined && this.#uncalled.has(run) ? run.instant + startWithinMs : undefined
+    if (calendars === undefined) return deadline
+    // A calendar can close only at the start of a minute.
+    const nextMinute = (Math.floor(this.#context.now() / MINUTE_MS) + 1) * MINUTE_MS
+    return Math.min(deadline ?? nextMinute, nextMinute)
   }
 
   #committedState(run: LiveRun): LiveRun {
