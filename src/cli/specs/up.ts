@@ -38,7 +38,8 @@ Worker: With --worker and --join, the process runs handlers and commands, but
 stores no tasks, does not vote and opens no port. It waits while the mesh is
 unreachable. A worker that joins with a token saves the secret in --data
 (default: ./carillon-worker), so the same command works after a restart. The
-flags for storage, ports and membership do not apply.
+flags for storage, ports and membership do not apply. A worker does not
+support --store, --monitor, or handlers that run in threads or processes.
 
 Discovery: With --join local, nodes on this host find each other through
 loopback port 7400 (local:PORT selects another). The node that holds this port
