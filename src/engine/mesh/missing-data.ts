@@ -83,9 +83,11 @@ export class MissingData implements MissingDataChecks {
 
   /** On a shared database, a range has no other replica that could answer until its history has followed it. */
   historyRejection(range: number): CarillonError | undefined {
-    const { store, view } = this.#parts
+    const { store, view, ranges } = this.#parts
     if (view().isKeptOnce !== true) return undefined
-    if (store.historyTransfer?.arrivedRanges.has(range) !== true) return undefined
+    // The history is marked as missing only when the range's copy is complete.
+    const hasCopy = ranges.owners.owns(range) || ranges.replica(range)?.isReady === true
+    if (hasCopy && store.historyTransfer?.arrivedRanges.has(range) !== true) return undefined
     return new CarillonError(
       'NOT_OWNER',
       'The run history is still moving to another scheduler. Retry the call.',

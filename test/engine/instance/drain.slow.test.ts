@@ -146,3 +146,22 @@ test('the only scheduler keeps starting runs while its surplus slot is drained',
     await db.sleep(55_000)
     expect((await client.call(api => api.status())).mesh?.stores).toHaveLength(1)
   }))
+
+test.each([undefined, 300, 600, 900])(
+  'every list of runs during a drain is complete (engine stops after %s ms)',
+  stopMs =>
+    onSharedDatabase(async db => {
+      const [stayer, leaver] = await twoSchedulers(db)
+      for (const id of IDS) await stayer.schedule({ id, name: 'work' })
+      await db.sleep(5000)
+      const { engine } = leaver.host.instance
+      engine.mesh.departure.beginDrain()
+      if (stopMs !== undefined) void db.sleep(stopMs).then(() => leaver.host.close(60_000))
+      const lists: Array<Promise<number>> = []
+      for (let i = 0; i < 300; i++) {
+        lists.push(stayer.call(api => Array.fromAsync(api.runs({ since: 0 }))).then(({ length }) => length))
+        await db.sleep(10)
+      }
+      expect(new Set(await Promise.all(lists))).toEqual(new Set([IDS.length]))
+    }),
+)

@@ -203,9 +203,11 @@ export class HistorySync {
       const sources = [...ranges.keys()].map(range => this.#sourcesOf(range))
       if (await this.#fetchHistoryFrom(node, ranges)) for (const each of sources) each.add(node)
     }
-    // A draining member is `gone`, but stays connected until its history has been fetched.
+    // A draining member is `gone`, but stays connected until its history has been fetched. On a shared database, it
+    // also returns if its engine stops during the drain.
+    const isKeptOnce = view().isKeptOnce === true
     const others = view().stores.filter(
-      ({ node, state }) => node !== self && (state !== 'gone' || link(node) !== undefined),
+      ({ node, state }) => node !== self && (state !== 'gone' || isKeptOnce || link(node) !== undefined),
     )
     const isFetched = (range: number): boolean =>
       others.every(({ node }) => this.#wasFetchedFrom(node, range))
