@@ -43,7 +43,6 @@ import type { Static } from '../lib/json-schema.ts'
 import type { BulkAction } from '../model/task/bulk.ts'
 import type { Failures } from '../model/task/failure-groups.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
-import { parseRunId } from '../model/task/ids.ts'
 import { checkContentFilter } from '../model/task/options/content-filter.ts'
 import { checkStepName, invalid, serializeMessage } from '../model/task/options/invalid-input.ts'
 import type { Instant } from '../model/task/options/options.ts'
@@ -56,6 +55,7 @@ import {
 } from '../model/task/options/run-filter.ts'
 import { type QueueList, toQueueList } from '../model/task/queues.ts'
 import type { RunForecast } from '../model/task/run-forecast.ts'
+import { parseRunId } from '../model/task/run-ids.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import {
   isContentSearch,

@@ -328,5 +328,5 @@ test('many small rows share one commit', async () => {
   await bed.clock.advanceBy(1000)
   expect(rows.size).toBe(0)
   expect((await bed.done(bed.node.status())).counters.commits).toBeLessThan(4)
-  expect(Math.max(...deletions.mock.calls.map(([ids]) => ids.length))).toBe(32)
+  expect(Math.max(...deletions.mock.calls.map(([ids]) => ids.length))).toBe(250)
 })

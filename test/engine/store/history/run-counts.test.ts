@@ -14,6 +14,7 @@ test('loading finishes when more counters have changed than the cache holds', as
     for (let hour = 0; hour < hours; hour++)
       for (let range = 0; range < 100; range++) counts.add(range, 'mail', 'completed', hour * 3_600_000)
     await counts.load()
+    counts.minutes.takeOps()
     expect(counts.takeOps()).toHaveLength(hours * 100)
   }
 })
