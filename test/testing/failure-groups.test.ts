@@ -71,6 +71,8 @@ test.each([1, 3])('on %i nodes, each group selects only its own status', async n
   expect(await node.bulk.count('retry', { failure: RELEASED_ID })).toBe(6)
 })
 
-test('a group without any status keeps its ID', async () => {
-  expect((await failedWith(1, [null, null])).failures).toMatchObject([{ id: RELEASED_ID, count: 2 }])
+test('the ID of a group without a status selects no later failure that has one', async () => {
+  const [{ id: failure }] = (await failedWith(1, [null])).failures
+  const { node } = await failedWith(1, [null, 503])
+  expect(await node.bulk.count('cancel', { failure })).toBe(1)
 })

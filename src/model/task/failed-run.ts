@@ -1,14 +1,7 @@
 /** Assigns a failed run to its failure group, by its handler and by the name, code, status and message pattern of its error. */
 
 import { hashText } from './derived-ids.ts'
-import {
-  errorPattern,
-  errorStatusOf,
-  type FailureGroup,
-  hasStatus,
-  MESSAGE_LENGTH_MAX,
-  NO_STATUS_SUFFIX,
-} from './failure-groups.ts'
+import { errorPattern, errorStatusOf, type FailureGroup, MESSAGE_LENGTH_MAX } from './failure-groups.ts'
 import type { RunView } from './views.ts'
 
 const UNKNOWN_OUTCOME_ERROR: NonNullable<RunView['error']> = {
@@ -28,7 +21,7 @@ export function failureGroupOf({ name, task, error, endedAt, scheduledAt }: RunV
   }
   const at = endedAt ?? scheduledAt
   return {
-    id: groupIdOf(name, grouped),
+    id: groupIdOf(name, grouped, [grouped.status, grouped.exitCode]),
     name,
     error: grouped,
     count: 1,
@@ -42,17 +35,10 @@ export function failureGroupOf({ name, task, error, endedAt, scheduledAt }: RunV
 /** Also accepts the ID that the run's group had in 0.5.0, which ignored the status. */
 export function isInFailureGroup(run: RunView, id: string): boolean {
   const { id: own, name, error } = failureGroupOf(run)
-  if (id === own) return true
-  return (
-    id ===
-    (hasStatus(error)
-      ? groupIdOf(name, { ...error, status: undefined, exitCode: undefined })
-      : own + NO_STATUS_SUFFIX)
-  )
+  return id === own || id === groupIdOf(name, error, [])
 }
 
-function groupIdOf(handler: string, error: FailureGroup['error']): string {
-  const status = hasStatus(error) ? [error.status, error.exitCode] : []
+function groupIdOf(handler: string, error: FailureGroup['error'], status: readonly unknown[]): string {
   return hashText([handler, error.name, error.code, error.message, ...status].join('\0')).slice(0, 12)
 }
 

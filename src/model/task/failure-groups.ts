@@ -36,11 +36,6 @@ export interface Failures {
 /** The cursor of the first part. */
 export const FIRST_PART = 'start'
 const SAMPLE_TASKS_PER_GROUP = 5
-/**
- * The ID of a message pattern selects its failures with any status, because 0.5.0 listed them as one group. With this
- * suffix, the ID selects only the failures without a status.
- */
-export const NO_STATUS_SUFFIX = '-none'
 
 export class FailureGroups {
   readonly #groups = new Map<string, FailureGroup>()
@@ -49,8 +44,7 @@ export class FailureGroups {
     return this.#groups.size
   }
 
-  add(group: FailureGroup): void {
-    const added = { ...group, id: group.id.replace(NO_STATUS_SUFFIX, '') }
+  add(added: FailureGroup): void {
     const known = this.#groups.get(added.id)
     if (known === undefined) return void this.#groups.set(added.id, added)
     const [newer, older] = added.lastAt > known.lastAt ? [added, known] : [known, added]
@@ -64,15 +58,7 @@ export class FailureGroups {
 
   /** Returns the groups, largest first. */
   sorted(): FailureGroup[] {
-    const groups = [...this.#groups.values()].sort((a, b) => b.count - a.count || b.lastAt - a.lastAt)
-    const patternOf = ({ name, error }: FailureGroup): string =>
-      JSON.stringify([name, error.name, error.code, error.message])
-    const split = new Set(groups.filter(({ error }) => hasStatus(error)).map(patternOf))
-    return groups.map(group =>
-      !hasStatus(group.error) && split.has(patternOf(group))
-        ? { ...group, id: group.id + NO_STATUS_SUFFIX }
-        : group,
-    )
+    return [...this.#groups.values()].sort((a, b) => b.count - a.count || b.lastAt - a.lastAt)
   }
 }
 
@@ -128,10 +114,6 @@ export function errorStatusOf({
     ...(found !== undefined && { status: Number(found) }),
     ...(exitCode !== undefined && { exitCode: Number(exitCode) }),
   }
-}
-
-export function hasStatus({ status, exitCode }: ErrorStatus): boolean {
-  return (status ?? exitCode) !== undefined
 }
 
 /** Returns the group's latest message, followed by the status if the message does not contain it. */
