@@ -58,8 +58,8 @@ function plain({ lastRun: _, lastSuccess: _success, open, ...task }: TaskView): 
 async function answersOf({ node }: TestMesh): Promise<object> {
   const tasks: Record<string, object> = {}
   for await (const task of node.tasks()) {
-    const single = await node.task(task.id)
-    expect(single).toEqual(task)
+    const { fifoPosition, ...single } = await node.task(task.id)
+    expect([single, fifoPosition !== undefined]).toEqual([task, task.policy.inOrder === true])
     const isPast = task.nextAt === null && task.open.length === 0
     const { verdict, reasons } = isPast
       ? { verdict: 'ran', reasons: [] }

@@ -37,9 +37,10 @@ test.each(SEEDS)('I9 to I11: calls with `defer` act as if a scheduler had answer
         host.process.stop(false)
       },
     ]
+    const statuses = new Set<unknown>()
     let isOver = false
     const injectFaults = async (): Promise<void> => {
-      for (let i = 0; i < FAULTS; i++) {
+      for (let i = 0; i < FAULTS || !statuses.has('deferred'); i++) {
         await pickOf(random, faults)(nodes.find(({ host }) => host.isScheduler) ?? nodes[0])
         await db.sleep(random.float() * 4000)
       }
@@ -48,7 +49,6 @@ test.each(SEEDS)('I9 to I11: calls with `defer` act as if a scheduler had answer
 
     const payloads = new Map<string, number>()
     const scheduled: number[] = []
-    const statuses = new Set<unknown>()
     const makeCalls = async (): Promise<void> => {
       for (let n = 0; !isOver; n++) {
         const [web, id, from] = [pickOf(random, webs), pickOf(random, IDS), db.history.now]
