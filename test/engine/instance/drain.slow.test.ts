@@ -154,8 +154,7 @@ test.each([undefined, 300, 600, 900])(
       const [stayer, leaver] = await twoSchedulers(db)
       for (const id of IDS) await stayer.schedule({ id, name: 'work' })
       await db.sleep(5000)
-      const { engine } = leaver.host.instance
-      engine.mesh.departure.beginDrain()
+      await drain(leaver)
       if (stopMs !== undefined) void db.sleep(stopMs).then(() => leaver.host.close(60_000))
       const lists: Array<Promise<number>> = []
       for (let i = 0; i < 300; i++) {
