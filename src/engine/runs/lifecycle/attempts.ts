@@ -12,6 +12,7 @@ import { encodeRecordedSteps } from '../../../model/wire/steps.ts'
 import { type OutcomeMessage, writeRun } from '../../../model/wire/worker-protocol.ts'
 import type { OwnRunsHost } from '../../dispatch/due-run.ts'
 import type { AttemptLog } from '../attempt-log.ts'
+import { isPoison } from '../crash-marks.ts'
 import { HeldOutcomes } from '../held-outcomes.ts'
 import { awaitsFirstAttempt, continueRunning, isAtLeastOnceWorkflow, type LiveRun } from '../live-run.ts'
 import { setProgress } from '../progress-rate.ts'
@@ -168,7 +169,9 @@ export class Attempts implements OwnRunsHost<LiveRun> {
   /** Returns true for a final failure, and for the completion of a workflow. */
   #needsMajority(run: LiveRun, outcome: OutcomeMessage | undefined): boolean {
     if (outcome?.kind === 'completed') return isAtLeastOnceWorkflow(run)
-    if (!isCountedFailure(outcome)) return outcome?.kind === 'fatal'
+    // A poison run is not rolled back. Holding its failure would let it crash the remaining nodes after a restart.
+    if (outcome?.kind === 'fatal') return !isPoison(run, outcome.body)
+    if (!isCountedFailure(outcome)) return false
     return !mayRetry(
       run.roundAttempts,
       this.#context.host.dispatcher.defaults.policyOf(run.record.definition),
