@@ -107,7 +107,10 @@ export function nextVoterStep(
   const isReady = (id: string): boolean => id === leader || (isLive(id) && hasCaughtUp(id))
   const canLead = (id: string): boolean =>
     id !== leader && voters.includes(id) && isReady(id) && memberOf(id)?.retirement === undefined
-  const successor = leader === target[0] ? undefined : target.find(canLead)
+  // A member can be elected before it learns that its removal has committed. Such a leader cannot change the voters.
+  const isRemoved = !voters.includes(leader ?? '')
+  const successor =
+    leader === target[0] && !isRemoved ? undefined : (isRemoved ? voters : target).find(canLead)
   if (successor !== undefined) return { transferTo: successor }
 
   const incoming = target.filter(id => !voters.includes(id))

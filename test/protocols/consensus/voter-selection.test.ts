@@ -85,3 +85,16 @@ test.each([
   const members = [...zones].map((zone, i) => ({ ...live, store: `${i}`, zone }))
   expect(targetVoters({ voters: ['0'], learners: [], leader: '0', members, replicas })).toHaveLength(count)
 })
+
+test('a leader that is no longer a voter hands over to a voter', () => {
+  const members = [...'abc'].map(store => ({
+    store,
+    boot: 1,
+    zone: '',
+    isLive: true,
+    isGone: false,
+    isConnected: true,
+  }))
+  const state = { voters: ['b'], learners: [], leader: 'a', members, replicas: 3 }
+  expect(nextVoterStep(state, targetVoters(state), () => true)).toEqual({ transferTo: 'b' })
+})
