@@ -138,9 +138,25 @@ export class ProxiedRuns {
     if (attempt === undefined) return
     const outcome = this.#endIfWithheld(attempt)
     this.#abort(attempt, reason)
-    if (outcome === undefined) return
-    writeSingleOutcome(toGateway, remoteHandle, outcome)
-    this.#attemptsByRemoteHandle.delete(remoteHandle)
+    if (outcome !== undefined) this.#sendOutcome(attempt, outcome, toGateway)
+  }
+
+  /**
+   * Returns the attempts that the worker has not received, and reports whether there were any. Call this before leaving
+   * a gateway, because the gateway would otherwise report a forwarded attempt as lost.
+   */
+  returnWithheld(toGateway: ByteWriter): boolean {
+    const { size } = this.#attemptsByRemoteHandle
+    for (const attempt of [...this.#attemptsByRemoteHandle.values()]) {
+      const outcome = this.#endIfWithheld(attempt)
+      if (outcome !== undefined) this.#sendOutcome(attempt, outcome, toGateway)
+    }
+    return this.#attemptsByRemoteHandle.size < size
+  }
+
+  #sendOutcome(attempt: ClientAttempt, outcome: OutcomeMessage, toGateway: ByteWriter): void {
+    writeSingleOutcome(toGateway, attempt.remoteHandle, outcome)
+    this.#attemptsByRemoteHandle.delete(attempt.remoteHandle)
     this.#onOutcomeSent(attempt, this.#clock.monotonic())
   }
 

@@ -331,8 +331,10 @@ export class Relay {
     frameReceived: (session: GatewaySession): void => {
       this.#runs.gatewayCheck?.frameReceived()
       this.#silence?.reset()
-      if (this.#gatewayState === 'leaving' && this.#session === session)
-        this.failOver(session, 'the node is closing')
+      const isLeaving = (): boolean => this.#gatewayState === 'leaving' && this.#session === session
+      if (isLeaving() && this.#runs.returnWithheld(session.out)) session.flush()
+      // The flush can end the session.
+      if (isLeaving()) this.failOver(session, 'the node is closing')
       this.flush()
     },
     ended: (session: GatewaySession, isBroken: boolean): void => {

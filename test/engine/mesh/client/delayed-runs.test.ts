@@ -1,6 +1,7 @@
 /** A client does not start a strict run that a stalled connection delivers after its cancellation. */
 
 import { expect, test, vi } from 'vitest'
+import { GatewayCheck } from '../../../../src/engine/mesh/client/gateway-check.ts'
 import { GatewaySession } from '../../../../src/engine/mesh/client/gateway-session.ts'
 import type { Guarantee } from '../../../../src/model/task/policy.ts'
 import type { FixtureNode } from '../fixture.ts'
@@ -45,6 +46,28 @@ test.each(['responds', 'crashes', 'stops'])(
     expect(await runs()).toMatchObject([{ state: 'completed', attempt: 1 }])
   },
 )
+
+test('at-most-once runs start once if their gateway closes while the client checks its connection', async () => {
+  const world = new ClientWorld(1, 'copies')
+  await world.start(1)
+  const { bed, entries } = world
+  await bed.advance(1000)
+  const gateway = world.gatewayOf(world.clients[0] as WorldClient) as FixtureNode
+  using check = vi.spyOn(GatewayCheck.prototype, 'frameReceived').mockReturnValue()
+  const tasks = Array.from({ length: 12 }, () =>
+    world.schedule({ name: 'work', guarantee: 'at-most-once', ms: 0 }),
+  )
+  await bed.advance(500)
+  expect(entries.length).toBe(0)
+  const stopped = gateway.engine.stop(10_000)
+  await bed.clock.runUntil(() => world.gatewayOf(world.clients[0] as WorldClient) !== gateway, 1000)
+  check.mockRestore()
+  await bed.done(stopped, 20_000)
+  await bed.advance(20_000)
+  const runs = await bed.done(Promise.all(tasks.map(({ id }) => world.user.api.runs(id))))
+  expect(runs).toMatchObject(tasks.map(() => [{ state: 'completed', attempt: 1 }]))
+  expect(entries.length).toBe(tasks.length)
+})
 
 test('a stream of strict runs does not need a round trip for each run', async () => {
   const world = new ClientWorld(1, 'lone')
