@@ -108,6 +108,23 @@ test.each([{}, SHORT_SEGMENTS])(
   },
 )
 
+test('a task runs once if its row outlasts a downtime of over a week', async () => {
+  const { bed, rows, leave, table } = setUp()
+  const id = (await leave()) as string
+  const { delete: remove, page } = table
+  table.delete = unreachable
+  await bed.start()
+  await bed.clock.advanceBy(5000)
+  bed.crash()
+  table.delete = remove
+  table.page = (after, max) => bed.sleep(100).then(() => page(after, max))
+  await bed.clock.advanceBy(8 * 24 * HOUR_MS)
+  await bed.start()
+  await bed.clock.advanceBy(5000)
+  expect([bed.entered.length, rows.size]).toEqual([1, 0])
+  expect(await bed.done(bed.node.task(id))).toBeNull()
+})
+
 test('a task runs once if it has ended before its insert is repeated', async () => {
   const { bed, rows, leave, table } = setUp()
   await bed.start()
@@ -229,6 +246,16 @@ test.each(['one task', 'the request'])(
     ])
   },
 )
+
+test('while the engine rejects the inbox, only calls about its tasks fail', async () => {
+  const { bed, rows, leave } = setUp()
+  await bed.start()
+  bed.engine.requests.router.internalSchedule = () => Promise.reject(FULL)
+  const [waiting, missing] = [(await leave()) as string, (await leave()) as string]
+  rows.delete(missing)
+  expect(await bed.done(bed.node.task(missing))).toBeNull()
+  await expect(bed.done(bed.node.task(waiting))).rejects.toMatchObject({ code: 'STORE_FULL' })
+})
 
 test('a cancellation first deletes the row of its task, so that the task does not return', async () => {
   const { bed, rows, leave, table } = setUp()

@@ -57,7 +57,12 @@ interface ExecutionHost extends EngineBase {
     readonly services: { readonly results: ResultCalls; readonly queueCounter: { sampleRates(): void } }
     readonly internalCalls: InternalCalls
     readonly settings: Settings
-    readonly inbox: { readonly deferredCalls: { readonly blocksRuns: boolean } } | undefined
+    readonly inbox:
+      | {
+          readonly plainTasks: { readonly passes: { readonly isBehind: boolean } }
+          readonly deferredCalls: { readonly blocksRuns: boolean }
+        }
+      | undefined
   }
 }
 
@@ -340,6 +345,10 @@ export class Execution implements LifecycleHost {
         return this.dispatcher.workers.localWorker ?? `${store}/${boot}`
       },
     })
+  }
+
+  get isInboxBehind(): boolean {
+    return this.#engine.requests.inbox?.plainTasks.passes.isBehind === true
   }
 
   #createDispatcher({

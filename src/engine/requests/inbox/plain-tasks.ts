@@ -10,7 +10,7 @@ import { CALLER_BYTES, type Definition, withRequest } from '../../../model/task/
 import { decodeInboxRow, MARKER_ROW_PREFIX } from '../../../model/wire/inbox-row.ts'
 import type { EngineContext } from '../../runs/context.ts'
 import type { ScheduleResults } from '../schedule.ts'
-import { IDLE_POLL_MS_MAX, InboxPasses, type InboxPassesParts } from './passes.ts'
+import { IDLE_POLL_MS_MAX, InboxPasses, type InboxPassesParts, isTransientPassError } from './passes.ts'
 import { type RowRange, rowsOf } from './rows.ts'
 
 export interface PlainTasksParts
@@ -22,13 +22,14 @@ export interface PlainTasksParts
 export class PlainTasks {
   readonly passes: InboxPasses<readonly Definition[]>
   readonly #parts: PlainTasksParts
+  readonly #rows: RowRange
   readonly #caller: string
   #requestCount = 0
 
   constructor(parts: PlainTasksParts) {
     this.#parts = parts
     this.#caller = hexOf(parts.random.bytes(CALLER_BYTES))
-    const rows: RowRange = {
+    this.#rows = {
       page: (after, max) => parts.inbox.table.page(after, max),
       prefix: '',
       before: MARKER_ROW_PREFIX,
@@ -39,7 +40,7 @@ export class PlainTasks {
     }
     this.passes = new InboxPasses<readonly Definition[]>(parts, {
       pollMsMax: () => IDLE_POLL_MS_MAX,
-      list: beganAt => rowsOf(rows, beganAt),
+      list: beganAt => rowsOf(this.#rows, beganAt),
       decode: decodeInboxRow,
       begin: () => ({ execute, end: () => undefined }),
     })
@@ -52,7 +53,7 @@ export class PlainTasks {
     if (!ownership().owns(store.rangeOf(id))) return undefined
     return store.load([id]).then(async ([record]) => {
       // A pass may have proposed the task during the lookup. Queries see only committed tasks.
-      await (record === undefined ? this.passes.read() : store.whenCommitDecided(id))
+      await (record === undefined ? this.#readFor(id) : store.whenCommitDecided(id))
     })
   }
 
@@ -64,6 +65,17 @@ export class PlainTasks {
         ? this.passes.read().catch(() => undefined)
         : undefined
     return this.waitFor(id)?.then(rowDeleted) ?? rowDeleted()
+  }
+
+  /** A pass that cannot succeed, for example on a full database, affects only the tasks that are in the inbox. */
+  async #readFor(id: string): Promise<void> {
+    try {
+      await this.passes.read()
+    } catch (error) {
+      if (!isCarillonError(error) || isTransientPassError(error)) throw error
+      for await (const { bytes } of rowsOf(this.#rows, this.#parts.clock.now()))
+        if (decodeInboxRow(bytes)?.some(task => task.id === id) === true) throw error
+    }
   }
 
   /** Each task becomes a new request, because the caller's request may be too old by now. */

@@ -29,8 +29,12 @@ export class Expiry {
     // Recompute the expiry before deleting, because a later `schedule()` call may have extended it since it was
     // indexed.
     if (record.expiresAt === NEVER || record.expiresAt <= now) this.update(record)
-    if (record.expiresAt === NEVER || record.expiresAt <= now) this.drop(record)
-    else this.#lifecycle.context.host.recordCache.rearm(record)
+    const { host } = this.#lifecycle.context
+    if (record.expiresAt !== NEVER && record.expiresAt > now) host.recordCache.rearm(record)
+    // The task's row may still exist, and would create the task again.
+    else if (record.definition.isFromInbox && host.isInboxBehind)
+      host.recordCache.scheduleOverdueCheck(record)
+    else this.drop(record)
   }
 
   drop(record: LiveRecord): void {

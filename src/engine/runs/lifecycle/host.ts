@@ -33,6 +33,8 @@ export interface LifecycleHost {
   readonly recovery: CrashRecovery
   readonly followUps: FollowUpScheduler
   readonly results: RunObserver
+  /** True while the database's inbox may have rows of plain tasks that this engine has not deleted. */
+  readonly isInboxBehind: boolean
   /**
    * Passes an event of an at-most-once or exactly-once attempt to strict/attempt-handover.ts. Returns true if the
    * caller must not apply the event, because ownership has moved or the run is being cancelled.
@@ -71,8 +73,9 @@ interface RecordScheduler {
   readonly orderedTasks: OrderedTasks
   /** Sets the record's timer to its next due time, or clears the timer. */
   rearm(record: LiveRecord): void
-  /** Puts a due record in the backlog until its queue has room. */
+  /** Processes the record again in a few seconds. */
   scheduleOverdueCheck(record: LiveRecord): void
+  /** Puts a due record in the backlog until its queue has room. */
   defer(record: LiveRecord): void
   /** False if an `inOrder` task must wait for its predecessors. */
   admitOrdered(record: LiveRecord, now: number): boolean
