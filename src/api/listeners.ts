@@ -35,7 +35,7 @@ export const CLIENT_EVENTS: Readonly<Record<keyof ClientEvents, true>> = clientE
 
 /**
  * Maximum number of events that are buffered during startup, before the user can add listeners. Further events are
- * dropped.
+ * dropped with a warning.
  */
 const BUFFERED_EVENTS_MAX = 10_000
 
@@ -45,6 +45,8 @@ export class Listeners {
   readonly #listenersByType = new Map<string, Set<AnyListener>>()
   /** Events emitted before `createNode()` has resolved. */
   #buffered: EngineEvent[] | undefined
+  /** The number of events of each type that did not fit in the buffer. */
+  readonly #droppedByType = new Map<EngineEvent['type'], number>()
   #observer: AnyListener | undefined
 
   /** Buffers events until `flushBuffered()`, because the user cannot add listeners before `createNode()` resolves. */
@@ -56,6 +58,13 @@ export class Listeners {
     const buffered = this.#buffered ?? []
     this.#buffered = undefined
     for (const event of buffered) this.emit(event)
+    for (const [type, count] of this.#droppedByType)
+      if (this.hasListener(type))
+        process.emitWarning(
+          `Listeners missed ${count} "${type}" events, because more than ${BUFFERED_EVENTS_MAX} events occurred during startup.`,
+          'CarillonWarning',
+        )
+    this.#droppedByType.clear()
   }
 
   hasListener(type: EngineEvent['type']): boolean {
@@ -89,6 +98,7 @@ export class Listeners {
   emit(event: EngineEvent): void {
     if (this.#buffered !== undefined) {
       if (this.#buffered.length < BUFFERED_EVENTS_MAX) this.#buffered.push(event)
+      else this.#droppedByType.set(event.type, (this.#droppedByType.get(event.type) ?? 0) + 1)
       return
     }
     for (const listener of this.#listenersByType.get(event.type) ?? []) callListener(listener, event)

@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { Listeners } from '../../src/api/listeners.ts'
 
 const refused = (line: string) => ({ type: 'refused', code: 'OTHER_MESH', line }) as const
@@ -24,4 +24,17 @@ test('the startup event buffer is bounded', () => {
   listeners.add('refused', () => heard++)
   listeners.flushBuffered()
   expect(heard).toBe(10_000)
+})
+
+test('events beyond the startup buffer cause a warning if they have a listener', () => {
+  using warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  const listeners = new Listeners()
+  const listener = vi.fn()
+  listeners.startBuffering()
+  for (let i = 0; i < 10_003; i++) listeners.emit({ type: 'run' })
+  listeners.emit({ type: 'retry' })
+  listeners.add('run', listener)
+  listeners.flushBuffered()
+  expect(listener).toHaveBeenCalledTimes(10_000)
+  expect(warn.mock.calls).toEqual([[expect.stringContaining('missed 3 "run" events'), 'CarillonWarning']])
 })
