@@ -88,7 +88,7 @@ export const UNSENT_CALL_FIELDS = {
 /** Everything recorded about one task ID: its calls, attempts and reported outcomes. */
 export interface TaskLog<O extends Op = Op> {
   readonly id: string
-  /** Whether calls for this task may be concurrent. If so, only order-independent properties are checked. */
+  /** Whether calls for this task may be concurrent. */
   readonly hasConcurrentCalls: boolean
   readonly ops: O[]
   readonly attempts: Attempt[]
@@ -282,20 +282,6 @@ export class History extends SimulationHistory {
       }
     }
     return calm
-  }
-
-  /**
-   * Returns the handler's backlog at the end. Returns 0 if no run started recently, because the handler is then stuck
-   * instead of busy.
-   */
-  backlogAtEnd(name: string): number {
-    const lately = this.endedAt - 5000
-    const isBusy = [...this.stories.values()].some(({ attempts }) =>
-      attempts.some(each => each.startedAt > lately && each.version?.spec?.name === name),
-    )
-    if (!isBusy) return 0
-    return this.listed.flatMap(task => task.open).filter(run => run.name === name && run.state === 'queued')
-      .length
   }
 
   /** Whether a fault was active in [from, to]. */

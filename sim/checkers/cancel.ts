@@ -3,6 +3,7 @@
  * acknowledged pause. Both rules hold across restarts.
  */
 
+import type { Op } from '../history.ts'
 import type { Checker } from './checker.ts'
 import { formatTime, IN_FLIGHT_MS, manualRuns, mayBeManuallyTriggered, mayBeRedriven } from './task-log.ts'
 
@@ -10,9 +11,8 @@ export const cancelChecker: Checker = {
   name: 'cancel',
   check(history, fail) {
     for (const taskLog of history.stories.values()) {
-      if (taskLog.hasConcurrentCalls) continue
       const manual = manualRuns(taskLog)
-      for (const [i, op] of taskLog.ops.entries()) {
+      for (const op of taskLog.ops) {
         if (
           op.ackAt === undefined ||
           op.outcome !== 'done' ||
@@ -21,9 +21,13 @@ export const cancelChecker: Checker = {
           continue
         const from = op.ackAt + IN_FLIGHT_MS
         const ending = op.method === 'cancel' ? ['schedule'] : ['schedule', 'resume', 'cancel']
-        const to =
-          taskLog.ops.slice(i + 1).find(later => ending.includes(later.method))?.sentAt ??
-          Number.POSITIVE_INFINITY
+        // A concurrent call may have taken effect after this one.
+        const mayFollow = ({ method, ackAt, unknown }: Op): boolean =>
+          ending.includes(method) && (ackAt === undefined || unknown || ackAt > op.sentAt)
+        const others = taskLog.hasConcurrentCalls
+          ? taskLog.ops
+          : taskLog.ops.slice(taskLog.ops.indexOf(op) + 1)
+        const to = others.find(mayFollow)?.sentAt ?? Number.POSITIVE_INFINITY
         for (const attempt of taskLog.attempts) {
           if (attempt.startedAt <= from || attempt.startedAt >= to) continue
           if (op.method === 'pause') {

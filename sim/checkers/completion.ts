@@ -3,13 +3,16 @@
  * policy. Tasks that are not due yet must still be listed, and finished tasks must not.
  */
 
-import type { Attempt, History, TaskLog } from '../history.ts'
+import type { TaskView } from '../../src/model/task/views.ts'
+import { type Attempt, type History, lastSpecOf, type TaskLog } from '../history.ts'
 import type { Checker } from './checker.ts'
 import {
   formatTime,
-  mayBeRedriven,
   mayHaveReplacedTask,
+  outlasts,
+  possibleLastChanges,
   runsOf,
+  specOf,
   type TaskVersion,
   versionsOf,
 } from './task-log.ts'
@@ -18,8 +21,12 @@ import {
 export const END_MARGIN_MS = 25_000
 /** Time that the node may take to recover from a fault. */
 export const RECOVERY_MS = 3000
-/** A handler with more queued runs than this at the end is overloaded, so its low-priority runs may starve. */
+/** A handler with more queued runs than this at the end is overloaded. */
 const OVERLOAD_QUEUED_RUNS = 10
+/** A handler is busy at the end if it has started a run within this time. */
+const BUSY_MS = 5000
+/** Lost attempts have their own limit (docs/guides/retries.md). */
+export const LOST_ATTEMPTS_MAX = 10
 /** A run may be discarded if its task is replaced or cancelled within this time after the run became due. */
 export const DISCARD_WINDOW_MS = 40_000
 
@@ -28,7 +35,6 @@ export const completionChecker: Checker = {
   check(history, fail) {
     const listed = new Map(history.listed.map(task => [task.id, task]))
     for (const taskLog of history.stories.values()) {
-      if (taskLog.hasConcurrentCalls) continue
       if (taskLog.parent !== undefined) {
         checkFollowUp(history, taskLog, fail)
         continue
@@ -37,6 +43,8 @@ export const completionChecker: Checker = {
       for (const version of versions)
         if (version.spec.schedule.kind === 'at') checkOneShot(history, taskLog, version, listed, fail)
       const last = versions.at(-1)
+      checkManualRetries(history, taskLog, fail)
+      if (!isWhole) checkUncertainState(history, taskLog, listed.get(taskLog.id), fail)
       if (last === undefined || !isWhole) continue
       const task = listed.get(taskLog.id)
       if (last.endedBy?.method === 'cancel' && task !== undefined && !mayStayDead(taskLog)) {
@@ -74,7 +82,6 @@ export function exemptionFor(
   due: number,
 ): string | undefined {
   const { policy } = version.spec
-  const max = Math.max(0, ...attempts.map(each => each.attempt))
   if (attempts.some(hasCompleted)) return 'completed'
   if (attempts.length > 0 && policy.guarantee === 'at-most-once') return 'started'
   if (
@@ -85,18 +92,85 @@ export function exemptionFor(
   if (attempts.some(each => each.end === 'fatal')) return 'fatal'
   // A crash can also lose the record that an attempt started. The run then looks late, and the misfire policy skips it.
   // The same applies to an attempt that had not reached its handler yet.
-  const seenAt = attempts.at(-1)?.startedAt ?? due
-  if (policy.misfire.kind === 'skip' && history.hadEngineOrWorkerLoss(seenAt, history.endedAt))
+  const last = attempts.at(-1)
+  const recordedAt =
+    last === undefined
+      ? history.faultFreeFrom(due, RECOVERY_MS) + DISCARD_WINDOW_MS
+      : history.faultFreeFrom(last.endedAt ?? history.endedAt, RECOVERY_MS)
+  if (policy.misfire.kind === 'skip' && history.hadEngineOrWorkerLoss(last?.receivedAt ?? due, recordedAt))
     return 'lost, and missed'
-  if (max >= policy.retry.max && attempts.length > 0) return 'out of attempts'
+  const limitOf = ({ end, abortReason }: Attempt): number =>
+    end === 'failed' || abortReason === 'timeout'
+      ? policy.retry.max
+      : Math.max(policy.retry.max, LOST_ATTEMPTS_MAX)
+  if (attempts.some(each => each.attempt >= limitOf(each))) return 'out of attempts'
   if (taskLog.ends.some(end => end.state === 'failed' && attempts[0]?.runId === end.runId)) return 'failed'
-  if (mayBeRedriven(taskLog, due, history.endedAt)) return 'driven by hand'
-  if (history.backlogAtEnd(version.spec.name) > OVERLOAD_QUEUED_RUNS)
-    return 'its handler has more to do than it can'
+  if (isStillWaiting(history, taskLog, version, due)) return 'its handler is overloaded'
   if (attempts.length === 0 && history.hasSmallQueue && policy.misfire.kind === 'skip') {
     if (taskLog.missed > 0 || taskLog.ends.some(end => end.state === 'missed')) return 'found no room in time'
   }
   return undefined
+}
+
+/**
+ * Whether the run still waits for an overloaded handler at the end. The handler must be busy, and only with runs that
+ * have a higher priority or are no younger.
+ */
+function isStillWaiting(
+  history: History,
+  taskLog: TaskLog,
+  { spec }: Pick<TaskVersion, 'spec'>,
+  due: number,
+): boolean {
+  if (!history.listed.some(({ id }) => id === taskLog.id)) return false
+  const queued = history.listed
+    .flatMap(({ open }) => open)
+    .filter(({ name, state }) => name === spec.name && state === 'queued')
+  if (queued.length <= OVERLOAD_QUEUED_RUNS) return false
+  const recent = [...history.stories.values()]
+    .flatMap(({ attempts }) => attempts)
+    .filter(({ startedAt }) => startedAt > history.endedAt - BUSY_MS && startedAt <= history.endedAt)
+    .filter(each => specOf(each)?.name === spec.name)
+  const overtakes = (each: Attempt): boolean => {
+    const priority = specOf(each)?.policy.priority ?? 0
+    const isYounger = history.whenWallClockReached(each.instant, 0) > due + DISCARD_WINDOW_MS
+    return priority < spec.policy.priority || (priority === spec.policy.priority && isYounger)
+  }
+  return recent.length > 0 && !recent.some(overtakes)
+}
+
+/** Checks that an acknowledged `retry()` starts another attempt, unless a later call may have withdrawn the run. */
+function checkManualRetries(history: History, taskLog: TaskLog, fail: (text: string) => void): void {
+  for (const { method, outcome, sentAt, ackAt } of taskLog.ops) {
+    if (method !== 'retry' || outcome !== 'done' || ackAt === undefined) continue
+    const isWithdrawn = taskLog.ops.some(
+      op => ['schedule', 'cancel', 'pause'].includes(op.method) && (op.ackAt ?? sentAt) >= sentAt,
+    )
+    const spec = lastSpecOf(taskLog)
+    if (isWithdrawn || spec === undefined || taskLog.attempts.some(({ startedAt }) => startedAt >= sentAt))
+      continue
+    const isClaimLost =
+      spec.policy.guarantee === 'at-most-once' &&
+      history.hadEngineOrWorkerLoss(sentAt, history.faultFreeFrom(ackAt, RECOVERY_MS) + DISCARD_WINDOW_MS)
+    if (!isClaimLost && !isStillWaiting(history, taskLog, { spec }, ackAt))
+      fail(`${taskLog.id} was retried manually at ${formatTime(ackAt)}, but no attempt started`)
+  }
+}
+
+/** After concurrent calls or a call with an unknown effect, some order of the calls must explain the final state. */
+function checkUncertainState(
+  history: History,
+  taskLog: TaskLog,
+  task: TaskView | undefined,
+  fail: (text: string) => void,
+): void {
+  const candidates = possibleLastChanges(taskLog)
+  const wall = history.highestWall(history.endedAt) + END_MARGIN_MS
+  if (task === undefined) {
+    if (candidates.every(op => outlasts(op, wall)))
+      fail(`${taskLog.id} exists in every order of its calls, but is not listed`)
+  } else if (!candidates.some(op => op?.spec?.payload === JSON.stringify(task.payload)))
+    fail(`${taskLog.id} is listed as ${task.state} with a definition that no order of its calls explains`)
 }
 
 /** Whether the overlap policy may have skipped or cancelled this run because another run was unfinished. */

@@ -12,7 +12,7 @@ export const pendingRetriesChecker: Checker = {
   name: 'owed',
   check(history, fail) {
     for (const taskLog of history.stories.values()) {
-      if (taskLog.hasConcurrentCalls || taskLog.parent !== undefined) continue
+      if (taskLog.parent !== undefined) continue
       const { versions, isWhole } = versionsOf(taskLog)
       const last = versions.at(-1)
       if (last === undefined || versions.length < 2 || !isWhole || !mustFinishAllRuns(taskLog, versions))

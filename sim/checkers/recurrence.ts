@@ -32,7 +32,7 @@ export const recurrenceChecker: Checker = {
   name: 'recurrence',
   check(history, fail) {
     for (const taskLog of history.stories.values()) {
-      if (taskLog.hasConcurrentCalls || taskLog.parent !== undefined) continue
+      if (taskLog.parent !== undefined) continue
       const { versions } = versionsOf(taskLog)
       checkNoExtraRuns(history, taskLog, fail)
       for (const version of versions) {

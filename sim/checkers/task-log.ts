@@ -24,15 +24,16 @@ export interface TaskVersion {
 }
 
 /**
- * Returns the task's versions up to the first call with an unknown effect. `isWhole` is true if there is no such call.
+ * Returns the task's versions up to the first call that has an unknown effect or overlaps a later call. `isWhole` is
+ * true if there is no such call.
  */
 export function versionsOf(taskLog: TaskLog): { versions: TaskVersion[]; isWhole: boolean } {
   const versions: TaskVersion[] = []
   let isWhole = true
   let current: TaskVersion | undefined
   let pausedBefore = false
-  for (const op of taskLog.ops) {
-    if (op.ackAt === undefined || op.unknown) {
+  for (const [i, op] of taskLog.ops.entries()) {
+    if (op.ackAt === undefined || op.unknown || (taskLog.ops[i + 1]?.sentAt ?? op.ackAt) < op.ackAt) {
       // The call may or may not have taken effect, so the current version is certain only up to here.
       if (current !== undefined) current.endedBy ??= op
       isWhole = false
@@ -63,6 +64,35 @@ export function versionsOf(taskLog: TaskLog): { versions: TaskVersion[]; isWhole
     }
   }
   return { versions, isWhole }
+}
+
+/**
+ * Returns the calls that may have been the last to define or cancel the task. The list includes undefined if the task
+ * may never have existed. With `isOrdered`, a call overrides the calls that had their response before it was sent.
+ */
+export function possibleLastChanges({ ops }: TaskLog, isOrdered = true): Array<Op | undefined> {
+  const isCertain = ({ method, outcome, unknown, answer }: Op): boolean =>
+    !unknown &&
+    (method === 'cancel' ? answer?.cancelled === true : outcome === 'created' || outcome === 'replaced')
+  // A resent call may have taken effect, whatever its response says.
+  const changes = ops.filter(
+    op =>
+      (op.method === 'schedule' || op.method === 'cancel') &&
+      (isCertain(op) || op.unknown || op.ackAt === undefined || op.sendCount > 1),
+  )
+  const overrides = (later: Op, op: Op): boolean =>
+    isOrdered && isCertain(later) && !op.unknown && later.sentAt > (op.ackAt ?? Number.POSITIVE_INFINITY)
+  const last = changes.filter(op => !changes.some(later => overrides(later, op)))
+  return changes.some(isCertain) ? last : [undefined, ...last]
+}
+
+/** Whether the call defines a task that cannot have finished by the given wall-clock time. */
+export function outlasts(op: Op | undefined, wall: number): boolean {
+  const schedule = op?.spec?.schedule
+  if (schedule === undefined) return false
+  return schedule.kind === 'at'
+    ? schedule.at > wall
+    : schedule.max === undefined && schedule.end === undefined
 }
 
 /** Whether the version may have replaced another. The response to a retried request does not show that. */

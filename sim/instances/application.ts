@@ -44,9 +44,8 @@ export class Application {
   }
 
   listen({ name }: InstanceProcess, api: BaseClient): void {
-    api.on('run', ({ run }) =>
-      this.#ports.history.tasks.find(({ id }) => id === run.task)?.notified.push(name),
-    )
+    const { notified } = this.#ports.history
+    api.on('run', ({ run: { task } }) => notified.set(task, [...(notified.get(task) ?? []), name]))
   }
 
   async watch(api: BaseClient): Promise<void> {
@@ -85,7 +84,6 @@ export class Application {
       durationMs,
       dueAt: history.now + after,
       invocations: [],
-      notified: [],
     }
     const identity = pickOf(random, [{}, { id: `t${number}` }, { key: `t${number}` }])
     const awaitsResult = random.float() < 0.3

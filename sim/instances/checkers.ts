@@ -4,7 +4,14 @@ import { LEASE_OPTIONS } from '../../src/adapters/stores/databases/slot-search.t
 import { LEASE_MS } from '../../src/adapters/stores/databases/slots.ts'
 import type { Guarantee } from '../../src/model/task/policy.ts'
 import type { RunView } from '../../src/model/task/views.ts'
-import type { InstancesHistory, Invocation, ObservedSchedule, ObservedTask, Period } from './history.ts'
+import type {
+  Fault,
+  InstancesHistory,
+  Invocation,
+  ObservedSchedule,
+  ObservedTask,
+  Period,
+} from './history.ts'
 
 export const CONCURRENCY = 2
 export const FATAL_HANDLER = 'fatal'
@@ -19,7 +26,7 @@ const RUN_IN_TRANSIT_MS = 100
 
 /** `runs` is the task's history after all faults have ended. */
 export function checkTask(history: InstancesHistory, task: ObservedTask, runs: readonly RunView[]): void {
-  const { number, handler, guarantee, dueAt, id, invocations, notified } = task
+  const { number, handler, guarantee, dueAt, id, invocations } = task
   const [run] = runs
   const [first, second] = invocations
   const fail = (checker: string, text: string): void =>
@@ -43,10 +50,11 @@ export function checkTask(history: InstancesHistory, task: ObservedTask, runs: r
   const { tasks, gapsAt } = history.watched
   if (hasResult && !tasks.has(id) && !gapsAt.some(at => at >= dueAt))
     fail('events', 'is missing in watch() without a gap')
-  if (isDisturbed(history, life)) return
-  if (handler === 'plain' && first !== undefined && first.from > dueAt + DELAY_MS_MAX)
+  if (handler === 'plain' && first !== undefined && isLate(disturbancesOf(history), dueAt, first.from))
     fail('progress', 'started late')
-  const mayMissEvent = task.durationMs < UNSTORED_MS || history.shutdowns.some(each => overlap(each, life))
+  if (disturbancesOf(history).some(each => overlap(each, life))) return
+  const notified = history.notified.get(id) ?? []
+  const mayMissEvent = history.shutdowns.some(each => overlap(each, life))
   if (notified.length > 1 || (notified.length === 0 && !mayMissEvent))
     fail('events', `was reported to ${notified.length} nodes`)
 }
@@ -97,8 +105,7 @@ export function checkSchedule(
     if (isExcusedAsUnknown(history, { guarantee, dueAt, invocations }, run)) continue
     if (first === undefined || run?.state !== 'completed') fail('recurrence', `is ${run?.state ?? 'missing'}`)
     else if (first.from < dueAt - 1) fail('recurrence', 'started early')
-    else if (first.from > dueAt + DELAY_MS_MAX && !isDisturbed(history, { from: dueAt, until: first.from }))
-      fail('recurrence', 'started late')
+    else if (isLate(disturbancesOf(history), dueAt, first.from)) fail('recurrence', 'started late')
   }
 }
 
@@ -132,8 +139,16 @@ function lifetimeOf({ clock }: InstancesHistory, dueAt: number, { endedAt }: Run
   return { from: dueAt, until: (endedAt ?? Number.POSITIVE_INFINITY) - clock.wallOffset + UNSTORED_MS }
 }
 
-function isDisturbed({ injectedFaults, downtimes }: InstancesHistory, period: Period): boolean {
-  return [...injectedFaults, ...downtimes].some(each => overlap(each, period))
+function disturbancesOf({ injectedFaults, downtimes }: InstancesHistory): Period[] {
+  return [...injectedFaults, ...downtimes]
+}
+
+/** Whether a wait took too long. The wait starts over at the end of each disturbance that begins in time. */
+function isLate(disturbances: readonly Period[], from: number, until: number): boolean {
+  let limit = from + DELAY_MS_MAX
+  for (const each of disturbances.toSorted((a, b) => a.from - b.from))
+    if (each.from <= limit) limit = Math.max(limit, each.until + DELAY_MS_MAX)
+  return until > limit
 }
 
 export function checkCalls(history: InstancesHistory): void {
@@ -141,11 +156,18 @@ export function checkCalls(history: InstancesHistory): void {
     const { what, error, from, until, mayWait } = call
     const text = `${what} on ${describe(call)}`
     if (!Number.isFinite(until)) history.fail('calls', `${text} got no response`, 'liveness')
-    if (isDisturbed(history, call)) continue
-    if (error !== undefined) history.fail('calls', `${text} failed with ${error}`)
+    // A standby's fault affects only its own calls. A scheduler's fault delays the other calls, but fails none.
+    const isOwn = ({ victims }: Fault): boolean => victims.includes(call.instance)
+    const faults = history.injectedFaults.filter(each => each.part !== 'standby' || isOwn(each))
+    const delays = [...faults, ...history.downtimes]
+    const outages = [...faults.filter(each => each.part !== 'scheduler' || isOwn(each)), ...history.downtimes]
+    if (error !== undefined && !outages.some(each => overlap(each, call)))
+      history.fail('calls', `${text} failed with ${error}`)
     if (mayWait) continue
-    history.recordMax('max ms of a call without a fault', Math.round(until - from))
-    if (until - from > DELAY_MS_MAX) history.fail('calls', `${text} was slow`, 'liveness')
+    if (!delays.some(each => overlap(each, call)))
+      history.recordMax('max ms of a call without a fault', Math.round(until - from))
+    if (Number.isFinite(until) && isLate(delays, from, until))
+      history.fail('calls', `${text} was slow`, 'liveness')
   }
 }
 

@@ -27,8 +27,6 @@ export interface ObservedTask {
   /** Set once the task is acknowledged. */
   id?: string
   readonly invocations: Invocation[]
-  /** The instances that received the task's `run` event. */
-  readonly notified: string[]
 }
 
 export interface ObservedSchedule {
@@ -58,6 +56,8 @@ export interface ObservedCall extends Period {
 export interface Fault extends Period {
   /** The instances that may lose their attempts. */
   readonly victims: readonly string[]
+  /** The part that failed, which decides whose calls may be delayed or rejected. */
+  readonly part: 'database' | 'all nodes' | 'scheduler' | 'standby'
 }
 
 export class InstancesHistory extends SimulationHistory {
@@ -72,6 +72,8 @@ export class InstancesHistory extends SimulationHistory {
   readonly downtimes: Period[] = []
   /** The tasks whose end the client's `watch()` has reported, and when it reported gaps. */
   readonly watched = { tasks: new Set<string>(), gapsAt: [] as number[] }
+  /** The instances that received a `run` event, by task ID. The event can precede the task's acknowledgement. */
+  readonly notified = new Map<string, readonly string[]>()
   readonly violations: Failure[] = []
 
   fail(checker: string, text: string, kind: Failure['kind'] = 'safety'): void {

@@ -5,7 +5,7 @@ import { pickOf } from '../seeded-random.ts'
 import { checkOutage, FATAL_HANDLER } from './checkers.ts'
 import type { Interruption } from './database-server.ts'
 import type { Fleet } from './fleet.ts'
-import type { InstancesPorts } from './history.ts'
+import type { Fault, InstancesPorts } from './history.ts'
 import { INJECTED_FAILURE, type InstanceProcess } from './instance-process.ts'
 import type { InstancesPlan, Operation } from './plan.ts'
 
@@ -134,15 +134,32 @@ export class Operator {
 
   // --- Faults
 
-  async #fault(victims: readonly InstanceProcess[], inject: () => Promise<unknown>): Promise<void> {
+  /** `targets` are the nodes that the fault hits. Without any, it hits the database. */
+  async #fault(
+    victims: readonly InstanceProcess[],
+    inject: () => Promise<unknown>,
+    targets = victims,
+  ): Promise<void> {
     const { history, trace } = this.#ports
-    const fault = { ...history.begin(), victims: victims.map(({ name }) => name) }
+    const fault = {
+      ...history.begin(),
+      victims: victims.map(({ name }) => name),
+      part: this.#partOf(targets),
+    }
     history.injectedFaults.push(fault)
     await inject()
     trace.note('the fault ends')
     await this.#fleet.growTo(this.#plan.nodes)
     await history.sleep(RECOVERY_MS)
     fault.until = history.now
+  }
+
+  #partOf(targets: readonly InstanceProcess[]): Fault['part'] {
+    const { nodes, server } = this.#fleet
+    if (targets.length === 0) return 'database'
+    if (nodes.every(node => targets.includes(node))) return 'all nodes'
+    const holders = [...server.slots.values()].map(({ connection }) => connection)
+    return targets.some(({ connection }) => holders.includes(connection)) ? 'scheduler' : 'standby'
   }
 
   #kill(nodes: readonly InstanceProcess[], isPowerCut = false): Promise<void> {
@@ -159,7 +176,7 @@ export class Operator {
       node.process.stop(true)
       await this.#pause([ms])
       node.process.stop(false)
-    })
+    }, [node])
   }
 
   #cutOff(node: InstanceProcess): Promise<void> {
@@ -178,7 +195,7 @@ export class Operator {
     return this.#fault(this.#plan.schedulers > 1 ? [node] : [], async () => {
       await node.process.run(async () => node.instance?.engine?.failed(INJECTED_FAILURE))
       if (this.#pick([false, false, true])) await node.close(GRACE_MS)
-    })
+    }, [node])
   }
 
   /** A server that refuses connections has crashed. The processes then reconnect at different times. */

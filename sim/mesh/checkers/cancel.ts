@@ -13,15 +13,8 @@ import { IN_FLIGHT_MS } from '../../checkers/task-log.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
-import {
-  explainRestart,
-  maxNodesDown,
-  QUORUM_LOSS_COUNT,
-  wasNodeRunning,
-  wasOverloaded,
-  wasPartitionedOrPaused,
-  wereSeveralDown,
-} from './fault-queries.ts'
+import { explainIgnoredChange, possibleDispatchers } from './duplicate-causes.ts'
+import { wasNodeRunning, wasOverloaded, wasPartitionedOrPaused, wereSeveralDown } from './fault-queries.ts'
 import { formatTimeline, guaranteeOf } from './task-log.ts'
 
 /**
@@ -34,7 +27,6 @@ export const cancelChecker: MeshChecker = {
   name: 'cancel',
   check(history, plan, fail) {
     for (const taskLog of history.tasks?.stories.values() ?? []) {
-      if (taskLog.hasConcurrentCalls) continue
       for (const [at, op] of taskLog.ops.entries()) {
         const { answer, ackAt, method } = op
         if (ackAt === undefined || op.outcome !== 'done') continue
@@ -73,10 +65,12 @@ function checkNoStartsAfterCall(
           ? 'cut off'
           : isFirm && isSettled
             ? undefined
-            : explainRestart(history, {
-                node: client,
+            : explainIgnoredChange(history, {
+                task: taskLog.id,
+                origin: op.answers.at(-1)?.node ?? client,
                 since: op.sentAt,
                 settledAt: op.ackAt as number,
+                acting: possibleDispatchers(history, attempt),
                 until: startedAt,
               })
     if (reason !== undefined) {
@@ -94,7 +88,7 @@ function checkNoStartsAfterCall(
  */
 function mayHaveMissedChange(history: MeshHistory, node: number, ackAt: number, at: number): boolean {
   if (wasPartitionedOrPaused(history, node, at)) return true
-  return wasPartitionedOrPaused(history, node, ackAt) && maxNodesDown(history, ackAt, at) >= QUORUM_LOSS_COUNT
+  return wasPartitionedOrPaused(history, node, ackAt) && wereSeveralDown(history, ackAt, at)
 }
 
 /** When a rejected call was retried and may have had an effect. Nodes do not remember a rejection, so the retry is a new request. */
@@ -123,7 +117,7 @@ function hasNoConcurrentChange(history: MeshHistory, taskLog: MeshTaskLog, op: M
   const sends = taskLog.ops.flatMap(each => (each === op ? [] : each.sends))
   const ackAt = op.ackAt as number
   const isAway = ({ at, node }: MeshOp['sends'][number]): boolean =>
-    at <= op.sentAt && wereSeveralDown(history, at) && !wasNodeRunning(history, node, ackAt, ackAt)
+    at <= op.sentAt && wereSeveralDown(history, at, at) && !wasNodeRunning(history, node, ackAt, ackAt)
   if (sends.some(isAway)) return false
   return taskLog.ops.every(
     each => !wasPartitionedOrPaused(history, each.answers.at(-1)?.node ?? 0, each.ackAt ?? 0),

@@ -3,7 +3,7 @@
  * one owner, and all its replicas must have equal records. In rush mixes, this must happen while calls continue. By the
  * end, former replicas must have deleted their records.
  *
- * Exception: a task's record may differ while its run waits for a permit or is quarantined after a crash.
+ * Exception: a task's runs and due time may differ while a run waits for a permit or is quarantined after a crash.
  */
 
 import { RECENT_DOTS } from '../../../src/engine/store/record-dots.ts'
@@ -35,7 +35,7 @@ const NO_TASK_IDS: ReadonlySet<string> = new Set()
 
 /**
  * Returns the ranges that have not converged, each with a reason. With `isEnd`, it checks that non-replicas have no
- * records instead of comparing the replicas. The records of tasks in `waiting` may differ.
+ * records instead of comparing the replicas. The runs of tasks in `waiting` may differ.
  */
 export function findUnconvergedRanges(
   inspections: readonly Inspection[],
@@ -73,18 +73,18 @@ function describeDivergence(
     return `${formatNodeNames(owners)} owns it, but is not a replica`
   if (isEnd) return undefined
   const later = owners[0]?.waiting ?? NO_TASK_IDS
+  const stateOf = ({ records, versions }: Inspection, id: string): string | undefined =>
+    (waiting.has(id) || later.has(id) ? versions : records).get(id)
   const first = listed[0] as Inspection
   for (const other of listed.slice(1)) {
     const ids = new Set([...first.records.keys(), ...other.records.keys()])
-    const differing = [...ids].filter(
-      id => first.records.get(id) !== other.records.get(id) && !waiting.has(id) && !later.has(id),
-    )
+    const differing = [...ids].filter(id => stateOf(first, id) !== stateOf(other, id))
     if (differing.length === 0) continue
     const id = differing[0] as string
-    return `n${first.node} and n${other.node} differ in ${differing.length} records, for example ${id}:\n      ${first.records.get(id) ?? 'not there'}\n      ${other.records.get(id) ?? 'not there'}`
+    return `n${first.node} and n${other.node} differ in ${differing.length} records, for example ${id}:\n      ${stateOf(first, id) ?? 'not there'}\n      ${stateOf(other, id) ?? 'not there'}`
   }
   for (const id of first.dots.keys()) {
-    const missing = waiting.has(id) || later.has(id) ? undefined : describeMissingDot(id, listed)
+    const missing = describeMissingDot(id, listed)
     if (missing !== undefined) return missing
   }
   return undefined

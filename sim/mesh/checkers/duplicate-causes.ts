@@ -17,23 +17,26 @@
  *   a partition. The false-alarm checker verifies that it had a cause.
  * - **out of reach**: one node started less than 10 s earlier, and the other's machine was overloaded. A starting node
  *   waits only 5 s for unreachable peers, because they may never return after a power failure.
- * - **several down**: two or more nodes were unavailable at once, so a new owner may not have reached a quorum.
+ * - **several down**: two or more replicas of the task were unavailable together, so a new owner may not have reached a quorum.
  *
  * Nothing else qualifies. In particular, joins, departures, restarts, slow disks and overload alone do not.
  */
 
+import { rangeOf } from '../../../src/lib/hash.ts'
 import { IN_FLIGHT_MS } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
+import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
 import {
   CATCH_UP_MS,
   hadSlowLinks,
   latestDeliveryAt,
-  maxNodesDown,
   overloadDelayMs,
-  QUORUM_LOSS_COUNT,
   wasOverloaded,
   wasPartitioned,
+  wasPaused,
+  wereSeparated,
+  wereSeveralDown,
 } from './fault-queries.ts'
 import { hasCompleted } from './task-log.ts'
 
@@ -43,6 +46,9 @@ const REPLICATION_MS_MAX = 10_000
 const STARTUP_WINDOW_MS = 10_000
 /** Maximum transit time of a run that is forwarded to another node's worker. */
 export const FORWARDING_MS_MAX = 1000
+
+/** Where and when a worker received an attempt. */
+type Delivery = Pick<Attempt, 'client' | 'receivedAt'>
 
 /**
  * Returns the fault that explains why `again` started although `before` had completed or was running, or undefined.
@@ -64,11 +70,8 @@ export function explainDuplicate(
     ...possibleDispatchers(history, again),
     ...others.map(({ client }) => client),
   ]
-  const isHere = ({ at, node }: { readonly at: number; readonly node: number }): boolean =>
-    dispatchers.includes(node) && at >= since && at <= replicatedAt
-  if (history.tasks?.workerLosses.some(each => isHere(each) && each.at <= endedAt + IN_FLIGHT_MS))
-    return 'worker loss'
-  if (outlastedShutdownGrace(history, before, dispatchers, endedAt, until)) return 'orderly stop'
+  const interruption = explainInterruption(history, before, endedAt, until)
+  if (interruption !== undefined) return interruption
   // A run that was dispatched just before a crash can still reach its worker.
   const isDead = ({ at, node }: { readonly at: number; readonly node: number }): boolean =>
     (dispatchers.includes(node) && at >= since - transitMs(history, before, node) && at <= replicatedAt) ||
@@ -83,8 +86,22 @@ export function explainDuplicate(
     return 'held for away'
   if (involvedNodes.some(node => mayHaveMissedPeerAtStartup(history, node, involvedNodes, until)))
     return 'out of reach'
-  if (maxNodesDown(history, since, until) >= QUORUM_LOSS_COUNT) return 'several down'
+  if (wereSeveralDown(history, since, until, rangeOf(before.story.id, RANGES))) return 'several down'
   return undefined
+}
+
+/** Returns why an attempt that completed at `endedAt` was interrupted before `until`, although its node did not crash. */
+export function explainInterruption(
+  history: MeshHistory,
+  attempt: Delivery,
+  endedAt: number,
+  until: number,
+): string | undefined {
+  const dispatchers = possibleDispatchers(history, attempt)
+  const isDuring = ({ at, node }: { readonly at: number; readonly node: number }): boolean =>
+    dispatchers.includes(node) && at >= attempt.receivedAt && at <= Math.min(until, endedAt + IN_FLIGHT_MS)
+  if (history.tasks?.workerLosses.some(isDuring)) return 'worker loss'
+  return outlastedShutdownGrace(history, attempt, dispatchers, endedAt, until) ? 'orderly stop' : undefined
 }
 
 /**
@@ -98,18 +115,47 @@ export function explainSplitBrain(
   until: number,
 ): string | undefined {
   if (nodes.some(node => wasUnreachable(history, node, since, until))) return 'partition'
-  const wasPaused = history.injectedFaults.some(
-    ({ fault, nodes: stopped, from, to }) =>
-      fault === 'pause' &&
-      from <= until &&
-      to + CATCH_UP_MS >= since &&
-      stopped.some(node => nodes.includes(node)),
-  )
-  if (wasPaused) return 'pause'
+  if (nodes.some(node => wasPaused(history, node, since, until))) return 'pause'
   if (history.alarms.some(each => wasWronglyDeclaredAway(history, each, nodes, since, until)))
     return 'held for away'
   if (nodes.some(node => mayHaveMissedPeerAtStartup(history, node, nodes, until))) return 'out of reach'
-  return maxNodesDown(history, since, until) >= QUORUM_LOSS_COUNT ? 'several down' : undefined
+  return wereSeveralDown(history, since, until) ? 'several down' : undefined
+}
+
+/** A change of a task, such as a call or an attempt's outcome, and a later action that ignored the change. */
+interface IgnoredChange {
+  readonly task: string
+  /** The node that received the call or ran the attempt. */
+  readonly origin: number
+  readonly since: number
+  /** When the change must have been replicated. The loss of a node after this time explains nothing. */
+  readonly settledAt: number
+  /** The nodes that may have acted without the change. */
+  readonly acting: readonly number[]
+  readonly until: number
+}
+
+/**
+ * Returns the fault that explains why a node acted without a change, or undefined. The fault must have affected a node
+ * that had the change, or a node that acted. A graceful shutdown or a view change explains nothing.
+ */
+export function explainIgnoredChange(
+  history: MeshHistory,
+  { task, origin, since, settledAt, acting, until }: IgnoredChange,
+): string | undefined {
+  const range = rangeOf(task, RANGES)
+  const informed = [origin, ...ownersOf(history, range, since, settledAt)]
+  const involved = [...informed, ...acting]
+  const hasCrashed = ({ node, at, isOrderly }: MeshHistory['ends'][number]): boolean =>
+    isOrderly !== true && informed.includes(node) && at >= since - FORWARDING_MS_MAX && at <= settledAt
+  if (history.ends.some(hasCrashed)) return 'crash'
+  if (wereSeparated(history, informed, acting, since, until)) return 'partition'
+  if (involved.some(node => hadSlowLinks(history, node, since, until))) return 'partition'
+  if (involved.some(node => wasPaused(history, node, since, until))) return 'pause'
+  if (history.alarms.some(each => wasWronglyDeclaredAway(history, each, involved, since, until)))
+    return 'held for away'
+  if (acting.some(node => mayHaveMissedPeerAtStartup(history, node, involved, until))) return 'out of reach'
+  return wereSeveralDown(history, since, until, range) ? 'several down' : undefined
 }
 
 /** Returns the nodes that owned the range at any time in the interval. */
@@ -137,7 +183,7 @@ export function replicationDeadline(history: MeshHistory, endedAt: number): numb
 }
 
 /** Returns the attempt's node, and every node that had no worker and so may have forwarded the attempt. */
-function possibleDispatchers(history: MeshHistory, { client, receivedAt }: Attempt): number[] {
+export function possibleDispatchers(history: MeshHistory, { client, receivedAt }: Delivery): number[] {
   const without = history.injectedFaults.filter(
     ({ fault, from, to }) =>
       fault === 'worker-loss' && from <= receivedAt && to + FORWARDING_MS_MAX >= receivedAt,
@@ -146,7 +192,7 @@ function possibleDispatchers(history: MeshHistory, { client, receivedAt }: Attem
 }
 
 /** Returns the maximum transit time from `node` to the attempt's worker, including delays from overload. */
-function transitMs(history: MeshHistory, { client, receivedAt }: Attempt, node: number): number {
+function transitMs(history: MeshHistory, { client, receivedAt }: Delivery, node: number): number {
   return (
     overloadDelayMs(history, client, receivedAt, receivedAt) +
     (node === client ? IN_FLIGHT_MS : FORWARDING_MS_MAX)
@@ -156,7 +202,7 @@ function transitMs(history: MeshHistory, { client, receivedAt }: Attempt, node: 
 /** Whether a graceful shutdown's grace period expired while the attempt was running. */
 function outlastedShutdownGrace(
   history: MeshHistory,
-  before: Attempt,
+  before: Delivery,
   dispatchers: readonly number[],
   endedAt: number,
   until: number,

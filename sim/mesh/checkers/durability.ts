@@ -5,15 +5,15 @@
 
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { parseRunId } from '../../../src/model/task/ids.ts'
-import { IN_FLIGHT_MS, runsOf } from '../../checkers/task-log.ts'
-import type { Attempt } from '../../history.ts'
+import { IN_FLIGHT_MS, outlasts, possibleLastChanges, runsOf } from '../../checkers/task-log.ts'
+import type { Attempt, Op } from '../../history.ts'
 import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
 import { FORWARDING_MS_MAX, ownersOf, replicationDeadline } from './duplicate-causes.ts'
-import { hadAnyFault, mayHaveSplitBrain, wasNodeRunning, wasOverloaded } from './fault-queries.ts'
+import { hadAnyFault, mayHaveDelayedMessages, wasNodeRunning, wasOverloaded } from './fault-queries.ts'
 import { isLostManualRun, mayBeLostWithDisk } from './manual-runs.ts'
 import { clockCaughtUpAt } from './own-clock.ts'
 import { findUnjustifiedPoisonRuns, isPoison } from './poison.ts'
@@ -32,6 +32,8 @@ import { COLLISION_SHIFT_MS, SETTLE_MS } from './timeliness.ts'
 
 /** Tasks that become due within this time of the simulation's end may still be retrying. */
 export const END_MARGIN_MS = 30_000
+/** No fault sets a clock further ahead. */
+const CLOCK_ERROR_MS_MAX = 1_800_000
 
 export const durabilityChecker: MeshChecker = {
   name: 'durability',
@@ -55,7 +57,9 @@ function findLostWork(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTas
   if (taskLog.parent !== undefined) return findLostFollowUp(history, tasks, taskLog)
   if (taskLog.hasConcurrentCalls) return findLostKeyedTask(history, taskLog)
   const finalState = finalStateOf(history, taskLog)
-  if (finalState === 'nothing' || finalState === 'unknown') return findLostTrigger(history, tasks, taskLog)
+  if (finalState === 'nothing') return findLostTrigger(history, tasks, taskLog)
+  if (finalState === 'unknown')
+    return findLostUncertainTask(history, tasks, taskLog) ?? findLostTrigger(history, tasks, taskLog)
   const { schedule } = finalState.op.spec as NonNullable<FinalTaskState['op']['spec']>
   if (schedule.kind === 'at')
     return (
@@ -66,6 +70,20 @@ function findLostWork(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTas
     return `${taskLog.id} is a recurring task, but ${describeReplicas(tasks, taskLog.id)}`
   }
   return findLostTrigger(history, tasks, taskLog)
+}
+
+/** Reports a missing task that exists whichever of its calls took effect, and in whichever order. */
+function findLostUncertainTask(
+  history: MeshHistory,
+  tasks: TaskHistory,
+  taskLog: MeshTaskLog,
+): string | undefined {
+  // Wrong clocks can reverse any two calls.
+  const candidates = possibleLastChanges(taskLog, tasks.skews.length === 0)
+  const isOpen = (op: Op | undefined): boolean =>
+    outlasts(op, tasks.wallOffset + history.endedAt + CLOCK_ERROR_MS_MAX)
+  if (!candidates.every(isOpen) || isOnAllReplicas(tasks, taskLog.id)) return undefined
+  return `${taskLog.id} exists in every order of its calls, but ${describeReplicas(tasks, taskLog.id)}`
 }
 
 function findLostOneOffTask(
@@ -262,7 +280,7 @@ function mayHaveLostOutcome(history: MeshHistory, attempt: Attempt): boolean {
   const until = replicationDeadline(history, endedAt)
   const died = history.ends.some(({ node, at }) => nodes.includes(node) && at >= receivedAt && at <= until)
   const isDelayed =
-    (nodes.length > 1 && mayHaveSplitBrain(history, endedAt, endedAt + FORWARDING_MS_MAX)) ||
+    (nodes.length > 1 && mayHaveDelayedMessages(history, endedAt, endedAt + FORWARDING_MS_MAX)) ||
     nodes.some(node => wasOverloaded(history, node, endedAt, endedAt))
   return died || isDelayed || mayBeLostWithDisk(history, attempt)
 }

@@ -3,6 +3,8 @@
  * The results come from the injected faults and the membership views, never from the engines' decisions.
  */
 
+import { ownershipModeOf } from '../../../src/engine/mesh/ownership-mode.ts'
+import { Placement } from '../../../src/engine/mesh/ranges/placement/placement.ts'
 import type { InjectedFault, MeshHistory } from '../history.ts'
 import type { MeshPlan } from '../planner.ts'
 
@@ -17,28 +19,40 @@ const CONGESTION_FAULTS = ['clog', 'swizzle']
 export const CATCH_UP_MS = 15_000
 /** Maximum event delay on an overloaded machine (busy-machine.ts). */
 const OVERLOAD_DELAY_MS_MAX = 8000
-/** Faults that shut a process down gracefully. */
-const SHUTDOWN_FAULTS = ['restart', 'restart-all', 'leave', 'replace', 'upgrade']
+/** A node that restarts after a crash has caught up within this time. */
+const RESTART_CATCH_UP_MS = 5000
 /** Faults that stop so many nodes that the remaining ones may lack acknowledged changes. */
 const MASS_OUTAGE_FAULTS = ['mass-crash', 'restart-all']
 /** With this many nodes down, a range with three replicas may have lost its quorum. */
-export const QUORUM_LOSS_COUNT = 2
+const QUORUM_LOSS_COUNT = 2
 
 function overlaps({ from, to }: InjectedFault, since: number, until: number, healMs = CATCH_UP_MS): boolean {
   return from <= until && to + healMs >= since
 }
 
-/** Whether there was a partition during or shortly before the interval. */
-export function hadPartition(history: MeshHistory, since: number, until: number): boolean {
-  return history.injectedFaults.some(
-    each => PARTITION_FAULTS.includes(each.fault) && overlaps(each, since, until),
-  )
-}
-
-/** Whether two independent owners may have changed the same task in the interval. */
-export function mayHaveSplitBrain(history: MeshHistory, since: number, until: number): boolean {
+/** Whether messages between any two nodes may have been lost or delayed in the interval. */
+export function mayHaveDelayedMessages(history: MeshHistory, since: number, until: number): boolean {
   const kinds = [...PARTITION_FAULTS, ...DELAY_FAULTS, ...MASS_OUTAGE_FAULTS, 'pause']
   return history.injectedFaults.some(each => kinds.includes(each.fault) && overlaps(each, since, until))
+}
+
+/**
+ * Whether two independent owners may have changed the same task in the interval. Lost or delayed packets qualify only
+ * after a node has declared a running node unreachable, or has started without hearing from its peers.
+ */
+export function mayHaveSplitBrain(history: MeshHistory, since: number, until: number): boolean {
+  const kinds = [...PARTITION_FAULTS, ...MASS_OUTAGE_FAULTS, 'pause']
+  return history.injectedFaults.some(each => {
+    if (!overlaps(each, since, until)) return false
+    if (!DELAY_FAULTS.includes(each.fault)) return kinds.includes(each.fault)
+    const isDuring = ({ at }: { readonly at: number }): boolean => at <= until && overlaps(each, at, at)
+    return (
+      history.starts.some(isDuring) ||
+      history.alarms.some(
+        alarm => isDuring(alarm) && wasNodeRunning(history, alarm.about, alarm.at, alarm.at),
+      )
+    )
+  })
 }
 
 /** Whether the mesh lets both sides of a partition change named tasks and advance workflows. */
@@ -56,7 +70,7 @@ export function mayBothSidesHaveDecided(
   if (!decidesOnBothSides(plan)) return false
   return (
     mayHaveSplitBrain(history, since, until) ||
-    maxNodesDown(history, since, until) >= QUORUM_LOSS_COUNT ||
+    wereSeveralDown(history, since, until) ||
     history.alarms.some(
       ({ at, about }) => at <= until && wasOverloaded(history, about, since - CATCH_UP_MS, at),
     )
@@ -159,41 +173,47 @@ export function hadAnyFault(history: MeshHistory, since: number, until: number):
   )
 }
 
-interface RunRestartWindow {
-  /** The node that ran the earlier attempt or responded to the call. */
-  readonly node: number
-  readonly since: number
-  /** When the earlier outcome must have been replicated. Losing the node after this time explains nothing. */
-  readonly settledAt: number
-  /** The time of the start that needs an explanation. */
-  readonly until: number
+/** Returns the faults that affected one of the nodes in the interval or shortly before it. */
+export function faultsAffecting(
+  history: MeshHistory,
+  affected: readonly number[],
+  since: number,
+  until: number,
+): InjectedFault[] {
+  return history.injectedFaults.filter(each => {
+    if (TIME_ZONE_FAULTS.includes(each.fault) || !overlaps(each, since, until)) return false
+    const isMeshWide = each.nodes.length === 0 || DELAY_FAULTS.includes(each.fault)
+    return isMeshWide || [...each.nodes, ...each.others].some(node => affected.includes(node))
+  })
 }
 
-/**
- * Returns the fault that explains why a run started although another attempt was running or had finished, or undefined.
- */
-export function explainRestart(
-  history: MeshHistory,
-  { node, since, settledAt, until }: RunRestartWindow,
-): string | undefined {
-  const ofNode = (each: { readonly node: number }): boolean => each.node === node
-  if (hasEventIn(history.tasks?.workerLosses.filter(ofNode) ?? [], since, settledAt)) return 'worker loss'
-  const stops = history.injectedFaults.filter(
-    each =>
-      SHUTDOWN_FAULTS.includes(each.fault) &&
-      each.nodes.includes(node) &&
-      overlaps(each, since, settledAt, 0),
+/** Whether the fault is a routine operation: a join, a departure, or a restart in which no process crashed. */
+export function isGraceful(history: MeshHistory, fault: InjectedFault): boolean {
+  return (
+    ['join', 'leave', 'restart', 'rolling-restart'].includes(fault.fault) &&
+    history.ends.every(
+      ({ at, node, isOrderly }) =>
+        isOrderly === true || !fault.nodes.includes(node) || !overlaps(fault, at, at),
+    )
   )
-  // A stop aborts running attempts, and the next owner does not wait for the handlers to notice.
-  if (stops.length > 0) return 'orderly stop'
-  if (hasEventIn(history.ends.filter(ofNode), since, settledAt)) return 'crash'
-  const apart = findPartitionOrPause(history, since, until)
-  if (apart !== undefined) return apart
-  // A new owner may not have reached a quorum.
-  if (maxNodesDown(history, since, until) >= QUORUM_LOSS_COUNT) return 'several down'
-  // A recent view change may have moved the range to an owner that lacks some changes.
-  if (hasEventIn(history.views, since - CATCH_UP_MS, settledAt)) return 'view change'
-  return undefined
+}
+
+/** Whether a partition blocked a link between a node of `some` and a node of `others`. */
+export function wereSeparated(
+  history: MeshHistory,
+  some: readonly number[],
+  others: readonly number[],
+  since: number,
+  until: number,
+): boolean {
+  const separates = ({ fault, nodes, others: across }: InjectedFault, a: number, b: number): boolean =>
+    nodes.includes(a) && (across.length === 0 || ISOLATION_FAULTS.includes(fault) || across.includes(b))
+  const wasCutFrom = (a: number, b: number): boolean =>
+    linkFaultsOf(history, a).some(
+      fault =>
+        PARTITION_FAULTS.includes(fault.fault) && overlaps(fault, since, until) && separates(fault, a, b),
+    )
+  return some.some(a => others.some(b => a !== b && (wasCutFrom(a, b) || wasCutFrom(b, a))))
 }
 
 /** Whether the node was running at any time in the interval. */
@@ -205,43 +225,44 @@ export function wasNodeRunning(history: MeshHistory, node: number, since: number
   })
 }
 
-/** Returns whether a partition or a pause occurred anywhere in the mesh. Either can produce two independent owners. */
-export function findPartitionOrPause(
-  history: MeshHistory,
-  since: number,
-  until: number,
-): 'partition' | 'pause' | undefined {
-  if (hadPartition(history, since, until)) return 'partition'
-  const hadPause = history.injectedFaults.some(each => each.fault === 'pause' && overlaps(each, since, until))
-  return hadPause ? 'pause' : undefined
-}
-
-/** Whether so many nodes were down that an owner may have activated without a quorum. */
-export function wereSeveralDown(history: MeshHistory, at: number): boolean {
-  return maxNodesDown(history, at, at) >= QUORUM_LOSS_COUNT
-}
-
-/** Returns the highest number of nodes that were simultaneously down, paused or just restarted in the interval. */
-export function maxNodesDown(history: MeshHistory, since: number, until: number): number {
+/**
+ * Whether so many nodes were down or paused together that an owner may have activated without a quorum. With `range`,
+ * only that range's replicas count. A node that has left the mesh does not count.
+ */
+export function wereSeveralDown(history: MeshHistory, since: number, until: number, range?: number): boolean {
   const pauses = history.injectedFaults
-    .filter(({ fault, from, to }) => fault === 'pause' && from <= until && to >= since)
+    .filter(({ fault }) => fault === 'pause')
     .flatMap(({ nodes, from, to }) => nodes.map(node => ({ node, from, to })))
-  const nodes = new Set(history.ends.filter(({ at }) => at <= until).map(({ node }) => node))
-  const ends = [...nodes].flatMap(node => {
-    const starts = history.starts.filter(each => each.node === node).map(({ at }) => at)
-    return history.ends
-      .filter(each => each.node === node && each.at <= until)
-      .map(({ at }) => ({
-        node,
-        from: at,
-        to: (starts.find(start => start >= at) ?? Number.POSITIVE_INFINITY) + CATCH_UP_MS,
-      }))
-      .filter(({ to }) => to >= since)
+  const downtimes = history.ends.flatMap(({ node, at, isOrderly }) => {
+    const [next, ...later] = history.states.filter(each => each.node === node && each.at >= at)
+    const readyAt = [next, ...later].find(each => each?.state === 'up' || each?.state === 'cut-off')?.at
+    if (readyAt === undefined && isOrderly === true && (later.at(-1) ?? next)?.state === 'apart') return []
+    const startedAt = history.starts.find(each => each.node === node && each.at >= at)?.at
+    const marginMs = isOrderly === true ? 0 : RESTART_CATCH_UP_MS
+    return { node, from: at, to: (readyAt ?? startedAt ?? Number.POSITIVE_INFINITY) + marginMs }
   })
-  const spans = [...pauses, ...ends]
+  const spans = [...pauses, ...downtimes].filter(
+    ({ node, from, to }) =>
+      from <= until && to >= since && (range === undefined || wasReplica(history, node, range, from)),
+  )
   const downAt = (at: number): number =>
     new Set(spans.filter(({ from, to }) => from <= at && at <= to).map(({ node }) => node)).size
-  return Math.max(0, ...[since, ...spans.map(({ from }) => from)].map(downAt))
+  return spans.some(({ from }) => downAt(Math.max(since, from)) >= QUORUM_LOSS_COUNT)
+}
+
+/** Whether the node's own view listed it as a replica of the range, at or shortly before the given time. */
+function wasReplica(history: MeshHistory, node: number, range: number, at: number): boolean {
+  const views = history.views.filter(each => each.node === node && each.at <= at)
+  const store = history.starts.findLast(each => each.node === node && each.at <= at)?.store
+  const recent = views.filter((_, i) => (views[i + 1]?.at ?? at) >= at - CATCH_UP_MS)
+  return (
+    recent.length === 0 ||
+    recent.some(({ view: { stores, ranges, replicas, isKeptOnce } }) =>
+      new Placement(stores, { ranges, replicas, ownership: ownershipModeOf(ranges), isKeptOnce })
+        .list(range)
+        .some(member => member.store === store),
+    )
+  )
 }
 
 /** Returns the time of the first process exit after which the node did not return with the same disk and member ID. */

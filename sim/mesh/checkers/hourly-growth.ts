@@ -14,21 +14,26 @@ const TOLERATED_ENTRY_GROWTH = 10
 const ALLOWED_TO_GROW: readonly RegExp[] = [
   // Recent results and the request log are bounded by count and age.
   /^(RecentResults|MeshRequestLog|RequestSpans)\b/,
-  // A range's version vector retains every process that has written to it (docs/internals/replication.md).
-  /^Actors\b/,
   // Recent process starts are bounded at 1000 in total and 16 per member.
   /^IncarnationTracker\.#former$|\bhello\.starts$/,
   // Former replica lists are retained for two days after they are retired.
   /^FormerReplicaSets\b/,
 ]
 
+/** A range's version vector retains every process that has written to it (docs/internals/replication.md). */
+const GROWS_WITH_STARTS = /^Actors\b/
+
 /** Returns a message for each collection that appears to leak. */
 export function findLeaks(hours: readonly HourlySample[]): string[] {
+  const hadRestarts = hours.some(({ node, boot }) =>
+    hours.some(each => each.node === node && each.boot !== boot),
+  )
   return [...longLivedProcesses(hours)].flatMap(([life, own]) => {
     const names = new Set(own.flatMap(({ collections }) => [...collections.keys()]))
     return [...names].flatMap(name => {
       const counts = own.map(({ collections }) => collections.get(name) ?? 0)
-      const mayGrow = ALLOWED_TO_GROW.some(pattern => pattern.test(name))
+      const mayGrow =
+        ALLOWED_TO_GROW.some(pattern => pattern.test(name)) || (hadRestarts && GROWS_WITH_STARTS.test(name))
       return mayGrow || !growsSteadily(counts)
         ? []
         : [`${life} has more ${name} from hour to hour: ${counts.join(' ')}`]

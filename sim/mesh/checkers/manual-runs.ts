@@ -27,7 +27,7 @@ export function mayBeManualRun(
     if (answer !== undefined && guaranteeOf(taskLog) !== 'at-least-once') return false
     // While several nodes are down, a node may not recognize the retry and may create another run.
     const isNew = (each: (typeof answers)[number]): boolean =>
-      each.code === 'done' && each.at > (ackAt ?? sentAt) && wereSeveralDown(history, each.at)
+      each.code === 'done' && each.at > (ackAt ?? sentAt) && wereSeveralDown(history, each.at, each.at)
     if (
       answers.some(
         each => isNew(each) && Math.abs(tasks.toMonotonic(instant) - each.at) <= COLLISION_SHIFT_MS,

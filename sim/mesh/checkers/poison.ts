@@ -10,7 +10,7 @@ import type { MeshHistory } from '../history.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { TIMED_HANDLER } from '../timing/timing-history.ts'
 import { FORWARDING_MS_MAX } from './duplicate-causes.ts'
-import { mayHaveSplitBrain } from './fault-queries.ts'
+import { mayHaveDelayedMessages } from './fault-queries.ts'
 import { poisonRuns } from './task-log.ts'
 
 /** A run is isolated only after this long without a crash. The value allows for clock drift. */
@@ -40,7 +40,7 @@ export function* findUnjustifiedPoisonRuns(history: MeshHistory, tasks: TaskHist
       .map(({ at }) => at)
       .sort((a, b) => a - b)
     const wasUnreachable =
-      mayHaveSplitBrain(history, since, history.endedAt) ||
+      mayHaveDelayedMessages(history, since, history.endedAt) ||
       history.injectedFaults.some(({ fault, to }) => fault === 'busy-machine' && to >= since)
     // The task's previous poison run counts as the first crash.
     const isSecond = poisonRuns(history).some(

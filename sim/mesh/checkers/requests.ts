@@ -4,19 +4,13 @@
  * at-least-once request may execute twice, around a crash, partition or failover.
  */
 
+import { rangeOf } from '../../../src/lib/hash.ts'
+import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { MeshChecker } from './checker.ts'
-import { wasWronglyDeclaredAway } from './duplicate-causes.ts'
-import {
-  explainRestart,
-  findPartitionOrPause,
-  hadPartition,
-  maxNodesDown,
-  QUORUM_LOSS_COUNT,
-  wasIsolatedSinceStart,
-  wasPaused,
-} from './fault-queries.ts'
+import { explainIgnoredChange, ownersOf, wasWronglyDeclaredAway } from './duplicate-causes.ts'
+import { wasIsolatedSinceStart, wasPaused, wereSeparated, wereSeveralDown } from './fault-queries.ts'
 import { formatTimeline, guaranteeOf } from './task-log.ts'
 
 export const requestsChecker: MeshChecker = {
@@ -70,15 +64,22 @@ function explainDoubleCreation(history: MeshHistory, taskLog: MeshTaskLog, op: M
   const { sentAt, ackAt = history.endedAt } = op
   const isSingleNode = everyNode(history).length === 1
   if (isSingleNode && crashedDuringCall(history, op)) return 'the only node died'
-  const apart =
-    findPartitionOrPause(history, sentAt, ackAt) ??
-    explainRepeatedCreation(history, op, secondGenerationStartAt(taskLog))
+  const owners = executorsOf(history, op, sentAt, ackAt)
+  if (wereSeparated(history, owners, owners, sentAt, ackAt)) return 'partition'
+  if (owners.some(node => wasPaused(history, node, sentAt, ackAt))) return 'pause'
+  const apart = explainRepeatedCreation(history, op, secondGenerationStartAt(taskLog))
   if (apart !== undefined) return apart
   // Clogged links act like a partition once a running node that has received the call is declared unreachable.
-  const receivers = op.isRouted ? everyNode(history) : op.sends.map(({ node }) => node)
-  if (history.alarms.some(alarm => wasWronglyDeclaredAway(history, alarm, receivers, sentAt, ackAt)))
+  if (history.alarms.some(alarm => wasWronglyDeclaredAway(history, alarm, owners, sentAt, ackAt)))
     return 'failover'
-  return maxNodesDown(history, sentAt, ackAt) >= QUORUM_LOSS_COUNT ? 'several down' : undefined
+  return wereSeveralDown(history, sentAt, ackAt, rangeOf(taskLog.id, RANGES)) ? 'several down' : undefined
+}
+
+/** Returns the nodes that may have executed the call in the interval. A routed call is forwarded to an owner. */
+function executorsOf(history: MeshHistory, op: MeshOp, since: number, until: number): number[] {
+  return op.isRouted
+    ? ownersOf(history, rangeOf(op.story.id, RANGES), since, until)
+    : op.sends.flatMap(({ at, node }) => (at >= since && at <= until ? node : []))
 }
 
 /**
@@ -88,18 +89,18 @@ function explainDoubleCreation(history: MeshHistory, taskLog: MeshTaskLog, op: M
  */
 function explainRepeatedCreation(
   history: MeshHistory,
-  { sends, answers, isRouted, ackAt = history.endedAt }: MeshOp,
+  op: MeshOp,
   secondGenerationAt: number,
 ): string | undefined {
-  const firstOwners = isRouted
-    ? everyNode(history)
-    : answers.filter(({ at }) => at <= ackAt).map(({ node }) => node)
+  const { sends, answers, ackAt = history.endedAt } = op
+  const firstOwners = executorsOf(history, op, op.sentAt, ackAt)
   for (const { at: sentAt, node } of sends) {
     if (sentAt <= ackAt || sentAt > secondGenerationAt || wasIsolatedSinceStart(history, node, sentAt))
       continue
     const answer = answers.find(each => each.node === node && each.at >= sentAt)
     const until = Math.min(answer?.at ?? secondGenerationAt, secondGenerationAt)
-    if (hadPartition(history, sentAt, until)) return 'partition'
+    if (wereSeparated(history, firstOwners, executorsOf(history, op, sentAt, until), sentAt, until))
+      return 'partition'
     if (firstOwners.some(owner => wasPaused(history, owner, sentAt, until))) return 'pause'
   }
   return undefined
@@ -134,11 +135,11 @@ const CRASH_FAULTS: readonly string[] = ['crash', 'power-cut', 'failed-sync']
 
 /** Returns the fault that explains why two nodes may have executed the call, or undefined. */
 function explainDoubleExecution(history: MeshHistory, op: MeshOp): string | undefined {
-  const until = op.ackAt ?? history.endedAt
-  const nodes = op.isRouted ? everyNode(history) : [op.answers[0]?.node ?? 0]
-  return nodes
-    .map(node => explainRestart(history, { node, since: op.sentAt, settledAt: until, until }))
-    .find(each => each !== undefined)
+  const { story, sends, sentAt: since, ackAt: settledAt = history.endedAt } = op
+  const until = Math.max(settledAt, op.answers.at(-1)?.at ?? 0)
+  const acting = executorsOf(history, op, since, until)
+  const origin = sends[0]?.node ?? 0
+  return explainIgnoredChange(history, { task: story.id, origin, since, settledAt, acting, until })
 }
 
 function everyNode({ starts }: MeshHistory): number[] {

@@ -9,13 +9,16 @@
  * Two known bugs of meshes in which both sides decide (docs/reference/known-bugs.md) are counted instead of reported.
  */
 
+import { rangeOf } from '../../../src/lib/hash.ts'
 import { FINAL_TASK_STATES } from '../../../src/model/task/states.ts'
 import type { Checkout } from '../decisions/decision-history.ts'
+import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshPlan } from '../planner.ts'
 import { lastProgressAt, type StepEvent, type WorkflowInvocation } from '../steps/step-history.ts'
 import type { MeshChecker } from './checker.ts'
 import { describeCalls } from './decisions.ts'
+import { FORWARDING_MS_MAX, ownersOf, replicationDeadline } from './duplicate-causes.ts'
 import { hadAnyFault, mayBothSidesHaveDecided } from './fault-queries.ts'
 import { failureKindOf, invocationLines, UNFINISHED_MESSAGE } from './steps.ts'
 import { hasPoisonRun, mayBeDelayedByClockReset } from './task-log.ts'
@@ -135,14 +138,21 @@ function findUnfinishedTask({ calls, notes, end, children }: CheckoutLog): strin
   return orphan && `is ${end?.state}, but its child ${orphan.id} is still ${orphan.state}`
 }
 
-function findUncompensatedStep({ history, end, notes, undos }: CheckoutLog): string | undefined {
+function findUncompensatedStep({ id, history, end, notes, undos }: CheckoutLog): string | undefined {
   if (end?.state === 'completed') return undefined
   const losses = [...history.ends, ...(history.tasks?.workerLosses ?? [])]
-  const mayHaveLostResult = losses.some(({ at }) => at >= (notes[0]?.at ?? 0) && at < history.endedAt)
+  // Only the step's worker and the task's owner have a result that is not confirmed yet.
+  const mayHaveLostResult = ({ node, at: endedAt }: CheckoutLog['notes'][number]): boolean => {
+    const until = replicationDeadline(history, endedAt)
+    const holders = [node, ...ownersOf(history, rangeOf(id, RANGES), endedAt - FORWARDING_MS_MAX, endedAt)]
+    return losses.some(
+      loss => holders.includes(loss.node) && loss.at >= endedAt - FORWARDING_MS_MAX && loss.at <= until,
+    )
+  }
   const step = notes.find(
-    ({ kind, key }) =>
-      kind === (mayHaveLostResult ? 'given' : 'ends') &&
-      !undos.some(undo => undo.kind === 'ends' && undo.key === `undo ${key}`),
+    note =>
+      (note.kind === 'given' || (note.kind === 'ends' && !mayHaveLostResult(note))) &&
+      !undos.some(undo => undo.kind === 'ends' && undo.key === `undo ${note.key}`),
   )
   return step && `is ${end?.state}, but has not compensated ${step.key}`
 }

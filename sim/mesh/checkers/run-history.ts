@@ -3,6 +3,7 @@
  * happen. It must be sorted by end time and have no duplicates. `explain()` must agree with it.
  */
 
+import type { RunView } from '../../../src/model/task/views.ts'
 import { runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
 import { AUDIT_HANDLERS } from '../audit/audit-handlers.ts'
@@ -10,6 +11,7 @@ import { DECISION_HANDLERS } from '../decisions/decision-handlers.ts'
 import { FLOW_CONTROL_HANDLER_NAMES } from '../flow/flow-handlers.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
+import type { TaskHistory } from '../tasks/task-history.ts'
 import { TIMED_HANDLER } from '../timing/timing-history.ts'
 import type { MeshChecker } from './checker.ts'
 import { replicationDeadline } from './duplicate-causes.ts'
@@ -33,9 +35,11 @@ export const runHistoryChecker: MeshChecker = {
       if (endedAt === null || endedAt > before)
         fail(`${id} ended at ${endedAt}, but is listed after an older run that ended at ${before}`)
       before = endedAt ?? before
-      if (isWorkflowRun(run) || FLOW_CONTROL_HANDLER_NAMES.includes(run.name) || run.name === TIMED_HANDLER)
+      if (isOfOtherWorkload(run)) {
+        if (state === 'completed' && wasInvoked(tasks, run) === false)
+          fail(`${id} is listed as completed, but no handler was invoked for it`)
         continue
-      if (AUDIT_HANDLERS.includes(run.name) || DECISION_HANDLERS.includes(run.name)) continue
+      }
       const states = listed.get(id)
       if (states === undefined) listed.set(id, new Set([state]))
       else states.add(state)
@@ -83,6 +87,27 @@ export const runHistoryChecker: MeshChecker = {
         fail(`${run} is listed as completed, but no handler was invoked for it`)
     history.count('past runs', tasks.pastRuns.length)
   },
+}
+
+/** Whether the run has a real handler, whose invocations are not in a task log. */
+function isOfOtherWorkload(run: RunView): boolean {
+  const names = [...FLOW_CONTROL_HANDLER_NAMES, TIMED_HANDLER, ...AUDIT_HANDLERS, ...DECISION_HANDLERS]
+  return isWorkflowRun(run) || names.includes(run.name)
+}
+
+/** Returns undefined for the audit workload, whose `results` checker makes this comparison. */
+function wasInvoked(
+  { flow, timing, steps, decisions }: TaskHistory,
+  { id, task, name }: RunView,
+): boolean | undefined {
+  const isThis = (runId: string): boolean => withoutGeneration(runId) === withoutGeneration(id)
+  if (AUDIT_HANDLERS.includes(name)) return undefined
+  if (name === TIMED_HANDLER) return timing?.entries.some(({ run }) => isThis(run))
+  if (FLOW_CONTROL_HANDLER_NAMES.includes(name)) return flow?.entries.some(({ taskId }) => taskId === task)
+  if (name === 'probe') return decisions?.probeStarts.has(task)
+  if (name === 'coalesced')
+    return decisions?.keys.some(({ starts }) => starts.some(({ runId }) => isThis(runId)))
+  return steps?.entries.some(({ runId }) => isThis(runId))
 }
 
 /**

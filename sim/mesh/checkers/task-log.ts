@@ -1,6 +1,7 @@
 /** Helpers for mesh checkers that derive a task's expected state from its recorded calls, and format its timeline. */
 
 import { parseRunId } from '../../../src/model/task/ids.ts'
+import { LOST_ATTEMPTS_MAX } from '../../checkers/completion.ts'
 import type { Attempt } from '../../history.ts'
 import type { Call } from '../audit/audit-history.ts'
 import type { MeshHistory } from '../history.ts'
@@ -104,9 +105,6 @@ function mayLoseToEarlierChange(history: MeshHistory, op: MeshOp, before: MeshOp
 export function hasCompleted(attempt: Attempt): boolean {
   return attempt.end === 'completed'
 }
-
-/** Lost attempts have their own limit (docs/guides/retries.md). */
-const LOST_ATTEMPTS_MAX = 10
 
 /** Whether the run has completed, failed permanently or exhausted its attempts. */
 export function hasFinished(attempts: readonly Attempt[]): boolean {

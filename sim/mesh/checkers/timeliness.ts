@@ -1,32 +1,40 @@
 /**
- * Checks that no run starts before some node's clock has reached its due time, and that runs start promptly when there
- * are no faults.
+ * Checks that no run starts before some node's clock has reached its due time, and that a run starts promptly unless
+ * a fault affects a node that it needs.
  */
 
+import { rangeOf } from '../../../src/lib/hash.ts'
 import { runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
+import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
-import { hadAnyFault } from './fault-queries.ts'
+import { ownersOf } from './duplicate-causes.ts'
+import { faultsAffecting, isGraceful } from './fault-queries.ts'
 import { formatTimeline } from './task-log.ts'
 
 /** Maximum start delay without faults. Tasks have a precision of one second. */
 export const START_DELAY_MS_MAX = 1500
-/** Lateness is not checked for this long after a fault, because a takeover may wait for unresponsive nodes. */
+/** Maximum start delay while nodes restart gracefully, join or leave. */
+const HANDOVER_DELAY_MS_MAX = 8000
+/** A misfire policy may still skip a run for this long after a fault, because a takeover may wait for unresponsive nodes. */
 export const SETTLE_MS = 30_000
 /** Maximum shift of a run's timestamp to avoid a collision with another run, after a trigger or replacement. */
 export const COLLISION_SHIFT_MS = 5
 
 export const timelinessChecker: MeshChecker = {
   name: 'timeliness',
-  check(history, _plan, fail) {
+  check(history, plan, fail) {
     const { tasks } = history
     if (tasks === undefined) return
+    // Otherwise, a graceful restart is downtime for some tasks.
+    const hasSpareNodes =
+      plan.isKeptOnce !== true && plan.nodes.filter(each => each.isReserve !== true).length >= 3
     for (const taskLog of tasks.stories.values()) {
       const early = findEarlyStart(tasks, taskLog)
-      const found = early ?? findLateStart(history, tasks, taskLog)
+      const found = early ?? findLateStart(history, tasks, taskLog, hasSpareNodes)
       if (found !== undefined)
         fail(`${found}\n${formatTimeline(history, taskLog)}`, early === undefined ? 'liveness' : 'safety')
     }
@@ -51,25 +59,42 @@ function highestClockReading(tasks: TaskHistory, at: number): number {
   return tasks.wallOffset + Math.max(at, ...shown)
 }
 
-function findLateStart(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
-  // A resume or manual retry legitimately starts a run long after its due time.
-  if (
-    taskLog.hasConcurrentCalls ||
-    taskLog.ops.some(({ method }) => method !== 'schedule' && method !== 'trigger')
-  )
-    return undefined
+function findLateStart(
+  history: MeshHistory,
+  tasks: TaskHistory,
+  taskLog: MeshTaskLog,
+  hasSpareNodes: boolean,
+): string | undefined {
   for (const [runId, attempts] of runsOf(taskLog)) {
     const first = attempts[0] as Attempt
     const due = Math.max(tasks.toMonotonic(first.instant), runKnownSince(taskLog, first))
     const late = first.startedAt - due
-    if (late <= 0 || hadAnyFault(history, due - SETTLE_MS, first.startedAt)) continue
-    history.recordMax('lateness max, ms', Math.ceil(late))
-    if (late > START_DELAY_MS_MAX) return `${runId} started ${late.toFixed(0)} ms late without a recent fault`
+    if (late <= 0) continue
+    const faults = faultsAffecting(history, nodesNeededFor(history, first, due), due, first.startedAt)
+    if (faults.length === 0) {
+      history.recordMax('lateness max, ms', Math.ceil(late))
+      if (late > START_DELAY_MS_MAX)
+        return `${runId} started ${late.toFixed(0)} ms late without a recent fault`
+    } else if (hasSpareNodes && faults.every(fault => isGraceful(history, fault))) {
+      history.recordMax('lateness max in a graceful operation, ms', Math.ceil(late))
+      if (late > HANDOVER_DELAY_MS_MAX)
+        return `${runId} started ${late.toFixed(0)} ms late during a graceful operation`
+    }
   }
   return undefined
 }
 
-/** Returns the latest time at which the mesh may have learned of the run. */
+/** An at-least-once run needs only its owner and its worker. A strict run also needs the replicas and the voters. */
+function nodesNeededFor(
+  history: MeshHistory,
+  { story, client, fence, startedAt }: Attempt,
+  due: number,
+): number[] {
+  if (fence !== undefined) return history.starts.map(({ node }) => node)
+  return [client, ...ownersOf(history, rangeOf(story.id, RANGES), due, startedAt)]
+}
+
+/** Returns the latest time at which the mesh may have learned of the run, or of a call that released it. */
 function runKnownSince(taskLog: MeshTaskLog, first: Attempt): number {
   if (taskLog.parent !== undefined) {
     const ends = taskLog.parent.attempts.map(({ endedAt }) => endedAt ?? 0)

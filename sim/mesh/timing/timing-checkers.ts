@@ -5,8 +5,14 @@
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { parseRunId } from '../../../src/model/task/ids.ts'
 import { formatSeconds, type MeshChecker } from '../checkers/checker.ts'
-import { explainSplitBrain, ownersOf, replicationDeadline } from '../checkers/duplicate-causes.ts'
-import { explainRestart } from '../checkers/fault-queries.ts'
+import {
+  explainIgnoredChange,
+  explainInterruption,
+  explainSplitBrain,
+  ownersOf,
+  possibleDispatchers,
+  replicationDeadline,
+} from '../checkers/duplicate-causes.ts'
 import { clockCaughtUpAt } from '../checkers/own-clock.ts'
 import { pausedByPoisonAt, poisonRuns } from '../checkers/task-log.ts'
 import { RANGES } from '../engine-node.ts'
@@ -231,13 +237,13 @@ export function* duplicateViolations(
 ): Iterable<string> {
   yield* strictViolations(history, entries)
   for (const [i, again] of entries.slice(1).entries()) {
-    const { node, at: since, completedAt } = entries[i] as TimedInvocation
+    const { task, node, at: since, completedAt } = entries[i] as TimedInvocation
     const settledAt = Math.min(again.at, replicationDeadline(history, completedAt))
+    const acting = possibleDispatchers(history, { client: again.node, receivedAt: again.at })
     const reason =
-      explainRestart(history, { node, since, settledAt, until: again.at }) ??
-      explainSplitBrain(history, [node, again.node], since, again.at) ??
-      // Consider every crash, because the owner may not be the node that ran the handler.
-      (history.ends.some(({ at }) => at >= since - 1000 && at <= settledAt) ? 'crash' : undefined)
+      explainInterruption(history, { client: node, receivedAt: since }, completedAt, again.at) ??
+      explainIgnoredChange(history, { task, origin: node, since, settledAt, acting, until: again.at }) ??
+      explainSplitBrain(history, [node, again.node], since, again.at)
     history.count(`begun again: ${reason ?? 'no reason'}`)
     if (reason === undefined) yield `${describeInvocation(again)}, after ${describeInvocation(entries[i])}`
   }

@@ -168,6 +168,7 @@ function looked(node: number, range: number, changes: Partial<Inspection> = {}):
     owns: node === 0,
     isListed: true,
     records: new Map(),
+    versions: new Map(),
     dots: new Map(),
     vector: new Map(),
     waiting: new Set(),
@@ -405,6 +406,17 @@ describe('durability', () => {
     ])
     tasks.inspections = [looked(0, 3, { records: new Map([['a', '…']]) })]
     expect(judged(durabilityChecker)).toEqual([])
+  })
+
+  test.each([
+    ['replacement', 'schedule', 1],
+    ['cancellation', 'cancel', 0],
+  ] as const)('a recurring task is missing after a %s with an unknown effect', (_, method, failures) => {
+    const every = spec({ kind: 'every', everyMs: 50_000, from: 'phase', anchor: 0 })
+    call(tasks.taskLog('a'), 'schedule', 1000, { spec: every })
+    call(tasks.taskLog('a'), method, 2000, { spec: method === 'schedule' ? every : undefined, unknown: true })
+    tasks.inspections = [looked(0, 3)]
+    expect(judged(durabilityChecker)).toHaveLength(failures)
   })
 
   test('an endless recurring task must still be stored at the end', () => {
@@ -960,7 +972,20 @@ describe('requests', () => {
     history.ends.push({ at: 5000, node: 0 })
     expect(judged(requestsChecker)).toEqual(['a was created once, but has 2 generations'])
     strike('lone-wipe', 500, 6000, [0], [1, 2])
+    repeat(op, 5500, 1)
     expect(judged(requestsChecker)).toEqual([])
+  })
+
+  test.each([
+    ['separates the two receivers', [0], [1, 2], 0],
+    ['leaves both receivers on one side', [2], [0, 1], 1],
+  ])('a second generation after a partition that %s', (_, nodes, others, failures) => {
+    const op = oneShot('a', 1000, 2000, { ackAt: 9000 })
+    repeat(op, 5500, 1)
+    ran(op, 2001, { end: 'failed' })
+    ran(op, 8900, { life: 2 })
+    strike('halves', 500, 6000, nodes, others)
+    expect(judged(requestsChecker)).toHaveLength(failures)
   })
 
   test.each([
@@ -1015,6 +1040,7 @@ describe('requests', () => {
     ran(op, 2001)
     ran(op, 8900, { life: 2 })
     started(0, 0)
+    history.ownershipChanges.push({ at: 0, node: 0, range: rangeOf('a', RANGES), acts: true })
     strike('swizzle', 500, 9000, [0, 1, 2])
     expect(judged(requestsChecker)).toHaveLength(1)
     history.alarms.push({
@@ -1026,6 +1052,20 @@ describe('requests', () => {
       excuse: undefined,
     })
     expect(judged(requestsChecker)).toEqual([])
+  })
+
+  test.each([
+    ['crashes', false, 0],
+    ['graceful restarts', true, 1],
+  ])('a second generation after two %s in a row', (_, isOrderly, failures) => {
+    const op = oneShot('a', 1000, 2000, { ackAt: 9000 })
+    ran(op, 2001, { end: 'failed' })
+    ran(op, 8900, { life: 2 })
+    for (const node of [0, 1]) {
+      history.ends.push({ at: 3000 + 2000 * node, node, isOrderly })
+      started(node, 4000 + 2000 * node)
+    }
+    expect(judged(requestsChecker)).toHaveLength(failures)
   })
 
   test('a task created while two of three nodes were down may have two generations', () => {
@@ -1061,6 +1101,28 @@ describe('timeliness', () => {
     expect(judged(timelinessChecker)).toEqual(['a@100000 started 2000 ms late without a recent fault'])
     strike('crash', 90_000, 95_000)
     expect(judged(timelinessChecker)).toEqual([])
+  })
+
+  test.each([
+    ['a crash of another node', 'crash', 1, 99_000, 2000, 1],
+    ['a crash that ended 20 seconds earlier', 'crash', 0, 80_000, 2000, 1],
+    ['a graceful restart, for a few seconds', 'restart', 0, 99_000, 2000, 0],
+    ['a graceful restart, for ten seconds', 'restart', 0, 99_000, 10_000, 1],
+  ])('a start is late after %s', (_, fault, node, endedAt, lateMs, failures) => {
+    ran(oneShot('a', 1000, 100_000), 100_000 + lateMs)
+    strike(fault, endedAt - 5000, endedAt, [node])
+    expect(judged(timelinessChecker)).toHaveLength(failures)
+  })
+
+  test.each([
+    [100, 0],
+    [2000, 1],
+  ])('a run starts %d ms after its task was resumed', (lateMs, failures) => {
+    const op = oneShot('a', 1000, 20_000)
+    call(tasks.taskLog('a'), 'pause', 2000)
+    call(tasks.taskLog('a'), 'resume', 50_000)
+    ran(op, 50_000 + lateMs)
+    expect(judged(timelinessChecker)).toHaveLength(failures)
   })
 
   test('a task that was already overdue when scheduled does not count as late', () => {
@@ -1310,6 +1372,13 @@ describe('convergence', () => {
     expect(isApart([], [])).toBe(true)
     expect(isApart(['a'], [])).toBe(false)
     expect(isApart([], ['a'])).toBe(true)
+  })
+
+  test('replicas must agree on the revision of a waiting task', () => {
+    const replicas = ['1', '2'].map((revision, node) =>
+      looked(node, 3, { waiting: new Set(['a']), records: equal, versions: new Map([['a', revision]]) }),
+    )
+    expect(findUnconvergedRanges(replicas).size).toBe(1)
   })
 
   test('rejects a mesh that converges too late or diverges again', () => {

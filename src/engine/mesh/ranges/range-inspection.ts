@@ -14,6 +14,8 @@ export interface RangeInspection {
   readonly isListed: boolean
   /** The active records by ID, in a canonical form that can be compared between replicas. */
   readonly records: ReadonlyMap<string, string>
+  /** The part of each record that only a journaled change can alter. */
+  readonly versions: ReadonlyMap<string, string>
   /** The dots of each long-lived record, oldest first. `records` omits them, because replicas trim them at different times. */
   readonly dots: ReadonlyMap<string, NamedDots>
   /** The changes that the replica has applied without a gap. */
@@ -34,6 +36,7 @@ export async function inspectRange(
   replica: RangeReplica | undefined,
 ): Promise<RangeInspection> {
   const records = new Map<string, string>()
+  const versions = new Map<string, string>()
   const dots = new Map<string, NamedDots>()
   const named = (list: readonly Dot[]): NamedDots =>
     new Map(list.map(({ actor, n }) => [store.actors.nameOf(actor), n]))
@@ -47,6 +50,7 @@ export async function inspectRange(
       // Finished runs are left out, because each replica prunes them at a different time.
       if (record === undefined) continue
       records.set(id, store.mesh.canonical(record, true))
+      versions.set(id, `generation ${record.life}, revision ${record.rev}, paused ${record.paused}`)
       if (mayBeTrimmed(record)) dots.set(id, named(record.dots))
       if (owns && record.runs.some(isRequeued)) waiting.add(id)
     }
@@ -54,7 +58,7 @@ export async function inspectRange(
   }
   const applied = replica?.applied
   const vector = named(applied?.actors.map(actor => ({ actor, n: applied.contiguousOf(actor) })) ?? [])
-  return { owns, isListed, records, dots, vector, waiting }
+  return { owns, isListed, records, versions, dots, vector, waiting }
 }
 
 /**
