@@ -18,6 +18,8 @@ export interface WorkerChannelEvents {
 export interface WorkerChannel {
   start(events: WorkerChannelEvents): void
   send(bytes: Uint8Array): void
+  /** Returns false if an event must be dropped, because the receiver is too far behind. The channel reports the loss. */
+  admitEvent?(type: string, bytes: number): boolean
   /** Closes the channel, which calls `closed` on the other side. Closing it again has no effect. */
   close(): void
 }

@@ -41,6 +41,8 @@ export interface MemoryBudget {
   readonly unacknowledgedBytesMax: number
   /** The unflushed records from all callers, beyond which the engine rejects new tasks. */
   readonly unflushedBytesMax: number
+  /** The `run` and `retry` events that the application thread has not read, beyond which further ones are dropped. */
+  readonly unreadEventBytesMax: number
   /** The overwritten records that a backup's snapshot retains, beyond which the backup fails. */
   readonly snapshotBytesMax: number
   /** The writes that a database store retains, in case a failover of the database loses them. */
@@ -90,6 +92,7 @@ export function memoryBudget(maxMemory?: number, limitBytes: number = processLim
     levelBufferBytes: share(32, 8 * MIB),
     unacknowledgedBytesMax,
     unflushedBytesMax: unacknowledgedBytesMax + share(2),
+    unreadEventBytesMax: share(2),
     snapshotBytesMax: unacknowledgedBytesMax,
     recentWritesBytesMax: share(isSmall ? 8 : 4, 32 * MIB),
     replicationLogBytesMax: share(isSmall ? 4 : 2),

@@ -5,11 +5,17 @@ import type { Readable, Writable } from 'node:stream'
 import type { MessagePort } from 'node:worker_threads'
 import type { WorkerChannel, WorkerChannelEvents } from '../../ports/worker-channel.ts'
 
+/** The receiver confirms its progress after this many bytes. A lower value costs more messages. */
+const RECEIPT_BYTES = 1024 * 1024
+
 /** A channel between threads that transfers buffers instead of copying them. It closes when either port closes. */
 export class MessagePortChannel implements WorkerChannel {
   readonly #port: MessagePort
   #events: WorkerChannelEvents | undefined
   #closed = false
+  /** The sent bytes that the other end has not confirmed. Up to `RECEIPT_BYTES` of them may have been read. */
+  protected unreadBytes = 0
+  #bytesSinceReceipt = 0
 
   constructor(port: MessagePort) {
     this.#port = port
@@ -17,14 +23,19 @@ export class MessagePortChannel implements WorkerChannel {
 
   start(events: WorkerChannelEvents): void {
     this.#events = events
-    this.#port.on('message', (frame: Uint8Array) => {
-      if (!this.#closed) events.frame(frame)
+    this.#port.on('message', (message: Uint8Array | number) => {
+      if (typeof message === 'number') this.unreadBytes -= message
+      else if (!this.#closed) {
+        this.#confirm(message.length)
+        events.frame(message)
+      }
     })
     this.#port.on('close', () => this.#end())
   }
 
   send(bytes: Uint8Array): void {
     if (this.#closed) return
+    this.unreadBytes += bytes.length
     // Transfer the buffer only if the frame fills it, because a transfer detaches any other data in it.
     const { buffer } = bytes
     if (buffer instanceof ArrayBuffer && buffer.byteLength === bytes.byteLength)
@@ -35,6 +46,13 @@ export class MessagePortChannel implements WorkerChannel {
   close(): void {
     this.#port.close()
     this.#end()
+  }
+
+  #confirm(bytes: number): void {
+    this.#bytesSinceReceipt += bytes
+    if (this.#bytesSinceReceipt < RECEIPT_BYTES) return
+    this.#port.postMessage(this.#bytesSinceReceipt)
+    this.#bytesSinceReceipt = 0
   }
 
   #end(): void {

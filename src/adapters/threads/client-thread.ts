@@ -11,12 +11,13 @@ import { wireError } from '../../model/wire/frame.ts'
 import { ClientCredentials } from '../network/credentials.ts'
 import type { JoinSettings } from '../network/mesh-access.ts'
 import { type OpenedNetwork, openNetwork } from '../network/open-network.ts'
+import { memoryBudget } from '../system/memory-budget.ts'
 import { isClockShifted } from '../system/native-time.ts'
 import { SystemClock } from '../system/system-clock.ts'
 import { SystemRandom } from '../system/system-random.ts'
 import type { WatchdogRequest } from '../watchdog/messages.ts'
 import { Watchdog } from '../watchdog/watchdog.ts'
-import { BatchingPortChannel } from './batching-channel.ts'
+import { AppChannel } from './app-channel.ts'
 import type { EngineThreadReady } from './parent-thread.ts'
 import type { LogLine } from './thread-data.ts'
 
@@ -60,7 +61,8 @@ async function run({ port, mesh, waitMs, secretDir }: ClientThreadData): Promise
     process.exit()
   }
   port.postMessage({ ready: true, isClockShifted } satisfies EngineThreadReady)
-  relay.attach(new BatchingPortChannel(port))
+  const warn = (line: string): void => parentPort?.postMessage(line)
+  relay.attach(new AppChannel(port, memoryBudget().unreadEventBytesMax, warn))
   parentPort?.once('message', (request: WatchdogRequest) =>
     new Watchdog(request, {
       blocked: (incident, isOver) => {

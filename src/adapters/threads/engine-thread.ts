@@ -16,11 +16,12 @@ import type { OpenMonitor } from '../monitoring/monitor.ts'
 import type { OpenedNetwork } from '../network/open-network.ts'
 import { type OpenStore, openStore } from '../stores/open-store.ts'
 import { slotPath } from '../stores/slots.ts'
+import { memoryBudget } from '../system/memory-budget.ts'
 import { isClockShifted } from '../system/native-time.ts'
 import { SystemClock } from '../system/system-clock.ts'
 import { IncidentStore } from '../watchdog/incident-store.ts'
 import { Watchdog } from '../watchdog/watchdog.ts'
-import { BatchingPortChannel } from './batching-channel.ts'
+import { AppChannel } from './app-channel.ts'
 import { restoreProcessFlags } from './node-flags.ts'
 import { openEngine, startWithStoreTimeout } from './open-engine.ts'
 import { type EngineThreadReady, log, reportStartupFailure, serveRequests, warn } from './parent-thread.ts'
@@ -68,7 +69,7 @@ async function run(data: EngineThreadData): Promise<void> {
     address,
     monitor,
   } satisfies EngineThreadReady)
-  engine.attach(new BatchingPortChannel(port))
+  engine.attach(new AppChannel(port, memoryBudget(data.maxMemory).unreadEventBytesMax, warn))
   const incidents = new IncidentStore(engine)
   const incidentsLoaded = incidents.open()
   const pools = serveRequests({

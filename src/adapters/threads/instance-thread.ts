@@ -8,12 +8,13 @@ import { workerData } from 'node:worker_threads'
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { type InstanceData, type OpenedInstance, openInstance } from '../instance/open-instance.ts'
 import type { OpenMonitor } from '../monitoring/monitor.ts'
+import { memoryBudget } from '../system/memory-budget.ts'
 import { isClockShifted } from '../system/native-time.ts'
 import type { WatchdogRequest } from '../watchdog/messages.ts'
 import { Watchdog } from '../watchdog/watchdog.ts'
-import { BatchingPortChannel } from './batching-channel.ts'
+import { AppChannel } from './app-channel.ts'
 import { restoreProcessFlags } from './node-flags.ts'
-import { type EngineThreadReady, reportStartupFailure, serveRequests } from './parent-thread.ts'
+import { type EngineThreadReady, reportStartupFailure, serveRequests, warn } from './parent-thread.ts'
 
 /** How long an exiting process gives its last log lines to reach a scheduler in another process. */
 const LOG_DELIVERY_MS = 100
@@ -52,13 +53,13 @@ async function run(data: InstanceData): Promise<void> {
   const slot = opened.launcher?.running?.slot
   const address = opened.launcher?.address ?? data.mesh.listen
   port.postMessage({ ready: true, isClockShifted, slot, address, monitor } satisfies EngineThreadReady)
-  await serve(opened, new BatchingPortChannel(port))
+  await serve(opened, new AppChannel(port, memoryBudget(data.maxMemory).unreadEventBytesMax, warn))
   await disconnect(opened)
   process.exit()
 }
 
 /** Resolves when the instance and the handlers' workers have stopped. */
-async function serve(opened: OpenedInstance, channel: BatchingPortChannel): Promise<void> {
+async function serve(opened: OpenedInstance, channel: AppChannel): Promise<void> {
   const { instance } = opened
   process.on('uncaughtException', cause => {
     if (instance.engine !== undefined) instance.engine.failed(cause)

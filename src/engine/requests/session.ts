@@ -154,8 +154,10 @@ export class Session {
 
   event(event: EngineEvent): void {
     if (this.options.onlyWorks === true) return
+    const json = JSON.stringify(event)
+    if (this.#channel.admitEvent?.(event.type, json.length) === false) return
     this.#out.u8(MESSAGE.event)
-    this.#out.utf8(JSON.stringify(event))
+    this.#out.utf8(json)
     this.#host.requestTurnEnd()
   }
 

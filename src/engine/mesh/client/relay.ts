@@ -428,7 +428,7 @@ export class Relay {
     // Hide the gateway's lifecycle events, which the application would mistake for the client's own.
     if (type === 'stopped') this.#leaveGateway()
     if (type === 'stopped' || type === 'started' || type === 'drained') return
-    this.#outbox.event(text)
+    if (this.#appChannel?.admitEvent?.(type, text.length) !== false) this.#outbox.event(text)
   }
 
   // --- from the application thread to the gateway
