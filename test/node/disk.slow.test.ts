@@ -134,6 +134,18 @@ describe('with a full disk', () => {
     expect(bed.startsOf('a')).toHaveLength(1)
   })
 
+  test('runs with a long rate window wait until their count is stored', async () => {
+    let starts = 0
+    bed.node.handle('limited', () => void starts++, { limit: { rate: '3/h' } })
+    await bed.done(bed.node.schedule(Array(10).fill({ name: 'limited', after: '2s' })))
+    bed.disk.full(true)
+    await bed.clock.advanceBy(10_000)
+    expect(starts).toBe(0)
+    bed.disk.full(false)
+    await bed.clock.advanceBy(5000)
+    expect(starts).toBe(3)
+  })
+
   test('existing tasks keep running, and results are delivered once written', async () => {
     const task = await bed.done(bed.node.schedule({ id: 'a', name: 'quick', every: '1s', payload: 7 }))
     await bed.until(1500)

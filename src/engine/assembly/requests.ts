@@ -186,7 +186,7 @@ export class Requests {
       pauses: limits.pauses,
       queueControls: engine.execution.queueControls,
       queues: engine.execution,
-      permits: request => limits.receive(request),
+      permits: request => limits.answer(request),
       otherTasks: {
         clock: context.clock,
         task: async id => (await this.internalCalls.ask<'task'>({ method: 'task', id })).task,

@@ -527,6 +527,13 @@ export class Limits {
     return rivals.length === 0 ? {} : { rivals }
   }
 
+  /** Like `receive`, but waits for the disk if the sender needs that. */
+  answer(request: PermitsRequest): PermitsResponse | Promise<PermitsResponse> {
+    const response = this.receive(request)
+    if (request.needsSync !== true) return response
+    return this.#usage.whenStored().then(isStored => ({ ...response, isUnstored: !isStored }))
+  }
+
   ownershipChanged(acquired: readonly number[], released: ReadonlySet<number>): void {
     this.pauses.resend()
     this.#peers.ownershipChanged(acquired, released)

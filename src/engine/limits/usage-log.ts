@@ -5,6 +5,9 @@
  * Invariant: a rate token is used only after a snapshot that counts it is on the coordinator's disk, and has reached
  * half of the other live nodes. Otherwise, a crash just after a burst would allow the same burst again. Tested by
  * test/testing/limit-restarts.slow.test.ts.
+ *
+ * While the coordinator's storage is blocked, the disk of another node counts instead. One full disk must not stop a
+ * limit in the whole mesh.
  */
 
 import type { SharedStarts } from '../../model/wire/limits.ts'
@@ -44,6 +47,8 @@ export class UsageLog {
   #checkedNodes: ReturnType<LimitsMesh['nodes']> | undefined
   #state: 'unread' | 'loading' | 'loaded'
   #sweptAt = Number.NEGATIVE_INFINITY
+  /** The calls of `whenStored` that have not been answered. */
+  readonly #syncWaiters = new Set<{ isSynced(): boolean; resolve(isStored: boolean): void }>()
   /** When `flush` must be called again, in monotonic ms. */
   nextAt = Number.POSITIVE_INFINITY
 
@@ -87,6 +92,13 @@ export class UsageLog {
     for (const copy of copies) this.#parts.learned(this.#merge(copy))
   }
 
+  /** Resolves to true once the received snapshots are on this node's disk, or to false if they cannot be written now. */
+  whenStored(): Promise<boolean> {
+    const { store } = this.#parts
+    if (store === undefined) return Promise.resolve(false)
+    return new Promise(resolve => this.#syncWaiters.add({ isSynced: store.trackChanges(), resolve }))
+  }
+
   /** Stores and sends this coordinator's snapshots. Returns a function that checks whether they would survive its crash. */
   record(copies: readonly SharedStarts[]): () => boolean {
     for (const copy of copies) {
@@ -98,20 +110,52 @@ export class UsageLog {
       // A process uses its tokens some time after the grant, so they are dated at the end of a lease.
       this.#merge({ ...copy, granted: copy.granted?.map(each => ({ ...each, version, ageMs: -LEASE_MS })) })
     }
-    const isSynced = this.#parts.store?.trackChanges()
+    const keys = copies.map(limitKeyToString)
+    const isStored = this.#trackStorage(keys)
     const peers = this.#livePeers
     let [confirmed, settled] = [0, 0]
     for (const { node } of peers)
-      this.#send(node, copies.map(limitKeyToString), isConfirmed => {
+      this.#send(node, keys, isConfirmed => {
         confirmed += Number(isConfirmed)
         settled++
       })
     // A coordinator whose messages keep failing loses its majority, which stops its grants.
-    return () => isSynced?.() !== false && (2 * confirmed >= peers.length || settled === peers.length)
+    return () => isStored() && (2 * confirmed >= peers.length || settled === peers.length)
+  }
+
+  /**
+   * Returns a function that checks whether some disk has the snapshots. While this node's storage is blocked, the check
+   * also asks the peers. The coordinator's heartbeats repeat the check.
+   */
+  #trackStorage(keys: readonly string[]): () => boolean {
+    const { store, now } = this.#parts
+    if (store === undefined) return () => true
+    const isSynced = store.trackChanges()
+    let isOnPeer = false
+    /** When each peer may be asked again, in monotonic ms. */
+    const askAt = new Map<string, number>()
+    return () => {
+      if (isSynced() || isOnPeer) return true
+      for (const { node } of store.isBlocked ? this.#livePeers : []) {
+        if (now() < (askAt.get(node) ?? Number.NEGATIVE_INFINITY)) continue
+        askAt.set(node, Number.POSITIVE_INFINITY)
+        const done = (isConfirmed: boolean): void => {
+          isOnPeer ||= isConfirmed
+          askAt.set(node, now() + RESEND_MS)
+        }
+        this.#send(node, keys, done, true)
+      }
+      return isOnPeer
+    }
   }
 
   /** Writes the changes, and sends all snapshots to the peers that have joined, restarted or missed a message. */
   flush(): void {
+    for (const waiter of this.#syncWaiters) {
+      if (!waiter.isSynced() && this.#parts.store?.isBlocked !== true) continue
+      this.#syncWaiters.delete(waiter)
+      waiter.resolve(waiter.isSynced())
+    }
     if (this.#state !== 'loaded') return
     const now = this.#parts.now()
     if (now >= this.#sweptAt + SWEEP_MS) this.#sweep(now)
@@ -148,14 +192,22 @@ export class UsageLog {
   }
 
   /** Sends one message at a time, so that the snapshots of many tenants cannot fill the link. */
-  #send(node: string, keys: readonly string[], done?: (isConfirmed: boolean) => void, index = 0): void {
+  #send(
+    node: string,
+    keys: readonly string[],
+    done?: (isConfirmed: boolean) => void,
+    needsSync?: true,
+    index = 0,
+  ): void {
     const mesh = this.#parts.mesh()
     if (mesh === undefined || index >= keys.length) return done?.(true)
     const next = index + SNAPSHOTS_PER_MESSAGE_MAX
     const copies = keys.slice(index, next).flatMap(key => this.get(key) ?? [])
-    mesh.send(node, { method: 'permits', from: mesh.self, asks: [], grants: [], copies }, response => {
+    const request = { method: 'permits', from: mesh.self, asks: [], grants: [], copies, needsSync } as const
+    mesh.send(node, request, response => {
       this.#parts.requestTurnEnd()
-      if (response !== undefined) return this.#send(node, keys, done, next)
+      if (response?.isUnstored === true) return done?.(false)
+      if (response !== undefined) return this.#send(node, keys, done, needsSync, next)
       this.#updatedPeers.delete(node)
       this.nextAt = Math.min(this.nextAt, this.#parts.now() + RESEND_MS)
       done?.(false)

@@ -63,13 +63,15 @@ export class UsageStore {
     this.#changeCount++
   }
 
-  /**
-   * Returns a function that checks whether the changes so far are synced. A blocked store counts as synced, because one
-   * full disk must not stop a limit in the whole mesh.
-   */
+  /** True while the storage is full or unreachable. */
+  get isBlocked(): boolean {
+    return this.#parts.store.writesBlockedBy !== undefined
+  }
+
+  /** Returns a function that checks whether the changes so far are synced. */
   trackChanges(): () => boolean {
     const count = this.#changeCount
-    return () => this.#syncedCount >= count || this.#parts.store.writesBlockedBy !== undefined
+    return () => this.#syncedCount >= count
   }
 
   flush(): void {

@@ -65,7 +65,7 @@ export interface CallsParts extends CommandsParts {
   readonly watchSetting: Settings['when']
   readonly watch: EventFeed['poll']
   /** Handles another node's message about rate and concurrency limits. */
-  readonly permits: (request: PermitsRequest) => PermitsResponse
+  readonly permits: (request: PermitsRequest) => PermitsResponse | Promise<PermitsResponse>
   readonly quarantine: { conflictsWith(isRemote: boolean, isolationMs?: number): boolean }
   readonly outcomeReceipts: OutcomeReceipts
   readonly callPermits: CallPermits

@@ -563,6 +563,7 @@ export const CALLS = {
       grants: areGrants,
       keeps: areClaimedRanges,
       copies: areSharedStarts,
+      needsSync: optional(isBoolean),
       pauses: optional(arePauses),
     },
     answer<PermitsResponse>(),

@@ -116,6 +116,8 @@ export interface PermitsRequest {
   /** The ranges whose limits the sender claims to coordinate. Any other owner of these ranges pauses its grants. */
   readonly keeps?: readonly number[] | undefined
   readonly copies?: readonly SharedStarts[] | undefined
+  /** True if the response must wait until `copies` are on the receiver's disk. Version 0.5.0 responds immediately. */
+  readonly needsSync?: boolean | undefined
   readonly pauses?: readonly SharedPause[] | undefined
   /** The sender's incarnation. When it changes, a receiver on an older version sends its copies of the recent starts. */
   readonly life?: number | undefined
@@ -126,6 +128,8 @@ export type CompetingCoordinatorClaim = readonly [range: number, ageMs: number]
 
 export interface PermitsResponse {
   readonly rivals?: readonly CompetingCoordinatorClaim[]
+  /** True if the request had `needsSync`, and the receiver cannot write to its storage. */
+  readonly isUnstored?: boolean
 }
 
 /** The cost of a call for each limit, as [name, cost] pairs. */

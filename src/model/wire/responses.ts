@@ -290,7 +290,7 @@ export const RESPONSES = {
     ),
     isPartial: boolean,
   }),
-  permits: object({ rivals: optional(list(pair(integer, number))) }),
+  permits: object({ rivals: optional(list(pair(integer, number))), isUnstored: optional(boolean) }),
 }
 
 export type PeerMethod = keyof typeof RESPONSES
