@@ -95,16 +95,45 @@ describe('a renamed step', () => {
     await expect(mesh.until(mesh.node.retry(id))).rejects.toThrow(/checking whether the handler matches/)
   })
 
-  test('stops blocking the run after a rollback to the previous handler', async () => {
+  test('stops blocking the run as soon as a node restarts with the previous handler', async () => {
     const did: string[] = []
     const { mesh, use, last } = await deployed(order(did, 'charge'))
     use(order(did, 'charge card'))
     await mesh.advance('1 day')
+    await mesh.advanceTo(((await last())?.wakeAt ?? mesh.now) + 1000)
     mesh.crash(0)
     await mesh.restart(0)
     use(order(did, 'charge'))
-    await mesh.advance('125s')
+    await mesh.advance('5s')
     expect([(await last())?.state, did]).toEqual(['completed', ['charge']])
+  })
+
+  test('stops blocking the runs as soon as the last outdated node has left', async () => {
+    const mesh = await meshOf({ nodes: 3 })
+    const [, outdated, fixed] = mesh.nodes
+    const ids = Array.from({ length: 24 }, (_, i) => `t${i}`)
+    outdated.handle('work', order([], 'charge'))
+    await mesh.node.schedule(ids.map(id => ({ id, name: 'work' })))
+    await mesh.advance('1m')
+    outdated.handle('work', order([], 'charge card'))
+    await mesh.advance('90m')
+    fixed.handle('work', order([], 'charge'))
+    await mesh.advance('1s')
+    expect(mesh.ran({ outcome: 'completed' }).length).toBeLessThan(ids.length)
+    await outdated.close()
+    await mesh.advance('15s')
+    expect(mesh.ran({ outcome: 'completed' })).toHaveLength(ids.length)
+  })
+
+  test('stops blocking the run if the handler is replaced during a recheck', async () => {
+    const { mesh, use, last } = await deployed(order([], 'charge'))
+    use(order([], 'charge card'))
+    await mesh.advance('90m')
+    use(run => mesh.sleep('2s').then(() => order([], 'pay')(run)))
+    await mesh.advance('1s')
+    use(order([], 'charge'))
+    await mesh.advance('15s')
+    expect((await last())?.state).toBe('completed')
   })
 
   test('executes after a retry with asItIs, and a later rename blocks the run again', async () => {

@@ -39,9 +39,12 @@ export type HoldReason = Pick<ReplayMismatch, 'why' | 'at' | 'left' | 'count' | 
 /** Bounds on how long a new step waits for recorded steps to be replayed. The run occupies a worker slot meanwhile. */
 const BRANCH_WAIT_MS_MIN = 1000
 const BRANCH_WAIT_MS_MAX = 60_000
-/** A blocked run is rechecked after a tenth of the time it has been blocked, within these bounds. */
+/**
+ * A blocked run is rechecked after a tenth of the time it has been blocked, within these bounds. The maximum is below
+ * the due loader's lookahead, so that a starting node finds every blocked run (engine/runs/steps/held-runs.ts).
+ */
 const RECHECK_MS_MIN = 5000
-const RECHECK_MS_MAX = 120_000
+const RECHECK_MS_MAX = 50_000
 /**
  * Limits on what a blocked run stores: the IDs of the handler registrations that could not replay it, and the names of
  * the steps that were not replayed.

@@ -66,7 +66,7 @@ interface DispatcherParts<R extends DueRun> {
   readonly weigh?: PayloadWeigher | undefined
   /** Callbacks for attempts that outlive their engine or their connection. */
   readonly recoveryHost?: RecoveryHost<R> | undefined
-  /** Called when a worker registers or replaces the named handler. */
+  /** Called when a worker registers or replaces the named handler, or when one of several workers leaves. */
   handlerChanged?(name: string): void
   /** Called when the workers declare different defaults for the named handler. */
   defaultsChanged?(name: string): void
@@ -531,6 +531,10 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#parts.handlerChanged?.(name)
   }
 
+  workersChanged(name: string): void {
+    if (this.workers.hasHandler(name)) this.#parts.handlerChanged?.(name)
+  }
+
   onHello(connection: WorkerConnection<R>): void {
     this.workers.identify(connection)
     if (!connection.isRemote) this.#localWorkersVersion++
@@ -568,6 +572,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
       this.#declareDefaults(name)
       this.#declareLimit(name)
       this.#queues.workerRemoved(name)
+      this.workersChanged(name)
     }
   }
 

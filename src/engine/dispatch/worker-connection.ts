@@ -151,6 +151,8 @@ export interface ConnectionHost<R extends DueRun>
   onHello(connection: WorkerConnection<R>): void
   /** Called when the worker registers or replaces the named handler. */
   handlerChanged(name: string): void
+  /** Called when the worker gives up the named handler, or when the clients that serve it on a peer engine change. */
+  workersChanged(name: string): void
   /** Called when a client responds to a query for its attempts. */
   onAttemptList(connection: WorkerConnection<R>, query: AttemptQuery, attempts: string): void
   started(attempt: Attempt<R>, at: number): void
@@ -533,6 +535,7 @@ export class WorkerConnection<R extends DueRun> {
 
   #onHello(hello: Hello): void {
     if (!this.#open) return
+    const changedHandlers = this.isRemote ? handlersOfChangedClients(this.#registrations, hello.seats) : []
     for (const [handler, each] of hello.handlers.entries()) {
       const { name, window, gone: isGone = false, limit, defaults, version = 1, number = 1 } = each
       const known = this.#credits.get(name)
@@ -546,6 +549,7 @@ export class WorkerConnection<R extends DueRun> {
       }
       const isSame = known?.isGone === false && known.version === version && known.number === number
       if (!isGone && !isSame) this.#host.handlerChanged(name)
+      if (isGone && known?.isGone === false) changedHandlers.push(name)
       if (known === undefined)
         this.#credits.set(name, { worker: this, handler, usage: this.#usageOf(name), ...declared })
       else if (known.handler === handler) Object.assign(known, declared)
@@ -572,6 +576,7 @@ export class WorkerConnection<R extends DueRun> {
     this.#registrations = hello.seats ?? []
     this.wasClient ||= this.isClient
     this.#host.onHello(this)
+    for (const name of changedHandlers) this.#host.workersChanged(name)
   }
 
   /**
@@ -626,6 +631,18 @@ export class WorkerConnection<R extends DueRun> {
     this.#inFlightBytes -= payloadBytes
     this.#host.onLoadChanged()
   }
+}
+
+/** Returns the handlers of the clients that only one list contains. A peer engine's hello shows a deploy only there. */
+function handlersOfChangedClients(
+  before: readonly ClientRegistration[],
+  after: readonly ClientRegistration[] = [],
+): string[] {
+  const earlier = new Set(before.map(({ worker }) => worker))
+  const later = new Set(after.map(({ worker }) => worker))
+  return [...before, ...after]
+    .filter(({ worker, node }) => node === undefined && earlier.has(worker) !== later.has(worker))
+    .flatMap(({ handlers }) => handlers)
 }
 
 function isTimestamp(at: number): boolean {

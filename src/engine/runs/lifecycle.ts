@@ -132,6 +132,7 @@ export class Lifecycle implements FeatureLifecycle {
     const { store, ownership, host } = this.context
     const record = store.workingCopyOf(given)
     if (record !== given && isTaskFinished(given)) this.expiry.update(given)
+    this.steps.held.adopted(record)
     if (!ownership().ownsTask(record)) {
       // Compute a finished task's expiry even on a replica, because this node may be the owner by then.
       if (isTaskFinished(record) && record.expiresAt === NEVER) this.expiry.update(record)

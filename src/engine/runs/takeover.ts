@@ -195,6 +195,7 @@ export class Takeover {
     if (acquired.length === 0) return
     recordCache.acquired(acquired)
     lifecycle.steps.family.acquired(acquired)
+    lifecycle.steps.held.acquired(acquired)
   }
 
   /** Lets the owner replay the workflow with the merged steps, unless another node's state of the run has won the merge. */

@@ -706,6 +706,36 @@ describe('Dispatcher: local and remote workers', () => {
   })
 })
 
+describe('Dispatcher: reporting deploys', () => {
+  test('reports a departed worker while another worker has the handler', () => {
+    const bed = new DispatcherFixture()
+    const [one, two, three] = [bed.worker({ a: 1 }), bed.worker({ a: 1 }), bed.worker({ a: 1 })]
+    bed.changedHandlers.length = 0
+    one.hello({ a: 'gone' })
+    one.hello({ a: 'gone' })
+    expect(bed.changedHandlers.splice(0)).toEqual(['a'])
+    two.close()
+    expect(bed.changedHandlers.splice(0)).toEqual(['a'])
+    three.close()
+    expect(bed.changedHandlers).toEqual([])
+  })
+
+  test('reports the clients that join or leave a peer engine', () => {
+    const bed = new DispatcherFixture()
+    const peer = bed.worker({ a: 1, b: 1 }, 10, true)
+    const changesWith = (...workers: string[]): string[] => {
+      bed.changedHandlers.length = 0
+      const seats = workers.map(worker => ({ worker, session: 1, handlers: ['a'] }))
+      peer.hello({ a: 1, b: 1 }, 10, { seats })
+      return [...bed.changedHandlers]
+    }
+    expect(changesWith('old')).toEqual(['a'])
+    expect(changesWith('old', 'new')).toEqual(['a'])
+    expect(changesWith('old', 'new')).toEqual([])
+    expect(changesWith('new')).toEqual(['a'])
+  })
+})
+
 describe('WorkerConnection: misbehaving workers', () => {
   test('unknown and duplicate outcomes are counted and ignored', () => {
     const bed = new DispatcherFixture()

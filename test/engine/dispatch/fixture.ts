@@ -112,6 +112,7 @@ export class DispatcherFixture {
   readonly claims: Array<(go: boolean) => void> = []
   claimsAtOnce = false
   readonly refused: string[] = []
+  readonly changedHandlers: string[] = []
   onTimedOut: (run: TestRun) => void = () => undefined
   onLost: (run: TestRun) => void = () => undefined
   readonly limit: LimitGate
@@ -137,6 +138,7 @@ export class DispatcherFixture {
         forwarded: parts.forwarded ?? this.host,
         gates: [this.limit, claims],
         forwardedGates: [],
+        handlerChanged: name => void this.changedHandlers.push(name),
         onRejected: run => void this.refused.push(run.id),
       },
     )

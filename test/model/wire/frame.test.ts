@@ -108,6 +108,7 @@ class Ear {
       onLoadChanged: nothing,
       onHello: nothing,
       handlerChanged: nothing,
+      workersChanged: nothing,
       started: nothing,
       ended: nothing,
       closed: nothing,

@@ -1,13 +1,16 @@
 /**
  * Tracks held runs, which are blocked because their stored steps do not match the handler (api/steps/replay-guard.ts). The
- * list feeds the log, the status and alerts, and lets this node wake the runs when a handler changes. The list is not
- * persisted, because every held run is rechecked and registered again within two minutes.
+ * list feeds the log, the status and alerts, and lets this node wake the runs when a handler changes.
+ *
+ * Invariant: a held run is rechecked after every change of its handler's workers, and after every change of its owner.
+ * The list is not persisted. A held run is always due within the due loader's lookahead, so a starting node loads it.
  */
 
 import { runIdOf } from '../../../model/task/ids.ts'
 import { handlerOf } from '../../../model/task/policy-text.ts'
 import {
   describeReplayMismatch,
+  mismatchBeingRechecked,
   type ReplayMismatch,
   replayMismatchOf,
 } from '../../../model/task/steps/notes.ts'
@@ -43,7 +46,10 @@ export class HeldRuns {
   readonly #parts: RunContext
   readonly #settle: (record: LiveRecord) => void
   readonly #byHandler = new Map<string, HandlerHeldRuns>()
-  readonly #changed = new Set<string>()
+  /** The ranges of other owners' tasks with a held run, by task ID. Those records may be evicted before a takeover. */
+  readonly #unowned = new Map<string, number>()
+  readonly #handlersToWake = new Set<string>()
+  readonly #tasksToWake = new Set<string>()
   #timer: Timer | undefined
   #isStopped = false
 
@@ -86,36 +92,89 @@ export class HeldRuns {
     })
   }
 
-  /** Wakes the handler's held runs when a worker registers or replaces that handler. */
+  /** Wakes the handler's held runs when its workers change. An outdated worker may take a recheck until it has left. */
   handlerChanged(queue: string): void {
     const name = handlerOf(queue)
-    if (!this.#byHandler.has(name) || this.#isStopped) return
-    this.#changed.add(name)
+    if (!this.#byHandler.has(name)) return
+    this.#handlersToWake.add(name)
+    this.#scheduleWake()
+  }
+
+  /** Wakes a held run that this node has not checked. The handler may have changed since another owner checked it. */
+  adopted(record: LiveRecord): void {
+    const wasUnowned = this.#unowned.size > 0 && this.#unowned.delete(record.id)
+    if (!record.runs.some(isHeld)) return
+    const { id, range, life, firstLife, definition } = record
+    if (!this.#parts.ownership().ownsTask(record)) {
+      // Nothing removes the entry of a finished task, so drop the oldest entry.
+      if (this.#unowned.size >= RUNS_MAX) this.#unowned.delete(this.#unowned.keys().next().value as string)
+      this.#unowned.set(id, range)
+      return
+    }
+    const tracked = this.#byHandler.get(definition.name)?.runs
+    const isTracked = ({ instant }: LiveRun): boolean =>
+      tracked?.has(runIdOf(id, life, firstLife, instant)) === true
+    if (wasUnowned || !record.runs.filter(isHeld).every(isTracked)) this.#wakeSoon(id)
+  }
+
+  /** Wakes the held runs of ranges that this node has taken over, if their records are not in memory. */
+  acquired(ranges: readonly number[]): void {
+    if (this.#unowned.size === 0) return
+    const acquired = new Set(ranges)
+    for (const [id, range] of this.#unowned) if (acquired.has(range)) this.#wakeSoon(id)
+  }
+
+  #wakeSoon(task: string): void {
+    this.#tasksToWake.add(task)
+    this.#scheduleWake()
+  }
+
+  #scheduleWake(): void {
+    if (this.#isStopped) return
     this.#timer ??= this.#parts.clock.setTimer(WAKE_DEBOUNCE_MS, () => {
       this.#timer = undefined
-      const runs = [...this.#changed].flatMap(each => [...(this.#byHandler.get(each)?.runs.values() ?? [])])
-      this.#changed.clear()
+      for (const name of this.#handlersToWake)
+        for (const { task } of this.#byHandler.get(name)?.runs.values() ?? []) this.#tasksToWake.add(task)
+      const ids = [...this.#tasksToWake]
+      this.#handlersToWake.clear()
+      this.#tasksToWake.clear()
       // A run that cannot be loaded now still wakes at its next periodic recheck.
-      this.#wake(runs.map(({ task }) => task)).catch(() => undefined)
+      this.#wakeAll(ids).catch(() => undefined)
     })
   }
 
-  async #wake(ids: readonly string[]): Promise<void> {
-    const { store, ownership, now } = this.#parts
+  async #wakeAll(ids: readonly string[]): Promise<void> {
+    const { store } = this.#parts
     for (let from = 0; from < ids.length; from += WAKE_BATCH_SIZE)
       for (const record of await store.loadForEngine(ids.slice(from, from + WAKE_BATCH_SIZE))) {
         if (this.#isStopped) return
-        if (record === undefined || record.gone || record.paused || !ownership().ownsTask(record)) continue
-        const held = record.runs.filter(run => replayMismatchOf(run) !== undefined && record.isOpen(run))
-        for (const run of held) run.retryAt = now()
-        if (held.length > 0) store.updated(record, { times: true, runs: held })
-        this.#settle(record)
-        this.#parts.requestTurnEnd()
+        if (record === undefined) continue
+        this.#wake(record)
+        store.release(record)
       }
+  }
+
+  #wake(record: LiveRecord): void {
+    const { store, ownership, now } = this.#parts
+    if (record.gone || record.paused || !ownership().ownsTask(record)) return
+    this.#unowned.delete(record.id)
+    const held = record.runs.filter(run => isHeld(run) && record.isOpen(run))
+    // A recheck in progress may be using the previous handler, so wait for its outcome.
+    if (held.some(({ state }) => state === 'running')) this.#wakeSoon(record.id)
+    const waiting = held.filter(({ state }) => state === 'waiting')
+    if (waiting.length === 0) return
+    for (const run of waiting) run.retryAt = now()
+    store.updated(record, { times: true, runs: waiting })
+    this.#settle(record)
+    this.#parts.requestTurnEnd()
   }
 
   stop(): void {
     this.#isStopped = true
     this.#timer?.cancel()
   }
+}
+
+function isHeld(run: LiveRun): boolean {
+  return (replayMismatchOf(run) ?? mismatchBeingRechecked(run)) !== undefined
 }

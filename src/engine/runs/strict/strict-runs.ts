@@ -99,5 +99,6 @@ export class StrictRuns {
         if (!record.gone) lifecycle.adopt(record)
     }
     recordCache.acquired(ranges)
+    lifecycle.steps.held.acquired(ranges)
   }
 }
