@@ -1,6 +1,6 @@
 /**
- * Places the steps of a run in time. A step stores its end and its duration. A sleep or a wait stores only its end, so
- * it is drawn from the end of the preceding step. A wait that ran beside other steps therefore appears too short.
+ * Places the steps of a run in time. A step stores its end and its duration. A sleep or a wait stores its start only if
+ * other steps ran concurrently. Otherwise, it is drawn from the end of the preceding step.
  */
 
 import type { RunView, StepView } from '../src/model/task/views.ts'
@@ -24,8 +24,10 @@ export function stepSpans(run: RunView, now: number): StepSpans {
   const spans = new Map<StepView, Span>()
   let [first, previousEnd] = [runStart, Number.NEGATIVE_INFINITY]
   for (const step of steps) {
-    const to = step.endedAt ?? Math.max(previousEnd, endedAt ?? now)
-    const waitStart = Number.isFinite(previousEnd) ? previousEnd : runStart
+    // A running handler stores the end of a sleep only with its next step.
+    const deadline = (step.kind === 'sleep' && step.until) || Number.POSITIVE_INFINITY
+    const to = step.endedAt ?? Math.min(deadline, Math.max(previousEnd, endedAt ?? now))
+    const waitStart = step.startedAt ?? (Number.isFinite(previousEnd) ? previousEnd : runStart)
     const from = isIdle(step) ? Math.min(waitStart, to) : to - (step.ms ?? 0)
     spans.set(step, { from, to })
     first = Math.min(first, from)

@@ -40,6 +40,34 @@ test.each([2, 40])(
   },
 )
 
+test('sleeps and waits that overlap other steps are drawn from their own start', async () => {
+  const mesh = await meshOf({ nodes: 1 })
+  mesh.node.handle('pack', () => mesh.sleep('14s'))
+  mesh.node.handle('order', async run => {
+    await run.step('charge', () => mesh.sleep('2s'))
+    await Promise.all([run.sleep('10s', { name: 'cool-off' }), run.step('mail', () => mesh.sleep('6s'))])
+    await Promise.all([
+      run.sleep('4s', { name: 'remind' }),
+      run.waitFor('paid'),
+      run.all([{ name: 'pack' }], { name: 'parcels' }),
+    ])
+  })
+  const bars = async (): Promise<string[]> => {
+    const [run] = (await mesh.node.runs('o')) as [RunView]
+    const { axis, spans } = stepSpans(run, mesh.now)
+    const seconds = (at: number): number => Math.round((at - axis.from) / 1000)
+    return [...spans].map(([{ name }, { from, to }]) => `${name} ${seconds(from)}-${seconds(to)}`).sort()
+  }
+  await mesh.node.schedule({ id: 'o', name: 'order' })
+  await mesh.advance('24s')
+  const before = ['charge 0-2', 'cool-off 2-12', 'mail 2-8', 'paid 12-24']
+  expect(await bars()).toEqual([...before, 'parcels 12-24', 'remind 12-16'])
+  await mesh.node.send('o', 'paid')
+  await mesh.advance('20s')
+  expect(await mesh.node.runs('o')).toMatchObject([{ state: 'completed' }])
+  expect(await bars()).toEqual([...before, 'parcels 12-26', 'remind 12-16'])
+})
+
 test('a failed workflow lists each retried child once, and failed tasks have their error message', async () => {
   const mesh = await meshOf({ nodes: 1 })
   mesh.node.handle('parent', run => run.all([{ name: 'child', retry: false }]))

@@ -31,7 +31,9 @@ export class ChildWaits {
     const { log, history } = this.#parts
     const { entries, definitions, requested } = this.groups.begin(...what)
     history.markResumed()
-    log.trackCall('all', requested.groups.at(-1) as string)
+    const key = requested.groups.at(-1) as string
+    log.trackCall('all', key)
+    log.beginWait({ kind: 'all', key })
     for (const entry of entries) log.append(entry)
     log.flush(definitions)
     return requested

@@ -345,6 +345,7 @@ export class RunSteps {
     const blocked = this.#blockIfNeeded(call.name, known)
     if (blocked !== undefined) return blocked
     const entry: StepEntry = { ...STEP_ENTRY_DEFAULTS, kind: 'sleep', key, state: 'open', at }
+    if (known === undefined) this.#log.beginWait(entry)
     return this.#waits.until(entry, () => this.#log.settle(entry, 'done'))
   }
 
@@ -387,6 +388,7 @@ export class RunSteps {
       if (blocked !== undefined) return blocked
       // The wait continues under a new key. Close the old entry, so that no later wait inherits its deadline.
       if (known !== undefined && known.key !== key) this.#log.settle(known, 'failed')
+      if (known === undefined) this.#log.beginWait({ kind: 'wait', key })
       return this.#waits.forMessage<T>(names, {
         ...STEP_ENTRY_DEFAULTS,
         kind: 'wait',

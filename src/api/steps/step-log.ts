@@ -16,7 +16,7 @@ import {
   type StepEntry,
   type StepKind,
 } from '../../model/task/steps/entries.ts'
-import { droppedStepNoteKey, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
+import { droppedStepNoteKey, noteEntry, noteOf, waitStartNoteKey } from '../../model/task/steps/notes.ts'
 import type { Steps } from '../../model/task/steps.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { encodeSteps } from '../../model/wire/steps.ts'
@@ -25,6 +25,8 @@ import { decodeStepError, encodeStepError } from './step-values.ts'
 
 const NEVER = Number.POSITIVE_INFINITY
 const RESOLVED_PROMISE = Promise.resolve()
+/** A run with more entries stores no further start times, so that they cannot use up the run's storage limits. */
+const WAIT_START_ENTRIES_MAX = 10_000
 
 type LogHost = Pick<StepsHost, 'now' | 'defer' | 'sendSteps' | 'handlerVersion' | 'source'>
 export type Writable<T> = { -readonly [Key in keyof T]: T[Key] }
@@ -49,6 +51,8 @@ export class StepLog {
   #errorSources: Map<object, readonly [StepEntry, number]> | undefined
   /** The calls that the handler has made since it received its first error. */
   #callsAfterError: Array<Pick<StepEntry, 'kind' | 'key'>> | undefined
+  /** When each pending wait began, by the key of its note. A start is stored only once another call overlaps the wait. */
+  #unstoredWaitStarts: Map<string, number> | undefined
   #hasFailed = false
   #lastWrite = 0
   /** The write number that must be committed before everything the handler has seen is durable. */
@@ -111,6 +115,27 @@ export class StepLog {
     this.#requiredCommit = this.#lastWrite + 1
   }
 
+  /** Remembers the start of a new sleep, wait or `run.all()` call. */
+  beginWait(entry: Pick<StepEntry, 'kind' | 'key'>): void {
+    this.#unstoredWaitStarts ??= new Map()
+    this.#unstoredWaitStarts.set(waitStartNoteKey(entry), this.#host.now())
+  }
+
+  /** Stores when the pending waits began. Call this when the end of the preceding entry would no longer show it. */
+  storeWaitStarts(): void {
+    for (const [key, at] of this.#unstoredWaitStarts ?? [])
+      if (this.steps.size < WAIT_START_ENTRIES_MAX)
+        this.append({ ...noteEntry(this.steps, key, undefined), at })
+    this.#unstoredWaitStarts = undefined
+  }
+
+  /** Every other pending wait overlaps the entry that has just settled. */
+  #storeOtherWaitStarts(settled: StepEntry): void {
+    if (this.#unstoredWaitStarts === undefined) return
+    this.#unstoredWaitStarts.delete(waitStartNoteKey(settled))
+    this.storeWaitStarts()
+  }
+
   /** Records the outcome of an entry. */
   settle(entry: StepEntry, state: 'done' | 'failed', body: Uint8Array = NO_BODY): StepEntry {
     return this.settleNew({ ...entry }, state, body)
@@ -120,6 +145,7 @@ export class StepLog {
   settleNew(entry: Writable<StepEntry>, state: 'done' | 'failed', body: Uint8Array): StepEntry {
     this.#settle(entry, state, body)
     this.#unsent.push(entry)
+    this.#storeOtherWaitStarts(entry)
     return entry
   }
 
@@ -150,6 +176,7 @@ export class StepLog {
     const known = this.steps.get(entry.kind, entry.key)
     const ended = { ...entry }
     this.#settle(ended, state, body)
+    this.#storeOtherWaitStarts(ended)
     this.#uncaughtFailures ??= new Map()
     this.#uncaughtFailures.set(ended, known)
     return this.trackError(ended, error)

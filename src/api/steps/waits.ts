@@ -285,6 +285,7 @@ export class Waits {
       if (list[0]?.key === NOTE.hold && list[0].kind === 'begin') return this.suspendBlocked(list[0])
       for (const each of list) awaited.push(each)
     }
+    if (this.#waits.size > 1) this.#parts.log.storeWaitStarts()
     this.#suspendUntil(awaited)
   }
 

@@ -31,6 +31,7 @@ import {
   noteOf,
   type ReplayMismatch,
   replayMismatchOf,
+  waitStartNoteOf,
 } from '../../model/task/steps/notes.ts'
 import type { Steps } from '../../model/task/steps.ts'
 import { isTaskFinished } from '../../model/task/transitions.ts'
@@ -239,10 +240,12 @@ function stepView(entry: StepEntry, steps: Steps, hasEnded: boolean): StepView {
   const state = visibleStateOf(entry, hasEnded)
   const isWaiting = state === 'waiting'
   const value = body.length === 0 || kind === 'all' || isChunked(entry) ? undefined : parseStoredJson(body)
+  const start = waitStartNoteOf(steps, entry)
   return {
     name: stepDisplayName(entry),
     kind: kind as StepView['kind'],
     state,
+    ...(start === undefined ? {} : { startedAt: start.at }),
     endedAt: isOpen ? null : at,
     ...(isWaiting ? { until: finiteOrNull(at) } : {}),
     ...(isWaiting && kind === 'all' ? { tasks: childrenView(entry, steps) } : {}),

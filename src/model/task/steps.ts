@@ -30,7 +30,15 @@ import {
   writeEntries,
 } from './steps/entries.ts'
 import { groupOfChild, nameOfKey } from './steps/keys.ts'
-import { CALL_NOTE_PREFIX, isCoverageNote, NOTE, noteEntry, noteOf } from './steps/notes.ts'
+import {
+  CALL_NOTE_PREFIX,
+  isCoverageNote,
+  isWaitStartNote,
+  NOTE,
+  noteEntry,
+  noteOf,
+  waitStartNoteOf,
+} from './steps/notes.ts'
 import {
   consumedMessagesNoteKey,
   hasReceipt,
@@ -501,13 +509,17 @@ export class Steps {
     for (const entry of this.values()) {
       if (isCoverageNote(entry)) summary.add(entry)
       if (summary.size >= SUMMARY_ENTRIES_MAX) continue
-      if (entry.kind === 'message' || entry.kind === 'child') continue
+      if (entry.kind === 'message' || entry.kind === 'child' || isWaitStartNote(entry)) continue
       if (entry.kind === 'begin' && entry.key.startsWith(CALL_NOTE_PREFIX)) continue
       const isSmall = entry.body.length <= SUMMARY_BODY_BYTES_MAX
       if (isSmall) summary.add(entry)
       else if (entry.kind === 'begin' && this.get('all', entry.key) !== undefined)
         summary.add({ ...entry, ms: startedChildCount(entry), body: NO_BODY })
       else summary.add({ ...entry, body: summarizeBody(entry) })
+    }
+    for (const entry of [...summary.values()]) {
+      const start = waitStartNoteOf(this, entry)
+      if (start !== undefined) summary.add(start)
     }
     return summary
   }

@@ -290,6 +290,11 @@ export interface StepView {
    * `Promise.race()`.
    */
   readonly state: 'waiting' | 'completed' | 'failed' | 'cancelled'
+  /**
+   * When a sleep, a wait or a `run.all()` call began, in epoch milliseconds. Present only if other steps ran
+   * concurrently.
+   */
+  readonly startedAt?: number
   /** When the step finished, in epoch milliseconds, or null if it has not finished. */
   readonly endedAt: number | null
   /** The deadline of a waiting step, in epoch milliseconds, or null if it has no deadline. */

@@ -93,6 +93,25 @@ export function isCoverageNote({ kind, key }: StepEntry): boolean {
   return kind === 'begin' && key.startsWith(COVERAGE_NOTE_PREFIX)
 }
 
+const WAIT_START_NOTE_PREFIX = '/since '
+
+/**
+ * The key of the note whose `at` is when a sleep, a wait or a `run.all()` call began. Only a call that overlaps another
+ * call has this note. Any other call began when the preceding entry settled.
+ */
+export function waitStartNoteKey({ kind, key }: Pick<StepEntry, 'kind' | 'key'>): string {
+  return `${WAIT_START_NOTE_PREFIX}${kind} ${key}`
+}
+
+export function isWaitStartNote({ kind, key }: StepEntry): boolean {
+  return kind === 'begin' && key.startsWith(WAIT_START_NOTE_PREFIX)
+}
+
+export function waitStartNoteOf(steps: EntryLookup, entry: StepEntry): StepEntry | undefined {
+  const isWait = entry.kind === 'sleep' || entry.kind === 'wait' || entry.kind === 'all'
+  return isWait ? steps.get('begin', waitStartNoteKey(entry)) : undefined
+}
+
 /** The key of the note that stores the duration and position of the call that created a sleep or wait. */
 export function callOriginNoteKey(entry: Pick<StepEntry, 'kind' | 'key'>): string {
   return `${CALL_NOTE_PREFIX}origin ${entry.kind} ${stepDisplayName(entry)}`

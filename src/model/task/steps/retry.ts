@@ -26,6 +26,7 @@ import {
   noteOf,
   replayMismatchNote,
   replayMismatchOf,
+  waitStartNoteOf,
 } from './notes.ts'
 
 const GENERATIONS_MAX = 999_999_999_999
@@ -202,10 +203,11 @@ function rewindTo(steps: Steps, first: StepEntry): void {
     // An abandoned entry is retained, because replay follows it to the key of the call's next start.
     return isAbandonedEntry(entry) ? retainedCalls.has(`${kind} ${originalKeyOf(key)}`) : isBefore(entry)
   })
+  const waitStarts = retained.flatMap(entry => waitStartNoteOf(steps, entry) ?? [])
   const messages = all
     .filter(({ kind, state, order }) => kind === 'wait' && state === 'done' && order >= first.order)
     .map(wait => restoredMessageOf(wait, steps.generation))
-  steps.restart(steps.generation + 1, [...retained, ...messages])
+  steps.restart(steps.generation + 1, [...retained, ...waitStarts, ...messages])
 }
 
 /**
