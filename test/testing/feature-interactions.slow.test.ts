@@ -67,18 +67,6 @@ describe('a backfill', () => {
     await mesh.advance('1d')
     expect(ran(mesh)).toBe('01-01T09:00 01-03T09:00 01-04T09:00')
   })
-
-  test('includes old skipped occurrences that newer skips have evicted', async () => {
-    const mesh = await meshOf({ handlers })
-    await mesh.node.schedule({ id: 'often', name: 'job', every: '1m' })
-    for (let i = 0; i < 60; i++) {
-      await mesh.node.skip('often')
-      await mesh.advance('1m')
-    }
-    expect(mesh.runs).toEqual([])
-    const { instants } = await mesh.node.backfill('often', { since: '2026-01-01T00:01Z', dryRun: true })
-    expect(instants).toHaveLength(10)
-  })
 })
 
 describe("jitter: 'auto'", () => {
@@ -292,5 +280,38 @@ describe('a skip', () => {
     expect(await deployed(3)).toEqual(['01-02T09:00'])
     await mesh.node.skip('daily', '2000-01-01..2999-12-31', { undo: true })
     expect(await deployed(4)).toEqual(['01-01T09:00', '01-02T09:00'])
+  })
+
+  test('is never backfilled after more than 50 later skips, and the dates around it can be', async () => {
+    const mesh = await meshOf({ handlers })
+    const plan = async (until: string) => {
+      const { instants, leftOut } = await mesh.node.backfill('daily', {
+        since: '2026-01-01',
+        until,
+        dryRun: true,
+      })
+      return [instants.map(({ at }) => short(at)), leftOut?.[0]?.why]
+    }
+    await mesh.node.schedule(DAILY)
+    for (let n = 0; n < 60; n++) {
+      await mesh.node.skip('daily')
+      await mesh.advance('2d')
+    }
+    await mesh.node.schedule({ ...DAILY, payload: 1 })
+    const why = expect.stringContaining('may have been skipped')
+    expect(await plan('2026-01-24')).toEqual([['01-22T09:00', '01-24T09:00'], why])
+    for (const day of ['2026-01-02', '2026-01-04']) await mesh.node.skip('daily', day, { undo: true })
+    expect(await plan('2026-01-06')).toEqual([['01-02T09:00', '01-04T09:00'], why])
+  })
+
+  test('in the past stays while the task has the maximum of upcoming skips', async () => {
+    const mesh = await meshOf({ handlers })
+    await mesh.node.schedule(DAILY)
+    await mesh.node.skip('daily')
+    await mesh.advance('2d')
+    for (let n = 0; n < 50; n++) await mesh.node.skip('daily')
+    await expect(mesh.node.skip('daily')).rejects.toMatchObject({ code: 'TOO_MANY' })
+    const { instants } = await mesh.node.backfill('daily', { since: '2026-01-01', dryRun: true })
+    expect(instants.map(({ at }) => short(at))).toEqual(['01-02T09:00'])
   })
 })

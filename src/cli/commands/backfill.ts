@@ -1,7 +1,7 @@
 /** `carillon backfill`: runs a task's occurrences in a past period and reports the state of each. */
 
 import { printable } from '../../lib/text.ts'
-import { SKIPPED_TEXT } from '../../model/task/schedule/calendars/exceptions.ts'
+import { MERGED_SKIP_TEXT, SKIPPED_TEXT } from '../../model/task/schedule/calendars/exceptions.ts'
 import { type BackfillView, backfillTagOf } from '../../model/task/views.ts'
 import { EXIT, omitUndefined, pluralize, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
@@ -63,7 +63,7 @@ async function printBackfill(context: CommandContext, view: BackfillView, zone: 
       `... ${lines.length - PRINTED_LINES_MAX} more`,
     )
   for (const line of lines) await context.print(line)
-  if (leftOut.some(({ why }) => why === SKIPPED_TEXT))
+  if (leftOut.some(({ why }) => why === SKIPPED_TEXT || why === MERGED_SKIP_TEXT))
     await context.printUnlessJson(
       context.paint(
         'dim',

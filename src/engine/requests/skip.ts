@@ -13,7 +13,13 @@ import { readInstant } from '../../model/task/schedule/instant.ts'
 import { Jitter } from '../../model/task/schedule/jitter.ts'
 import type { Recurrence } from '../../model/task/schedule/recurrence.ts'
 import { type RecurringSchedule, type Skip, zoneNameOf } from '../../model/task/schedule/schedule.ts'
-import { addSkipSpan, removeSkipSpan, SKIPS_MAX } from '../../model/task/schedule/skip-spans.ts'
+import {
+  addSkipSpan,
+  mergeOldestSkips,
+  removeSkipSpan,
+  SKIPS_MAX,
+  STORED_SKIPS_MAX,
+} from '../../model/task/schedule/skip-spans.ts'
 import { checkZone, DAY_MS, INSTANT_MAX, localToInstant } from '../../model/task/schedule/zone.ts'
 import type { Skipped } from '../../model/task/views.ts'
 import { dependencyIdsOf } from '../../model/task/when.ts'
@@ -92,9 +98,12 @@ export function skip(
     changed = [span]
     skips = addSkipSpan(before, span)
   }
-  // Past skips matter only for backfills, so drop them to make room.
-  while (skips.length > SKIPS_MAX && (skips[0] as Skip).to <= processedUpTo) skips = skips.slice(1)
-  if (skips.length > SKIPS_MAX)
+  // A merged skip must not cover a run that has yet to start, because that run would be skipped.
+  const unstarted = record.runs
+    .filter(run => run.attempt === 0 && record.isOpen(run))
+    .map(({ instant }) => ({ from: instant, to: instant }))
+  skips = mergeOldestSkips(skips, processedUpTo, undo === true ? [requested, ...unstarted] : unstarted)
+  if (skips.length > STORED_SKIPS_MAX || skips.filter(({ to }) => to > processedUpTo).length > SKIPS_MAX)
     throw new CarillonError(
       'TOO_MANY',
       `Task "${id}" already has the maximum of ${SKIPS_MAX} skips. To exclude more dates, set \`except\` to a calendar.`,

@@ -13,6 +13,7 @@ import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import { withSchedule } from '../../model/task/definition.ts'
 import { BEFORE_ALL_TIMES, NEVER } from '../../model/task/record.ts'
 import type { RecurringSchedule, Skip } from '../../model/task/schedule/schedule.ts'
+import { mergeOldestSkips } from '../../model/task/schedule/skip-spans.ts'
 import { INSTANT_MAX } from '../../model/task/schedule/zone.ts'
 import { replaceDefinition } from '../../model/task/transitions.ts'
 import { dependencyIdsOf } from '../../model/task/when.ts'
@@ -163,9 +164,6 @@ export class ClockRewind {
   }
 }
 
-/** Maximum past skips that a rewind keeps, so that a definition does not grow without bound. */
-const PAST_SKIPS_MAX = 50
-
 /** Returns the schedule's skips plus `added`, sorted and with overlaps merged. */
 function withSkip({ skips = [] }: RecurringSchedule, added: Skip, now: number): Skip[] {
   const merged: Skip[] = []
@@ -174,5 +172,5 @@ function withSkip({ skips = [] }: RecurringSchedule, added: Skip, now: number): 
     if (last === undefined || last.to < skip.from) merged.push(skip)
     else merged[merged.length - 1] = { ...last, to: Math.max(last.to, skip.to) }
   }
-  return merged.filter(({ to }, i) => to > now || i >= merged.length - PAST_SKIPS_MAX)
+  return mergeOldestSkips(merged, now)
 }

@@ -130,9 +130,10 @@ export function withSkipsOf(
   if (skips.length === 0) return definition
   const jitter = new Jitter(record.definition, exceptions)
   const byMs = new Jitter(definition).delayMs - jitter.delayMs
-  const moved = skips.map(({ from, to }) =>
-    from === to && !jitter.appliesTo(from) ? { from, to } : { from: from + byMs, to: to + byMs },
-  )
+  const moved = skips.map(skip => {
+    const { from, to } = skip
+    return from === to && !jitter.appliesTo(from) ? skip : { ...skip, from: from + byMs, to: to + byMs }
+  })
   return withSchedule(definition, { ...schedule, skips: moved.sort((a, b) => a.from - b.from) })
 }
 

@@ -12,8 +12,10 @@ import { Jitter } from '../schedule/jitter.ts'
 import type { Skip } from '../schedule/schedule.ts'
 import {
   addSkipSpan,
+  mergeOldestSkips,
   removeSkipSpan,
   SKIPS_MAX,
+  STORED_SKIPS_MAX,
   shiftSkipSpans,
   skipSameTimes,
   skipsOf,
@@ -95,17 +97,23 @@ function pauseCorrection(record: TaskRecord, winner: Action | undefined): Correc
 }
 
 function skipsCorrection(
-  { definition, hlc }: TaskRecord,
+  record: TaskRecord,
   actions: readonly Action[],
   now: number,
 ): Correction | undefined {
+  const { definition, hlc, lastAt } = record
   if (!definition.recurring || definition.when !== undefined || actions.length === 0) return undefined
   const all = shiftSkipSpans(
     actions.reduce(applyToSkips, withoutJitter(definition)),
     new Jitter(definition).delayMs,
   )
+  const past = all.filter(({ to }) => to <= now)
   const upcoming = all.filter(({ to }) => to > now).slice(0, SKIPS_MAX)
-  const skips = [...all.filter(({ to }) => to <= now), ...upcoming].slice(-SKIPS_MAX)
+  const unstarted = record.runs
+    .filter(run => run.attempt === 0 && record.isOpen(run))
+    .map(({ instant }) => ({ from: instant, to: instant }))
+  const merged = mergeOldestSkips([...past, ...upcoming], Math.min(now, lastAt), unstarted)
+  const skips = merged.slice(-STORED_SKIPS_MAX)
   return skipSameTimes(skips, skipsOf(definition.schedule), now) ? undefined : { kind: 'skips', hlc, skips }
 }
 

@@ -77,7 +77,7 @@ export function withoutJitter(definition: Definition, skips = skipsOf(definition
   return skips.length === 0 ? [] : shiftSkipSpans(skips, -new Jitter(definition).delayMs)
 }
 
-/** Returns the action that sets the definition's skips. An edited export can have more skips than an action holds. */
+/** Returns the action that sets the definition's skips. A definition can have more skips than an action holds. */
 export function skipListActions(definition: Definition, hlc: number): Action[] {
   const spans = withoutJitter(definition)
   return spans.length > SKIPS_MAX ? [] : [newAction('set-skips', hlc, { spans })]

@@ -82,6 +82,11 @@ export interface Skip {
   readonly from: number
   /** The end of the skipped period, inclusive, in epoch milliseconds. */
   readonly to: number
+  /**
+   * Set if the period replaces several past skips, because the task had more than 50. It then includes times that
+   * you did not skip.
+   */
+  readonly isMerged?: true | undefined
 }
 
 /** The part of a recurring schedule that records which run times you excluded with `node.skip()`. */

@@ -4,6 +4,8 @@ import type { Schedule, Skip } from './schedule.ts'
 
 /** The number of skips is limited because they are stored in the task's definition. */
 export const SKIPS_MAX = 50
+/** The past skips always fit into one further period. */
+export const STORED_SKIPS_MAX = SKIPS_MAX + 1
 
 export function skipsOf(schedule: Schedule): readonly Skip[] {
   return schedule.kind === 'at' ? [] : (schedule.skips ?? [])
@@ -25,9 +27,35 @@ export function addSkipSpan(skips: readonly Skip[], span: Skip): readonly Skip[]
 
 export function removeSkipSpan(skips: readonly Skip[], removed: Skip): Skip[] {
   return skips
-    .flatMap(({ from, to }) => [
-      { from, to: Math.min(to, removed.from - 1) },
-      { from: Math.max(from, removed.to + 1), to },
+    .flatMap(skip => [
+      { ...skip, to: Math.min(skip.to, removed.from - 1) },
+      { ...skip, from: Math.max(skip.from, removed.to + 1) },
     ])
     .filter(({ from, to }) => from <= to)
+}
+
+/**
+ * Makes room by joining the oldest skips, together with the times between them. Dropping a skip instead would let a
+ * backfill run a skipped date. Only skips that end by `pastUpTo` are joined, and never across a period in `unskipped`.
+ */
+export function mergeOldestSkips(
+  skips: readonly Skip[],
+  pastUpTo: number,
+  unskipped: readonly Skip[] = [],
+): Skip[] {
+  const merged = [...skips]
+  const canJoinNext = (earlier: Skip, at: number): boolean => {
+    const later = merged[at + 1]
+    if (later === undefined || later.to > pastUpTo) return false
+    return !unskipped.some(({ from, to }) => from < later.from && to > earlier.to)
+  }
+  while (merged.length > SKIPS_MAX) {
+    const candidates = merged.flatMap((skip, at) => (canJoinNext(skip, at) ? [at] : []))
+    // The gap before a merged skip comes from an undo, so it is closed last.
+    const at = candidates.find(each => merged[each + 1]?.isMerged !== true) ?? candidates[0]
+    if (at === undefined) break
+    const [earlier, later] = [merged[at], merged[at + 1]] as [Skip, Skip]
+    merged.splice(at, 2, { from: earlier.from, to: later.to, isMerged: true })
+  }
+  return merged
 }

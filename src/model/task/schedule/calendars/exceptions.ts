@@ -37,6 +37,7 @@ import { checkCalendars } from './names.ts'
 const MOVE_DAYS_MAX = 100
 export const MOVE_MS_MAX = MOVE_DAYS_MAX * DAY_MS
 export const SKIPPED_TEXT = 'it was skipped manually'
+export const MERGED_SKIP_TEXT = 'it may have been skipped manually (the oldest skips are stored as a period)'
 const SEARCH_MS = 10 * 366 * DAY_MS
 /** Maximum calendar lookups per search. */
 const LOOKUPS_MAX = 100_000
@@ -199,7 +200,10 @@ export class ScheduleExceptions {
   /** Returns the calendar or skip that prevents a run at this time, or undefined if the run is allowed. */
   exclusionAt(at: number): Exclusion | undefined {
     const closing = this.#calendars.find(({ closed }) => closed(at).isIn)
-    if (closing === undefined) return this.skipAt(at) && { code: 'skip', text: SKIPPED_TEXT }
+    if (closing === undefined) {
+      const skip = this.skipAt(at)
+      return skip && { code: 'skip', text: skip.isMerged === true ? MERGED_SKIP_TEXT : SKIPPED_TEXT }
+    }
     const { name, times, zone } = closing
     if (name === this.#schedule.only)
       return { code: 'calendar', text: `it is outside of the calendar "${name}"` }
