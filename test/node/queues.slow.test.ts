@@ -202,6 +202,55 @@ test.each([{}, { inOrder: true, tenant: 'acme' }])(
   },
 )
 
+test.each([{}, { inOrder: true, tenant: 'acme' }])(
+  'manually retried tasks of %o count their age from the retry, also after a crash',
+  async options => {
+    const bed = new NodeFixture(TINY)
+    bed.handle('job', () => Promise.reject(new Error('down')))
+    await bed.start()
+    const tasks = times(100, () => ({ name: 'job', retry: false as const, ...options }))
+    const dead = await bed.done(bed.node.schedule(tasks))
+    await bed.clock.advanceBy(600_000)
+    await bed.done(bed.node.pauseQueue('job'))
+    const retriedAt = bed.now
+    await bed.done(Promise.all(dead.map(({ id }) => bed.node.retry(id))), 10_000)
+    for (let boot = 0; boot < 2; boot++) {
+      await bed.clock.advanceBy(20_000)
+      expect(await rowOf(bed)).toMatchObject({
+        queued: 100,
+        oldestQueuedMs: expect.closeTo(bed.now - retriedAt, -3.5),
+      })
+      bed.crash()
+      await bed.start()
+    }
+  },
+)
+
+test('a manual retry does not hide the age of the backlog behind it', async () => {
+  const bed = new NodeFixture(TINY)
+  bed.handle('job', () => Promise.reject(new Error('down')))
+  await bed.start()
+  await bed.done(bed.node.schedule({ name: 'job', id: 'dead', retry: false }))
+  await bed.clock.advanceBy(600_000)
+  await bed.done(bed.node.pauseQueue('job'))
+  await bed.done(bed.node.schedule(times(100, () => ({ name: 'job' }))))
+  await bed.clock.advanceBy(60_000)
+  await bed.done(bed.node.retry('dead'))
+  expect(await rowOf(bed)).toMatchObject({ queued: 101, oldestQueuedMs: expect.closeTo(60_000, -3.5) })
+})
+
+test('inOrder tasks count their age from the end of their retry delay', async () => {
+  const bed = new NodeFixture(TINY)
+  bed.handle('job', () => Promise.reject(new Error('down')))
+  await bed.start()
+  const retry = { base: '5m', jitter: false }
+  await bed.done(bed.node.schedule(times(50, i => ({ name: 'job', inOrder: true, tenant: `t${i}`, retry }))))
+  await bed.clock.advanceBy(20_000)
+  await bed.done(bed.node.pauseQueue('job'))
+  await bed.clock.advanceBy(300_000)
+  expect(await rowOf(bed)).toMatchObject({ queued: 50, oldestQueuedMs: expect.closeTo(20_000, -3.5) })
+})
+
 test('a row shows pauses and the current concurrency', async () => {
   const bed = new NodeFixture()
   await bed.start()

@@ -5,9 +5,7 @@ import { NO_TASKS, type NodeQueues, type QueueFigures } from '../../model/task/q
 import { NEVER } from '../../model/task/record.ts'
 import { isBulkHandler } from '../../model/task/record-kind.ts'
 import type { EngineContext } from '../runs/context.ts'
-import { stampOfEntry, timeOfEntry } from '../runs/queue-entry.ts'
 import { INTERNAL_DEAD_LETTERS } from '../store/counts/group.ts'
-import type { ByteString } from '../store/sorted-lists.ts'
 import type { QueueParts } from './forecast/local-queues.ts'
 import type { InboxReader } from './inbox/reader.ts'
 
@@ -96,19 +94,18 @@ export class QueueCounter {
     }
   }
 
-  /** Returns when each handler's first task in a lane or a FIFO sequence became due. Its record may not be in memory. */
+  /** Returns when each handler's oldest task in a lane or a FIFO sequence was queued. Its record may not be in memory. */
   #backlogSince(): Map<string, number> {
     const { dispatcher, recordCache } = this.#parts.queues
     const since = new Map<string, number>()
-    const observe = (queue: string, entry: ByteString): void => {
+    const observe = (queue: string, at: number): void => {
       const name = handlerOf(queue)
-      const at = Math.max(timeOfEntry(entry), stampOfEntry(entry) / 1000)
       if (at < (since.get(name) ?? NEVER)) since.set(name, at)
     }
     for (const queue of dispatcher.waitingRuns().keys())
       for (const { list } of recordCache.backlog.lanesOf(queue))
-        if (list.size > 0) observe(queue, list.lowerBound)
-    for (const [queue, entry] of recordCache.orderedTasks.heads()) observe(queue, entry)
+        if (list.size > 0) observe(queue, list.queuedSince)
+    for (const [queue, at] of recordCache.orderedTasks.queuedTimes()) observe(queue, at)
     return since
   }
 }

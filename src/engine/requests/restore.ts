@@ -264,7 +264,7 @@ function redrive({ lifecycle, now }: RestoreParts, run: LiveRun, write: () => vo
   const { record } = run
   const { at } = record.definition
   lifecycle.steps.retry(run, () => {
-    retryManually(record, run)
+    retryManually(record, run, now())
     if (at > now()) {
       run.state = 'retrying'
       run.retryAt = at

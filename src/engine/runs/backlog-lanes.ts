@@ -11,8 +11,8 @@ import { InvariantError } from '../../errors.ts'
 import { hash32 } from '../../lib/hash.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { QueueTail } from '../dispatch/due-run.ts'
-import { SortedList } from '../store/sorted-lists.ts'
 import type { LiveRun } from './live-run.ts'
+import { QueuedList } from './queued-list.ts'
 
 /** The fields of a task's definition that select its lane. */
 export interface LaneKey {
@@ -40,7 +40,7 @@ export class Lane implements QueueTail {
   readonly name: string
   readonly priority: number
   readonly key: string | number
-  readonly list: SortedList
+  readonly list: QueuedList
   readonly #lanes: Lanes
   /** The number of the lane's runs in the dispatcher's queue. */
   queued = 0
@@ -55,7 +55,7 @@ export class Lane implements QueueTail {
     this.name = name
     this.priority = priority
     this.key = key
-    this.list = new SortedList(by => lanes.resized(this, by))
+    this.list = new QueuedList(by => lanes.resized(this, by))
   }
 
   get isShared(): boolean {

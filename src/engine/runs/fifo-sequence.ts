@@ -4,10 +4,11 @@ import { hash32 } from '../../lib/hash.ts'
 import type { Heap } from '../../lib/heap.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import type { FifoPosition } from '../../model/wire/bulk.ts'
-import type { ByteString, SortedList } from '../store/sorted-lists.ts'
+import type { ByteString } from '../store/sorted-lists.ts'
 import { crashMarkOf } from './crash-marks.ts'
 import { isCreatedEarly, type LiveRecord, type LiveRun } from './live-run.ts'
 import { queueEntry } from './queue-entry.ts'
+import { type QueuedList, requeueTimeOf } from './queued-list.ts'
 import type { UnsequencedList } from './unsequenced-tasks.ts'
 
 /** A task's position in its sequence. */
@@ -19,6 +20,8 @@ export interface SequenceEntry {
   readonly at: number
   /** The definition's timestamp. Among tasks with the same due time, the one accepted first runs first. */
   readonly stamp: number
+  /** When a retried task was queued again, or 0. This time does not affect the order. */
+  readonly requeuedAt: number
   /** The name of the task's dispatcher queue. */
   readonly queue: string
   /** The task can start when fewer than this many tasks of its sequence are active. */
@@ -36,7 +39,7 @@ export interface FifoSequence {
   /** The waiting tasks in execution order. May contain stale entries that are no longer in `waiting`. */
   order: Heap<SequenceEntry>
   /** Further waiting tasks. Their records are not in memory, and they all have this queue and width. */
-  tail?: Pick<SequenceEntry, 'queue' | 'width'> & { readonly list: SortedList; latestDueAt: number }
+  tail?: Pick<SequenceEntry, 'queue' | 'width'> & { readonly list: QueuedList; latestDueAt: number }
   /** The IDs of delayed tasks that have become due. */
   readonly reached: Set<string>
 }
@@ -52,7 +55,14 @@ function openRunOf(record: LiveRecord): LiveRun | undefined {
 
 export function sequenceEntryOf(record: LiveRecord): SequenceEntry {
   const { id, hlc, definition } = record
-  return { id, at: sortTimeOf(record), stamp: hlc, queue: definition.queue, width: concurrencyOf(record) }
+  return {
+    id,
+    at: sortTimeOf(record),
+    stamp: hlc,
+    requeuedAt: requeueTimeOf(record),
+    queue: definition.queue,
+    width: concurrencyOf(record),
+  }
 }
 
 /** Returns the place that the task has in its sequence, or will have after a resume or a retry. */

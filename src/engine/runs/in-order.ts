@@ -23,7 +23,7 @@ import { DEFAULT_POLICY } from '../../model/task/policy.ts'
 import { NEVER, TaskRecord } from '../../model/task/record.ts'
 import { CLOCK_SKEW_TOLERANCE_MS, type Clock } from '../../ports/clock.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
-import { type ByteString, SortedList, type SortedLists } from '../store/sorted-lists.ts'
+import type { SortedLists } from '../store/sorted-lists.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { DueLoader } from '../timers/due-loader.ts'
 import {
@@ -42,6 +42,7 @@ import {
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import { isImmediate, type OrderHorizon } from './order-horizon.ts'
 import { idOfEntry, stampOfEntry, timeOfEntry } from './queue-entry.ts'
+import { QueuedList } from './queued-list.ts'
 import { mayPrecede, UnsequencedTasks } from './unsequenced-tasks.ts'
 
 interface OrderedTasksParts {
@@ -126,14 +127,19 @@ export class OrderedTasks {
     })
   }
 
-  /** Yields lower bounds for the entries of all waiting tasks, each with its queue name. */
-  *heads(): Generator<readonly [queue: string, entry: ByteString]> {
+  /** Yields the times since which the oldest waiting tasks have been queued, each with its queue name. */
+  *queuedTimes(): Generator<readonly [queue: string, since: number]> {
     for (const sequence of this.#sequences.values()) {
       const [first, tail] = [firstWaitingEntry(sequence), sequence.tail]
-      if (first !== undefined) yield [first.queue, encode(first)]
-      if (tail !== undefined && tail.list.size > 0) yield [tail.queue, tail.list.lowerBound]
+      if (tail !== undefined && tail.list.size > 0) yield [tail.queue, tail.list.queuedSince]
+      if (first === undefined) continue
+      // A retried task keeps its position, so the tasks behind it may have waited longer.
+      const entries: Iterable<SequenceEntry> =
+        first.requeuedAt > first.at ? sequence.waiting.values() : [first]
+      for (const { queue, at, stamp, requeuedAt } of entries)
+        yield [queue, Math.max(at, stamp / 1000, requeuedAt)]
     }
-    for (const { name, list } of this.unsequenced.lists) if (list.size > 0) yield [name, list.lowerBound]
+    for (const { name, list } of this.unsequenced.lists) if (list.size > 0) yield [name, list.queuedSince]
   }
 
   /** Counts the waiting tasks that are ahead of this task. Returns undefined if the task is not waiting. */
@@ -161,11 +167,12 @@ export class OrderedTasks {
     const entry = sequence?.waiting.get(record.id)
     if (sequence === undefined || entry === undefined || waitingCountOf(sequence) === 1) return
     const { queue, width } = entry
-    sequence.tail ??= { queue, width, latestDueAt: 0, list: new SortedList(by => this.#count(queue, by)) }
+    sequence.tail ??= { queue, width, latestDueAt: 0, list: new QueuedList(by => this.#count(queue, by)) }
     const { tail, waiting } = sequence
     // `loaded` can find only an entry that follows from the record.
     const encoded = encode(entry)
     if (tail.queue !== queue || tail.width !== width || encoded !== encode(sequenceEntryOf(record))) return
+    tail.list.beforeAdd(encoded, entry.requeuedAt)
     this.#parts.lists.add(tail.list, encoded, true)
     this.#dequeue(sequence, record.id)
     if (sequence.reached.delete(record.id) && record.nextAt !== NEVER && !isImmediate(record.definition))
@@ -342,7 +349,7 @@ export class OrderedTasks {
     const entry = { id: idOfEntry(head), at: timeOfEntry(head), stamp: stampOfEntry(head), queue, width }
     const first = firstWaitingEntry(sequence)
     if (first !== undefined && compare(first, entry) < 0) return true
-    this.#restore(sequence, entry)
+    this.#restore(sequence, { ...entry, requeuedAt: list.queuedSince })
     lists.shift(list, 1)
     return true
   }

@@ -10,10 +10,11 @@
  */
 
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
-import { type ByteString, SortedList, type SortedLists } from '../store/sorted-lists.ts'
+import type { ByteString, SortedLists } from '../store/sorted-lists.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import { idOfEntry, timeOfEntry } from './queue-entry.ts'
+import { QueuedList, requeueTimeOf } from './queued-list.ts'
 
 interface UnsequencedParts {
   readonly lists: SortedLists
@@ -35,7 +36,7 @@ interface UnsequencedParts {
 export interface UnsequencedList {
   readonly range: number
   readonly name: string
-  readonly list: SortedList
+  readonly list: QueuedList
   isLoading: boolean
   /** True if the list delays a task with a label. That task has other workers, and must not wait for this queue. */
   delaysOtherQueue: boolean
@@ -81,6 +82,7 @@ export class UnsequencedTasks {
     if (of === undefined) return false
     const place = { of, entry: entry(), wasAdded: true }
     this.#places.set(record.id, place)
+    of.list.beforeAdd(place.entry, requeueTimeOf(record))
     lists.add(of.list, place.entry)
     return true
   }
@@ -135,7 +137,7 @@ export class UnsequencedTasks {
     const created = {
       range,
       name,
-      list: new SortedList(by => this.#parts.count(name, by)),
+      list: new QueuedList(by => this.#parts.count(name, by)),
       isLoading: false,
       delaysOtherQueue: false,
     }

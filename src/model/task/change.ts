@@ -462,7 +462,7 @@ export function writeRunState(out: ByteWriter, run: Run, actors?: ActorCodec, wi
   out.varuint(run.attempt)
   out.varuint(run.fence)
   out.f64(run.startedAt)
-  out.f64(run.state === 'retrying' || run.state === 'waiting' ? run.retryAt : run.endedAt)
+  out.f64(storesRetryTime(run.state) ? run.retryAt : run.endedAt)
   out.lenBytes(run.body)
   if (hasRetryCounts) {
     out.varuint(run.retryRound)
@@ -471,6 +471,11 @@ export function writeRunState(out: ByteWriter, run: Run, actors?: ActorCodec, wi
   if (run.returned > 0) out.varuint(run.returned)
   if (version !== undefined) writeVersion(out, version, actors as ActorCodec)
   if (steps !== undefined) steps.write(out, withAllSteps)
+}
+
+/** Version 0.5.0 writes 0 for a queued run, and ignores the value. */
+function storesRetryTime(state: RunState): boolean {
+  return state === 'retrying' || state === 'waiting' || state === 'queued'
 }
 
 type MakeRun<R extends Run> = (instant: number, manual: boolean) => R
@@ -498,7 +503,7 @@ function readRunState<R extends Run>(
   run.fence = reader.varuint()
   run.startedAt = reader.f64()
   const at = reader.f64()
-  if (state === 'retrying' || state === 'waiting') run.retryAt = at
+  if (storesRetryTime(state)) run.retryAt = at
   else if (isRunEnd(state)) run.endedAt = at
   const bodyLength = reader.varuint()
   if (bodyLength > BODY_BYTES_MAX)

@@ -51,7 +51,7 @@ export class Run {
    * the run back unexecuted, or if a workflow merely resumed after a wait.
    */
   returned = 0
-  /** When a `retrying` or `waiting` run continues, in epoch ms. */
+  /** When a `retrying` or `waiting` run continues, in epoch ms. A `queued` run keeps this time, for the queue's age. */
   retryAt: number
   startedAt: number
   endedAt: number

@@ -76,6 +76,12 @@ export function requeue(run: Run): void {
   setRunState(run, 'queued')
 }
 
+/** Queues a retrying run before its delay has passed. */
+export function retryNow(run: Run, now: number): void {
+  setRunState(run, 'queued')
+  run.retryAt = now
+}
+
 /** Requeues a run whose attempt was lost. The attempt keeps its number, but does not count toward the retry limit. */
 export function requeueLost(run: Run, error: Uint8Array): void {
   setRunState(run, 'queued')
@@ -123,8 +129,8 @@ export function wakeRun(run: Run): void {
  * Starts a new retry round with a full set of attempts. A workflow resumes after its last step, unless it was
  * compensated.
  */
-export function retryManually<R extends Run>(record: TaskRecord<R>, run: R): Update<R> {
-  setRunState(run, 'queued')
+export function retryManually<R extends Run>(record: TaskRecord<R>, run: R, now: number): Update<R> {
+  retryNow(run, now)
   if (run.steps !== undefined) prepareStepsForRetry(run.steps)
   run.retryRound++
   run.earlierAttempts = run.attempt

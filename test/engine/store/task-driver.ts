@@ -186,7 +186,7 @@ export class TaskDriver {
     const failed = record.runs.findLast(each => each.state === 'failed')
     if (failed === undefined) return
     const request = { caller: CALLER, n: this.requests++, answer: '{}' }
-    this.#bed.tasks.updated(record, { ...retryManually(record, failed), request })
+    this.#bed.tasks.updated(record, { ...retryManually(record, failed, failed.endedAt), request })
   }
 
   #end(record: TaskRecord, run: Run, state: RunEnd, now: number): void {

@@ -12,7 +12,7 @@ import {
   recheckHeldRun,
   type StepRetryOptions,
 } from '../../../model/task/steps/retry.ts'
-import { deadRunOf, requeue, retryManually } from '../../../model/task/transitions.ts'
+import { deadRunOf, retryManually, retryNow } from '../../../model/task/transitions.ts'
 import type { CallResponses } from '../../../model/wire/calls.ts'
 import { hasFailedInIsolation } from '../../runs/crash-marks.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
@@ -50,7 +50,7 @@ export function retry(
   if (kind === 'recreate') return recreate(parts, run, request.payload as string)
   const answer = { id: record.id, run: lifecycle.runId(run) }
   if (kind === 'hurry') {
-    requeue(run)
+    retryNow(run, parts.now())
     journal(parts, record, { times: true, runs: [run] }, answer)
   } else {
     const { steps } = lifecycle
@@ -59,7 +59,8 @@ export function retry(
       changeSteps()
       // The task was paused automatically because the run crashed its process. The retry resumes the task.
       const wasPaused = record.paused && hasFailedInIsolation(run)
-      const update = kind === 'recheck' ? recheckHeldRun(run, parts.now()) : retryManually(record, run)
+      const now = parts.now()
+      const update = kind === 'recheck' ? recheckHeldRun(run, now) : retryManually(record, run, now)
       store.removeResult(record)
       if (wasPaused) resume(parts, record)
       return () => journal(parts, record, update, answer)

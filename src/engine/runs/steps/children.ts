@@ -35,7 +35,7 @@ import {
   substituteChildNoteKey,
 } from '../../../model/task/steps/notes.ts'
 import { Steps } from '../../../model/task/steps.ts'
-import { isTaskFinished, requeue, retryManually } from '../../../model/task/transitions.ts'
+import { isTaskFinished, retryManually, retryNow } from '../../../model/task/transitions.ts'
 import type { WireError } from '../../../model/wire/frame.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
@@ -210,11 +210,11 @@ export class ChildTasks {
     const { record } = run
     const write = (): void => this.#lifecycle.writer.journal(record, { times: true, runs: [run] })
     if (run.state === 'retrying') {
-      requeue(run)
+      retryNow(run, this.#parts.now())
       return write()
     }
     this.#lifecycle.steps.retry(run, () => {
-      retryManually(record, run)
+      retryManually(record, run, this.#parts.now())
       this.#parts.store.removeResult(record)
       return write
     })

@@ -59,9 +59,12 @@ export function isCountedAs(record: TaskRecord, state: QueueState, now: number):
 /** Returns when a queued task became due. A task that was scheduled for the past has waited only since its creation. */
 export function queuedSince(record: TaskRecord): number {
   let since = wakeTimeOf(record)
-  for (const run of record.runs)
-    if (run.state === 'queued' && record.isOpen(run))
-      since = Math.min(since, Math.max(run.instant, Math.min(run.retryAt, run.steps?.readyAt ?? NEVER)))
+  for (const run of record.runs) {
+    if (run.state !== 'queued' || !record.isOpen(run)) continue
+    // A running attempt does not store `retryAt`, so a manual retry that was lost in a crash counts from its start.
+    const dueAt = run.retryRound > 0 ? Math.max(run.instant, run.startedAt) : run.instant
+    since = Math.min(since, Math.max(dueAt, Math.min(run.retryAt, run.steps?.readyAt ?? NEVER)))
+  }
   return Math.max(since, record.definition.madeAt)
 }
 
