@@ -2,7 +2,7 @@
 
 import type { JSX } from 'preact'
 import { useEffect, useRef } from 'preact/hooks'
-import type { BulkView } from '../src/model/task/bulk.ts'
+import { type BulkView, unconfirmedText } from '../src/model/task/bulk.ts'
 import { filterText, progressText } from './bulk-texts.ts'
 import { dateText } from './format.ts'
 import { OutcomeIcon } from './marks.tsx'
@@ -83,7 +83,7 @@ function Operation({
         </h3>
         <p>
           Filter: {filterText(filter)}. Started at {dateText(startedAt, now)}
-          {rate !== null && `, limited to ${rate}`}. {error}
+          {rate !== null && `, limited to ${rate}`}. {error} {unconfirmedText(operation)}
         </p>
         {endedAt === null && (
           <progress

@@ -353,7 +353,9 @@ test.each(['before', 'during', 'after'])(
         const isHit = (args[1] as { output?: string }).output === (when === 'before' ? 'clock' : 'targets')
         return isHit && failure.mock.calls.length < 3 ? failure() : query.apply(this, args)
       })
-    expect(await mesh.node.bulk.wait(id)).toMatchObject({ state: 'completed', changed: 109, skipped: 1 })
+    const operation = await mesh.node.bulk.wait(id)
+    expect(operation).toMatchObject({ state: 'completed', changed: 109, skipped: 1 })
+    expect(operation.unconfirmed).toBe(when === 'during' ? 1 : undefined)
     expect(failure).toHaveBeenCalled()
     const { entries } = await mesh.node.audit({ by: 'ann', call: 'cancel', limit: 200 })
     expect(entries).toHaveLength(109)
@@ -377,6 +379,23 @@ test('a shutdown that aborts a batch loses no count', async () => {
   await mesh.until(() => lost.applied === 1)
   await mesh.node.close({ graceMs: 0 })
   expect(await (await mesh.restart(0)).bulk.wait(id)).toMatchObject({ changed: 3, skipped: 0 })
+})
+
+test('a task that another call cancels during an interruption is reported as unconfirmed', async () => {
+  const mesh = await meshWith(1, many(3, 'a', { after: '1h' }))
+  const response = Promise.withResolvers<never>()
+  const { change } = CallSender.prototype
+  let unsent = 0
+  vi.spyOn(CallSender.prototype, 'change').mockImplementation(function (this: CallSender, ...args) {
+    if (!('ifUnchanged' in args[1]) || unsent === 3) return change.apply(this, args)
+    unsent++
+    return response.promise
+  })
+  const { id } = await mesh.node.bulk.start('cancel', {})
+  await mesh.until(() => unsent === 3)
+  await mesh.node.cancel('a1')
+  response.reject(new CarillonError('NOT_DURABLE', 'lost'))
+  expect(await mesh.node.bulk.wait(id)).toMatchObject({ state: 'completed', changed: 3, unconfirmed: 1 })
 })
 
 test('a graceful shutdown counts no skipped task as changed', async () => {

@@ -25,7 +25,7 @@ interface LoopParts extends ChangeParts {
   readonly worker: Pick<Worker, 'isHandingOverWorkflows'>
 }
 
-type Progress = Pick<BulkView, 'total' | 'changed' | 'skipped' | 'rejected' | 'rejections'>
+type Progress = Pick<BulkView, 'total' | 'changed' | 'unconfirmed' | 'skipped' | 'rejected' | 'rejections'>
 
 /** The loop's cursor, which holds the operation's whole state. */
 interface Checkpoint {
@@ -226,11 +226,13 @@ export class BulkLoop {
     const changedIds: string[] = []
     const rejections: BulkRejection[] = []
     const unanswered: Target[] = []
+    let { unconfirmed = 0 } = progress
     for (const [i, result] of results.entries()) {
       const target = batch[i] as Target
       if (result.status === 'fulfilled') {
         // The owner also skips a task that the interrupted batch has changed.
         if (result.value || isRepeated) changedIds.push(target[0])
+        if (!result.value && isRepeated) unconfirmed++
       } else if (isRejection(result.reason)) {
         rejections.push(rejectionOf(target[0], result.reason))
       } else {
@@ -249,6 +251,7 @@ export class BulkLoop {
       progress: {
         total: progress.total,
         changed: progress.changed + changedIds.length,
+        ...(unconfirmed > 0 && { unconfirmed }),
         skipped: progress.skipped + answered - changedIds.length - rejections.length,
         rejected: progress.rejected + rejections.length,
         rejections: [...progress.rejections, ...rejections].slice(0, REJECTIONS_MAX),

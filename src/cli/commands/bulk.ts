@@ -9,6 +9,7 @@ import {
   type BulkFilter,
   type BulkView,
   deletedSchedulesText,
+  unconfirmedText,
 } from '../../model/task/bulk.ts'
 import { EXIT, omitUndefined, pluralize } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
@@ -114,9 +115,11 @@ async function follow(context: CommandContext, node: RemoteNode, id: string): Pr
   return pollUntilEnded(REAL_TIME, read)
 }
 
-function progressText({ action, total, changed, skipped, rejected, error }: BulkView): string {
+function progressText(operation: BulkView): string {
+  const { action, total, changed, unconfirmed = 0, skipped, rejected, error } = operation
   const parts = [
     total === null ? `counting the tasks to ${action}` : `${PAST_TENSE[action]} ${changed} of ${total}`,
+    unconfirmed > 0 && `${unconfirmed} of them unconfirmed`,
     skipped > 0 && `${skipped} skipped`,
     rejected > 0 && `${rejected} rejected`,
   ]
@@ -128,6 +131,8 @@ async function printResult(context: CommandContext, operation: BulkView): Promis
   for (const { id, message } of rejections) context.warn(rejectionText(action, id, message))
   if (rejected > rejections.length)
     context.warn(`carillon: Only the first ${rejections.length} of ${rejected} rejected tasks are listed.`)
+  const warning = unconfirmedText(operation)
+  if (warning !== undefined) context.warn(`carillon: ${warning}`)
   if (state !== 'completed')
     context.warn(`carillon: ${operation.id} has ${state}: ${progressText(operation)}`)
   return printCounts(context, operation)

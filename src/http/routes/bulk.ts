@@ -37,6 +37,9 @@ const OPERATION = Type.Object({
   state: Type.Enum(BULK_STATES),
   total: orNull(Type.Integer('the number of matching tasks, or null while they are being counted')),
   changed: Type.Integer(),
+  unconfirmed: Type.Optional(
+    Type.Integer('how many of the changed tasks may have finished or changed for another reason'),
+  ),
   skipped: Type.Integer('the number of tasks that had finished or changed when their turn came'),
   rejected: Type.Integer('the number of tasks that do not allow the action'),
   rejections: REJECTED_IDS,

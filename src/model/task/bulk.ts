@@ -65,6 +65,11 @@ export interface BulkView {
   readonly total: number | null
   /** The number of tasks that were retried, cancelled, paused or resumed. */
   readonly changed: number
+  /**
+   * How many of the `changed` tasks may have finished or changed for another reason, because the response to their
+   * change was lost. Absent if every change was confirmed.
+   */
+  readonly unconfirmed?: number
   /** The number of tasks that had finished or changed when their turn came. */
   readonly skipped: number
   /** The number of tasks that do not allow the action, such as a retry of an at-most-once task. */
@@ -97,6 +102,12 @@ export function deletedSchedulesText({ recurring }: BulkPreview): string | undef
     return 'This may delete recurring schedules. Nodes that run 0.5.0 do not count them.'
   if (recurring === 0) return undefined
   return `This deletes ${recurring.toLocaleString('en-US')} recurring ${recurring === 1 ? 'schedule' : 'schedules'}.`
+}
+
+/** Returns the warning for an operation that has lost responses, or undefined if its counts are exact. */
+export function unconfirmedText({ unconfirmed }: BulkView): string | undefined {
+  if (unconfirmed === undefined) return undefined
+  return `An interruption left ${unconfirmed.toLocaleString('en-US')} of the changes unconfirmed. Those tasks may have finished or changed for another reason.`
 }
 
 /** True if the filter has a field that a task's view cannot answer. */
