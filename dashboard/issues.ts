@@ -14,7 +14,7 @@ import {
 import type { QueuePause } from '../src/model/task/queue-controls.ts'
 import type { QueueView } from '../src/model/task/queues.ts'
 import { CONSECUTIVE_FAILURES_MAX } from '../src/model/task/states.ts'
-import type { LastRun, RingView, RunView, StatusView, TaskView } from '../src/model/task/views.ts'
+import type { LastRun, RingView, StatusView, TaskView } from '../src/model/task/views.ts'
 import { dateText, pluralize, toSentence } from './format.ts'
 import { titleOf } from './labels.ts'
 import { meshIssues } from './mesh-issues.ts'
@@ -70,30 +70,6 @@ export interface IssueInputs {
  */
 export function failingTasks(tasks: readonly TaskView[]): TaskView[] {
   return tasks.filter(({ state, lastRun }) => state !== 'dead' && state !== 'paused' && isFailing(lastRun))
-}
-
-/** Limits on the failed runs to scan and on the tasks to fetch for them. */
-const FAILED_RUNS_SCANNED_MAX = 200
-const FAILED_TASKS_FETCHED_MAX = 50
-
-/** Uses the run history to find recently failed tasks that are not among the tasks already loaded. */
-export async function findRecentlyFailed(
-  { history, task }: FailureLookupApi,
-  seen: readonly TaskView[],
-): Promise<TaskView[]> {
-  const known = new Set(seen.map(({ id }) => id))
-  const { items } = await history({ state: 'failed', since: '24h' }, FAILED_RUNS_SCANNED_MAX)
-  const ids = [...new Set(items.map(run => run.task))].filter(id => !known.has(id))
-  const found = await Promise.all(ids.slice(0, FAILED_TASKS_FETCHED_MAX).map(task))
-  return found.filter(each => each !== null)
-}
-
-export interface FailureLookupApi {
-  readonly history: (
-    filter: { readonly state: 'failed'; readonly since: string },
-    limit: number,
-  ) => Promise<{ readonly items: readonly RunView[] }>
-  readonly task: (id: string) => Promise<TaskView | null>
 }
 
 export function isFailing(lastRun: LastRun | undefined): boolean {

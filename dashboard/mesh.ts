@@ -89,7 +89,7 @@ export class Mesh {
   }
 
   async tasks(
-    filter: TasksFilter,
+    filter: TasksFilter & { readonly horizon?: number },
     limit: number,
     after?: string,
     signal?: AbortSignal,

@@ -1,13 +1,15 @@
 /** Loads the overview's data. Each part loads independently, so a slow request delays only the sections that need it. */
 
+import { useState } from 'preact/hooks'
 import { type QueueList, totalCounts } from '../src/model/task/queues.ts'
 import type { StatusView, TaskView } from '../src/model/task/views.ts'
 import type { MeshEvent } from '../src/model/wire/events.ts'
 import { issuesText, numberText, pluralize } from './format.ts'
-import { failingTasks, findIssues, findRecentlyFailed, type Issue } from './issues.ts'
+import { failingTasks, findIssues, type Issue } from './issues.ts'
 import { type LoadState, type Mesh, type Page, useLoaded, useMesh } from './mesh.ts'
 import { type MeshStatus, useMeshStatus, useQueues } from './shared-data.ts'
 import { countInQueues } from './task-filter.ts'
+import { TaskScan } from './task-scan.ts'
 
 const TASKS_LOADED_MAX = 1000
 /** The number of queues for which a dead task is fetched, to show its error. */
@@ -16,8 +18,10 @@ const DEAD_SAMPLES_MAX = 10
 export interface OverviewData {
   readonly queues: LoadState<QueueList>
   readonly meshStatus: LoadState<MeshStatus>
-  /** The first page of tasks, for the timeline. */
+  /** The first page of tasks. */
   readonly tasks: LoadState<Page<TaskView>>
+  /** The first page and the tasks that run next, for the timeline. */
+  readonly listed: readonly TaskView[]
   readonly issues: readonly Issue[]
   readonly headline: string
   readonly again: () => void
@@ -36,28 +40,29 @@ export function useOverviewData(now: number): OverviewData {
     10_000,
     affectsTasks,
   )
-  const listed = tasks.value?.items ?? []
+  const firstPage = tasks.value?.items ?? []
   const hasMore = tasks.value?.after != null
-  const unlisted = useLoaded(
-    `recently failed ${hasMore}`,
+  const [scan] = useState(() => new TaskScan())
+  const scanned = useLoaded(
+    `further tasks ${hasMore}`,
     async signal =>
       hasMore
-        ? findRecentlyFailed(
-            {
-              history: (filter, limit) => mesh.history(filter, limit, undefined, signal),
-              task: id => mesh.calls.task(id, { signal }),
-            },
-            listed,
-          )
-        : [],
-    30_000,
+        ? scan.load((horizon, after) => mesh.tasks({ horizon }, TASKS_LOADED_MAX, after, signal), signal)
+        : { failing: [], upcoming: [] },
+    10_000,
   )
+  // The first page is more recent than the scan.
+  const firstIds = new Set(firstPage.map(({ id }) => id))
+  const withFirstPage = (further: readonly TaskView[] = []): TaskView[] => [
+    ...firstPage,
+    ...further.filter(({ id }) => !firstIds.has(id)),
+  ]
   const names = (queues.value ?? [])
     .flatMap(({ name, dead }) => (dead > 0 ? name : []))
     .slice(0, DEAD_SAMPLES_MAX)
   const samples = useLoaded(`dead ${names}`, signal => loadDeadSamples(mesh, names, signal), 15_000)
   const { status, ring = null, at = now } = meshStatus.value ?? {}
-  const failing = failingTasks([...listed, ...(unlisted.value ?? [])])
+  const failing = failingTasks(withFirstPage(scanned.value?.failing))
   const issues = findIssues({
     status,
     ring,
@@ -67,14 +72,16 @@ export function useOverviewData(now: number): OverviewData {
     askedAt: at,
     now,
   })
-  const isChecked = status !== undefined && tasks.value !== undefined && unlisted.value !== undefined
+  const isChecked = status !== undefined && tasks.value !== undefined && scanned.value !== undefined
   const again = (): void => {
-    for (const part of [queues, meshStatus, tasks, unlisted, samples]) part.again()
+    scan.endPause()
+    for (const part of [queues, meshStatus, tasks, scanned, samples]) part.again()
   }
   return {
     queues,
     meshStatus,
     tasks,
+    listed: withFirstPage(scanned.value?.upcoming),
     issues,
     again,
     headline: headlineOf(queues.value, status, issues.length, isChecked),

@@ -30,9 +30,8 @@ const RELOAD_THROTTLE_MS = 20_000
 
 export function Overview(): JSX.Element {
   const now = useNow()
-  const { queues, meshStatus, tasks, issues, headline, again } = useOverviewData(now)
+  const { queues, meshStatus, tasks, listed, issues, headline, again } = useOverviewData(now)
   const { status, ring = null } = meshStatus.value ?? {}
-  const listed = tasks.value?.items ?? []
   const recent = useRecentRuns()
   const span = { from: now - RECENT_WINDOW_MS, to: now + RECENT_WINDOW_MS }
   const lines = timelineRows(listed, recent.all(), span)

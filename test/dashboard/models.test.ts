@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import { callEach } from '../../dashboard/bulk.ts'
 import { runsOfGroup } from '../../dashboard/error-groups.ts'
 import { relativeTimeText, scheduleInWords } from '../../dashboard/format.ts'
-import { failingTasks, findIssues, findRecentlyFailed } from '../../dashboard/issues.ts'
+import { failingTasks, findIssues } from '../../dashboard/issues.ts'
 import { labelOf } from '../../dashboard/labels.ts'
 import { outcomeSummary } from '../../dashboard/outcome-summary.ts'
 import { type DisplayedRun, latenessOf, outcomeOf } from '../../dashboard/outcomes.ts'
@@ -423,22 +423,6 @@ test('the "last night" period runs from the previous evening to the morning', ()
   expect(periodOf('night', at(20, 9))).toEqual({ since: at(19, 18), until: at(20, 8) })
   expect(periodOf('night', at(20, 3))).toEqual({ since: at(19, 18), until: undefined })
   expect(periodOf('night', at(20, 22))).toEqual({ since: at(19, 18), until: at(20, 8) })
-})
-
-test('failing tasks outside the loaded set are found through their runs and fetched once', async () => {
-  const read: string[] = []
-  const runs = ['seen', 'far', 'far', 'gone'].map(task => ({ task }) as RunView)
-  const found = await findRecentlyFailed(
-    {
-      history: async (_, limit) => ({ items: runs.slice(0, limit) }),
-      task: async id => {
-        read.push(id)
-        return id === 'far' ? taskOf(id, { lastRun: { state: 'failed', endedAt: NOW, failures: 3 } }) : null
-      },
-    },
-    [taskOf('seen')],
-  )
-  expect([read, failingTasks(found).map(({ id }) => id)]).toEqual([['far', 'gone'], ['far']])
 })
 
 test('the headline has exact counts, and reports no issues only after every check', () => {

@@ -110,13 +110,15 @@ export function isListed({ definition }: LiveRecord): boolean {
   return recordKind(definition) === 'task'
 }
 
-/** Applies `queueState` and `failure`, which need the record. Checking `name` here saves building most views. */
+/** Applies the fields that need the record. Checking `name` here saves building most views. */
 export function matchesRecord(
   record: LiveRecord,
-  { name, queueState, failure }: TaskFilter,
+  { name, queueState, failure, horizon }: TaskFilter,
   now: number,
 ): boolean {
   if (name !== undefined && record.definition.name !== name) return false
+  if (horizon !== undefined && !record.definition.recurring)
+    if (record.paused || record.nextAt <= now || record.nextAt >= horizon) return false
   if (queueState !== undefined && !isCountedAs(record, queueState, now)) return false
   if (failure === undefined) return true
   const run = deadRunOf(record)

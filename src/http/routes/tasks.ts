@@ -98,6 +98,13 @@ export const TASK_ROUTES = [
       'Returns a page of matching tasks. To get the next page, pass the `after` value of the response. With `whole=true`, each task includes its full internal state in `record`. To recreate the task, send `record` to `POST /v1/tasks` together with the task options.',
     query: {
       ...TASK_FILTER_PARAMS,
+      horizon: Type.Optional(
+        Type.Integer({
+          minimum: 0,
+          description:
+            'a time in epoch ms: lists only the recurring tasks, and the one-off tasks that are scheduled between now and that time',
+        }),
+      ),
       whole: Type.Optional(
         Type.Enum(['true'], "true, to include each task's full internal state for export"),
       ),

@@ -111,6 +111,6 @@ export function unconfirmedText({ unconfirmed }: BulkView): string | undefined {
 }
 
 /** True if the filter has a field that a task's view cannot answer. */
-export function isQueueFilter({ queueState, failure }: BulkFilter): boolean {
-  return queueState !== undefined || failure !== undefined
+export function isQueueFilter(filter: BulkFilter & { readonly horizon?: number | undefined }): boolean {
+  return (filter.queueState ?? filter.failure ?? filter.horizon) !== undefined
 }

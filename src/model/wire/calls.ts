@@ -606,6 +606,8 @@ export interface TaskFilter extends Pick<BulkFilter, 'queueState' | 'failure'> {
   readonly tenant?: string | undefined
   /** The idempotency key. */
   readonly key?: string | undefined
+  /** Omits the one-off tasks that are not scheduled between now and this time. Version 0.5.0 ignores this field. */
+  readonly horizon?: number | undefined
   /** If true, the encoded records are included, for an export. */
   readonly whole?: boolean | undefined
 }

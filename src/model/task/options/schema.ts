@@ -95,7 +95,9 @@ export const checkBulkFilterShape = createValidator(object(BULK_FILTER))
 
 export const checkTaskSearchShape = createValidator(object({ ...TASK_FILTER, ...PAGING }))
 
-export const checkFilterShape = createValidator(object({ ...TASK_FILTER, whole: FLAG }))
+export const checkFilterShape = createValidator(
+  object({ ...TASK_FILTER, whole: FLAG, horizon: integer(0, Number.MAX_SAFE_INTEGER) }),
+)
 
 export const checkRunsFilterShape = createValidator(
   object({
