@@ -191,8 +191,7 @@ export class Operator {
 
   #failEngine(): Promise<void> {
     const node = this.#scheduler
-    // Other schedulers cannot tell the failure from a crash.
-    return this.#fault(this.#plan.schedulers > 1 ? [node] : [], async () => {
+    return this.#fault([], async () => {
       await node.process.run(async () => node.instance?.engine?.failed(INJECTED_FAILURE))
       if (this.#pick([false, false, true])) await node.close(GRACE_MS)
     }, [node])

@@ -72,7 +72,9 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
         return host.engine.wantsRuns
       },
     })
-    if (target.known.held === undefined) opened.engine.slotHandover.servedSince = host.servedSince
+    const wasReleased = target.known.held === undefined
+    opened.engine.execution.dispatcher.reconciler.expectsHosted = wasReleased
+    if (wasReleased) opened.engine.slotHandover.servedSince = host.servedSince
     await startWithStoreTimeout(opened.engine, data)
     const network = opened.network?.network
     await open.shared?.publishAddresses(() => network?.addresses ?? [])

@@ -59,9 +59,16 @@ export class AttemptRecovery<R extends DueRun> {
   onClosed(connection: WorkerConnection<R>, death?: string): void {
     const { registrations, isRemote } = connection
     this.#parts.reconciler.requery(isRemote ? undefined : registrations)
+    // An instance's process survives the failure of its engine, and then reports its attempts to another engine.
     const mayReconnect =
       connection.contact?.state !== 'dead' &&
-      registrations.some(({ isHosted, node }) => isHosted !== true || !isRemote || node !== undefined)
+      registrations.some(
+        ({ isHosted, node, processIdentity }) =>
+          isHosted !== true ||
+          !isRemote ||
+          node !== undefined ||
+          (processIdentity !== undefined && connection.attempts.size > 0),
+      )
     if (!mayReconnect || this.#stopped) return this.#removeConnection(connection, death)
     this.#disconnected.set(
       connection,

@@ -14,7 +14,7 @@ import { isCount, JSON_BYTES_MAX, MESSAGE, parseJson } from './frame.ts'
 export interface ClientRegistration {
   /** The process's worker name. A handler's own thread or process appends `#` and a number. */
   readonly worker: string
-  /** Set if the client shares a process with its gateway. A crash ends both, so no engine waits for such a client after a crash. */
+  /** Set if the client shares a process with its gateway. A crash ends both, so a starting engine waits for such a client only if the slot was released. */
   readonly isHosted?: true | undefined
   /** Set if a node registers itself, for the forwarded runs on its own workers. The value is the node's ID. */
   readonly node?: string | undefined
