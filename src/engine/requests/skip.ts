@@ -98,11 +98,11 @@ export function skip(
     changed = [span]
     skips = addSkipSpan(before, span)
   }
-  // A merged skip must not cover a run that has yet to start, because that run would be skipped.
-  const unstarted = record.runs
-    .filter(run => run.attempt === 0 && record.isOpen(run))
+  // A merged skip must not cover an open run, which would be skipped if it has not started or is returned.
+  const open = record.runs
+    .filter(run => record.isOpen(run))
     .map(({ instant }) => ({ from: instant, to: instant }))
-  skips = mergeOldestSkips(skips, processedUpTo, undo === true ? [requested, ...unstarted] : unstarted)
+  skips = mergeOldestSkips(skips, processedUpTo, undo === true ? [requested, ...open] : open)
   if (skips.length > STORED_SKIPS_MAX || skips.filter(({ to }) => to > processedUpTo).length > SKIPS_MAX)
     throw new CarillonError(
       'TOO_MANY',

@@ -66,6 +66,8 @@ export function addManualRun<R extends Run>(record: TaskRecord<R>, run: R): Upda
 export function startAttempt(run: Run, at: number): void {
   setRunState(run, 'running')
   run.attempt++
+  // A message can wake a run before its deadline, which must not count as the time at which the run was queued.
+  if (run.retryAt > at) run.retryAt = at
   if (run.steps !== undefined) run.steps.attemptStartedAt ||= storedAttemptStart(run.steps, run.attempt)
   // An attempt that resumes after a wait keeps its original start time.
   run.startedAt = run.steps?.attemptStartedAt || at

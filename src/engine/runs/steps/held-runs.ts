@@ -112,8 +112,10 @@ export class HeldRuns {
       return
     }
     const tracked = this.#byHandler.get(definition.name)?.runs
+    // A run beyond the limit is never tracked, and would otherwise wake at every adoption.
     const isTracked = ({ instant }: LiveRun): boolean =>
-      tracked?.has(runIdOf(id, life, firstLife, instant)) === true
+      tracked !== undefined &&
+      (tracked.size >= RUNS_MAX || tracked.has(runIdOf(id, life, firstLife, instant)))
     if (wasUnowned || !record.runs.filter(isHeld).every(isTracked)) this.#wakeSoon(id)
   }
 

@@ -109,10 +109,10 @@ function skipsCorrection(
   )
   const past = all.filter(({ to }) => to <= now)
   const upcoming = all.filter(({ to }) => to > now).slice(0, SKIPS_MAX)
-  const unstarted = record.runs
-    .filter(run => run.attempt === 0 && record.isOpen(run))
+  const open = record.runs
+    .filter(run => record.isOpen(run))
     .map(({ instant }) => ({ from: instant, to: instant }))
-  const merged = mergeOldestSkips([...past, ...upcoming], Math.min(now, lastAt), unstarted)
+  const merged = mergeOldestSkips([...past, ...upcoming], Math.min(now, lastAt), open)
   const skips = merged.slice(-STORED_SKIPS_MAX)
   return skipSameTimes(skips, skipsOf(definition.schedule), now) ? undefined : { kind: 'skips', hlc, skips }
 }

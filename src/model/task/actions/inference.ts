@@ -14,7 +14,7 @@ import type { TaskRecord } from '../record.ts'
 import { recordKind } from '../record-kind.ts'
 import { Jitter } from '../schedule/jitter.ts'
 import type { Skip } from '../schedule/schedule.ts'
-import { SKIPS_MAX, shiftSkipSpans, skipsOf } from '../schedule/skip-spans.ts'
+import { SKIPS_MAX, STORED_SKIPS_MAX, shiftSkipSpans, skipsOf } from '../schedule/skip-spans.ts'
 import {
   type Action,
   type ActionKind,
@@ -80,7 +80,8 @@ export function withoutJitter(definition: Definition, skips = skipsOf(definition
 /** Returns the action that sets the definition's skips. A definition can have more skips than an action holds. */
 export function skipListActions(definition: Definition, hlc: number): Action[] {
   const spans = withoutJitter(definition)
-  return spans.length > SKIPS_MAX ? [] : [newAction('set-skips', hlc, { spans })]
+  if (spans.length > STORED_SKIPS_MAX) return []
+  return [newAction('set-skips', hlc, { spans: spans.slice(-SKIPS_MAX) })]
 }
 
 /** Without a log on either side, only two independent creations of the task can conflict. */

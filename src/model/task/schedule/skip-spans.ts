@@ -12,7 +12,7 @@ export function skipsOf(schedule: Schedule): readonly Skip[] {
 }
 
 export function shiftSkipSpans(skips: readonly Skip[], byMs: number): Skip[] {
-  return skips.map(({ from, to }) => ({ from: from + byMs, to: to + byMs }))
+  return skips.map(skip => ({ ...skip, from: skip.from + byMs, to: skip.to + byMs }))
 }
 
 /** Returns true if both lists skip the same times after `since`, however the lists divide those times into periods. */
