@@ -161,3 +161,34 @@ test('a request ID that is reused after its window counts as a new request', asy
   await bed.advance(20_000)
   expect(await bed.call(node => node.task('t0'))).toMatchObject(SCHEDULED)
 })
+
+test.each([0, 1])(
+  'a retried call does not displace the last payload of a throttled key (owner on side %i)',
+  async side => {
+    const bed = new MeshFixture(2, { routed: true, replicas: 2 })
+    onTestFinished(() => bed.stop())
+    const payloads: unknown[] = []
+    bed.handle('work', ({ payload }) => void payloads.push(payload))
+    await bed.found()
+    const [first, second] = (side === 0 ? bed.nodes : bed.nodes.toReversed()) as [FixtureNode, FixtureNode]
+    const call = (node: FixtureNode, payload: number) =>
+      bed.done(
+        node.api.schedule(
+          { name: 'work', id: 'key', payload, throttle: '5s' },
+          { requestId: `call ${payload}` },
+        ),
+      )
+    bed.isolate(first)
+    await bed.advance(20_000)
+    await call(first, 0)
+    // The task expires with its throttle period, and the next call creates it again.
+    await bed.advance(10_000)
+    await call(first, 1)
+    await bed.advance(100)
+    for (const payload of [2, 3, 0]) await call(second, payload)
+    bed.switch.heal()
+    await bed.advance(30_000)
+    expect(payloads.at(-1)).toBe(3)
+    await bed.expectConverged()
+  },
+)

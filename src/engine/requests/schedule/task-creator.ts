@@ -40,23 +40,22 @@ export class TaskCreator {
     if (this.#hasScheduleEnded(definition)) return EXISTS
     const previousGeneration = definition.isGenerated ? undefined : this.#previousGenerationOf(definition)
     const before = definition.isGenerated ? undefined : store.inMemory(definition.id)
+    // A mesh member retains an ended record until all replicas have it, even after the task's result is deleted.
+    const stored =
+      previousGeneration === undefined ? undefined : store.stored(store.rangeOf(definition.id), definition.id)
     const record = this.createRecord(
       definition,
       store.rangeOf(definition.id),
       (previousGeneration ?? 0) + 1,
       previousGeneration === undefined,
       fired,
-      previousGeneration === undefined
-        ? undefined
-        : lifecycle.actions.timestampAfter(
-            store.stored(store.rangeOf(definition.id), definition.id)?.actions,
-          ),
+      previousGeneration === undefined ? undefined : lifecycle.actions.timestampAfter(stored?.actions),
     )
     if (previousGeneration !== undefined)
       lifecycle.actions.recreated(
         record,
         previousGeneration,
-        before?.definition ?? store.history.definingCallOf(record.id),
+        (before ?? stored)?.definition ?? store.history.definingCallOf(record.id),
       )
     // Do this only after the creation has succeeded. A rejected request must not erase the previous result or
     // generation.
