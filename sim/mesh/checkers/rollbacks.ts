@@ -29,8 +29,9 @@ export const rollbackChecker: MeshChecker = {
     for (const checkout of history.tasks?.decisions?.checkouts ?? []) {
       const entries = history.tasks?.steps?.invocationsWithChildren(checkout.id) ?? []
       const log = logOf(history, plan, checkout, entries)
-      const mustBeOver =
-        !mayBeDelayedByClockReset(history, lastProgressAt(entries)) && !hasPoisonRun(history, checkout)
+      // A delayed saga can resume after its outcome was read, while the final reads wait for a child.
+      const progressAt = lastProgressAt(entries.filter(({ at }) => at <= (checkout.readAt ?? at)))
+      const mustBeOver = !mayBeDelayedByClockReset(history, progressAt) && !hasPoisonRun(history, checkout)
       history.count(`checkouts ${checkout.end?.state ?? 'without a result'}`)
       const answeredAt = checkout.calls[0]?.replies.map(({ at }) => at) ?? []
       const hasReturned = entries.some(

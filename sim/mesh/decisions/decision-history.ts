@@ -40,6 +40,8 @@ export interface CoalescedKey extends TaskCalls<'schedule'> {
 export interface Checkout extends TaskCalls<'schedule' | 'cancel'> {
   /** The outcome that `result()` reports at the end. */
   end: RunView | undefined
+  /** When that outcome was requested. */
+  readAt?: number
   /** The final states of the child tasks that started. */
   readonly children: TaskView[]
 }

@@ -86,6 +86,7 @@ export class DecisionWorkload {
       finalReads.push(await balancer.send(random, (client, signal) => client.task(id, { signal })))
     }
     const readCheckout = async (checkout: Checkout): Promise<void> => {
+      checkout.readAt = this.#ports.clock.monotonic()
       const end = await balancer.send(random, (client, signal) =>
         client.end(checkout.id, { wait: false, signal }),
       )

@@ -147,3 +147,28 @@ test.each<Violation>([
   add()
   expect([failing('majority'), failing('available')]).toEqual([checkers, []])
 })
+
+test.each([
+  [130_000, []],
+  [10_000, ['rollbacks']],
+])(
+  'a saga that resumes only after the final read, with a clock that was %i ms fast, fails %j',
+  (ms, checkers) => {
+    Object.assign(checkout, { end: undefined, readAt: 190_000 })
+    history.tasks?.skews.push(
+      { at: 60_000, node: MAJORITY_NODE, ms },
+      { at: 66_000, node: MAJORITY_NODE, ms: 0 },
+    )
+    for (const entry of steps.entries) Object.assign(entry, { at: entry.notes[0]?.at })
+    const late = steps.recordStart({
+      runId: 'c@0',
+      taskId: 'c',
+      round: 1,
+      attempt: 1,
+      isStrict: false,
+      node: MAJORITY_NODE,
+    })
+    Object.assign(late, { at: 195_000 })
+    expect(failing('available')).toEqual(checkers)
+  },
+)
