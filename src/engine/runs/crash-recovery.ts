@@ -10,6 +10,7 @@
  * - A member that is only unreachable has not died. A verdict needs its restart, its removal or a witness of its crash.
  */
 
+import { SharedTimer } from '../../lib/shared-timer.ts'
 import { wasLatestRunPoison } from '../../model/task/automatic-pause.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
 import { startAttempt } from '../../model/task/transitions.ts'
@@ -83,6 +84,7 @@ export class Recovery implements RunGate<LiveRun> {
   readonly quarantine: Quarantine
   readonly #parts: RecoveryParts
   readonly #commitWait: CommitWait
+  readonly #timers: SharedTimer
   readonly #watched = new Map<LiveRun, WatchedAttempt>()
   /** The running attempts of slow suspects that have survived their isolation. */
   readonly #outlasting = new Set<LiveRun>()
@@ -93,6 +95,7 @@ export class Recovery implements RunGate<LiveRun> {
     this.possibleStarts = new CrashSuspectTracker(parts.now, () => parts.clock.monotonic(), parts.ownedBy)
     parts.events.subscribe(this.possibleStarts)
     this.#commitWait = new CommitWait(parts)
+    this.#timers = new SharedTimer(parts.clock)
     this.quarantine = new Quarantine({
       ...parts,
       isStable: () => this.possibleStarts.isStable,
@@ -326,7 +329,7 @@ export class Recovery implements RunGate<LiveRun> {
     survivedAt = this.#parts.clock.monotonic() + ms,
   ): void {
     attempt.timer?.cancel()
-    attempt.timer = this.#parts.clock.setTimer(ms, () => {
+    attempt.timer = this.#timers.set(ms, () => {
       // The crash of another process may be detected only after the attempt's time is over.
       if (this.#parts.workerOf(run)?.wasAliveAt(survivedAt) === false)
         return this.#clearAfter(run, attempt, SURVIVAL_POLL_MS, survivedAt)
