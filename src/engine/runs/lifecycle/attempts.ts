@@ -22,6 +22,8 @@ import type { RunContext } from './host.ts'
 import { requeueUnstarted, retryAfterTimeout, retryLostAttempt } from './retries.ts'
 
 const MINUTE_MS = 60_000
+/** A handler that starts this long after its journaled start has its start journaled again. */
+const START_CORRECTION_MS_MIN = 1000
 
 export class Attempts implements OwnRunsHost<LiveRun> {
   readonly heldOutcomes: HeldOutcomes
@@ -135,7 +137,24 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     this.#uncalled.delete(run)
     // A crash suspect keeps its journaled start time, which is compared with its steps to detect progress.
     if (run.precaution !== 'none') this.#context.host.recovery.onHandlerStarted(run)
-    else run.startedAt = run.steps?.attemptStartedAt || at
+    else this.#setStartTime(run, run.steps?.attemptStartedAt || at)
+  }
+
+  /** A start time that the replicas already have changes only with another write, so that a failover does not change it. */
+  #setStartTime(run: LiveRun, at: number): void {
+    const { ownership, now } = this.#context
+    const { record } = run
+    // A strict run's draft reaches all replicas together, with its next commit.
+    if (!ownership().isShared || record.tenure !== undefined || run.journaledAttempts < run.attempt) {
+      run.startedAt = at
+      return
+    }
+    if (Math.min(at, now()) - run.startedAt < START_CORRECTION_MS_MIN) return
+    const { writer } = this.#lifecycle
+    if (record.gone || run.state !== 'running' || writer.isAttemptSuperseded(run)) return
+    if (!ownership().ownsTask(record)) return
+    run.startedAt = at
+    writer.writeRunAndTimes(run)
   }
 
   outcome(run: LiveRun, outcome: OutcomeMessage): void {
