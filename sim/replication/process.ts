@@ -344,7 +344,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
     return this.made.encode(range, id)
   }
 
-  encodeExtras(range: number): Uint8Array {
+  encodeExtras(range: number): Uint8Array[] {
     return this.made.encodeExtras(range)
   }
 

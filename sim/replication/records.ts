@@ -167,10 +167,10 @@ export class Records {
     return readChange(new ByteReader(bytes), this.#actors).id
   }
 
-  encodeExtras(range: number): Uint8Array {
+  encodeExtras(range: number): Uint8Array[] {
     const list: Array<[string, number, number]> = []
     for (const [key, dot] of this.requests) if (dot.range === range) list.push([key, dot.actor, dot.n])
-    return Buffer.from(JSON.stringify(list))
+    return [Buffer.from(JSON.stringify(list))]
   }
 
   adoptExtras(range: number, bytes: Uint8Array): void {

@@ -736,7 +736,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     return record && encodeForReplica(record, this.#actors)
   }
 
-  encodeExtras(range: number): Uint8Array {
+  encodeExtras(range: number): Uint8Array[] {
     return this.#parts.requests.encodeExtras(range, this.#actors)
   }
 

@@ -78,7 +78,7 @@ const REQUESTS_PER_SPAN_MAX = 1_000_000
 const COPIED_REQUESTS_FORMAT = 3
 /** The minimum encoded size of a request in a range copy, excluding its response. */
 const COPIED_REQUEST_BYTES_MIN = CALLER_BYTES + START_ID_BYTES + 11
-/** A range copy includes the watermarks of this many most recently seen callers. */
+/** The maximum number of callers' watermarks in one page of a range copy. */
 const COPIED_WATERMARKS_MAX = 10_000
 const WATERMARK_BYTES_MIN = CALLER_BYTES + 1
 const REQUESTS_BYTES_MAX =
@@ -432,8 +432,8 @@ export class MeshRequestLog implements Requests {
 
   // --- range copies
 
-  /** Encodes a range's requests for a range copy. If they exceed the size limit, the oldest are omitted. */
-  encodeExtras(range: number, actors: Actors): Uint8Array {
+  /** Encodes a range's requests for a range copy, in at least one page. The last page has the newest requests. */
+  encodeExtras(range: number, actors: Actors): Uint8Array[] {
     const requests: CopiedRequest[] = []
     for (const { name, entries, spans } of this.#callers.values()) {
       for (const { n, at, answer, dot } of entries.values())
@@ -442,34 +442,14 @@ export class MeshRequestLog implements Requests {
     }
     for (const [name, span] of this.#packed.inRange(range)) requests.push(copyOfSpan(name, span))
     requests.sort((a, b) => b.at - a.at)
-    const out = new ByteWriter()
-    let count = 0
-    for (const { caller, n, count: length, at, answer, dot } of requests) {
-      if (out.position > REQUESTS_BYTES_MAX) break
-      writeHex(out, caller, CALLER_BYTES)
-      out.varuint(n)
-      out.varuint(length)
-      out.f64(at)
-      actors.write(out, dot.actor)
-      out.varuint(dot.n)
-      out.u8(answer === undefined ? 0 : 1)
-      if (answer !== undefined) out.utf8(answer)
-      count++
-    }
-    const head = new ByteWriter()
-    head.u8(COPIED_REQUESTS_FORMAT)
     // Requests whose responses were received are not listed. The caller's watermark is enough to reject late
     // duplicates.
     const marked = [...this.#callers.values()].filter(({ mark }) => mark > 0)
-    const marks = marked.sort((a, b) => b.seenAt - a.seenAt).slice(0, COPIED_WATERMARKS_MAX)
-    head.varuint(marks.length)
-    for (const { name, mark } of marks) {
-      writeHex(head, name, CALLER_BYTES)
-      head.varuint(mark)
-    }
-    head.varuint(count)
-    head.bytes(out.view())
-    return head.take()
+    marked.sort((a, b) => b.seenAt - a.seenAt)
+    const pages: Uint8Array[] = []
+    do pages.unshift(takePage(requests, marked, actors))
+    while (requests.length + marked.length > 0)
+    return pages
   }
 
   #getOrCreateSession(name: string, now: number): MeshClientSession {
@@ -483,6 +463,36 @@ export class MeshRequestLog implements Requests {
     this.#callers.set(name, caller)
     return caller
   }
+}
+
+/** Encodes one page of a range copy, and removes its contents from the start of both lists. */
+function takePage(requests: CopiedRequest[], marked: MeshClientSession[], actors: Actors): Uint8Array {
+  const out = new ByteWriter()
+  let count = 0
+  for (const { caller, n, count: length, at, answer, dot } of requests) {
+    if (out.position > REQUESTS_BYTES_MAX) break
+    writeHex(out, caller, CALLER_BYTES)
+    out.varuint(n)
+    out.varuint(length)
+    out.f64(at)
+    actors.write(out, dot.actor)
+    out.varuint(dot.n)
+    out.u8(answer === undefined ? 0 : 1)
+    if (answer !== undefined) out.utf8(answer)
+    count++
+  }
+  requests.splice(0, count)
+  const head = new ByteWriter()
+  head.u8(COPIED_REQUESTS_FORMAT)
+  const marks = marked.splice(0, COPIED_WATERMARKS_MAX)
+  head.varuint(marks.length)
+  for (const { name, mark } of marks) {
+    writeHex(head, name, CALLER_BYTES)
+    head.varuint(mark)
+  }
+  head.varuint(count)
+  head.bytes(out.view())
+  return head.take()
 }
 
 function hasOnlyFewSpans({ mark, forgotten, entries, spans }: MeshClientSession): boolean {

@@ -119,8 +119,8 @@ export interface ReplicaRecords {
   headOf(range: number, bytes: Uint8Array): RecordHead
   /** Returns true if the record exists. The ID must have been loaded. */
   hasRecord(range: number, id: string): boolean
-  /** Encodes the range's request log, which is sent with the last chunk of a copy. */
-  encodeExtras(range: number): Uint8Array
+  /** Encodes the range's request log in at least one page. Each of the last chunks of a copy carries one page. */
+  encodeExtras(range: number): Uint8Array[]
   adoptExtras(range: number, bytes: Uint8Array): void
 
   /**

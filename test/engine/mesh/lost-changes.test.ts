@@ -46,7 +46,7 @@ async function loseChanges(calls: readonly Call[], copied: readonly string[] = [
   const from = recordsOf(source)
   for (const to of others.map(recordsOf)) {
     for (const id of copied) to.adopt(RANGE, from.encodeRecord(RANGE, id) as Uint8Array)
-    to.adoptExtras(RANGE, from.encodeExtras(RANGE))
+    to.adoptExtras(RANGE, from.encodeExtras(RANGE)[0]!)
   }
   source.crash()
   await bed.advance(15_000)

@@ -1,6 +1,7 @@
 /** Retrying a call after an error with an unknown outcome must not create a second run. */
 
 import { afterEach, expect, test } from 'vitest'
+import type { Dot } from '../../../src/model/task/versions.ts'
 import { type FixtureNode, MeshFixture } from './fixture.ts'
 
 let bed: MeshFixture
@@ -79,3 +80,25 @@ test.each(['finished', 'unknown'])(
     expect(await bed.done(caller.api.task(task.id))).toMatchObject({ state: 'scheduled' })
   },
 )
+
+test('a new member receives a request log that does not fit in one message', async () => {
+  bed = new MeshFixture(1, { routed: true })
+  await bed.found()
+  const [founder] = bed.nodes as [FixtureNode]
+  await bed.done(founder.api.schedule({ name: 'work', id: 'a', after: '1h' }))
+  const { store } = founder.engine.storage
+  const record = store.inMemory('a')
+  const dot = { range: store.rangeOf('a'), ...(record?.dots[0] as Dot) }
+  const callers = Array.from({ length: 2500 }, (_, i) => i.toString(16).padStart(16, '0'))
+  for (const caller of callers) store.requests.learn(caller, 1, bed.clock.now(), 'x'.repeat(4000), dot)
+  const joined = bed.add()
+  await bed.restart(joined)
+  await bed.advance(15_000)
+  for (const isRestarted of [false, true]) {
+    const { requests } = joined.engine.storage.store
+    expect(callers.filter(caller => requests.peek(caller, 1) === undefined)).toHaveLength(0)
+    if (isRestarted) break
+    joined.crash()
+    await bed.restart(joined)
+  }
+})

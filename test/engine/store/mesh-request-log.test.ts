@@ -50,7 +50,7 @@ test('many callers with few requests need little memory, and are remembered afte
   for (const each of [log, restarted]) expect(each.callerBytes).toBeLessThan(100 * callers.length)
   log.learn(callers[0], 7, 2, 'exists', undefined)
   for (const range of [0, 1])
-    recordCopiedRequests(copy, decodeCopiedRequests(range, log.encodeExtras(range, actors), actors), 2)
+    recordCopiedRequests(copy, decodeCopiedRequests(range, log.encodeExtras(range, actors)[0]!, actors), 2)
   for (const each of [log, restarted, copy]) {
     each.sweep(60_000)
     const found = requests.map(({ caller, n }) => each.find(caller, n, 1, 60_000)?.dot)

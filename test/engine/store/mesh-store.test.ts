@@ -366,7 +366,7 @@ describe('the replicated request log', () => {
     peer.tasks.requests.raiseMark(CALLER, 8, madeAt)
     const found = () => bed.tasks.requests.find(CALLER, 7, madeAt, bed.clock.now())
     expect(found()).toBeUndefined()
-    bed.tasks.mesh.adoptExtras(0, peer.tasks.mesh.encodeExtras(0))
+    bed.tasks.mesh.adoptExtras(0, peer.tasks.mesh.encodeExtras(0)[0]!)
     expect(found).toThrow(expect.objectContaining({ code: 'TOO_OLD' }))
     await bed.settle()
     bed.crash()
@@ -593,7 +593,7 @@ describe('data from other replicas', () => {
     rooms.carryOut('pause', 'a', true, 0)
     const range = peer.tasks.rangeOf('a')
     const copy = peer.tasks.mesh.encodeRecord(range, 'a') as Uint8Array
-    const extras = peer.tasks.mesh.encodeExtras(range)
+    const extras = peer.tasks.mesh.encodeExtras(range)[0]!
     await bed.settle()
     const { tasks } = bed
     const actor = tasks.actors.learn(peer.tasks.identity.actor.startId)

@@ -10,6 +10,8 @@
  * remaining records had finished. The vector is taken at the start, because a later change may affect a record that was
  * already sent.
  *
+ * The range's request log follows the records, one page per chunk. Version 0.5.0 reads only the last page.
+ *
  * A copy is aborted when either side deletes the range, and its remaining chunks are rejected.
  */
 
@@ -46,6 +48,8 @@ export class CopySender {
   /** The next chunk begins after this ID. */
   #after = ''
   #isReading = false
+  /** The unsent pages of the request log. Later requests reach the receiver with their changes. */
+  #extras: Uint8Array[] = []
   #lastSent: { readonly chunk: number; readonly connection: number } | undefined
   usedAt: number
 
@@ -123,8 +127,9 @@ export class CopySender {
       }
       const isEnd = isLast && upTo === (heads.at(-1)?.id ?? upTo)
       if (!isEnd && !isFull()) return true
-      if (isEnd) upTo = undefined
-      const extras = isEnd ? store.encodeExtras(range) : NO_BYTES
+      if (isEnd && this.#extras.length === 0) this.#extras = store.encodeExtras(range)
+      const extras = (isEnd ? this.#extras.shift() : undefined) ?? NO_BYTES
+      if (isEnd && this.#extras.length === 0) upTo = undefined
       done({ type: 'copy-chunk', range, copy, chunk: number, after, upTo, vector, records, extras })
       return false
     })
@@ -199,7 +204,7 @@ export class CopyReceiver {
    * Stops if the copy is aborted.
    */
   applyChunk(message: CopyChunk, target: ChunkTarget, done: (outcome: ChunkOutcome) => void): void {
-    const { range, after, upTo } = message
+    const { range, after } = message
     const { store } = target
     const heads = decodeRecordHeads(message, store)
     if (heads === undefined) return done('bad')
@@ -219,7 +224,7 @@ export class CopyReceiver {
             return false
           }
           const isComplete = this.#dropFinished(message, page, copiedIds, target) || isLast
-          if (isComplete && upTo === undefined) store.adoptExtras(range, message.extras)
+          if (isComplete && message.extras.length > 0) store.adoptExtras(range, message.extras)
           if (isComplete) done('taken')
           return !isComplete
         },
