@@ -180,8 +180,8 @@ function mayLackChangesOf(replica: RangeReplica | undefined, store: string): boo
 
 /**
  * Returns the members that may have data which this replica lacks. An unreachable member counts only if its replica set
- * needed temporary replicas. Any other set kept a live write quorum, which passed the data on. A mesh that loses its
- * nodes one by one therefore stays complete, although its new owners are unconfirmed.
+ * needed temporary replicas, or if no copy has arrived from that set. Any other set kept a live write quorum, which passed
+ * the data on. A mesh that loses its nodes one by one therefore stays complete, although its new owners are unconfirmed.
  */
 function missingReplicas(replica: RangeReplica, replicaCount: number, evidence: Evidence): readonly string[] {
   const { list, quorum, lists, unsure, round, parts } = replica
@@ -194,7 +194,10 @@ function missingReplicas(replica: RangeReplica, replicaCount: number, evidence: 
     const missing = absent.filter(store => !replica.activation.isGone(store))
     const live = missing.filter(store => view.isLive(store))
     if (live.length > 0) return live
-    if (missing.length === 0 || set.members.length <= replicaCount) continue
+    if (missing.length === 0) continue
+    const hasNoCopy = unsure && absent.length === set.members.length && !replica.activation.hasInheritedCopy
+    if (hasNoCopy) return missing
+    if (set.members.length <= replicaCount) continue
     // Nodes that stop gracefully in quick succession pass their data on to the temporary replicas. A crash looks the
     // same here, so an unconfirmed owner relies on such a copy only once the mesh has replaced the missing members.
     const needsQuorum = unsure && evidence === 'quorum'

@@ -64,3 +64,43 @@ test('a node with a disk can drain to an in-memory node', async () => {
   await mesh.advance(60_000)
   expect(mesh.entered.map(({ task }) => task).toSorted()).toEqual(IDS.toSorted())
 })
+
+test.each([0, 20_000, 100_000])(
+  'a node that has joined without copying omits no task while its peer restarts %i ms later',
+  async laterMs => {
+    const mesh = new MeshFixture(1, { routed: true })
+    bed = mesh
+    await mesh.found()
+    const [first] = mesh.nodes as [FixtureNode]
+    await mesh.done(first.api.schedule(IDS.map(id => ({ name: 'work', id, after: '1h' }))))
+    const second = mesh.add()
+    void second.start({ join: [first.host.address] })
+    await mesh.clock.runUntil(() => second.engine.mesh?.membership.isAdmitted === true, 5000)
+    for (const node of mesh.nodes) node.crash()
+    const answers = new Set<unknown>()
+    const read = async (ms: number): Promise<void> => {
+      for (const until = mesh.now + ms; mesh.now < until; await mesh.advance(Math.max(100, ms / 40))) {
+        const failed = ({ code }: { code: string }): string => code
+        void Array.fromAsync(second.api.tasks())
+          .then(tasks => tasks.length, failed)
+          .then(each => answers.add(each))
+        void second.api
+          .task('t0')
+          .then(task => task?.id, failed)
+          .then(each => answers.add(each))
+      }
+    }
+    await mesh.restart(second)
+    await read(laterMs)
+    if (laterMs > 50_000) {
+      second.crash()
+      await mesh.restart(second)
+      await read(40_000)
+    }
+    await mesh.restart(first)
+    await read(10_000)
+    await mesh.advance(5000)
+    answers.delete('NOT_OWNER')
+    expect(answers).toEqual(new Set([IDS.length, 't0']))
+  },
+)

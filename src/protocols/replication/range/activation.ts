@@ -159,12 +159,38 @@ export class Activation {
         `member ${self} is taking over range ${range}, but the replicas are ${replica.list.join(', ')}`,
       )
     replica.role = 'owner'
-    replica.unsure = !isCaughtUp
+    replica.unsure = !isCaughtUp || this.#recordMissingCopy(round)
     if (!replica.ready) replica.becomeReady(now)
     host.acquire(range, replica.unsure)
     replica.digestExchange.sendDigests()
-    if (isCaughtUp) this.#onAllSetsKnown()
+    if (!replica.unsure) this.#onAllSetsKnown()
     this.confirmAndRetire(now)
+  }
+
+  /**
+   * Replicas without a copy can form a quorum, such as the new member of a pair. The replicas that have not responded are
+   * then recorded as a former set, which keeps the owner unconfirmed after a restart too. Returns true in that case.
+   */
+  #recordMissingCopy(round: QuorumRound): boolean {
+    const replica = this.#replica
+    const { list, lists, parts, applied } = replica
+    if (this.#hasCopy(round)) return false
+    const silent = [...new Set([...list, ...lists.open.flatMap(({ members }) => members)])].filter(
+      store => !round.isResponseApplied(store, parts.self, applied) && !this.isGone(store),
+    )
+    if (silent.length > 0) replica.lists = lists.add(silent, silent.length, parts.host.clock.now())
+    return silent.length > 0
+  }
+
+  /** Returns true if this member is ready, or has all changes of a ready respondent. */
+  #hasCopy(round: QuorumRound): boolean {
+    const { ready, parts, applied } = this.#replica
+    return (
+      ready ||
+      [...round.responses].some(
+        ([store, answer]) => answer.ready && round.isResponseApplied(store, parts.self, applied),
+      )
+    )
   }
 
   /** Confirms this owner and retires former replica sets once enough members have responded. */
@@ -241,12 +267,9 @@ export class Activation {
    * entirely new replica set may not know where the data is.
    */
   membersToQuery(round: QuorumRound): Set<string> {
-    const { list, lists, ready, parts, applied } = this.#replica
+    const { list, lists, parts } = this.#replica
     const stores = new Set([...list, ...lists.open.flatMap(({ members }) => members)])
-    const knowsAny = [...round.responses].some(
-      ([store, answer]) => answer.ready && round.isResponseApplied(store, parts.self, applied),
-    )
-    if ((!ready && !knowsAny) || !this.#knowsEnoughReplicaSets(round))
+    if (!this.#hasCopy(round) || !this.#knowsEnoughReplicaSets(round))
       for (const store of parts.view().live()) stores.add(store)
     return stores
   }
