@@ -197,7 +197,7 @@ export interface EnginePorts {
   /** Set for a failover engine, which takes over the database slot of a stopped process. */
   readonly isStandIn?: true | undefined
   /** Creates a join token that admits one node and expires after `ttlMs`. */
-  readonly makeToken?: ((ttlMs: number | undefined) => string) | undefined
+  readonly makeToken?: ((ttlMs: number | undefined, meshId: string | undefined) => string) | undefined
   /** Returns the addresses at which this scheduler's standbys accept TCP clients. */
   readonly standbyAddresses?: (() => readonly string[]) | undefined
   /** The time zone rules used to compute occurrences. Defaults to the rules built into Node.js. */

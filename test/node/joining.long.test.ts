@@ -87,6 +87,19 @@ describe('a join token', () => {
     },
   )
 
+  test("of a member's own mesh replaces its outdated secret", async () => {
+    const issuer = await start({ name: 'a' })
+    const member = await start({ name: 'b', to: [await issuer.node.token()], secret: undefined })
+    await eventually(async () => (await member.node.status()).mesh?.ready === true, 'the node has joined')
+    await member.node.close()
+    const path = join(all.directory, 'b', 'MESH_SECRET')
+    await writeFile(path, JSON.stringify({ mesh: 'carillon', secrets: ['the secret before a rotation'] }))
+    const again = await start({ name: 'b', to: [await issuer.node.token()], secret: undefined })
+    await eventually(async () => (await readFile(path, 'utf8')).includes(SECRET), 'the secret is replaced')
+    for (const each of [issuer, again])
+      await eventually(async () => (await liveOf(each)) === 2, 'two live nodes')
+  })
+
   test("of another mesh does not replace a member's saved secret", async () => {
     const stranger = await start({ name: 'a' })
     const member = await start({ name: 'b', secret: undefined })

@@ -25,11 +25,12 @@ import {
   varuint,
 } from '../../lib/layout.ts'
 import { parseAddress } from './addresses.ts'
-import { proofOf } from './mesh-secret.ts'
+import { hashOf, proofOf } from './mesh-secret.ts'
 
 export const TOKEN_ID_BYTES = 16
 export const TOKEN_TTL_MS = 600_000
 const PREFIX = 'crl1.'
+const RANDOM_ID_BYTES = 8
 const ADDRESSES_MAX = 16
 const TOKEN_LENGTH_MAX = 4096
 
@@ -50,6 +51,20 @@ export type JoinToken = ValueOf<typeof TOKEN_CODEC>
 /** The key of a token, which only members can compute from its id and expiry. */
 export function tokenKey(meshKey: Uint8Array, id: Uint8Array, expiresAt: number): Uint8Array {
   return proofOf(meshKey, 'carillon join token', id, timestampBytes(expiresAt))
+}
+
+/**
+ * Returns a token ID whose second half identifies the mesh. Meshes can share a name, and version 0.5.0 would reject a token
+ * with another field.
+ */
+export function tokenIdFor(meshId: string, random: Uint8Array): Uint8Array {
+  const nonce = random.subarray(0, RANDOM_ID_BYTES)
+  return Buffer.concat([nonce, hashOf('carillon token mesh', nonce, Buffer.from(meshId))], TOKEN_ID_BYTES)
+}
+
+/** Returns false for a token of another mesh, and for any token that version 0.5.0 has issued. */
+export function isTokenOfMesh({ id }: JoinToken, meshId: string): boolean {
+  return Buffer.compare(id, tokenIdFor(meshId, id)) === 0
 }
 
 export function writeToken(token: JoinToken): string {

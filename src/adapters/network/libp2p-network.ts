@@ -33,6 +33,7 @@ import {
   readToken,
   TOKEN_ID_BYTES,
   TOKEN_TTL_MS,
+  tokenIdFor,
   tokenKey,
   UsedTokens,
   writeToken,
@@ -288,7 +289,13 @@ export class Libp2pNetwork implements Network {
    * Issues a join token that admits one node within `ttlMs` (ten minutes by default). `addresses` overrides the
    * addresses that the joining node dials. Throws CONFLICT if this node has no secret yet.
    */
-  makeToken(options: { readonly addresses?: readonly string[]; readonly ttlMs?: number } = {}): string {
+  makeToken(
+    options: {
+      readonly addresses?: readonly string[]
+      readonly ttlMs?: number
+      readonly meshId?: string | undefined
+    } = {},
+  ): string {
     const { addresses = this.addresses, ttlMs = TOKEN_TTL_MS } = options
     const key = this.#keys?.keys[0]
     if (this.#keys === undefined || key === undefined) {
@@ -297,7 +304,7 @@ export class Libp2pNetwork implements Network {
         'Cannot create a join token, because this node has not joined the mesh yet. Create the token on a member.',
       )
     }
-    const id = this.#ports.random.bytes(TOKEN_ID_BYTES)
+    const id = tokenIdFor(options.meshId ?? '', this.#ports.random.bytes(TOKEN_ID_BYTES))
     const expiresAt = this.#ports.clock.now() + Math.max(0, Math.round(ttlMs))
     const { name: mesh } = this.#keys
     return writeToken({

@@ -6,13 +6,13 @@
 import { CarillonError } from '../../errors.ts'
 import { isLocal, isMdns } from './addresses.ts'
 import type { Credentials } from './credentials.ts'
-import { readToken } from './join-token.ts'
+import { isTokenOfMesh, readToken } from './join-token.ts'
 import { DEFAULT_MESH_NAME, generateSecret, type MeshAccess } from './mesh-secret.ts'
 
 /** How a node or a client joins the mesh. */
 export interface JoinSettings {
   readonly join: readonly string[]
-  /** A join token, instead of addresses. The token is redeemed if there is no secret, or if its issuer rejects the stored secret of a non-member. */
+  /** A join token, instead of addresses. The token is redeemed if there is no secret, or if its issuer rejects the stored secret. */
   readonly token: string | undefined
   /** The mesh name. Defaults to the name in the token or in storage, or else `carillon`. */
   readonly name: string | undefined
@@ -33,14 +33,14 @@ export interface ChosenAccess {
 
 /**
  * Generates a secret if there is none and this node bootstraps the mesh. A database never replaces its stored secret,
- * so there the environment always wins over a redeemed token. A token never replaces a member's secret, because the token
- * may belong to another mesh. Rejects with INVALID or a store error.
+ * so there the environment always wins over a redeemed token. Only a token of the member's own mesh (`meshId`) can
+ * replace a member's secret. Rejects with INVALID or a store error.
  */
 export async function chooseMeshAccess(
   settings: JoinSettings,
   credentials: Pick<Credentials, 'access' | 'keep'> | undefined,
   isInDatabase: boolean,
-  isMember = false,
+  meshId?: string,
 ): Promise<ChosenAccess> {
   const { token, secrets, join, environmentSecrets } = settings
   const name = token === undefined ? (settings.name ?? DEFAULT_MESH_NAME) : readToken(token).mesh
@@ -52,15 +52,16 @@ export async function chooseMeshAccess(
     const access = { name, secrets: [generateSecret()] }
     return { access: (await credentials?.keep(access)) ?? access }
   }
+  const isForeign = token !== undefined && meshId !== undefined && !isTokenOfMesh(readToken(token), meshId)
   if (
     environmentSecrets === undefined ||
     !(isInDatabase || continuesRotation(stored.secrets, environmentSecrets))
   )
     return {
       access: stored,
-      fallsBackToToken: token !== undefined && !isInDatabase && !isMember,
+      fallsBackToToken: token !== undefined && !isInDatabase && !isForeign,
       remedy:
-        token === undefined ? undefined : storedSecretRemedy(environmentSecrets, isInDatabase, isMember),
+        token === undefined ? undefined : storedSecretRemedy(environmentSecrets, isInDatabase, isForeign),
     }
   const access = { name: stored.name, secrets: environmentSecrets }
   // The next step of the rotation shares a secret only with this step.
@@ -76,14 +77,14 @@ function continuesRotation(stored: readonly string[], next: readonly string[]): 
 function storedSecretRemedy(
   environmentSecrets: readonly string[] | undefined,
   isInDatabase: boolean,
-  isMember: boolean,
+  isTokenForeign: boolean,
 ): string {
   if (isInDatabase)
     return 'This process uses the secret in its database, and ignores the token. Set CARILLON_SECRET to use another secret'
   const ignored =
     environmentSecrets === undefined ? '' : ', and ignores CARILLON_SECRET unless it joins through an address'
-  const remedy = isMember
-    ? 'A member of a mesh ignores the token. To redeem a new token of the same mesh, delete the file MESH_SECRET in the data directory'
+  const remedy = isTokenForeign
+    ? 'It ignores the token, because another mesh or version 0.5.0 has issued it. Run `carillon token` on an upgraded member of its own mesh'
     : 'To replace that secret, join with a new token from `carillon token`'
   return `This process uses the secret that it saved earlier${ignored}. ${remedy}`
 }

@@ -52,7 +52,11 @@ export interface OpenedNetwork {
    * Issues a single-use join token that is valid for `ttlMs` (ten minutes by default). Throws CONFLICT if this node has
    * no secret yet. The token also lists `standbyAddresses`, because a standby can inherit this node's key.
    */
-  readonly makeToken: (ttlMs: number | undefined, standbyAddresses?: readonly string[]) => string
+  readonly makeToken: (
+    ttlMs: number | undefined,
+    meshId: string | undefined,
+    standbyAddresses?: readonly string[],
+  ) => string
 }
 
 /** The persistent storage available to the network. In-memory nodes and most clients have none. */
@@ -60,8 +64,8 @@ export interface NetworkStorage {
   readonly credentials?: Credentials | undefined
   /** Set if the node's store is in a database. */
   readonly database?: SharedDatabase | undefined
-  /** Whether the store already belongs to a mesh. */
-  readonly isOfMesh?: boolean | undefined
+  /** Set if the store already belongs to a mesh. */
+  readonly meshId?: string | undefined
 }
 
 /**
@@ -71,7 +75,7 @@ export interface NetworkStorage {
  */
 export async function openNetwork(
   settings: NetworkSettings,
-  { credentials, database, isOfMesh }: NetworkStorage,
+  { credentials, database, meshId }: NetworkStorage,
   refused: (code: string, line: string, byThem?: boolean, peer?: string) => void,
 ): Promise<OpenedNetwork> {
   const { listen, advertise, movesPort } = settings
@@ -86,7 +90,7 @@ export async function openNetwork(
     access: mesh,
     remedy,
     fallsBackToToken,
-  } = await chooseMeshAccess(settings, credentials, database !== undefined, isOfMesh)
+  } = await chooseMeshAccess(settings, credentials, database !== undefined, meshId)
   const token = mesh === undefined || fallsBackToToken === true ? settings.token : undefined
   const key = (await credentials?.nodeKey()) ?? generateNodeKey()
   const isOnlyWay = settings.join.length === 0 && (await database?.isCopy()) === true
@@ -125,7 +129,7 @@ export async function openNetwork(
   const entry = isFounded
     ? // A new member joins only its database's mesh and ignores other `join` addresses.
       {
-        join: [OTHERS_IN_DATABASE, ...(isOfMesh === true ? given : [])],
+        join: [OTHERS_IN_DATABASE, ...(meshId === undefined ? [] : given)],
         expect: undefined,
         foundsAlone: undefined,
       }
@@ -138,8 +142,9 @@ export async function openNetwork(
     network,
     listensAt: () => network.listensAt && endpointText(network.listensAt),
     ...entry,
-    makeToken: (ttlMs, standbyAddresses = []) =>
+    makeToken: (ttlMs, joinedMeshId, standbyAddresses = []) =>
       network.makeToken({
+        meshId: joinedMeshId,
         addresses: [...network.addresses, ...standbyAddresses],
         ...(ttlMs !== undefined && { ttlMs }),
       }),

@@ -4,7 +4,7 @@ import { DEFAULT_OPTIONS, type EngineOptions, type EnginePorts } from '../../eng
 import { Engine } from '../../engine/engine.ts'
 import { RUN_HISTORY_DEFAULTS } from '../../engine/store/history/options.ts'
 import { needsNewNodeKey } from '../../engine/store/meta.ts'
-import { MESH_KEY } from '../../protocols/membership/persistence.ts'
+import { readMeshId } from '../../protocols/membership/persistence.ts'
 import { DATABASE, endpointText, parseAddress } from '../network/addresses.ts'
 import { DatabaseCredentials, FileCredentials } from '../network/credentials.ts'
 import { type NetworkStorage, type OpenedNetwork, openNetwork } from '../network/open-network.ts'
@@ -85,7 +85,7 @@ export async function openEngine(
       startMirror,
       network: network?.network,
       Mesh: network && (await import('../../engine/mesh/mesh.ts')).Mesh,
-      makeToken: network && (ttlMs => network.makeToken(ttlMs, standbyAddresses?.())),
+      makeToken: network && ((ttlMs, meshId) => network.makeToken(ttlMs, meshId, standbyAddresses?.())),
       isStandIn,
       standbyAddresses,
     },
@@ -153,13 +153,13 @@ async function openMeshNetwork(
 }
 
 async function networkStorageOf({ path, store, shared }: OpenStore): Promise<NetworkStorage> {
-  const isOfMesh = (await store.get(MESH_KEY)) !== undefined
+  const meshId = await readMeshId(store)
   if (shared !== undefined)
-    return { credentials: new DatabaseCredentials(store, shared), database: shared, isOfMesh }
+    return { credentials: new DatabaseCredentials(store, shared), database: shared, meshId }
   if (path === undefined) return {}
   const credentials = new FileCredentials(path)
   if (await needsNewNodeKey(store)) await credentials.renewNodeKey()
-  return { credentials, isOfMesh }
+  return { credentials, meshId }
 }
 
 function withSlotPorts(mesh: MeshSettings, slot: number | undefined): MeshSettings {

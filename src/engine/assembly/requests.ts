@@ -169,7 +169,7 @@ export class Requests {
       auditStore: engine.storage.audit,
       close: graceMs => engine.shutdown.closeForClient(graceMs),
       wallNow: () => engine.ports.clock.now(),
-      token: ttlMs => engine.ports.makeToken?.(ttlMs),
+      token: ttlMs => engine.ports.makeToken?.(ttlMs, engine.mesh?.membership.meshId),
       mesh: () => engine.mesh,
       addresses: () => [...(engine.mesh?.addresses() ?? []), ...(engine.ports.standbyAddresses?.() ?? [])],
       rearm: record => recordCache.rearm(record),

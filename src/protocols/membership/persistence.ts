@@ -91,13 +91,7 @@ export class MembershipDisk {
       await cursor.close()
     }
     return {
-      mesh:
-        mesh &&
-        parseChecksummedJson(
-          mesh,
-          'the mesh identity record',
-          json => objectOf(json) as unknown as BootstrapDecision,
-        ),
+      mesh: mesh && parseMesh(mesh),
       founding:
         founding &&
         parseChecksummedJson(
@@ -194,6 +188,20 @@ export function appendStart(
 ): StartupRecord[] {
   const own = stored.filter(start => start.store === store && start.boot !== boot)
   return [...own, { store, boot, startId }].slice(-START_HISTORY_LENGTH_MAX)
+}
+
+/** Returns the ID of the mesh that the store has joined, if any. */
+export async function readMeshId(store: Pick<Store, 'get'>): Promise<string | undefined> {
+  const bytes = await store.get(MESH_KEY)
+  return bytes && parseMesh(bytes).meshId
+}
+
+function parseMesh(bytes: Uint8Array): BootstrapDecision {
+  return parseChecksummedJson(
+    bytes,
+    'the mesh identity record',
+    json => objectOf(json) as unknown as BootstrapDecision,
+  )
 }
 
 function memberKey(store: StoreId): Uint8Array {
