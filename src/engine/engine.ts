@@ -186,6 +186,7 @@ export class Engine {
       services: requests.services,
       forwardedRuns: execution.forwardedRuns,
       freeze: execution.freeze,
+      calendars: execution.calendars,
       queueControls: execution.queueControls,
       name: this.options.name,
       started,

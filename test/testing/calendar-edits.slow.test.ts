@@ -73,3 +73,63 @@ test('a replacement or a cancellation on the other side of a partition survives 
   expect(mesh.runs.map(({ payload }) => payload)).toEqual(['new'])
   expect(starts(mesh)).toEqual(['24T09:00'])
 })
+
+/** Moves the earlier tasks from the journal to the index, so that a restart does not load them. */
+async function flush(mesh: TestMesh): Promise<void> {
+  await mesh.node.schedule(Array.from({ length: 1000 }, () => ({ name: 'job', after: '9d' })))
+  await mesh.advance('10m')
+}
+
+test('an edit applies if the only node crashes before it has searched its storage', async () => {
+  const mesh = await meshOf({ startAt, handlers })
+  await mesh.node.calendars.set('closed', { dates: '2030-12-25' })
+  await mesh.node.calendars.set('other', { dates: '2030-12-25' })
+  await mesh.node.schedule({ ...PAYROLL, id: 'pay' })
+  await flush(mesh)
+  // The second edit waits for the pause after the first search.
+  await mesh.node.calendars.set('other', { dates: '2030-12-26' })
+  await mesh.advance(100)
+  await mesh.node.calendars.set('closed', { dates: '2030-01-25' })
+  mesh.crash(0)
+  await mesh.restart(0)
+  await mesh.advance('1h')
+  expect(starts(mesh)).toEqual(['24T09:00'])
+})
+
+test.each(['at-least-once', 'exactly-once'] as const)(
+  'an edit releases an %s retry that was postponed before a restart',
+  async guarantee => {
+    const job = ({ attempt }: { attempt: number }): void => {
+      if (attempt === 1) throw new Error('declined')
+    }
+    const mesh = await meshOf({ startAt, handlers: { job } })
+    await mesh.node.calendars.set('office', { hours: '08:00-08:01' })
+    const retry = { max: 2, base: '2m', kind: 'fixed', jitter: false } as const
+    await mesh.node.schedule({ name: 'job', id: 'mail', only: 'office', guarantee, retry })
+    await flush(mesh)
+    mesh.crash(0)
+    await mesh.restart(0)
+    const [run] = await mesh.node.runs('mail')
+    expect(run?.state).toBe('retrying')
+    expect(run?.error).not.toHaveProperty('waitsForCalendar')
+    await mesh.node.calendars.set('office', { hours: '08:00-17:00' })
+    await mesh.advance('1m')
+    expect(starts(mesh)).toEqual(['24T08:00', '24T08:10'])
+  },
+)
+
+test('an edit does not shorten the backoff of a retry', async () => {
+  const job = (): void => {
+    throw new Error('declined')
+  }
+  const mesh = await meshOf({ startAt, handlers: { job } })
+  await mesh.node.calendars.set('office', { hours: '08:00-08:01' })
+  const retry = { max: 3, base: '10m', kind: 'fixed', jitter: false } as const
+  await mesh.node.schedule({ name: 'job', only: 'office', retry })
+  for (const hours of ['08:00-16:00', '08:00-17:00']) {
+    await mesh.advance(hours.endsWith('16:00') ? '15m' : '5m')
+    await mesh.node.calendars.set('office', { hours })
+  }
+  await mesh.advance('30m')
+  expect(starts(mesh)).toEqual(['24T08:00', '24T08:15', '24T08:25'])
+})

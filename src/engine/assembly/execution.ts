@@ -41,7 +41,7 @@ import { PartitionReconciler } from '../runs/reconciliation.ts'
 import { RecordCache } from '../runs/record-cache.ts'
 import type { AttemptEvent } from '../runs/strict/report.ts'
 import { Takeover } from '../runs/takeover.ts'
-import { FREEZE_KEY, HANDLER_DEFAULTS_KEY, QUEUE_CONTROLS_KEY } from '../store/keys.ts'
+import { FREEZE_KEY, HANDLER_DEFAULTS_KEY, HAS_CALENDARS_KEY, QUEUE_CONTROLS_KEY } from '../store/keys.ts'
 import { writeRegistrations } from '../store/meta.ts'
 import { RecordTimers } from '../timers/record-timers.ts'
 import type { EngineBase } from './base.ts'
@@ -99,6 +99,8 @@ export class Execution implements LifecycleHost {
     this.freeze = this.#createFreeze(context)
     this.calendars = new CalendarCache({
       clock: context.clock,
+      store: () => context.store.shared,
+      failed: context.failed,
       settings: () => engine.requests.settings,
       onEdited: at => this.calendarEdits.edited(at),
       log: engine.ports.log,
@@ -176,11 +178,13 @@ export class Execution implements LifecycleHost {
 
   /** Applies the stored freeze, queue controls and handler defaults. Call this before any run can start. */
   async loadDispatchState(): Promise<void> {
-    const [freeze, controls, defaults] = await this.lifecycle.context.store.shared.getMany([
+    const [freeze, controls, defaults, hasCalendars] = await this.lifecycle.context.store.shared.getMany([
       FREEZE_KEY,
       QUEUE_CONTROLS_KEY,
       HANDLER_DEFAULTS_KEY,
+      HAS_CALENDARS_KEY,
     ])
+    this.calendars.load(hasCalendars)
     this.freeze.start(freeze)
     this.queueControls.start(controls)
     const { followsOldRelease } = this.lifecycle.context.store.identity
@@ -193,6 +197,7 @@ export class Execution implements LifecycleHost {
   stop(): void {
     this.queueControls.stop()
     this.#storedDefaults.stop()
+    this.calendars.stop()
     this.recordTimers.stop()
     this.lifecycle.stop()
     this.dispatcher.stop()

@@ -158,6 +158,7 @@ export class Requests {
       ...context,
       lifecycle,
       freeze,
+      calendars: engine.execution.calendars,
       running,
       workers: () => engine.execution.dispatcher.workers,
       order: this.#order,

@@ -10,11 +10,15 @@
  * such a member restarts, and are lost if its disk is deleted first.
  */
 
+import { tryParseChecksummedJson } from '../../lib/checksum.ts'
 import { sleep } from '../../lib/try-again.ts'
 import type { MeshView } from '../../model/task/views.ts'
 import { isNewerThanOldestPeer } from '../../model/wire/capabilities.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { MemberView, StoreId } from '../../protocols/membership/view.ts'
+import { UPGRADED_STARTS_KEY } from '../store/keys.ts'
+import type { SharedStore } from '../store/retrying-store.ts'
+import { ValueWriter } from '../store/value-writer.ts'
 import { type MajorityBasis, missingMajority } from './ranges/majority.ts'
 
 /** How often the mesh's health is checked while a member is due for removal. */
@@ -25,6 +29,7 @@ export type HealthReport = Pick<MeshView, 'view' | 'ranges' | 'strict' | 'draini
 
 interface AutoForgetParts {
   readonly clock: Clock
+  readonly store: () => SharedStore
   readonly view: () => MemberView
   readonly voterSets: () => MajorityBasis['voterSets']
   /** Collects reports from this member and all members that respond. */
@@ -39,25 +44,44 @@ export class AutoForget {
   readonly #stopped = new AbortController()
   /** Since when each member has been continuously `gone`, as observed by this process. */
   #goneSince = new Map<StoreId, number>()
-  /** The nodes whose latest announcement to this process showed a version after 0.5.0. They stay listed while they are down. */
-  readonly #upgraded = new Set<string>()
-  #nodes = new Set<string>()
+  /** The IDs of the starts that are known to run a version after 0.5.0. A start never changes its version, so lists merge by union. */
+  #upgraded = new Set<string>()
+  readonly #writer: ValueWriter
   #isWatching = false
 
   constructor(parts: AutoForgetParts, afterMs: number) {
     this.#parts = parts
     this.#afterMs = afterMs
+    this.#writer = new ValueWriter(parts, UPGRADED_STARTS_KEY, () => this.upgradedStarts)
   }
 
-  announced(node: string, capabilities: readonly string[] | undefined): void {
-    if (isNewerThanOldestPeer(capabilities)) this.#upgraded.add(node)
-    else this.#upgraded.delete(node)
+  async load(): Promise<void> {
+    const [bytes] = await this.#parts.store().getMany([UPGRADED_STARTS_KEY])
+    const stored = tryParseChecksummedJson(bytes)
+    if (Array.isArray(stored)) this.#upgraded = new Set(stored)
+  }
+
+  get upgradedStarts(): string[] {
+    return [...this.#upgraded]
+  }
+
+  /** Learns a peer's version, and the versions that the peer knows. A stopped member cannot announce its own version. */
+  announced(peer: string, capabilities: readonly string[] | undefined, starts: readonly string[] = []): void {
+    const upgraded = this.#parts
+      .view()
+      .stores.filter(
+        ({ node, state, startId }) =>
+          this.#upgraded.has(startId) ||
+          starts.includes(startId) ||
+          (node === peer && state === 'live' && isNewerThanOldestPeer(capabilities)),
+      )
+      .map(({ startId }) => startId)
+    if (upgraded.every(startId => this.#upgraded.has(startId))) return
+    this.#upgraded = new Set(upgraded)
+    this.#writer.save()
   }
 
   viewChanged({ stores }: MemberView): void {
-    const nodes = new Set(stores.map(({ node }) => node))
-    for (const node of this.#nodes) if (!nodes.has(node)) this.#upgraded.delete(node)
-    this.#nodes = nodes
     const now = this.#parts.clock.monotonic()
     const gone = stores.filter(({ state }) => state === 'gone')
     this.#goneSince = new Map(gone.map(({ store }) => [store, this.#goneSince.get(store) ?? now]))
@@ -68,6 +92,7 @@ export class AutoForget {
 
   stop(): void {
     this.#stopped.abort()
+    this.#writer.stop()
   }
 
   async #watch(): Promise<void> {
@@ -88,7 +113,7 @@ export class AutoForget {
   /** Version 0.5.0 removes members if it sees a majority of the roster, whichever side has the voters. */
   #mayOlderSideForget({ stores }: MemberView): boolean {
     const absent = stores.filter(({ state }) => state !== 'live')
-    return 2 * absent.length >= stores.length && absent.some(({ node }) => !this.#upgraded.has(node))
+    return 2 * absent.length >= stores.length && absent.some(({ startId }) => !this.#upgraded.has(startId))
   }
 
   /** Returns the first member due for removal. The order is the same on every node. */

@@ -20,6 +20,7 @@ import { RelayNetwork, type RelayPorts } from '../../protocols/relay/relay-netwo
 import type { ForwardedRuns } from '../dispatch/forwarded-runs.ts'
 import type { RecordedEvent } from '../events/event-types.ts'
 import type { Events } from '../events/events.ts'
+import type { CalendarCache } from '../requests/calendars.ts'
 import type { CallServices } from '../requests/call-services.ts'
 import type { Freeze } from '../requests/freeze.ts'
 import type { QueueControls } from '../requests/queue-controls.ts'
@@ -96,6 +97,7 @@ interface MeshHost extends DepartureHost {
   /** The node's display name. */
   readonly name: string | undefined
   readonly queueControls: Pick<QueueControls, 'joined' | 'merge'>
+  readonly calendars: Pick<CalendarCache, 'announced'>
   readonly freeze: Pick<Freeze, 'joined' | 'receiveState' | 'awaitsMeshState' | 'waitsForWord'>
   /** The state in which the store was found at startup. */
   readonly started: OpenedStore
@@ -299,15 +301,17 @@ export class Mesh implements MeshCalls {
         members: () => this.nodes,
         wasSet: () => this.ranges.replication?.revalidateOwnership(),
         statusChanged: wrongByMs => this.#onClockStatusChanged(wrongByMs),
-        answered: (node, { group, name, freeze, capabilities, queueControls = [] }) => {
+        answered: (node, status) => {
+          const { group, name, freeze, capabilities, queueControls = [] } = status
           this.names.learn(node, name)
-          this.#autoForget?.announced(node, capabilities)
+          this.#autoForget?.announced(node, capabilities, status.upgradedStarts)
           if (!this.versionGate.admit(node, capabilities)) return
           this.ranges.voters.learn(node, group)
           this.ranges.transport.versionAccepted(node)
           // The freeze state lets a new member start runs, so the pauses must come first.
           host.queueControls.merge(queueControls)
           host.freeze.receiveState(freeze)
+          if (status.hasCalendars === true) host.calendars.announced()
           host.services.audit.peerResponded(node, this.links.get(node))
         },
         isMissing: () => host.freeze.awaitsMeshState || this.ranges.voters.needsUpdates,
@@ -366,7 +370,7 @@ export class Mesh implements MeshCalls {
     if (options.forgetAfterMs !== undefined)
       this.#autoForget = new AutoForget(
         {
-          ...{ clock, failed, view: peers.view },
+          ...{ clock, failed, view: peers.view, store: () => store.shared },
           voterSets: () => this.ranges.voters.nodeSets,
           healthReports: async () => [
             ...(await this.others.statuses()).flatMap(({ mesh }) => mesh ?? []),
@@ -459,6 +463,7 @@ export class Mesh implements MeshCalls {
       readiness: this.#readiness,
       meshRejection: this.#meshRejection,
     }
+    if (this.#autoForget !== undefined) await this.#autoForget.load()
     await this.#ports.network.start(this.versionGate.filter(routeNetworkEvents(receivers, this.#host.failed)))
     await this.membership.start()
     this.#awaitsAdmission = !this.membership.isAdmitted
@@ -502,6 +507,10 @@ export class Mesh implements MeshCalls {
 
   get isClockConfirmed(): boolean {
     return this.clockSkews.isConfirmed
+  }
+
+  get upgradedStarts(): readonly string[] | undefined {
+    return this.#autoForget?.upgradedStarts
   }
 
   get nodes(): readonly string[] {

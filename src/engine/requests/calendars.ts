@@ -1,9 +1,12 @@
 /**
- * Caches the calendars, which are a shared setting (settings.ts). A node subscribes to the setting only once a task or
- * an alert needs a calendar, or a calendar changes.
+ * Caches the calendars, which are a shared setting (settings.ts). A subscription polls, so a mesh without calendars has none.
+ *
+ * Invariant: if calendars exist, every node subscribes, because an edit can affect a task that is only in its storage. A node
+ * stores whether calendars exist, and tells its peers in its clock responses.
  */
 
 import { isCarillonError } from '../../errors.ts'
+import { tryParseChecksummedJson } from '../../lib/checksum.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import {
@@ -20,9 +23,11 @@ import { checkZone } from '../../model/task/schedule/zone.ts'
 import type { SettingEntry } from '../../model/wire/settings.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { NodeCalendars, TaskCalendarRules } from '../runs/schedule-exceptions.ts'
+import { HAS_CALENDARS_KEY } from '../store/keys.ts'
+import { ValueWriter, type ValueWriterParts } from '../store/value-writer.ts'
 import type { Settings } from './settings.ts'
 
-interface CalendarParts {
+interface CalendarParts extends ValueWriterParts {
   readonly settings: () => Settings
   readonly clock: Pick<Clock, 'now' | 'defer'>
   /** Called with the time at which an existing calendar changed. */
@@ -39,6 +44,9 @@ export class CalendarCache implements NodeCalendars {
   #calendars: CalendarsByName | undefined
   #views: readonly CalendarView[] | undefined
   #isWatched = false
+  #hasStarted = false
+  #exist = false
+  readonly #writer: ValueWriter
   #entries: ReadonlyMap<string, SettingEntry> | undefined
   /** The unknown calendars that are being looked up, or that a warning has named. */
   readonly #warned = new Set<string>()
@@ -47,11 +55,39 @@ export class CalendarCache implements NodeCalendars {
 
   constructor(parts: CalendarParts) {
     this.#parts = parts
+    this.#writer = new ValueWriter(parts, HAS_CALENDARS_KEY, () => this.#exist)
   }
 
-  /** Loads the calendars when one changes, because the change may affect a task that is not in memory. */
+  /** Whether the mesh has any calendar, as far as this node knows. */
+  get exist(): boolean {
+    return this.#exist
+  }
+
+  load(stored: Uint8Array | undefined): void {
+    this.#exist = tryParseChecksummedJson(stored) === true
+  }
+
   start(): void {
+    this.#hasStarted = true
     this.#parts.settings().observeNotifications('calendars', () => this.known())
+    if (this.#exist) this.known()
+  }
+
+  stop(): void {
+    this.#writer.stop()
+  }
+
+  /** Called when a peer reports that calendars exist. */
+  announced(): void {
+    if (this.#isWatched) return
+    this.#setExist(true)
+    if (this.#hasStarted) this.known()
+  }
+
+  #setExist(exist: boolean): void {
+    if (exist === this.#exist) return
+    this.#exist = exist
+    this.#writer.save()
   }
 
   known(): CalendarsByName | undefined {
@@ -116,6 +152,7 @@ export class CalendarCache implements NodeCalendars {
   }
 
   #onUpdate(entries: ReadonlyMap<string, SettingEntry>): void {
+    this.#setExist(entries.size > 0)
     this.#calendars = usableCalendars(entries)
     this.#views = undefined
     this.#missing.clear()

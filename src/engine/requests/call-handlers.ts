@@ -188,6 +188,8 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
       name: parts.mesh()?.name,
       ...parts.freeze.word,
       ...announcedControls(parts),
+      hasCalendars: parts.calendars.exist || undefined,
+      upgradedStarts: parts.mesh()?.upgradedStarts,
     }),
   }
 }

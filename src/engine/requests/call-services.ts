@@ -60,6 +60,7 @@ export interface CallsParts extends CommandsParts {
   /** Creates a join token. Returns undefined on a standalone node. */
   readonly token: (ttlMs: number | undefined) => string | undefined
   readonly freeze: FreezeCalls
+  readonly calendars: { readonly exist: boolean }
   readonly otherTasks: OtherTasks
   readonly settingChanged: (name: SettingName) => void
   readonly watchSetting: Settings['when']

@@ -3,7 +3,7 @@
  * away, so the owner searches its ranges.
  *
  * A record's `next` can only increase within one version. An earlier time therefore needs a new version of the task.
- * The periodic checks (schedule-exceptions.ts, quiet-hours.ts) remain for a node that never learns of the edit.
+ * The periodic checks (schedule-exceptions.ts, quiet-hours.ts) cover the edits that are older than the longest check interval.
  */
 
 import { isTransientStoreError } from '../../errors.ts'
@@ -11,7 +11,8 @@ import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import { replaceDefinition } from '../../model/task/transitions.ts'
 import type { EngineContext } from './context.ts'
 import type { Lifecycle } from './lifecycle.ts'
-import { isPostponed, type LiveRecord } from './live-run.ts'
+import type { LiveRecord } from './live-run.ts'
+import { waitsForCalendar } from './postponed-retries.ts'
 import { lastProcessedAt, MOVED_RECHECK_MS } from './schedule-exceptions.ts'
 
 interface CalendarEditsParts extends EngineContext {
@@ -113,7 +114,7 @@ export class CalendarEdits {
     const { calendars } = record.definition.policy
     if (calendars === undefined) return exceptions.earlierCheckAt(record) !== undefined
     const opensAt = exceptions.opensAt(calendars, Math.floor(this.#parts.now()))
-    return opensAt !== undefined && record.runs.some(run => isPostponed(run) && opensAt < run.retryAt)
+    return opensAt !== undefined && record.runs.some(run => waitsForCalendar(run) && opensAt < run.retryAt)
   }
 
   async #wakeAll(ids: readonly string[]): Promise<void> {

@@ -12,20 +12,21 @@ import { NEVER } from '../../model/task/record.ts'
 import { postponeRun, requeue } from '../../model/task/transitions.ts'
 import type { Reason, RunView } from '../../model/task/views.ts'
 import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
-import { isPostponed, type LiveRecord, type LiveRun, startDeadlineOf } from './live-run.ts'
+import { type LiveRecord, type LiveRun, startDeadlineOf } from './live-run.ts'
+import { waitsForCalendar, withCalendarMark } from './postponed-retries.ts'
 import type { TaskCalendarRules } from './schedule-exceptions.ts'
 
 /** The longest interval between checks of a postponed run. Each check costs a write. */
 const RECHECK_MS = 3_600_000
 /** The interval while a calendar is unavailable. It is short enough to sustain the alert about a missing calendar. */
 const UNAVAILABLE_RECHECK_MS = 30_000
-/** Maximum tasks that react immediately to a changed calendar. A search finds the others (calendar-edits.ts). */
+/** Maximum tasks that react immediately when the calendars are loaded or changed. A search finds the others (calendar-edits.ts). */
 const WATCHED_TASKS_MAX = 10_000
 
 export class QuietHours {
   readonly #lifecycle: FeatureLifecycle
-  /** The time of the next check, by task ID, for the runs that this node postponed most recently. */
-  readonly #watched = new Map<string, number>()
+  /** The IDs of the tasks that this node postponed most recently. */
+  readonly #watched = new Set<string>()
   #isListening = false
 
   constructor(lifecycle: FeatureLifecycle) {
@@ -49,27 +50,22 @@ export class QuietHours {
     const missing = calendars && exceptions.missingIn(calendars)
     if (missing !== undefined) exceptions.calendars.missing(missing, record.id)
     const checkAt = Math.min(opensAt ?? now + UNAVAILABLE_RECHECK_MS, now + RECHECK_MS, startDeadlineOf(run))
+    run.body = withCalendarMark(run.body)
     writer.journal(record, postponeRun(run, checkAt))
-    this.#watch(record.id, checkAt)
+    this.#watch(record.id)
   }
 
   /** Requeues the task's postponed runs whose check is due, or that may start sooner than expected. */
   release(record: LiveRecord, now: number): void {
     for (const run of record.runs) {
-      if (run.state !== 'retrying' || run.place !== 'idle' || !record.isOpen(run)) continue
-      if (!this.hasPostponed(run)) continue
+      if (!waitsForCalendar(run) || run.place !== 'idle' || !record.isOpen(run)) continue
       if (run.retryAt > now && (this.#opensAt(run, Math.floor(now)) ?? NEVER) >= run.retryAt) {
-        this.#watch(record.id, run.retryAt)
+        this.#watch(record.id)
         continue
       }
       this.#watched.delete(record.id)
       requeue(run)
     }
-  }
-
-  /** Returns true if the retrying run is known to wait for its calendars, and not for a retry delay. */
-  hasPostponed(run: LiveRun): boolean {
-    return isPostponed(run) || this.#watched.get(run.record.id) === run.retryAt
   }
 
   #opensAt(run: LiveRun, now: number): number | undefined {
@@ -78,10 +74,10 @@ export class QuietHours {
     return run.record.paused ? NEVER : this.#lifecycle.exceptions.opensAt(calendars, now)
   }
 
-  #watch(id: string, checkAt: number): void {
+  #watch(id: string): void {
     const { context, exceptions } = this.#lifecycle
-    this.#watched.set(id, checkAt)
-    const [oldest] = this.#watched.size > WATCHED_TASKS_MAX ? this.#watched.keys() : []
+    this.#watched.add(id)
+    const [oldest] = this.#watched.size > WATCHED_TASKS_MAX ? this.#watched : []
     if (oldest !== undefined) this.#watched.delete(oldest)
     if (this.#isListening) return
     this.#isListening = true
@@ -92,7 +88,7 @@ export class QuietHours {
     const { store, requestTurnEnd } = this.#lifecycle.context
     this.#isListening = false
     // After a failed read, each task is still checked at its stored time.
-    const records = await store.loadForEngine([...this.#watched.keys()]).catch(() => [])
+    const records = await store.loadForEngine([...this.#watched]).catch(() => [])
     for (const record of records) {
       if (record === undefined || store.peek(record.id) !== record) continue
       this.#lifecycle.settle(record)

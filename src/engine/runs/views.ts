@@ -43,6 +43,7 @@ import type { HistoryRun } from '../store/history/history-format.ts'
 import { taskStateOf } from '../store/history/recent-results.ts'
 import { type MarkedError, withoutCrashMark } from './crash-marks.ts'
 import { isPostponed, type LiveRecord, type LiveRun } from './live-run.ts'
+import { withoutCalendarMark } from './postponed-retries.ts'
 import { progressFields } from './progress-rate.ts'
 
 export function stateOf(record: TaskRecord): TaskState {
@@ -190,7 +191,8 @@ function viewOf(task: string, name: string, id: string, run: Run, meta: string |
   const rollbackTask = noteOf<string>(run.steps, NOTE.rollback)
   const hold = replayMismatchOf(run) ?? mismatchBeingRechecked(run)
   const backfillOf = backfillSourceOf(task)
-  const stored = run.body.length === 0 ? undefined : parseStoredJson(run.body)
+  const stored =
+    run.body.length === 0 ? undefined : parseStoredJson(ended ? run.body : withoutCalendarMark(run.body))
   const body = ended ? stored : withoutCrashMark(stored as MarkedError | undefined)
   return {
     id,

@@ -6,6 +6,7 @@ import type { Run, TaskRecord } from '../../model/task/record.ts'
 import { recordKind } from '../../model/task/record-kind.ts'
 import { deadRunOf } from '../../model/task/transitions.ts'
 import { type MarkedError, withoutCrashMark } from '../runs/crash-marks.ts'
+import { withoutCalendarMark } from '../runs/postponed-retries.ts'
 import { parseStoredJson, storedPayloadOf } from '../runs/views.ts'
 import { queueStateOf } from '../store/counts/group.ts'
 import type { EndedRun } from '../store/history/ended-run.ts'
@@ -85,7 +86,9 @@ function labelsOf({ tenant, key, meta, policy: { tags } }: Definition): RowColum
 }
 
 function errorOf({ body }: Run): Uint8Array | undefined {
-  return body.length === 0 ? undefined : jsonOf(withoutCrashMark(parseStoredJson(body) as MarkedError))
+  return body.length === 0
+    ? undefined
+    : jsonOf(withoutCrashMark(parseStoredJson(withoutCalendarMark(body)) as MarkedError))
 }
 
 function jsonOf(value: unknown): Uint8Array | undefined {

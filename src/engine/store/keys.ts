@@ -10,8 +10,10 @@
  * - `mc`: the ranges whose other replicas have lost tasks (engine/mesh/ranges/retained-ranges.ts).
  * - `mc/<id>/<digest>`: an archived record of such a range.
  * - `mf`: the latest freeze of the mesh.
+ * - `mg`: the members' starts that run a version after 0.5.0 (engine/mesh/auto-forget.ts).
  * - `mh`: the handlers' default `retry` and `timeout` (engine/dispatch/stored-defaults.ts).
  * - `mi`: recent event loop blocks and out-of-memory crashes (adapters/watchdog/incident-store.ts).
+ * - `mk`: whether the mesh has calendars (engine/requests/calendars.ts).
  * - `ml<hash>`: the recent usage of a rate limit (engine/limits/usage-store.ts).
  * - `mn`: the ranges whose copies descend from a confirmed owner (engine/mesh/ranges/inherited-ranges.ts).
  * - `mo`: an upper bound on the due times of accepted `inOrder` tasks.
@@ -58,6 +60,8 @@ export const REGISTRATIONS_KEY = Uint8Array.of(0x6d, 0x73)
 export const FREEZE_KEY = Uint8Array.of(0x6d, 0x66)
 export const QUEUE_CONTROLS_KEY = Uint8Array.of(0x6d, 0x70)
 export const HANDLER_DEFAULTS_KEY = Uint8Array.of(0x6d, 0x68)
+export const UPGRADED_STARTS_KEY = Uint8Array.of(0x6d, 0x67)
+export const HAS_CALENDARS_KEY = Uint8Array.of(0x6d, 0x6b)
 export const INCIDENTS_KEY = Uint8Array.of(0x6d, 0x69)
 export const RATE_USAGE_KEYS = { gte: Uint8Array.of(0x6d, 0x6c), lt: Uint8Array.of(0x6d, 0x6d) } as const
 export const ORDER_HORIZON_KEY = Uint8Array.of(0x6d, 0x6f)

@@ -503,6 +503,8 @@ export const CALLS = {
       name?: string | undefined
       freeze?: FreezeState | 'unheard'
       queueControls?: readonly QueueControl[]
+      hasCalendars?: boolean | undefined
+      upgradedStarts?: readonly string[] | undefined
     }>(),
   ),
   /** Asks whether the caller must wait before it isolates a run. `isRemote` is true if the run's worker is in another process. */
@@ -1051,6 +1053,8 @@ export interface PeerCalls {
 /** Handles the calls that need a mesh. */
 export interface MeshCalls {
   readonly isClockConfirmed: boolean
+  /** The start IDs of the members that are known to run a version after 0.5.0. Undefined without `mesh.forgetAfter`. */
+  readonly upgradedStarts: readonly string[] | undefined
   /** The Raft voters known to this node, or undefined if it has not joined a mesh. */
   readonly voters: KnownVoters | undefined
   /** This node's display name. */

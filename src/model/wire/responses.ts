@@ -241,6 +241,8 @@ export const RESPONSES = {
       ),
     ),
     queueControls: optional(QUEUE_CONTROLS),
+    hasCalendars: optional(boolean),
+    upgradedStarts: optional(STRINGS),
   }),
   'queue-controls': object({ isStored: boolean, later: QUEUE_CONTROLS }),
   'abandon-commits': object({ abandoned: number, isWaiting: boolean }),

@@ -2,6 +2,7 @@
 
 import { afterEach, expect, test, vi } from 'vitest'
 import { meshSettings } from '../../../src/api/mesh-options.ts'
+import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
 import { AutoForget, type HealthReport, isSafeToForget } from '../../../src/engine/mesh/auto-forget.ts'
 import type { MemberView } from '../../../src/protocols/membership/view.ts'
 import { type FixtureNode, MeshFixture, type MeshFixtureOptions } from './fixture.ts'
@@ -66,17 +67,46 @@ test('half of the members are forgotten if they have stopped one at a time', asy
   expect(mesh.entered.map(({ task }) => task).toSorted()).toEqual(IDS.toSorted())
 })
 
+test.each(['restarted', 'been replaced'])(
+  'half of the members are forgotten after the running nodes have %s',
+  async what => {
+    // The new owners stay unconfirmed until the stopped members count as lost.
+    using _ = vi.spyOn(DEFAULT_OPTIONS.mesh.tasks.replication, 'goneRetireMs', 'get').mockReturnValue(500_000)
+    const mesh = await found(6, { forgetAfterMs: 600_000 })
+    const running = mesh.nodes.slice(0, 3)
+    for (const node of mesh.nodes.slice(3)) {
+      await node.stop()
+      await mesh.advance(80_000)
+    }
+    if (what === 'restarted') {
+      for (const node of running) node.crash()
+      for (const node of running) await mesh.restart(node)
+    } else
+      for (const node of running) {
+        await mesh.restart(mesh.add())
+        await mesh.advance(20_000)
+        await mesh.done(node.api.drain())
+        await mesh.done(node.api.closed, 60_000)
+        node.isUp = false
+      }
+    await mesh.advance(720_000)
+    expect(rosters(mesh)).toEqual([3, 3, 3])
+  },
+)
+
 test('half of the members are not forgotten if they may run version 0.5.0', async () => {
   const { announced } = AutoForget.prototype
   using _ = vi.spyOn(AutoForget.prototype, 'announced').mockImplementation(function (
     this: AutoForget,
     node,
     capabilities,
+    starts,
   ) {
     announced.call(
       this,
       node,
       node === 'n5' ? capabilities?.filter(each => each !== 'deferred-calls') : capabilities,
+      starts,
     )
   })
   const mesh = await found(6, { forgetAfterMs: 300_000 })

@@ -15,7 +15,6 @@ export interface FeatureLifecycle extends LifecycleCore {
   readonly dispatcher: RunDispatcher<LiveRun>
   readonly occurrences: Occurrences
   readonly exceptions: TaskCalendarRules
-  readonly quietHours: { hasPostponed(run: LiveRun): boolean }
   readonly attempts: Attempts
   readonly cancellation: Cancellation
   readonly missedRuns: MissedRuns

@@ -10,6 +10,7 @@ import { expiryOf, isTaskFinished } from '../../../model/task/transitions.ts'
 import type { PublishedChange } from '../../store/mesh-records.ts'
 import { AttemptLog } from '../attempt-log.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
+import { waitsForCalendar } from '../postponed-retries.ts'
 import type { FeatureLifecycle } from './feature-lifecycle.ts'
 
 export class RunReporter {
@@ -50,7 +51,7 @@ export class RunReporter {
     for (const { instant, state, steps } of change.runs) {
       const run = record.findRun(instant)
       if (run?.state !== state) continue
-      if (state === 'retrying' && !this.#lifecycle.quietHours.hasPostponed(run))
+      if (state === 'retrying' && !waitsForCalendar(run))
         events.retried(run, () => this.#lifecycle.runId(run), run.retryAt)
       if (!isRunEnd(state)) continue
       const proposed = draft?.findRun(instant)
