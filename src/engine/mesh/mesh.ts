@@ -98,7 +98,10 @@ interface MeshHost extends DepartureHost {
   readonly name: string | undefined
   readonly queueControls: Pick<QueueControls, 'joined' | 'merge'>
   readonly calendars: Pick<CalendarCache, 'announced'>
-  readonly freeze: Pick<Freeze, 'joined' | 'receiveState' | 'awaitsMeshState' | 'waitsForWord'>
+  readonly freeze: Pick<
+    Freeze,
+    'joined' | 'admissionWrite' | 'receiveState' | 'awaitsMeshState' | 'waitsForWord'
+  >
   /** The state in which the store was found at startup. */
   readonly started: OpenedStore
   /** Whether synced writes survive a restart. */
@@ -174,6 +177,7 @@ export class Mesh implements MeshCalls {
         store: store.shared,
         checkVersion: (node, done) => this.versionGate.checkBeforeJoin(node, this.channels, done),
         replicaSets: () => this.ranges.replicaSets,
+        admissionWrite: () => host.freeze.admissionWrite,
       },
       { ...options, ranges: meta.ranges },
       {

@@ -7,7 +7,7 @@
  *
  * - A node syncs a freeze before confirming it, and reads the stored state at startup.
  * - A new member starts no runs until an existing member sends it the state or an operator thaws the mesh.
- *   That wait survives a restart.
+ *   That wait is stored atomically with the admission, so it survives a crash.
  * - All nodes are queried twice. A member that the second round misses was admitted after all members knew of the
  *   freeze.
  *
@@ -28,6 +28,7 @@ import {
 } from '../../model/task/freeze.ts'
 import type { CallResponses, FreezeCalls, MeshCalls } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
+import type { StoreOp } from '../../ports/store.ts'
 import { FREEZE_KEY } from '../store/keys.ts'
 import type { SharedStore } from '../store/retrying-store.ts'
 
@@ -120,9 +121,15 @@ export class Freeze implements FreezeCalls {
 
   // --- other nodes
 
+  /** The write that makes a restarted node wait for the mesh's state. */
+  get admissionWrite(): StoreOp {
+    return { type: 'put', key: FREEZE_KEY, value: toChecksummedJson(UNKNOWN_STATE) }
+  }
+
   /** Blocks runs after this node has joined an existing mesh, until the freeze state arrives. */
   joined(): void {
     this.#awaitMeshState()
+    // A write of the earlier state may have followed the admission's batch.
     this.#persist(this.#state)
     this.refresh()
   }

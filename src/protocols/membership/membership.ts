@@ -492,6 +492,9 @@ export class Membership {
     this.#isJoiningMesh = true
     this.#disk.putMesh(mesh)
     if (within) members.addSelf()
+    const { admissionWrite } = this.#ports
+    const isFounder = mesh.founders.some(({ store }) => store === this.#self.store)
+    if (within && !isFounder && admissionWrite !== undefined) this.#disk.add(admissionWrite())
     for (const record of records) members.merge(record)
     this.#disk.commit(() => {
       this.#isJoiningMesh = false

@@ -4,7 +4,7 @@ import { CarillonError } from '../../errors.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Network } from '../../ports/network.ts'
 import type { Random } from '../../ports/random.ts'
-import type { Store } from '../../ports/store.ts'
+import type { Store, StoreOp } from '../../ports/store.ts'
 import type { ReplicaSetState } from './admission-order.ts'
 import { ADDRESS_LENGTH_MAX, EXPECTED_MEMBERS_MAX, WEIGHT_MAX, ZONE_LENGTH_MAX } from './member-codec.ts'
 import type { MemberRole, RejectionCode } from './messages.ts'
@@ -115,6 +115,8 @@ export interface MembershipPorts {
   readonly checkVersion?: (node: string, done: (rejection: string | undefined) => void) => void
   /** Returns the state of this member's replica sets. Without this port, new members never wait for each other. */
   readonly replicaSets?: () => ReplicaSetState
+  /** Returns a write that is synced atomically with this member's admission to an existing mesh. */
+  readonly admissionWrite?: () => StoreOp
   readonly clock: Clock
   readonly random: Random
   readonly network: Pick<

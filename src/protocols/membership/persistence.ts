@@ -123,6 +123,11 @@ export class MembershipDisk {
     this.#put(memberKey(store), stored)
   }
 
+  /** Adds another component's write to the next batch. */
+  add(op: StoreOp): void {
+    this.#ops.push(op)
+  }
+
   /** Syncs the buffered writes, then calls `after`. */
   commit(after?: () => void): void {
     if (this.#closed) return

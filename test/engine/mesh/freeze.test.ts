@@ -52,3 +52,25 @@ test.each(['that member', 'a thaw', 'that member, after a restart'])(
     expect(await refusals()).toEqual([])
   },
 )
+
+test('a new member that crashes at its admission starts no runs until it knows the freeze state', async () => {
+  const bed = new MeshFixture(1, { routed: true })
+  onTestFinished(() => bed.stop())
+  bed.handle('work')
+  await bed.found()
+  const founder = bed.nodes[0] as FixtureNode
+  await bed.done(founder.api.freeze({ for: '1h' }))
+  const node = bed.add()
+  // The crash follows the sync of the admission.
+  const joined = vi.spyOn(Freeze.prototype, 'joined').mockImplementationOnce(() => node.crash())
+  onTestFinished(() => joined.mockRestore())
+  void node.start({ join: [founder.host.address] })
+  await bed.advance(5000)
+  expect(node.isUp).toBe(false)
+  founder.crash()
+  await bed.restart(node)
+  await bed.advance(60_000)
+  await bed.call(api => api.schedule({ name: 'work' }))
+  await bed.advance(30_000)
+  expect(bed.entered).toEqual([])
+})
