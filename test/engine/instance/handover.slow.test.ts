@@ -1,5 +1,5 @@
 import { beforeAll, describe, expect, test, vi } from 'vitest'
-import { InstanceProcess } from '../../../sim/instances/instance-process.ts'
+import { INJECTED_FAILURE, InstanceProcess } from '../../../sim/instances/instance-process.ts'
 import type { Run } from '../../../src/api/handlers/run.ts'
 import type { LocalNode } from '../../../src/api/local-node.ts'
 import { Candidacy } from '../../../src/engine/instance/candidacy.ts'
@@ -27,6 +27,27 @@ async function startBlockedRuns(db: SharedDatabase, start: (options: object) => 
 function statesOfRuns(node: Member): Promise<string[]> {
   return node.call(async api => (await Array.fromAsync(api.runs({ since: 0 }))).map(({ state }) => state))
 }
+
+test.each([0, 2500])('the runs of a failed engine continue if its process reconnects after %i ms', stallMs =>
+  onSharedDatabase(async db => {
+    const other = await db.node(TWO_SCHEDULERS)
+    const { worker, finish } = await startBlockedRuns(db, options =>
+      db.node({ ...TWO_SCHEDULERS, ...options }),
+    )
+    const { host } = worker
+    const { engine } = host.instance
+    const held = vi.spyOn(host.instance.peers, 'open').mockReturnValue(undefined)
+    const noEngine = vi.spyOn(Candidacy.prototype, 'consider').mockReturnValue()
+    await host.process.run(async () => engine.failed(INJECTED_FAILURE))
+    await db.sleep(stallMs)
+    held.mockRestore()
+    noEngine.mockRestore()
+    await db.sleep(30_000)
+    await finish()
+    await db.sleep(3000)
+    expect(await statesOfRuns(other)).toEqual(IDS.map(() => 'completed'))
+  }),
+)
 
 describe('a process that exits after its last runs', () => {
   const close = (worker: Member) => worker.host.close(60_000)

@@ -41,7 +41,6 @@ test.each([
   planOf(['scale', 'deploy', 'restart-all']),
   planOf(['stall-scheduler', 'lose-writes', 'outage', 'fail-engine', 'close-in-outage']),
   planOf(['deploy'], { schedulers: 2 }),
-  planOf(['fail-engine', 'fail-engine'], { schedulers: 2, nodes: 2 }),
   planOf(['poison'], { seesSessions: false, nodes: 2 }),
 ])('$schedulers schedulers keep the invariants during $operations', async plan => {
   expect((await runInstances({ seed: 1 }, plan)).faults).toEqual([])
