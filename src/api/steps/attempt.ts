@@ -38,7 +38,7 @@ export class WorkflowAttempt implements StepsAttempt {
     return this.#hasEnded
   }
 
-  /** True after an abort. The engine ignores further step updates from this attempt. */
+  /** True after an abort. The engine adds no further steps of this attempt to the run. */
   get isAborted(): boolean {
     return this.#isAborted
   }

@@ -526,6 +526,10 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#hostOf(run).onStepMessage(run, bytes, isLate)
   }
 
+  onSupersededSteps(run: R, bytes: Uint8Array): void {
+    this.#hostOf(run).onSupersededSteps(run, bytes)
+  }
+
   handlerChanged(name: string): void {
     this.#costs.invalidate(name)
     this.#parts.handlerChanged?.(name)

@@ -138,6 +138,8 @@ export interface DispatcherHost<R extends DueRun> {
   log(run: R, json: string): void
   /** Receives a workflow step message from the handler. `isLate` means that the run has already been cancelled. */
   onStepMessage(run: R, bytes: Uint8Array, isLate: boolean): void
+  /** Receives a step message from an attempt that was aborted because another node has taken over its run. */
+  onSupersededSteps(run: R, bytes: Uint8Array): void
 }
 
 export interface OwnRunsHost<R extends DueRun> extends DispatcherHost<R> {

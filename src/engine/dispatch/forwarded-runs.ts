@@ -335,6 +335,10 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     run.origin?.reportSteps(run, bytes)
   }
 
+  onSupersededSteps(run: ForwardedRun, bytes: Uint8Array): void {
+    run.origin?.reportSteps(run, bytes)
+  }
+
   #end(run: ForwardedRun, outcome: OutcomeMessage): void {
     run.origin?.reportOutcome(run, outcome)
     this.detached.ended(run, outcome)

@@ -113,10 +113,8 @@ export class Attempt<R extends DueRun> {
    * the run's label for logging. The worker's outcome then no longer counts.
    */
   endedLabel: string | undefined = undefined
-  /**
-   * True if the attempt ended because its run was cancelled. A step that finishes afterwards must still be compensated.
-   */
-  isCancelled = false
+  /** Why the engine has aborted the attempt. A step that finishes afterwards may still have to be compensated. */
+  abortReason: AbortReason | undefined = undefined
 
   constructor(
     run: R,
@@ -136,7 +134,7 @@ export class Attempt<R extends DueRun> {
 }
 
 export interface ConnectionHost<R extends DueRun>
-  extends Pick<DispatcherHost<R>, 'progress' | 'log' | 'onStepMessage'> {
+  extends Pick<DispatcherHost<R>, 'progress' | 'log' | 'onStepMessage' | 'onSupersededSteps'> {
   /** Appends the run's protocol message to `out`. */
   write(run: R, out: ByteWriter, handle: number, handler: number): void
   /** Returns the timeout of the run's next attempt in ms, or 0. */
@@ -318,8 +316,11 @@ export class WorkerConnection<R extends DueRun> {
     } else if (type === MESSAGE.steps) {
       const attempt = this.#attempts.get(reader.varuint())
       const bytes = reader.lenBytes(STEPS_MESSAGE_BYTES_MAX)
-      if (attempt?.isSent === true && (attempt.endedLabel === undefined || attempt.isCancelled))
-        this.#host.onStepMessage(attempt.run, bytes, attempt.isCancelled)
+      if (attempt?.isSent !== true) return true
+      const { run, endedLabel, abortReason } = attempt
+      const isCancelled = abortReason !== undefined && isCancelReason(abortReason)
+      if (endedLabel === undefined || isCancelled) this.#host.onStepMessage(run, bytes, isCancelled)
+      else if (abortReason === 'elsewhere') this.#host.onSupersededSteps(run, bytes)
     } else if (type === MESSAGE.hello) this.#onHello(parseHello(reader.utf8(HELLO_BYTES_MAX)))
     else return false
     return true
@@ -365,7 +366,7 @@ export class WorkerConnection<R extends DueRun> {
    */
   abort(attempt: Attempt<R>, label: string, reason: AbortReason): boolean {
     attempt.endedLabel = label
-    attempt.isCancelled = isCancelReason(reason)
+    attempt.abortReason = reason
     if (attempt.isSent) this.#aborts.push({ handle: attempt.handle, reason })
     else if (this.#attempts.delete(attempt.handle)) this.#releaseCredit(attempt.credit, attempt.payloadBytes)
     return attempt.isSent

@@ -44,8 +44,8 @@ const ANNOUNCEMENT_MS = 250
 const HEAD_START_MS = 1000
 /** The time in which the last runs reach their workers. A worker cannot report a run that is still in transit. */
 const RUNS_IN_TRANSIT_MS = 500
-/** The time in which the owners handle the reports of late workflow steps. */
-const LATE_REPORTS_MS = 5000
+/** The time in which the owners handle or take over the reports of late workflow steps. */
+const LATE_REPORTS_MS = 30_000
 
 interface DrainParts {
   readonly clock: Clock

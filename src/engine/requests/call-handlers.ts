@@ -10,6 +10,7 @@ import {
 } from '../../model/wire/calls.ts'
 import { CAPABILITIES, unsupportedVersionText } from '../../model/wire/capabilities.ts'
 import { childStateOf, parentStateOf } from '../runs/steps/family-states.ts'
+import { receiveRemoteSteps } from '../runs/steps/legacy-step-calls.ts'
 import { parentRoleOf } from './actions/relatives.ts'
 import { backfill } from './backfill.ts'
 import type { RetryRound } from './call-order.ts'
@@ -89,10 +90,12 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
     'confirm-outcomes': async request => ({ isConfirmed: await parts.outcomeReceipts.confirm(request) }),
     'confirmed-ranges': request => ({ count: parts.outcomeReceipts.countConfirmedRanges(request) }),
     news: async request => ({ news: await services.attempts.news(request) }),
-    'remote-steps': async request => ({ state: await parts.lifecycle.steps.remote.receive(request) }),
-    'late-steps': async request => ({ isDone: await parts.lifecycle.steps.lateRollbacks.receive(request) }),
-    'superseded-steps': async request => ({
-      isDone: await parts.lifecycle.steps.lateRollbacks.receive(request),
+    'step-report': async request => ({ isDone: await parts.lifecycle.steps.receiveReport(request) }),
+    'remote-steps': async request => ({
+      state: await receiveRemoteSteps(parts.lifecycle.context, parts.lifecycle.steps, request),
+    }),
+    'late-steps': async request => ({
+      isDone: await parts.lifecycle.steps.receiveReport({ ...request, method: 'step-report' }),
     }),
     'parent-state': async request => ({ state: await parentStateOf(parts.lifecycle.context, request) }),
     'parent-role': request => parentRoleOf(parts.lifecycle.context, services.isSelected, request),

@@ -79,8 +79,7 @@ export class StepBarrier {
   confirmEnd(run: LiveRun, confirmed: () => void): void {
     const { ownership, now } = this.#lifecycle.context
     if (run.isFenced || !ownership().isShared) return
-    if (this.#lifecycle.attempts.heldOutcomes.size >= HELD_OUTCOMES_MAX && !this.#concernsWorkflow(run))
-      return
+    if (this.#lifecycle.attempts.heldOutcomes.size >= HELD_OUTCOMES_MAX && !this.concernsWorkflow(run)) return
     const end: HeldEnd = { at: now(), awaitsMajority: true }
     end.cancelWait = ownership().confirmMajority(() => {
       end.awaitsMajority = false
@@ -89,7 +88,8 @@ export class StepBarrier {
     if (end.awaitsMajority) this.#ends.set(run, end)
   }
 
-  #concernsWorkflow(run: LiveRun): boolean {
+  /** Also true for a run without steps that may be a workflow on another node. */
+  concernsWorkflow(run: LiveRun): boolean {
     const { extras, name } = run.record.definition
     return isAtLeastOnceWorkflow(run) || extras?.parent !== undefined || this.#workflowHandlers.has(name)
   }

@@ -45,8 +45,8 @@ import { HeldRuns } from './steps/held-runs.ts'
 import { LateRollbacks } from './steps/late-rollbacks.ts'
 import { LateSteps } from './steps/late-steps.ts'
 import { NoticeProcessor } from './steps/notices.ts'
-import { RemoteSteps } from './steps/remote-steps.ts'
 import { ResultChunks } from './steps/result-chunks.ts'
+import type { StepReport } from './steps/step-report.ts'
 import { errorCodeOf } from './views.ts'
 
 /** The delay before retrying a failed read or an unfinished commit wait. */
@@ -63,7 +63,6 @@ export class StepRecorder {
   readonly #children: ChildTasks
   readonly #notices: NoticeProcessor
   readonly cleanUps: CleanUps
-  readonly remote: RemoteSteps
   readonly held: HeldRuns
   readonly barrier: StepBarrier
   readonly family: FamilyCheck
@@ -92,15 +91,8 @@ export class StepRecorder {
       retryLater: retry => this.#retryLater(retry),
     })
     this.cleanUps = new CleanUps(lifecycle, parts, chunks)
-    this.late = new LateSteps(parts)
+    this.late = new LateSteps(parts, this.cleanUps)
     this.lateRollbacks = new LateRollbacks(lifecycle, parts, this.cleanUps)
-    this.remote = new RemoteSteps({
-      ...parts,
-      lifecycle,
-      cleanUps: this.cleanUps,
-      late: this.late,
-      retryLater: retry => this.#retryLater(retry),
-    })
     this.barrier = new StepBarrier(lifecycle, (run, bytes, isLate) => this.onStepMessage(run, bytes, isLate))
     this.family = new FamilyCheck(lifecycle, parts)
     this.held = new HeldRuns(parts, record => lifecycle.settle(record))
@@ -129,7 +121,7 @@ export class StepRecorder {
     if (!isLate && this.barrier.tryHold(run, bytes, message.entries)) return
     const localNow = this.#parts.now()
     const isLocal = isLate ? this.cleanUps.awaitsAttempt(run) : this.#parts.ownership().ownsTask(run.record)
-    if (!isLocal) this.remote.send(run, message, isLate)
+    if (!isLocal) this.late.completedAtFormerOwner(run, message, isLate)
     if (isLate) {
       if (!isLocal || !run.isFenced) this.late.completedAfterAbort(run, message)
       if (run.record.tenure === undefined || !this.#parts.host.diverts(run, { kind: 'steps', bytes }))
@@ -152,6 +144,11 @@ export class StepRecorder {
     }
     this.#recordSteps(run, message, () => this.#lifecycle.writer.writeRun(run))
     if (number > 0) this.#acknowledgeOnCommit(run, run.handle, number)
+  }
+
+  /** The steps are not added to the run, but a rollback must undo them. */
+  onSupersededSteps(run: LiveRun, bytes: Uint8Array): void {
+    this.late.completedAfterAbort(run, decodeSteps(bytes))
   }
 
   /** Adds steps that finished after the run was cancelled to the run's cleanup task. */
@@ -182,6 +179,12 @@ export class StepRecorder {
       generation,
       entries.map(entry => shiftToClock(entry, now, this.#parts.now())),
     )
+  }
+
+  /** Resolves to false if the sender must repeat the report. This node takes over the waiting report of a leaving node. */
+  async receiveReport({ isLeaving, ...report }: StepReport): Promise<boolean> {
+    if (await this.lateRollbacks.receive(report)) return true
+    return isLeaving === true && this.late.reports.adopt(report)
   }
 
   #recordSteps(run: LiveRun, { now, generation, entries, children }: StepsMessage, write: () => void): void {
@@ -304,7 +307,6 @@ export class StepRecorder {
     this.barrier.stop()
     this.family.stop()
     this.late.stop()
-    this.remote.stop()
   }
 
   // --- Suspending and resuming
@@ -500,11 +502,13 @@ export class StepRecorder {
    */
   noticesOf(run: LiveRun, state: RunEnd, body: Uint8Array): readonly Uint8Array[] {
     const { record, steps } = run
-    if (record.definition.extras === undefined && steps === undefined) return NO_FOLLOW_UPS
+    if (record.definition.extras === undefined && steps === undefined)
+      return this.#endRecordOf(run, state, body)
     this.held.set(run, undefined)
     if (state !== 'completed' && this.#parts.store.options.replicated && needsCoverageNote(run))
       steps?.add(coverageNote(steps))
     const cleanUp = state === 'cancelled' ? this.cleanUps.definitionOf(run) : []
+    const rollback = state === 'failed' && !isPoison(run, body) ? this.cleanUps.handOverRollback(run) : []
     const isRetryable = state === 'failed' || state === 'unknown'
     const sweepAt = this.#parts.now() + (isRetryable ? this.#deadMs + CHUNK_GRACE_MS : 0)
     return [
@@ -512,9 +516,23 @@ export class StepRecorder {
       ...this.#children.discardNoticesOf(run, state),
       ...this.#children.endNoticesOf(record, run, state, body),
       ...cleanUp,
-      ...(state === 'failed' && !isPoison(run, body) ? this.cleanUps.handOverRollback(run) : []),
+      ...(rollback.length > 0 ? rollback : this.#endRecordOf(run, state, body)),
       ...this.#chunks.sweepOf(run, sweepAt),
     ]
+  }
+
+  /**
+   * A recurring task forgets its runs, but an unreachable member may report a step of one. A cleanup task therefore records
+   * a failure, and the completion of a manual retry that overrides the failure. A cancelled run has its own cleanup task.
+   */
+  #endRecordOf(run: LiveRun, state: RunEnd, body: Uint8Array): readonly Uint8Array[] {
+    const hasFailed = state === 'failed'
+    if (!hasFailed && (state !== 'completed' || run.retryRound === 0)) return NO_FOLLOW_UPS
+    if (!run.record.definition.recurring || !this.#parts.ownership().hasUnreachableMember)
+      return NO_FOLLOW_UPS
+    if ((run.steps?.version ?? 0) === 0 && !this.barrier.concernsWorkflow(run)) return NO_FOLLOW_UPS
+    const isRolledBack = hasFailed && !isPoison(run, body) && errorCodeOf(body) !== 'STEPS_CHANGED'
+    return this.cleanUps.recordEnd(run, isRolledBack)
   }
 
   /** Drops the large results of a finished run, unless a partition may bring late steps whose rollback replays them. */

@@ -210,8 +210,9 @@ export class ChangeApplier<R extends Run> {
         ? other
         : mergeRecords(base, other, { makeRun, compareActors: actors.compare })
     const before = this.#insert(base, record)
-    const forgotten = record === base ? open.filter(run => !record.runs.includes(run)) : NONE
     const ended = this.#collectEndedRuns(record, alreadyEnded)
+    // This includes the runs that were just pruned, because one of them may still be executing here.
+    const forgotten = record === base ? open.filter(run => !record.runs.includes(run)) : NONE
     if (!record.outbox) {
       if (before !== undefined) history.remove(id)
       const last = hasEnded(record) || (record.nextAt === NEVER && !record.hasOpenRun)

@@ -57,7 +57,12 @@ import type { Identity } from './meta.ts'
 import { ReadQuota } from './read-quota.ts'
 import { canonicalRecordString, decodeFromReplica, encodeForReplica, headOf } from './record-codec.ts'
 import { restoreDots } from './record-dots.ts'
-import { RecordRetention, type RecordRetentionHost, type RecordRetentionOptions } from './record-retention.ts'
+import {
+  mayGetLateSteps,
+  RecordRetention,
+  type RecordRetentionHost,
+  type RecordRetentionOptions,
+} from './record-retention.ts'
 import { type PageCallback, type RecordPage, ReplicaReads } from './replica-reads.ts'
 import type { UnflushedRecords } from './unflushed-records.ts'
 
@@ -328,7 +333,8 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const { range, id, definition, pastDots, kept } = record
     if (definition.recurring || kept.length > 0 || pastDots.length > 0) return false
     if (record.gone || record.timesVersion !== undefined || record.hasOpenRequestedRun) return false
-    return this.#parts.changes.isOnlyWriter(record) && !this.#retention.hasDeferredChanges(range, id)
+    if (!this.#parts.changes.isOnlyWriter(record) || mayGetLateSteps(record)) return false
+    return !this.#retention.hasDeferredChanges(range, id)
   }
 
   /** Drops a record that passed `canDropImmediately`, after its end was journaled. */

@@ -5,6 +5,9 @@
  * Invariant: the limits never drop an end that an absent member must learn (`isDecisive`). Such a record only leaves
  * memory. It stays in the index, where merges and range copies find it. Only tasks from before the absence count, so a
  * member that never returns costs a bounded amount of storage.
+ *
+ * Invariant: the end of a rollback (`mayGetLateSteps`) stays in the same way for as long as a node may report a late step
+ * (engine/runs/steps/late-rollbacks.ts).
  */
 
 import { nextCorrection } from '../../model/task/actions/corrections.ts'
@@ -70,6 +73,8 @@ const JOURNALED_PRUNING_MIN = 4
 /** How long a returning member has to announce its changes, and how long it has to copy a large range. */
 const ANNOUNCE_GRACE_MS = 60_000
 const COPY_GRACE_MS = 3_600_000
+/** How long after its abort an attempt may still complete a step. */
+const LATE_STEP_MS = 3_600_000
 const NONE = Number.NEGATIVE_INFINITY
 
 export class RecordRetention<R extends Run> {
@@ -145,10 +150,13 @@ export class RecordRetention<R extends Run> {
         (record.actions !== undefined && nextCorrection(record, this.#parts.clock.now()) !== undefined)
       ) {
         this.#rangesWithRetainedEnds.add(range)
-        continue
+      } else if (this.#awaitsLateSteps(record)) {
+        this.#rangesWithRetainedEnds.add(range)
+        this.#evict(record)
+      } else {
+        this.drop(record)
+        lifeMax = Math.max(lifeMax, record.life)
       }
-      this.drop(record)
-      lifeMax = Math.max(lifeMax, record.life)
     }
     if (lifeMax > NONE) host.dropped?.(range, lifeMax)
     for (const record of records.toPrune) {
@@ -172,9 +180,15 @@ export class RecordRetention<R extends Run> {
     this.#dropRetainedEnds()
     const absenceAt = this.#absenceAt(COPY_GRACE_MS)
     if (memory.endedBytes > endedBytesMax) {
-      for (const { record } of memory.ended()) {
-        if (memory.endedBytes <= endedBytesMax) break
-        this.#dropEarly(record, absenceAt)
+      // A record that only waits for its flush must not displace the others.
+      let excess = -endedBytesMax
+      for (const { isRead, bytes } of memory.ended()) if (!isRead) excess += bytes
+      for (const { record, isRead, bytes } of memory.ended()) {
+        if (isRead) this.#evict(record)
+        else if (excess > 0) {
+          excess -= bytes
+          this.#dropEarly(record, absenceAt)
+        }
       }
     }
     if (now >= this.#sweptAt && now - this.#sweptAt < endedKeepMs * SWEEP_INTERVAL_FRACTION) return
@@ -203,11 +217,21 @@ export class RecordRetention<R extends Run> {
     }
   }
 
+  #awaitsLateSteps(record: TaskRecord<R>): boolean {
+    if (!mayGetLateSteps(record)) return false
+    const keepMs = Math.min(LATE_STEP_MS, this.#options.endedKeepMs)
+    const isRecent = (record.endedEntry?.endAt ?? NONE) + keepMs > this.#parts.clock.now()
+    return isRecent || isDecisive(record, this.#absenceAt(COPY_GRACE_MS))
+  }
+
+  /** The record leaves memory once the index has it. */
+  #evict(record: TaskRecord<R>): void {
+    if (record.endedEntry !== undefined) record.endedEntry.isRead = true
+    this.#parts.release(record)
+  }
+
   #dropEarly(record: TaskRecord<R>, absenceAt: number): void {
-    if (isDecisive(record, absenceAt)) {
-      if (record.endedEntry !== undefined) record.endedEntry.isRead = true
-      return this.#parts.release(record)
-    }
+    if (isDecisive(record, absenceAt) || this.#awaitsLateSteps(record)) return this.#evict(record)
     if (this.hasDeferredChanges(record.range, record.id)) return
     this.drop(record)
     this.#parts.host.dropped?.(record.range, record.life)
@@ -225,6 +249,13 @@ function isDecisive({ outbox, cancelled, definition, life, runs }: TaskRecord, a
     cancelled ||
     runs.some(({ state, steps }) => steps !== undefined && (state !== 'completed' || isParent(steps)))
   )
+}
+
+/** True for a rolled-back workflow, a cleanup task, and a run that may have been cancelled during its first step. */
+export function mayGetLateSteps({ runs }: TaskRecord): boolean {
+  for (const { state, steps, attempt } of runs)
+    if (steps === undefined ? state === 'cancelled' && attempt > 0 : state !== 'completed') return true
+  return false
 }
 
 function isParent(steps: Steps): boolean {

@@ -97,6 +97,12 @@ const isScanOutput = check<ScanOutput>(value => SCAN_OUTPUTS.includes(value as S
 const isSelection = check<Selection>(
   value => isObject<Selection>(value) && isObject(value.filter) && value.cutoff !== null,
 )
+const isReportedStep = check<'first-step' | 'later-step'>(
+  value => value === 'first-step' || value === 'later-step',
+)
+const isRunOfGeneration = check<{ readonly life: number; readonly instant: number }>(
+  value => isObject<Record<string, unknown>>(value) && isNumber(value.life) && isNumber(value.instant),
+)
 const isEntryChange = check<EntryChange>(value => {
   const { entry, value: json, version } = (value ?? {}) as Partial<EntryChange>
   return isEntryName(entry) && json !== undefined && (version === null || isString(version))
@@ -229,9 +235,26 @@ export const CALLS = {
     answer<{ state: 'pending' | 'running' | 'cancelled' | 'over'; news: string | null }>(),
   ),
   /**
-   * Sends the task's owner the workflow steps (base64) that an attempt completed on a former owner. The first call
-   * includes `cleanUp`, the task that runs the compensations after a cancellation. The call is idempotent, so it needs
-   * no request id. If the state is `pending`, the caller must repeat it.
+   * Sends the owner all steps (base64) of a run whose rollback may miss some of them. `cleanUp` is the task that undoes
+   * them. The call is idempotent, and the caller repeats it until `isDone`.
+   *
+   * - `isRolledBack` is false if the sender does not know how the run has ended.
+   * - `formerOwner` is set if the run's attempt has continued on the sender. It tells which step the attempt began with.
+   * - `successor` is the run that has replaced this one, if both sides of a partition have created the task.
+   * - `isLeaving` asks the owner to store the report if it cannot be handled yet.
+   */
+  'step-report': defineTaskQuery(
+    {
+      ...{ steps: isString, cleanUp: isString, retryRound: isCount, isRolledBack: isBoolean },
+      formerOwner: optional(isReportedStep),
+      successor: optional(isRunOfGeneration),
+      isLeaving: optional(isBoolean),
+    },
+    answer<{ isDone: boolean }>(),
+  ),
+  /**
+   * Version 0.5.0 sends this call for each step that an attempt completes on a former owner. The first call includes
+   * `cleanUp`. If the state is `pending`, the caller must repeat the call.
    */
   'remote-steps': defineTaskQuery(
     {
@@ -243,20 +266,9 @@ export const CALLS = {
     },
     answer<{ state: 'pending' | 'running' | 'cancelled' | 'over' }>(),
   ),
-  /**
-   * Sends the owner all steps of a run whose rollback may have missed some of them. `isRolledBack` is false if the sender
-   * does not know how the run has ended. The caller repeats the call until `isDone`.
-   */
+  /** The form of `step-report` in version 0.5.0, for at-least-once runs only. */
   'late-steps': defineTaskQuery(
     { retryRound: isCount, isRolledBack: isBoolean, steps: isString, cleanUp: isString },
-    answer<{ isDone: boolean }>(),
-  ),
-  /**
-   * Like `late-steps`, for steps that the surviving run never receives. `life` and `instant` identify that run. Version
-   * 0.5.0 rejects the call, so the caller repeats it until the owner is upgraded.
-   */
-  'superseded-steps': defineTaskQuery(
-    { life: isNumber, instant: isNumber, steps: isString, cleanUp: isString },
     answer<{ isDone: boolean }>(),
   ),
   /** Asks whether a run still needs the task `child`, which it started under `key`. */

@@ -155,7 +155,7 @@ export const RESPONSES = {
   attempt: object({ state: ATTEMPT_STATE, news: nullable(string) }),
   'remote-steps': object({ state: ATTEMPT_STATE }),
   'late-steps': object({ isDone: boolean }),
-  'superseded-steps': object({ isDone: boolean }),
+  'step-report': object({ isDone: boolean }),
   'parent-state': object({ state: FAMILY_STATE }),
   'parent-role': object({
     disownment: nullable(object({ why: oneOf(...DISOWNMENTS), run: string })),

@@ -189,6 +189,7 @@ export class DispatcherFixture {
       progress: (run, json) => tell(`progress ${json}`, run),
       log: (run, json) => tell(`log ${json}`, run),
       onStepMessage: (run, bytes) => tell(`steps of ${bytes.length} bytes`, run),
+      onSupersededSteps: () => undefined,
       noWorker: (name, waiting) => void this.calls.push([`no worker ${waiting}`, name]),
     }
   }

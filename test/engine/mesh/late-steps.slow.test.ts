@@ -5,13 +5,22 @@ import { Execution } from '../../../src/engine/assembly/execution.ts'
 import { LateRollbacks } from '../../../src/engine/runs/steps/late-rollbacks.ts'
 import { LATE_REPORT_KEYS, lateReportKey, META_KEY } from '../../../src/engine/store/keys.ts'
 import { encodeMeta } from '../../../src/engine/store/meta.ts'
-import { NonRetryableError, type Run } from '../../../src/index.ts'
-import type { FixtureNode } from './fixture.ts'
+import { CarillonError, NonRetryableError, type Run } from '../../../src/index.ts'
+import type { FixtureNode, MeshFixtureOptions } from './fixture.ts'
 import { EXACTLY_ONCE, type FixtureHandlers, idsOf, StrictFixture } from './strict-fixture.ts'
 
+/** The recent results forget a finished task after a second, as they do for a busy handler. */
+const FORGETFUL = { history: { completedMs: 1000 } }
+
 /** Starts the task `t`, and isolates its owner after a second. */
-async function cutOff(size: number, order: FixtureHandlers[string], after = '0s', task = {}) {
-  const bed = new StrictFixture(size, { routed: true, replicas: Math.min(3, size) })
+async function cutOff(
+  size: number,
+  order: FixtureHandlers[string],
+  after = '0s',
+  task = {},
+  options: MeshFixtureOptions = {},
+) {
+  const bed = new StrictFixture(size, { routed: true, replicas: Math.min(3, size), ...options })
   onTestFinished(() => bed.stop())
   bed.handle('order', order)
   await bed.found()
@@ -146,16 +155,16 @@ test.each([0, 1])(
 )
 
 /** The first attempt packs during the partition. Later attempts never finish that step. */
-async function cutOffWhilePacking(task = {}) {
+async function cutOffWhilePacking(task = {}, options = {}, bytes = 300) {
   const { undone, book } = ledger()
   const order: FixtureHandlers[string] = async (run, node) => {
-    await book(run, 'charge')
+    await book(run, 'charge', undefined, bytes)
     await book(run, 'pack', () =>
       run.attempt === 1 ? node.sleep(2000) : node.sleep(45_000).then(outOfStock),
     )
     await run.waitFor('never')
   }
-  return { undone, ...(await cutOff(3, order, '0s', task)) }
+  return { undone, ...(await cutOff(3, order, '0s', task, options)) }
 }
 
 test.each(['cancellation', 'failure'])('a cut-off exactly-once step is undone long after a %s', async end => {
@@ -164,6 +173,16 @@ test.each(['cancellation', 'failure'])('a cut-off exactly-once step is undone lo
   if (end === 'cancellation') await bed.done(api.cancel('t'))
   await bed.advance(100_000)
   expect(undone).toEqual(['charge'])
+  await bed.heal()
+  await bed.advance(70_000)
+  expect(undone).toEqual(['charge', 'pack'])
+})
+
+test('a cut-off exactly-once step is undone after a chunked result', async () => {
+  const { bed, api, undone } = await cutOffWhilePacking(EXACTLY_ONCE, {}, 1_100_000)
+  await bed.advance(20_000)
+  await bed.done(api.cancel('t'))
+  await bed.advance(100_000)
   await bed.heal()
   await bed.advance(70_000)
   expect(undone).toEqual(['charge', 'pack'])
@@ -254,7 +273,145 @@ test('a repeated report does not undo the step of a long exactly-once workflow a
   expect(undone).toEqual(['pack'])
 })
 
-test('a drain names the tasks whose reports of an earlier process remain', async () => {
+test.each(['at-least-once', 'exactly-once'] as const)(
+  'a repeated report undoes nothing again after the %s results have expired and the task has moved',
+  async guarantee => {
+    using _ = repeatReports()
+    const { bed, api, undone } = await cutOffWhilePacking({ guarantee }, FORGETFUL)
+    await bed.advance(20_000)
+    await bed.done(api.cancel('t'))
+    await bed.advance(100_000)
+    await bed.heal()
+    await bed.advance(150_000)
+    expect(undone).toEqual(['charge', 'pack'])
+    const owners = new Set(bed.nodes)
+    while (owners.has(bed.ownerOf('t'))) {
+      await bed.restart(bed.add())
+      await bed.advance(10_000)
+    }
+    await bed.advance(70_000)
+    expect(undone).toEqual(['charge', 'pack'])
+  },
+)
+
+test('a new owner undoes only the late step of a long exactly-once rollback', async () => {
+  const undone: string[] = []
+  const bed = await StrictFixture.start({
+    async order(run, node) {
+      await Promise.all(idsOf('check', 30).map(key => run.step(key, () => undefined)))
+      try {
+        const undo = () => void undone.push(`refund ${run.taskId}`)
+        await run.step('charge', () => node.sleep(150_000), { undo })
+      } finally {
+        await run.step('unlock', () => void undone.push(`unlock ${run.taskId}`), { always: true })
+      }
+    },
+  })
+  const ids = idsOf('t', 8)
+  await bed.done(bed.api.schedule(ids.map(id => ({ id, name: 'order', ...EXACTLY_ONCE }))), 10_000)
+  await bed.advance(500)
+  for (const id of ids) bed.renewEpoch(id)
+  await bed.advance(1000)
+  await bed.done(Promise.all(ids.map(id => bed.api.cancel(id))))
+  await bed.advance(80_000)
+  expect(undone.toSorted()).toEqual(ids.map(id => `unlock ${id}`))
+  const joined = bed.add()
+  await bed.restart(joined)
+  await bed.advance(150_000)
+  expect(ids.some(id => bed.ownerOf(id) === joined)).toBe(true)
+  expect(undone.toSorted()).toEqual(['refund', 'unlock'].flatMap(step => ids.map(id => `${step} ${id}`)))
+})
+
+test('a first step is undone although its node restarts after the cancellation', async () => {
+  const { undone, book } = ledger()
+  const order = (run: Run) => book(run, 'charge').then(() => run.waitFor('never'))
+  const { bed, api, isolated } = await cutOff(3, order, '40s')
+  await bed.advance(20_000)
+  await bed.done(api.cancel('t'))
+  await bed.advance(40_000)
+  isolated.crash()
+  bed.switch.heal()
+  await bed.restart(isolated)
+  await bed.advance(70_000)
+  expect(undone).toEqual(['charge'])
+})
+
+test.each(['at-least-once', 'exactly-once'] as const)(
+  'an %s step that ends after another node has taken over its run is undone',
+  async guarantee => {
+    const { undone, book } = ledger()
+    const order: FixtureHandlers[string] = async (run, node) => {
+      await book(run, 'charge')
+      await book(run, 'pack', () => node.sleep(60_000).then(() => run.attempt === 1 || outOfStock()))
+    }
+    const { bed } = await cutOff(3, order, '0s', { guarantee })
+    await bed.advance(20_000)
+    await bed.heal()
+    await bed.advance(100_000)
+    expect(undone).toEqual(['charge', 'pack'])
+  },
+)
+
+test.each([
+  { end: 'is cancelled', expected: ['charge', 'pack'] },
+  { end: 'fails', expected: ['charge', 'pack'] },
+  { end: 'fails and is retried', expected: ['charge'] },
+])('a recurring run that $end is known after 100 later runs', async ({ end, expected }) => {
+  const { undone, book } = ledger()
+  let firstRun: string | undefined
+  let isRetried = false
+  const order: FixtureHandlers[string] = async (run, node) => {
+    firstRun ??= run.id
+    if (run.id !== firstRun) return
+    await book(run, 'charge')
+    if (isRetried) return book(run, 'pack')
+    const wait = () => (end === 'is cancelled' ? node.sleep(30_000).then(outOfStock) : outOfStock())
+    await book(run, 'pack', () => (run.attempt === 1 ? node.sleep(2000) : wait()))
+    await run.waitFor('never')
+  }
+  const task = { after: undefined, every: '1s', overlap: 'skip' }
+  const { bed, api } = await cutOff(3, order, '0s', task)
+  await bed.advance(15_000)
+  if (end === 'is cancelled') await bed.done(api.cancel(firstRun as string))
+  isRetried = end === 'fails and is retried'
+  if (isRetried) await bed.done(api.retry(firstRun as string))
+  await bed.advance(130_000)
+  expect(undone).toEqual(['charge'])
+  await bed.heal()
+  await bed.advance(30_000)
+  expect(undone).toEqual(expected)
+})
+
+async function drain(bed: StrictFixture, node: FixtureNode): Promise<void> {
+  await bed.done(node.api.drain())
+  await bed.until(() => node.engine.mesh?.departure.drain?.view.step === 'left', 90_000)
+  node.crash()
+}
+
+test('a step is undone although its node was drained while the run was open', async () => {
+  const { bed, api, undone, isolated } = await cutOffWhilePacking(EXACTLY_ONCE)
+  await bed.advance(15_000)
+  isolated.crash()
+  bed.switch.heal()
+  await bed.restart(isolated)
+  await bed.advance(10_000)
+  await drain(bed, isolated)
+  expect(await bed.done(api.cancel('t'))).toBe(true)
+  await bed.advance(100_000)
+  expect(undone.toSorted()).toEqual(['charge', 'pack'])
+})
+
+/** Makes every owner reject the call that version 0.5.0 does not know. */
+function withLegacyOwners() {
+  const { askOwner } = Execution.prototype
+  return vi.spyOn(Execution.prototype, 'askOwner').mockImplementation(function (this: Execution, request) {
+    const rejection = new CarillonError('INVALID', 'Unknown method.', { field: 'method' })
+    return request.method === 'step-report' ? Promise.reject(rejection) : askOwner.call(this, request)
+  })
+}
+
+test('a drain names the tasks whose reports no owner takes over', async () => {
+  using _ = withLegacyOwners()
   using warn = vi.spyOn(Execution.prototype, 'warn')
   const { bed, isolated } = await cutOffWhilePacking(EXACTLY_ONCE)
   await bed.advance(15_000)
@@ -262,10 +419,45 @@ test('a drain names the tasks whose reports of an earlier process remain', async
   bed.switch.heal()
   await bed.restart(isolated)
   await bed.advance(10_000)
-  await bed.done(isolated.api.drain())
-  await bed.until(() => isolated.engine.mesh?.departure.drain?.view.step === 'left', 60_000)
+  await drain(bed, isolated)
   expect(warn.mock.calls).toEqual([[expect.stringMatching(/may not undo.*: t\.$/)]])
 })
+
+test('the step of a cut-off node is reported with the call of version 0.5.0', async () => {
+  using _ = withLegacyOwners()
+  const { bed, api, undone } = await cutOffWhilePacking()
+  await bed.advance(20_000)
+  await bed.done(api.cancel('t'))
+  await bed.advance(100_000)
+  await bed.heal()
+  expect(undone).toEqual(['charge', 'pack'])
+})
+
+test.each([
+  ['at-least-once', 'first'],
+  ['at-least-once', 'second'],
+  ['exactly-once', 'first'],
+  ['exactly-once', 'second'],
+] as const)(
+  'a former owner reports an %s %s step with the calls of version 0.5.0',
+  async (guarantee, step) => {
+    using calls = withLegacyOwners()
+    const undone: string[] = []
+    const order: FixtureHandlers[string] = async (run, node) => {
+      if (step === 'second') await run.step('check', () => undefined)
+      await run.step('charge', () => node.sleep(20_000), { undo: () => void undone.push(run.taskId) })
+    }
+    const bed = await StrictFixture.start({ order }, { replicas: 1 })
+    const ids = idsOf('t', 16)
+    await bed.done(bed.api.schedule(ids.map(id => ({ id, name: 'order', guarantee }))), 10_000)
+    await bed.advance(500)
+    await bed.done(Promise.all(ids.map(id => bed.api.cancel(id))))
+    await bed.restart(bed.add())
+    await bed.advance(100_000)
+    expect(calls.mock.calls.map(([{ method }]) => method)).toContain('remote-steps')
+    expect(undone.toSorted()).toEqual(ids.toSorted())
+  },
+)
 
 test('a report is discarded after an earlier release has opened the store', async () => {
   const { bed, isolated } = await cutOffWhilePacking(EXACTLY_ONCE)
@@ -301,9 +493,7 @@ test('a node that drains just after a partition reports its steps first', async 
   await bed.advance(100_000)
   bed.switch.heal()
   await bed.until(() => isolated.engine.mesh?.ranges.contact.hasUnreachableMember === false)
-  await bed.done(isolated.api.drain())
-  await bed.until(() => isolated.engine.mesh?.departure.drain?.view.step === 'left', 60_000)
-  isolated.crash()
+  await drain(bed, isolated)
   await bed.advance(30_000)
   expect(undone).toEqual(['charge', 'pack'])
 })

@@ -1,7 +1,6 @@
 /** An exactly-once saga is cancelled during its first step, and the owner loses its epoch before that step commits. */
 
 import { expect, test, vi } from 'vitest'
-import { Execution } from '../../../src/engine/assembly/execution.ts'
 import { EpochHolder } from '../../../src/protocols/consensus/epoch-holder.ts'
 import { EXACTLY_ONCE, idsOf, StrictFixture } from './strict-fixture.ts'
 
@@ -58,16 +57,9 @@ test('the steps are compensated if the next tenure publishes the cancel', async 
   expect(undone).toEqual(['hotel', 'car'])
 })
 
-test.each([
-  ['exactly-once', 'respond'],
-  ['at-least-once', 'respond'],
-  ['exactly-once', 'are silent'],
-  ['at-least-once', 'are silent'],
-] as const)(
-  'the step of an %s saga is compensated if the next owner joined after the cancel and the replicas %s',
-  async (guarantee, replicas) => {
-    using reports = vi.spyOn(Execution.prototype, 'runsAtReplicas')
-    if (replicas === 'are silent') reports.mockResolvedValue({ runs: [], isWhole: false })
+test.each(['exactly-once', 'at-least-once'] as const)(
+  'the step of an %s saga is compensated if the next owner joined after the cancel',
+  async guarantee => {
     const undone: string[] = []
     const bed = await StrictFixture.start({
       trip: (run, node) =>

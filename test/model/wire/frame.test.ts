@@ -115,6 +115,7 @@ class Ear {
       progress: nothing,
       log: nothing,
       onStepMessage: nothing,
+      onSupersededSteps: nothing,
       write: nothing,
     })
     this.#session = new Session(channel, this.#connection, {

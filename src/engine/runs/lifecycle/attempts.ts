@@ -285,6 +285,10 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     this.#lifecycle.steps.onStepMessage(run, bytes, isLate)
   }
 
+  onSupersededSteps(run: LiveRun, bytes: Uint8Array): void {
+    this.#lifecycle.steps.onSupersededSteps(run, bytes)
+  }
+
   progress(run: LiveRun, json: string): void {
     const at = this.#context.clock.now()
     const committed = this.#committedState(run)

@@ -53,6 +53,7 @@ interface WorkflowSteps {
     outcomeReleased(run: LiveRun): void
   }
   onStepMessage(run: LiveRun, bytes: Uint8Array, isLate: boolean): void
+  onSupersededSteps(run: LiveRun, bytes: Uint8Array): void
   retry(run: LiveRun, change: () => () => void): void
   saveProgress(run: LiveRun): void
   startCompensation(run: LiveRun, error: Uint8Array): boolean

@@ -52,7 +52,7 @@ export interface LifecycleHost {
 export type WorkflowMethod =
   | 'remote-steps'
   | 'late-steps'
-  | 'superseded-steps'
+  | 'step-report'
   | 'parent-state'
   | 'parent-role'
   | 'child-state'

@@ -25,7 +25,7 @@ import { callerIdOfRun, cleanUpIdOf, rollbackIdOf } from '../../../model/task/de
 import { runIdOf } from '../../../model/task/ids.ts'
 import { policyText } from '../../../model/task/policy.ts'
 import { withTenant } from '../../../model/task/policy-text.ts'
-import { NEVER } from '../../../model/task/record.ts'
+import { NEVER, NO_BYTES } from '../../../model/task/record.ts'
 import {
   CALL_KINDS,
   jsonBody,
@@ -34,7 +34,12 @@ import {
 } from '../../../model/task/steps/entries.ts'
 import { NOTE, noteEntry, noteOf } from '../../../model/task/steps/notes.ts'
 import { wasCompensated } from '../../../model/task/steps/retry.ts'
-import { CLEANUP_RETRY, hasPendingRollback, isRetryableUndo } from '../../../model/task/steps/rollback.ts'
+import {
+  CLEANUP_RETRY,
+  coverageNote,
+  hasPendingRollback,
+  isRetryableUndo,
+} from '../../../model/task/steps/rollback.ts'
 import { Steps } from '../../../model/task/steps.ts'
 import { openRun } from '../../../model/task/transitions.ts'
 import { ABORT_TEXT, type AbortReason } from '../../../model/wire/worker-protocol.ts'
@@ -56,18 +61,24 @@ interface CancelledRun {
   cleanUp: LiveRun | undefined
 }
 
+interface PendingCleanUp {
+  /** Absent for the unfinished rollback of a failed run. */
+  readonly cancelled?: CancelledRun
+  readonly steps: Steps
+  /** True if the task only records how its run has ended. */
+  readonly isFinished?: boolean
+}
+
 /** How long a cleanup waits for a cancelled attempt whose end is not reported. */
-export const CLEANUP_WAIT_MS = 60_000
+const CLEANUP_WAIT_MS = 60_000
 
 export class CleanUps {
   readonly #lifecycle: FeatureLifecycle
   readonly #parts: RunContext
   readonly #chunks: ResultChunks
   readonly #cancelled = new WeakMap<LiveRun, CancelledRun>()
-  /** The runs whose end is being written, by cleanup task ID. `cancelled` is absent for a failed run. */
-  readonly #pending = new Map<string, { readonly cancelled?: CancelledRun; readonly steps: Steps }>()
-  /** Steps that another node has reported for an open run (remote-steps.ts). */
-  readonly #stepsReportedByPeers = new WeakMap<LiveRun, Steps>()
+  /** The runs whose end is being written, by cleanup task ID. */
+  readonly #pending = new Map<string, PendingCleanUp>()
   /** The cleanups whose cancelled attempt is still running on this node. */
   readonly #awaitingAttempt = new WeakSet<LiveRun>()
   /** The runs whose cancellation this node has committed during a local attempt. */
@@ -83,11 +94,6 @@ export class CleanUps {
   beforeCancel(run: LiveRun, reason: AbortReason, attempt: CancelledRun['attempt']): void {
     if (!mayNeedCleanUp(run)) return
     if (attempt === 'here') onceCommitted(run.record, () => this.#confirmed.add(run))
-    const expected = this.#stepsReportedByPeers.get(run)
-    if (expected?.generation === (run.steps?.generation ?? 0)) {
-      run.steps ??= new Steps()
-      this.#addCompleted(run, run.steps, expected.values())
-    }
     if (attempt === 'here' || run.steps !== undefined)
       this.#cancelled.set(run, { reason, attempt, cleanUp: undefined })
   }
@@ -109,6 +115,17 @@ export class CleanUps {
     this.#pending.set(id, { steps: stepsOf(steps.generation, [...steps.values()]) })
     steps.add(noteEntry(steps, NOTE.notUndone, undefined))
     steps.add(noteEntry(steps, NOTE.rollback, id))
+    return [cleanUpDefinition(run, this.#parts.now(), id)]
+  }
+
+  /** Returns the definition of a cleanup task that ends immediately. It has a coverage note only if the run was rolled back. */
+  recordEnd(run: LiveRun, isRolledBack: boolean): Uint8Array[] {
+    if (!mayNeedCleanUp(run)) return []
+    const { steps = new Steps(), record, retryRound } = run
+    const id = rollbackIdOf(record.id, this.#lifecycle.runId(run), retryRound)
+    const cancelled: CancelledRun = { reason: 'cancelled', attempt: undefined, cleanUp: undefined }
+    const notes = stepsOf(steps.generation, isRolledBack ? [coverageNote(steps)] : [])
+    this.#pending.set(id, { cancelled, steps: notes, isFinished: true })
     return [cleanUpDefinition(run, this.#parts.now(), id)]
   }
 
@@ -150,7 +167,7 @@ export class CleanUps {
     definition: Uint8Array,
     generation: number,
     entries: readonly StepEntry[],
-    awaitsAttempt = true,
+    awaitsAttempt: boolean,
   ): void {
     const attempt = awaitsAttempt ? 'elsewhere' : undefined
     const id = definitionIdOf(new ByteReader(definition))
@@ -160,14 +177,6 @@ export class CleanUps {
       .commitLog()
       .atomically(task, () => this.#parts.host.followUps.followUp(definition, task.range))
     this.#pending.delete(id)
-  }
-
-  /** Remembers steps that another node has completed, in case the run is cancelled before replication delivers them. */
-  expect(run: LiveRun, generation: number, entries: readonly StepEntry[]): void {
-    const earlier = this.#stepsReportedByPeers.get(run)
-    const all = earlier?.generation === generation ? [...earlier.values(), ...entries] : entries
-    const missing = all.filter(({ kind, key }) => run.steps?.get(kind, key)?.state !== 'done')
-    this.#stepsReportedByPeers.set(run, stepsOf(generation, missing))
   }
 
   /** True if this node has cancelled the run during a local attempt, and still owns the task. */
@@ -188,7 +197,7 @@ export class CleanUps {
 
   /** Opens the run of a newly created cleanup task. */
   begin(record: LiveRecord): void {
-    const { cancelled, steps: original } = this.#pending.get(record.id) ?? {}
+    const { cancelled, steps: original, isFinished } = this.#pending.get(record.id) ?? {}
     this.#pending.delete(record.id)
     if (original === undefined) return this.#lifecycle.expiry.drop(record)
     const now = this.#parts.now()
@@ -220,7 +229,8 @@ export class CleanUps {
       this.#awaitingAttempt.add(run)
     }
     this.#lifecycle.writer.writeRun(run)
-    this.#lifecycle.settle(record)
+    if (isFinished === true) this.#lifecycle.end(run, 'cancelled', now, NO_BYTES)
+    else this.#lifecycle.settle(record)
   }
 
   /** Postpones the cleanup and returns true if the cancelled attempt's handler is still running. */

@@ -2,30 +2,28 @@
  * Stores the reports of late steps (late-steps.ts), and delivers them to the owners of their tasks. A report is stored
  * outside the ranges, because this node may no longer be a replica of the task.
  *
- * Invariant: a report is deleted only after the owner has committed its effect, or after it has expired or become
- * unusable.
+ * Invariant: a report is deleted only after the owner has committed its effect or has stored the report itself, or
+ * after the report has become unusable.
  */
 
 import { isCarillonError, isTransientStoreError } from '../../../errors.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
 import { EarliestTimer } from '../../../lib/earliest-timer.ts'
 import { waitUntil } from '../../../lib/try-again.ts'
-import type { CallRequest } from '../../../model/wire/calls.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import { LATE_REPORT_KEYS, lateReportKey } from '../../store/keys.ts'
 import type { RunContext } from '../lifecycle/host.ts'
-
-export type LateReport = CallRequest<'late-steps' | 'superseded-steps'>
+import { deliverToLegacyOwner, isUnknownCallError } from './legacy-step-calls.ts'
+import type { StepReport } from './step-report.ts'
 
 interface StoredReport {
   /** When the report was stored, in epoch ms. */
   readonly at: number
-  readonly request: LateReport
+  readonly request: StepReport
 }
 
 /** A report waits for the minimum, so that the run's other changes arrive first. The delay then doubles. */
 const DELAY = { minMs: 2000, maxMs: 30_000 }
-const EXPIRY_MS = 30 * 86_400_000
 const CONCURRENT_REPORTS = 32
 const WRITE_OPS_MAX = 500
 const POLL_INTERVAL_MS = 50
@@ -40,6 +38,7 @@ export class LateReports {
   #isDelivering = false
   /** True if a report may be stored that no round in progress will deliver. */
   #needsRound = true
+  #isLeaving = false
   #isStopped = false
 
   constructor(parts: RunContext) {
@@ -55,9 +54,10 @@ export class LateReports {
     return this.#isWriting || this.#needsRound || this.#isDelivering
   }
 
-  /** Delivers the reports before this node leaves the mesh, and warns about those that remain after `forMs`. */
+  /** Passes the reports to the owners before this node leaves the mesh, and warns about those that remain after `forMs`. */
   async handOver(forMs: number): Promise<void> {
     const { clock, host } = this.#parts
+    this.#isLeaving = true
     try {
       if (!this.#isWriting && (await this.#readPage(LATE_REPORT_KEYS.gte)).length === 0) return
       this.resume()
@@ -86,15 +86,33 @@ export class LateReports {
   }
 
   /** Puts `request` in place of the report with the key `replaced`, and returns the new key. Call `flush` afterwards. */
-  replace(replaced: Uint8Array | undefined, request: LateReport | undefined): Uint8Array | undefined {
-    const { store, clock } = this.#parts
-    // Each version has its own key, so that the delivery of an earlier version cannot delete it.
-    const key = request && lateReportKey(store.identity.meta.boot, ++this.#count)
-    if (key !== undefined)
-      this.#unwritten.push({ type: 'put', key, value: toChecksummedJson({ at: clock.now(), request }) })
+  replace(replaced: Uint8Array | undefined, request: StepReport | undefined): Uint8Array | undefined {
+    const put = request && this.#putOf(request)
+    if (put !== undefined) this.#unwritten.push(put)
     // The deletion comes last, because a batch can end between the two operations.
     if (replaced !== undefined) this.#unwritten.push({ type: 'del', key: replaced })
-    return key
+    return put?.key
+  }
+
+  /** Stores a report that another node can no longer repeat. Resolves to true once the report is on disk. */
+  async adopt(request: StepReport): Promise<boolean> {
+    if (this.#isLeaving) return false
+    try {
+      await this.#parts.store.shared.write([this.#putOf(request)], { sync: true })
+    } catch (error) {
+      this.#failed(error)
+      return false
+    }
+    this.#needsRound = true
+    this.resume()
+    return true
+  }
+
+  /** Each version of a report has its own key, so that the delivery of an earlier version cannot delete it. */
+  #putOf(request: StepReport): StoreOp & { type: 'put' } {
+    const { store, clock } = this.#parts
+    const key = lateReportKey(store.identity.meta.boot, ++this.#count)
+    return { type: 'put', key, value: toChecksummedJson({ at: clock.now(), request }) }
   }
 
   /** Writes the changed reports, one batch at a time. */
@@ -119,7 +137,7 @@ export class LateReports {
 
   async #runRound(): Promise<void> {
     if (!this.#parts.ownership().isPrimary) return this.#scheduleRound()
-    this.#delayMs = Math.min(DELAY.maxMs, 2 * this.#delayMs)
+    this.#delayMs = this.#isLeaving ? DELAY.minMs : Math.min(DELAY.maxMs, 2 * this.#delayMs)
     this.#needsRound = false
     this.#isDelivering = true
     try {
@@ -173,13 +191,15 @@ export class LateReports {
     const { host, clock } = this.#parts
     const { at, request } = report
     const ageMs = clock.now() - at
-    if (ageMs > EXPIRY_MS) return true
     if (ageMs >= 0 && ageMs < DELAY.minMs) {
       this.#delayMs = DELAY.minMs
       return false
     }
     try {
-      return (await host.askOwner<LateReport['method']>(request)).isDone
+      return await host.askOwner<'step-report'>({ ...request, isLeaving: this.#isLeaving }).then(
+        ({ isDone }) => isDone,
+        error => (isUnknownCallError(error) ? deliverToLegacyOwner(host, request) : Promise.reject(error)),
+      )
     } catch (error) {
       if (!isCarillonError(error)) throw error
       return false

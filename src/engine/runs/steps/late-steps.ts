@@ -1,15 +1,14 @@
 /**
- * Reports late steps to the task's owner, which compensates them (late-rollbacks.ts). A step is late if it has an `undo`
- * function, and the node that rolled the run back did not know the step. A cut-off node or an aborted attempt can
- * complete such a step.
+ * Reports late steps to the task's owner, which compensates them (late-rollbacks.ts). A step is late if the run's rollback
+ * may not know it. A cut-off node, a former owner or an aborted attempt can complete such a step.
  *
  * Every node that sees a late step reports it, because the owner may never receive the step through replication.
- * Replication never adds the steps of a superseded strict attempt, or of a generation that has lost a merge. The report of
- * such steps therefore waits until the surviving run has ended or has repeated them.
+ * Replication never adds the steps of a superseded strict attempt, or of a generation that has lost a merge.
  *
  * Tested by test/engine/mesh/late-steps.slow.test.ts.
  */
 
+import { CALL_KINDS } from '../../../model/task/steps/entries.ts'
 import { isCoverageNote } from '../../../model/task/steps/notes.ts'
 import {
   coverageNote,
@@ -21,14 +20,23 @@ import { Steps } from '../../../model/task/steps.ts'
 import { encodeSteps, type StepsMessage } from '../../../model/wire/steps.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
-import { cleanUpDefinition, isCompleted, mayNeedCleanUp, stepsOf } from './clean-ups.ts'
-import { type LateReport, LateReports } from './late-reports.ts'
+import {
+  type CleanUps,
+  cleanUpDefinition,
+  isBeginEntry,
+  isCompleted,
+  mayNeedCleanUp,
+  stepsOf,
+} from './clean-ups.ts'
+import { LateReports } from './late-reports.ts'
 import { isRolledBack, stepsToReport } from './late-rollbacks.ts'
+import type { StepReport } from './step-report.ts'
 import { endOf } from './stored-run.ts'
 
 export class LateSteps {
   readonly reports: LateReports
   readonly #parts: RunContext
+  readonly #cleanUps: CleanUps
   readonly #startedAt: number
   /** The runs whose reports are stored after this turn. */
   readonly #changed = new Set<LiveRun>()
@@ -37,9 +45,12 @@ export class LateSteps {
   readonly #afterAbort = new WeakMap<LiveRun, Steps>()
   /** For the run of a generation that has lost a merge, the run that takes its place. */
   readonly #successors = new WeakMap<LiveRun, { readonly life: number; readonly instant: number }>()
+  /** The runs whose attempts have completed steps after this node lost the task, with the first of those steps. */
+  readonly #atFormerOwner = new WeakMap<LiveRun, StepReport['formerOwner']>()
 
-  constructor(parts: RunContext) {
+  constructor(parts: RunContext, cleanUps: CleanUps) {
     this.#parts = parts
+    this.#cleanUps = cleanUps
     this.#startedAt = parts.clock.now()
     this.reports = new LateReports(parts)
   }
@@ -52,9 +63,10 @@ export class LateSteps {
   /** Called after a change or a copied record from another node has been merged. */
   merged(record: LiveRecord, forgotten: readonly LiveRun[]): void {
     for (const run of record.runs) {
-      if (run.steps === undefined || run.isFenced) continue
-      if (this.#reportKeys.has(run) || (isRolledBack(run, endOf(run)) && mayNeedCleanUp(run)))
-        this.#check(run)
+      if (run.steps === undefined || run.isFenced || !mayNeedCleanUp(run)) continue
+      // A copy can end a run without its outcome.
+      const end = endOf(run)
+      if (end === 'unknown' || isRolledBack(run, end)) this.#check(run)
     }
     if (forgotten.length > 0) this.dropped(forgotten)
   }
@@ -64,7 +76,8 @@ export class LateSteps {
    * both sides have cancelled a run, one side's cleanup leaves in this way.
    */
   dropped(runs: readonly LiveRun[]): void {
-    for (const run of runs) if (run.steps !== undefined && run.endedAt === 0) this.check(run)
+    for (const run of runs)
+      if (run.steps !== undefined && run.endedAt === 0 && !run.isFenced) this.#check(run)
   }
 
   /** Called when both sides of a partition have created the task, and `winner` replaces `loser`. */
@@ -87,15 +100,27 @@ export class LateSteps {
     this.#check(run)
   }
 
-  /** Reports the run if it has steps that no known rollback covers. */
-  check(run: LiveRun): void {
-    if (!run.isFenced) this.#check(run)
+  /**
+   * Called for the steps of an attempt whose run this node cannot change. Steps without `undo` are reported too, because
+   * they decide which `finally` blocks a cleanup reaches.
+   */
+  completedAtFormerOwner(run: LiveRun, { entries }: StepsMessage, isAborted: boolean): void {
+    const completed = entries.filter(isCompleted)
+    const isFirst = completed.some(isBeginEntry)
+    if (!mayNeedCleanUp(run) || (!isFirst && !completed.some(({ kind }) => CALL_KINDS.includes(kind)))) return
+    // A strict attempt that continues sends its steps to the run (strict/attempt-handover.ts).
+    if (run.isFenced && !isAborted && !isFirst) return
+    if (isFirst || !this.#atFormerOwner.has(run))
+      this.#atFormerOwner.set(run, isFirst ? 'first-step' : 'later-step')
+    this.#check(run)
   }
 
+  /** Reports the run if it has steps that no known rollback covers. */
   #check(run: LiveRun): void {
     const { store, clock } = this.#parts
     if (!store.options.replicated || this.#changed.has(run)) return
-    if (!this.#reportKeys.has(run) && uncoveredSteps(this.#stepsOf(run)).length === 0) return
+    const isReported = this.#reportKeys.has(run) || this.#atFormerOwner.has(run)
+    if (!isReported && uncoveredSteps(this.#stepsOf(run)).length === 0) return
     if (this.#changed.add(run).size === 1) clock.defer(() => this.#storeReports())
   }
 
@@ -126,27 +151,33 @@ export class LateSteps {
     this.reports.flush()
   }
 
-  #reportOf(run: LiveRun): LateReport | undefined {
+  #reportOf(run: LiveRun): StepReport | undefined {
     const { now } = this.#parts
     const steps = this.#stepsOf(run)
     const [late] = uncoveredSteps(steps)
-    if ((run.state === 'completed' && !run.isFenced) || late === undefined) return undefined
-    const isLocal = this.#afterAbort.get(run)?.get('step', late.key) !== undefined
+    const formerOwner = this.#atFormerOwner.get(run)
+    if ((run.state === 'completed' && !run.isFenced) || (late ?? formerOwner) === undefined) return undefined
+    const isLocal = late !== undefined && this.#afterAbort.get(run)?.get('step', late.key) !== undefined
     const entries = [...steps.values()]
       .filter(({ kind }) => kind !== 'message')
-      .map(entry => run.steps?.divergence?.seenBy(late, entry, isLocal) ?? entry)
+      .map(entry => (late && run.steps?.divergence?.seenBy(late, entry, isLocal)) ?? entry)
     const message = { now: now(), number: 0, generation: steps.generation, entries, children: [], tried: [] }
-    const report = {
+    return {
+      method: 'step-report',
       id: run.record.definition.extras?.cleansUp?.task ?? run.record.id,
       steps: Buffer.from(encodeSteps(message)).toString('base64'),
       cleanUp: Buffer.from(cleanUpDefinition(run, now())).toString('base64'),
+      retryRound: run.retryRound,
+      isRolledBack: this.#knowsRollback(run, steps),
+      formerOwner,
+      successor: this.#successors.get(run),
     }
-    const successor = run.isFenced
-      ? { life: run.record.life, instant: run.instant }
-      : this.#successors.get(run)
-    if (successor !== undefined) return { method: 'superseded-steps', ...report, ...successor }
-    const isKnownAsRolledBack = isRolledBack(run, endOf(run)) && this.#knowsCoverage(run, steps)
-    return { method: 'late-steps', ...report, retryRound: run.retryRound, isRolledBack: isKnownAsRolledBack }
+  }
+
+  /** True if this node knows that the run was rolled back, and which steps that rollback has covered. */
+  #knowsRollback(run: LiveRun, steps: Steps): boolean {
+    if (!run.isFenced) return isRolledBack(run, endOf(run)) && this.#knowsCoverage(run, steps)
+    return this.#atFormerOwner.get(run) === 'first-step' && this.#cleanUps.isKnownAsCancelled(run)
   }
 
   /** A run lacks the note if the node that ended it knew no steps, or if that node ran a release before 0.5.0. */

@@ -102,7 +102,7 @@ export class ResultChunks {
     const { task, life, firstLife, instant } = ownerOf(run)
     const child = cleanUpIdOf(task, runIdOf(task, life, firstLife, instant))
     const from = `${run.record.id} ${life} ${instant} ${run.steps.generation} ${run.retryRound} ${run.state} ${at}`
-    const awaitsLateSteps = !run.isFenced && hasUndoableStep(run.steps)
+    const awaitsLateSteps = hasUndoableStep(run.steps)
     return [encodeChunkDeletionNotice({ task, instant, child }, from, this.#parts.now(), at, awaitsLateSteps)]
   }
 

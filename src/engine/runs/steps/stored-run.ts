@@ -13,11 +13,14 @@ export interface StoredRun {
   readonly end: RunEnd | undefined
 }
 
-/** Returns the task's runs in its record, followed by those in the recent results. `record` is set for an active task. */
+/**
+ * Returns the task's runs in its record, followed by those in the recent results. `record` is set for an active task, and
+ * `retained` also for a finished task that still has a record.
+ */
 export async function readStoredRuns(
   store: TaskStore<LiveRun>,
   id: string,
-): Promise<{ record: LiveRecord | undefined; runs: StoredRun[] }> {
+): Promise<{ record: LiveRecord | undefined; retained: LiveRecord | undefined; runs: StoredRun[] }> {
   const [record] = await store.loadStored([id])
   const retained = record ?? store.stored(store.rangeOf(id), id)
   const ended = await store.endedRuns(id, record, ENDED_RUNS_MAX)
@@ -25,7 +28,7 @@ export async function readStoredRuns(
     ...(retained?.runs ?? []).map(run => ({ life: run.record.life, run, end: endOf(run) })),
     ...ended.map(({ life, run }) => ({ life, run, end: run.state as RunEnd })),
   ]
-  return { record, runs }
+  return { record, retained, runs }
 }
 
 /** A merge can end a run without changing its state, if the node that ended the task did not know the run. */

@@ -21,7 +21,6 @@ import type { CallResponses } from '../../../model/wire/calls.ts'
 import { decodeSteps } from '../../../model/wire/steps.ts'
 import { findStagedItems, writeStagedItem } from '../../store/staged-records.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
-import { cleanUpDefinition, isBeginEntry, mayNeedCleanUp } from '../steps/clean-ups.ts'
 import type { StrictInbox } from './inbox.ts'
 import type { StrictParts } from './parts.ts'
 import { type AttemptEvent, cloneEvent, encodeReport } from './report.ts'
@@ -159,7 +158,7 @@ export class AttemptHandover {
     about: { event: AttemptEvent; fence: number; attempt: number; enteredAt: number },
   ): void {
     const { store, lifecycle, clock, ownership } = this.#parts
-    const { id, range, life, definition } = run.record
+    const { id, range, definition } = run.record
     const { event, fence } = about
     const message = event.kind === 'steps' ? decodeSteps(event.bytes) : undefined
     // The owner discards the steps if the attempt has been superseded, but a rollback must still undo them.
@@ -167,10 +166,6 @@ export class AttemptHandover {
     if (!ownership().isReplicaOf(range)) return
     const by = run.by && { node: run.by.node || (store.node ?? ''), worker: run.by.worker }
     const notes = event.kind === 'steps' ? undefined : run.notes
-    const cleanUp =
-      message?.entries.some(isBeginEntry) === true && mayNeedCleanUp(run)
-        ? { life, instant: run.instant, definition: cleanUpDefinition(run, clock.now()) }
-        : undefined
     const bytes = encodeReport({
       ...about,
       task: id,
@@ -178,7 +173,7 @@ export class AttemptHandover {
       run: lifecycle.runId(run),
       by,
       notes,
-      cleanUp,
+      cleanUp: undefined,
     })
     const writer = store.actors.nameOf(store.identity.actor.index)
     const key = `${toSortableKeyPart(fence)}-${writer}-${toSortableKeyPart(++this.#reportCount)}`

@@ -13,10 +13,10 @@ import { cleanUpIdOf } from '../../../model/task/derived-ids.ts'
 import { parseRunId } from '../../../model/task/ids.ts'
 import { type StagedItem, stagedBytes, stagedItems, toSortableKeyPart } from '../../../model/task/staged.ts'
 import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
-import { decodeSteps, encodeStepUpdate } from '../../../model/wire/steps.ts'
+import { encodeStepUpdate } from '../../../model/wire/steps.ts'
 import { findStagedItems, removeStagedItem } from '../../store/staged-records.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
-import { isBeginEntry } from '../steps/clean-ups.ts'
+import { reportOfFirstStep } from '../steps/legacy-step-calls.ts'
 import type { StrictParts } from './parts.ts'
 import { decodeReport, type Report } from './report.ts'
 
@@ -24,8 +24,6 @@ interface PendingInput {
   readonly item: StagedItem<LiveRecord>
   /** The tasks whose records must be in memory. */
   readonly tasks: readonly string[]
-  /** Starts a further read that `accept` depends on. Returns undefined if the input can be accepted in this turn. */
-  readonly prepare?: () => Promise<void> | undefined
   readonly accept: () => void
 }
 
@@ -105,11 +103,7 @@ export class StrictInbox {
     this.#rangesInProgress.set(range, false)
     const tasks = inputs.flatMap(input => input.tasks)
     const onLoaded = (): void => {
-      const holdsEpoch = this.#holdsEpoch(range)
-      const reads = holdsEpoch ? inputs.flatMap(input => input.prepare?.() ?? []) : []
-      if (reads.length > 0)
-        return store.mesh.afterRead(Promise.all(reads), () => store.mesh.load(range, tasks, onLoaded))
-      if (holdsEpoch) commitLog().atomically(store.changeTargetIn(range, true), accept)
+      if (this.#holdsEpoch(range)) commitLog().atomically(store.changeTargetIn(range, true), accept)
       const hasMore = this.#rangesInProgress.get(range) === true
       this.#rangesInProgress.delete(range)
       if (hasMore) this.scheduleProcessing(range)
@@ -137,42 +131,11 @@ export class StrictInbox {
     return [...reports, ...followUps]
   }
 
-  /** The report of a first step also creates the cleanup task, if the run was cancelled before it had any steps. */
   #inputOfReport(range: number, item: StagedItem<LiveRecord>): PendingInput {
-    const { store, lifecycle } = this.#parts
     const report = decodeReport(stagedBytes(item))
-    const { task, event, cleanUp } = report
-    const accept = (): void => this.#acceptReport(range, report)
-    if (event.kind !== 'steps') return { item, tasks: [task], accept }
-    const tasks = [task, cleanUpIdOf(task, report.run)]
-    if (cleanUp === undefined) return { item, tasks, accept }
-    let checkedEpoch: number | undefined
-    let isCancelled = false
-    return {
-      item,
-      tasks,
-      prepare: () => {
-        const epoch = store.mesh.drafts.in(range)?.epoch
-        if (epoch === checkedEpoch || this.#runOf(report) !== undefined) return undefined
-        checkedEpoch = epoch
-        return lifecycle.steps.remote.confirmCancelled(task, report.run, cleanUp.life).then(result => {
-          isCancelled = result
-        })
-      },
-      accept: () => {
-        if (isCancelled) {
-          const { generation, entries } = decodeSteps(event.bytes)
-          const target = store.changeTargetIn(range, true)
-          lifecycle.steps.cleanUps.createLate(
-            target,
-            cleanUp.definition,
-            generation,
-            entries.filter(isBeginEntry),
-          )
-        }
-        accept()
-      },
-    }
+    const { task, run, event } = report
+    const tasks = event.kind === 'steps' ? [task, cleanUpIdOf(task, run)] : [task]
+    return { item, tasks, accept: () => this.#acceptReport(range, report) }
   }
 
   /** Returns the run, unless the reported attempt has been cancelled or superseded. */
@@ -181,13 +144,10 @@ export class StrictInbox {
   }
 
   #acceptReport(range: number, report: Report): void {
-    const { store, lifecycle } = this.#parts
+    const { lifecycle } = this.#parts
     const { event, notes } = report
     const run = this.#runOf(report)
-    if (run === undefined && event.kind === 'steps') {
-      const [cleanUp] = store.inMemory(cleanUpIdOf(report.task, report.run))?.runs ?? []
-      if (cleanUp?.state === 'waiting') lifecycle.steps.recordLateSteps(cleanUp, event.bytes)
-    }
+    if (run === undefined && event.kind === 'steps') return this.#acceptLateSteps(report, event.bytes)
     if (run === undefined) return this.#reportLateOutcome(range, report)
     if (event.kind === 'steps') return lifecycle.steps.recordRemoteSteps(run, event.bytes)
     // The attempt runs at a client that has reconnected to this node, and the client repeats its outcome here.
@@ -208,6 +168,17 @@ export class StrictInbox {
     } finally {
       this.isAccepting = false
     }
+  }
+
+  /** The sender also stores a step report (steps/late-steps.ts), unless it runs version 0.5.0. */
+  #acceptLateSteps({ task, run, cleanUp: first }: Report, bytes: Uint8Array): void {
+    const { store, lifecycle } = this.#parts
+    const [cleanUp] = store.inMemory(cleanUpIdOf(task, run))?.runs ?? []
+    if (cleanUp?.state === 'waiting') return lifecycle.steps.recordLateSteps(cleanUp, bytes)
+    if (first === undefined) return
+    const [steps, definition] = [Buffer.from(bytes), Buffer.from(first.definition)]
+    const report = reportOfFirstStep(task, steps.toString('base64'), definition.toString('base64'))
+    void lifecycle.steps.late.reports.adopt(report)
   }
 
   /**
