@@ -102,8 +102,7 @@ function storeHost(engine: StorageHost, space: DiskSpaceMonitor): TaskStoreHost<
     rangeStates: () => engine.mesh?.ranges.replication?.states() ?? [],
     keepsEnds: () => engine.mesh?.ranges.contact.mayHaveSecondQuorum === true,
     hasSpares: () => engine.mesh?.ranges.contact.hasSpares === true,
-    latestAbsenceAt: graceMs =>
-      Math.max(...(engine.mesh?.ranges.absences.within(graceMs) ?? []).map(({ noticedAt }) => noticedAt)),
+    latestAbsenceAt: graceMs => engine.mesh?.ranges.absences.latestAt(graceMs) ?? Number.NEGATIVE_INFINITY,
     unreadable: (range, actor, n) =>
       engine.mesh?.ranges.replica(range)?.remoteChanges.markUnreadable(actor, n),
     dropped: (range, life) => engine.mesh?.ranges.replica(range)?.dropped(life),

@@ -60,6 +60,8 @@ export interface Ownership {
   /** True if both sides of a partition would decide, as in a pair. */
   readonly mayBothSidesDecide: boolean
   readonly hasUnreachableMember: boolean
+  /** When the members that have returned in the last hour became unreachable, in epoch ms, or Infinity. It survives restarts. */
+  readonly recentOutageAt: number
   /** Returns true if work that became due `lateMs` ago has waited for ranges to move, while this node was serving. */
   wasDelayedByRebalancing(lateMs: number): boolean
   /** True for a short time after this engine has taken over a database slot from a scheduler that stopped gracefully. */
@@ -104,6 +106,7 @@ export const STANDALONE_OWNERSHIP: Ownership = {
   catchUpWithReplicas: () => () => 'done',
   mayBothSidesDecide: false,
   hasUnreachableMember: false,
+  recentOutageAt: Number.POSITIVE_INFINITY,
   wasDelayedByRebalancing: () => false,
   areWorkersReconnecting: false,
   decisionRejection: () => undefined,

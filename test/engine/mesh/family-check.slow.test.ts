@@ -1,6 +1,7 @@
 /** Parents and children find each other again after a partition. */
 
 import { expect, onTestFinished, test, vi } from 'vitest'
+import { Execution } from '../../../src/engine/assembly/execution.ts'
 import { ChildTasks } from '../../../src/engine/runs/steps/children.ts'
 import { TaskStore } from '../../../src/engine/store/task-store.ts'
 import { NonRetryableError } from '../../../src/index.ts'
@@ -61,6 +62,22 @@ test.each([
   await bed.heal()
   await bed.advance(75_000)
   expect(await openChildren(bed)).toEqual(['detached'])
+})
+
+test('the children of a forgotten parent end although all nodes restart before the check', async () => {
+  // The run history keeps only a sample of a busy handler's completions.
+  using _ = vi.spyOn(Execution.prototype, 'runsAtReplicas').mockResolvedValue({ runs: [], isWhole: true })
+  const parent: FixtureHandlers[string] = (run, node) => node.number === 1 && run.all(sleepers(4, 'attached'))
+  const bed = await start(2, { parent }, { history: { completedMs: 1000 }, endedKeepMs: 5000 })
+  await bed.done(bed.api.schedule({ id: 't', name: 'parent', after: '50s' }))
+  await bed.advance(1000)
+  bed.isolate(bed.nodes[1]!)
+  await bed.advance(180_000)
+  await bed.heal()
+  expect(await openChildren(bed)).toHaveLength(4)
+  await restartAll(bed)
+  await bed.advance(180_000)
+  expect(await openChildren(bed)).toEqual([])
 })
 
 test('the children of a parent end soon if the parent of the other side replaces it', async () => {

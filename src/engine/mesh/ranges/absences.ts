@@ -26,6 +26,8 @@ interface Absence {
   readonly noticedAt: number
   /** The absence began no earlier than this, apart from the detection time. Zero if this process never met the member. */
   readonly earliestAt: number
+  /** When the first of several absences in quick succession was noticed. */
+  readonly firstNoticedAt?: number | undefined
   returnedAt?: number | undefined
 }
 
@@ -50,6 +52,17 @@ export class Absences {
   within(graceMs: number): Absence[] {
     const since = this.#parts.clock.now() - graceMs
     return [...this.#absences.values()].filter(({ returnedAt }) => (returnedAt ?? since) >= since)
+  }
+
+  /** When the latest of those absences was noticed, or -Infinity. */
+  latestAt(graceMs = ABSENCE_MEMORY_MS): number {
+    return Math.max(...this.within(graceMs).map(({ noticedAt }) => noticedAt))
+  }
+
+  /** When the earliest absence was noticed that has recently ended, or Infinity. */
+  get earliestEndedAt(): number {
+    const ended = this.within(ABSENCE_MEMORY_MS).filter(({ returnedAt }) => returnedAt !== undefined)
+    return Math.min(...ended.map(({ noticedAt, firstNoticedAt }) => firstNoticedAt ?? noticedAt))
   }
 
   viewChanged({ stores, isKeptOnce }: MemberView): void {
@@ -83,7 +96,12 @@ export class Absences {
       const isPresent = state === 'live' && this.#parts.isConnected(store)
       if (isPresent) this.#met.add(store)
       if (state !== 'live' && !isAbsent)
-        this.#absences.set(store, { store, noticedAt: now, earliestAt: this.#met.has(store) ? now : 0 })
+        this.#absences.set(store, {
+          store,
+          noticedAt: now,
+          earliestAt: this.#met.has(store) ? now : 0,
+          firstNoticedAt: absence?.firstNoticedAt ?? absence?.noticedAt,
+        })
       else if (isPresent && isAbsent) absence.returnedAt = now
       else if (now - (absence?.returnedAt ?? now) > ABSENCE_MEMORY_MS) this.#absences.delete(store)
       else continue

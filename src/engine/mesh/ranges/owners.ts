@@ -14,6 +14,7 @@ import type { MemberView } from '../../../protocols/membership/view.ts'
 import type { Replication } from '../../../protocols/replication/replication.ts'
 import { slowCommitError, stillLoadingError } from '../../requests/busy-owner.ts'
 import type { CatchUpState, OwnedTask, Ownership } from '../../runs/ownership.ts'
+import type { Absences } from './absences.ts'
 import type { Primacy } from './primacy.ts'
 import type { QuorumContact } from './quorum-contact.ts'
 import type { Rebalancing } from './rebalancing.ts'
@@ -27,6 +28,7 @@ export interface OwnersParts {
     QuorumContact,
     'hasWriteQuorum' | 'hasUnreachableMember' | 'mayBePartitioned' | 'hasSpares' | 'canDiverge'
   >
+  readonly absences: Pick<Absences, 'earliestEndedAt'>
   readonly primacy: Pick<Primacy, 'isPrimary' | 'minorityReason' | 'isUnconditional' | 'confirm'>
   readonly rebalancing: Pick<Rebalancing, 'progressed' | 'resumed' | 'hasDelayed' | 'areWorkersReconnecting'>
   readonly incarnations: Pick<IncarnationTracker, 'isLive'>
@@ -258,6 +260,10 @@ export class Owners implements Ownership {
 
   get hasUnreachableMember(): boolean {
     return this.#parts.contact.hasUnreachableMember
+  }
+
+  get recentOutageAt(): number {
+    return this.#parts.absences.earliestEndedAt
   }
 
   confirmMajority(done: () => void): () => void {

@@ -152,6 +152,7 @@ export class Ranges {
         ranges: meta.ranges,
         actors: store.actors,
         contact: this.contact,
+        absences: this.absences,
         primacy: this.primacy,
         rebalancing: this.rebalancing,
         incarnations: this.#incarnations,

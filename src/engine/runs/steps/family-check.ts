@@ -174,7 +174,8 @@ export class FamilyCheck {
       }),
     )
     if (state === 'unsure' || !this.#owns(range)) return false
-    if (state === 'open' || (state === 'absent' && hlc / 1000 < this.#outageAt)) return true
+    const outageAt = Math.min(this.#outageAt, ownership().recentOutageAt - DETECTION_MS)
+    if (state === 'open' || (state === 'absent' && hlc / 1000 < outageAt)) return true
     await store.loadForEngine([id])
     const current = store.inMemory(id)
     if (current === undefined || parentStepOf(current)?.child !== key) return true
