@@ -181,6 +181,24 @@ describe('pauseQueue', () => {
     expect(queueControls.all).toHaveLength(2 * CONTROLS_MAX)
     await bed.stop()
   })
+
+  test('stays ended after the return of a node that has missed more changes than the tombstone limit', async () => {
+    const mesh = await meshOf({ nodes: 3 })
+    await mesh.node.pauseQueue('work')
+    mesh.crash(2)
+    await mesh.advance('1m')
+    await mesh.node.resumeQueue('work')
+    await mesh.node.pauseQueue('work')
+    await mesh.node.resumeQueue('work')
+    await mesh.advance('1s')
+    const ends = tasks(CONTROLS_MAX + 1).map(({ payload }) =>
+      mesh.node.resumeQueue('other', { tenant: `t${payload}` }),
+    )
+    await mesh.until(Promise.all(ends))
+    await mesh.restart(2)
+    await mesh.advance('2m')
+    for (const node of mesh.nodes) expect((await node.status()).pausedQueues).toBeUndefined()
+  })
 })
 
 test.each(['rate limit', 'breaker'])('resumeQueue ends the pause of a %s on all nodes', async cause => {

@@ -247,6 +247,7 @@ export class Execution implements LifecycleHost {
       failed,
       store: () => store.shared,
       mesh: () => this.#engine.mesh,
+      latestAbsenceAt: () => this.#engine.mesh?.ranges.absences.latestAt() ?? Number.NEGATIVE_INFINITY,
       endAutomaticPauses: (handler, tenant) => limits.pauses.resume(handler, tenant),
       apply: (controls, now) => {
         const { begun, ended } = limits.queuePauses.update(controls, now)

@@ -27,6 +27,8 @@ interface QueueControlsParts extends ValueWriterParts {
   readonly clock: Pick<Clock, 'now' | 'setTimer'>
   /** Returns undefined on a standalone node. */
   readonly mesh: () => Pick<MeshCalls, 'nodes' | 'others'> | undefined
+  /** When the latest current or recent absence of a member began, in epoch ms. */
+  readonly latestAbsenceAt: () => number
   /** Called with all controls after one has changed or expired. */
   readonly apply: (controls: readonly QueueControl[], now: number) => void
   /** Ends the pauses that rate limit errors or a circuit breaker have caused. Returns false if there were none. */
@@ -41,6 +43,8 @@ const RESEND_INTERVAL_MS = 1000
 /** Resending bridges the minute until the next clock response. */
 const RESENDS_MAX = 60
 const NAMED_CONTROLS_MAX = 10
+/** The clock of a control's author can be ahead of this node's clock. */
+const CLOCK_MARGIN_MS = 5000
 
 export class QueueControls {
   readonly #parts: QueueControlsParts
@@ -108,7 +112,7 @@ export class QueueControls {
     if (later.length === 0 || this.#isStopped) return
     const now = this.#parts.clock.now()
     for (const each of later) this.#controls.set(controlKey(each), controlAt(each, now))
-    this.#prune(CONTROLS_MAX)
+    this.#prune(CONTROLS_MAX, this.#parts.latestAbsenceAt() + CLOCK_MARGIN_MS)
     this.#apply()
     this.#writer.save()
   }
@@ -163,10 +167,13 @@ export class QueueControls {
     const before = this.#controls.get(controlKey(change))
     const expiresAt = forMs === undefined ? null : now + forMs
     const endedAt = before === undefined ? 0 : Math.min(before.until ?? now, now)
+    const since = before !== undefined && isActive(before, now) ? before.since : now
+    const firstSince = before?.firstSince ?? before?.since ?? since
     const latest: QueueControl = {
       ...change,
       stamp: Math.max(now, (before?.stamp ?? 0) + 1),
-      since: before !== undefined && isActive(before, now) ? before.since : now,
+      since,
+      ...(firstSince < since && { firstSince }),
       until: change.isEnded ? endedAt : expiresAt,
     }
     const control =
@@ -220,12 +227,12 @@ export class QueueControls {
     return known !== undefined && isLaterControl(known, control) ? known : undefined
   }
 
-  /** Retains the `max` most recent tombstones. */
-  #prune(max: number): void {
+  /** Retains the `max` most recent tombstones, and those of the controls that a member absent since `absenceAt` may have. */
+  #prune(max: number, absenceAt = Number.NEGATIVE_INFINITY): void {
     if (this.#controls.size <= max) return
     const now = this.#parts.clock.now()
     const ended = this.all
-      .filter(each => !isActive(controlAt(each, now), now))
+      .filter(each => !isActive(controlAt(each, now), now) && (each.firstSince ?? each.since) > absenceAt)
       .sort((a, b) => b.stamp - a.stamp)
     for (const each of ended.slice(max)) this.#controls.delete(controlKey(each))
   }

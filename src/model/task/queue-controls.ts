@@ -32,11 +32,13 @@ export interface ControlChange extends ControlTarget {
 export interface QueueControl extends QueuePause, Omit<ControlChange, 'forMs'>, Covering<QueueControl> {
   /** Higher than the stamp of every earlier change to this target that the author knew. */
   readonly stamp: number
+  /** When the target's first known control began, in epoch ms. It is absent if that is `since`. */
+  readonly firstSince?: number | undefined
   /** The ID of the request that ended an active control. A repetition of that request gets the same response. */
   readonly endedBy?: string | undefined
 }
 
-/** The maximum number of active controls. The same number of tombstones is retained. */
+/** The maximum number of active controls. The same number of tombstones is retained, besides those that an absent member needs. */
 export const CONTROLS_MAX = 1000
 export const CONTROL_MS_MAX = 366 * 86_400_000
 
@@ -78,8 +80,8 @@ export function isControlChange(value: unknown): value is ControlChange {
 }
 
 export function areQueueControls(value: unknown): value is readonly QueueControl[] {
-  const hasTimes = ({ stamp, since, until }: QueueControl): boolean =>
-    [stamp, since, until === null ? 0 : until].every(Number.isFinite)
+  const hasTimes = ({ stamp, since, firstSince = 0, until }: QueueControl): boolean =>
+    [stamp, since, firstSince, until === null ? 0 : until].every(Number.isFinite)
   const isControl = (each: unknown): boolean =>
     isControlChange(each) &&
     hasTimes(each as QueueControl) &&
