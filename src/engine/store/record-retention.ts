@@ -3,14 +3,15 @@
  * the task has finished, so that a late change cannot revive it. An age limit and a size limit bound the wait.
  *
  * Invariant: the limits never drop an end that an absent member must learn (`isDecisive`). Such a record only leaves
- * memory. It stays in the index, where merges and range copies find it. Only tasks from before the absence count, so a
- * member that never returns costs a bounded amount of storage.
+ * memory. It stays in the index, where merges and range copies find it. Such records accumulate until the member
+ * returns or is forgotten.
  *
  * Invariant: the end of a rollback (`mayGetLateSteps`) stays in the same way for as long as a node may report a late step
  * (engine/runs/steps/late-rollbacks.ts).
  */
 
 import { nextCorrection } from '../../model/task/actions/corrections.ts'
+import type { Definition } from '../../model/task/definition.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import type { Steps } from '../../model/task/steps.ts'
@@ -145,12 +146,11 @@ export class RecordRetention<R extends Run> {
       const isChild = !record.outbox && record.definition.extras?.parent !== undefined
       if (
         mayBeRevived(record, retriableSince) ||
-        isDecisive(record, absenceAt) ||
         ((record.cancelled || isChild) && host.keepsEnds?.() === true) ||
         (record.actions !== undefined && nextCorrection(record, this.#parts.clock.now()) !== undefined)
       ) {
         this.#rangesWithRetainedEnds.add(range)
-      } else if (this.#awaitsLateSteps(record)) {
+      } else if (isDecisive(record, absenceAt) || this.#awaitsLateSteps(record)) {
         this.#rangesWithRetainedEnds.add(range)
         this.#evict(record)
       } else {
@@ -243,8 +243,11 @@ export class RecordRetention<R extends Run> {
  * ended. That member would otherwise revive a cancelled task, or leave a step or a child task of a workflow behind.
  */
 function isDecisive({ outbox, cancelled, definition, life, runs }: TaskRecord, absenceAt: number): boolean {
+  if (outbox || absenceAt === NONE) return false
+  // Only the absent member may have stored a creation, and the application can use that ID again at any time.
+  if (cancelled && isNamedAtLeastOnce(definition)) return true
   // A creation that the absent member has stored may have been retried on another node.
-  if (outbox || (definition.extras?.cleansUp?.life ?? life) > absenceAt + CLIENT_RETRY_MS) return false
+  if ((definition.extras?.cleansUp?.life ?? life) > absenceAt + CLIENT_RETRY_MS) return false
   return (
     cancelled ||
     runs.some(({ state, steps }) => steps !== undefined && (state !== 'completed' || isParent(steps)))
@@ -267,9 +270,11 @@ function isParent(steps: Steps): boolean {
  * generated ID, because the caller learns the ID only after its last retry.
  */
 function mayBeRevived({ cancelled, definition }: TaskRecord, retriableSince: number): boolean {
-  return (
-    cancelled && definition.madeAt > retriableSince && !definition.isGenerated && !isStrict(definition.policy)
-  )
+  return cancelled && definition.madeAt > retriableSince && isNamedAtLeastOnce(definition)
+}
+
+function isNamedAtLeastOnce({ isGenerated, policy }: Definition): boolean {
+  return !isGenerated && !isStrict(policy)
 }
 
 function isCovered({ pastDots, dotActor, dotN }: TaskRecord, vector: VersionVector): boolean {

@@ -7,7 +7,7 @@ import { type FixtureNode, RANGES } from './fixture.ts'
 import { idsOf, StrictFixture } from './strict-fixture.ts'
 
 /** Only the absent node has the creation of `t`. The others have stored a retry of it, and then its cancellation. */
-async function cancelDuringAbsence(size: number) {
+async function cancelDuringAbsence(size: number, delayMs = 70_000) {
   const bed = new StrictFixture(size, { routed: true, endedKeepMs: 5000, segmentChangesMax: 1 })
   onTestFinished(() => bed.stop())
   bed.handle('renew')
@@ -18,7 +18,7 @@ async function cancelDuringAbsence(size: number) {
   await expect(bed.done(absent.api.schedule(task), 30_000)).rejects.toMatchObject({ code: 'NOT_DURABLE' })
   absent.crash()
   bed.switch.heal()
-  await bed.advance(70_000)
+  await bed.advance(delayMs)
   await bed.done(bed.api.schedule(task))
   expect(await bed.done(bed.api.cancel('t'))).toBe(true)
   await bed.advance(20_000)
@@ -49,6 +49,14 @@ test.each([3, 5])('a cancellation outlasts the age limit and restarts in a mesh 
   expect(await bed.storedIds()).toEqual([])
 })
 
+test('a cancellation is retained although its ID was used again long after the absence began', async () => {
+  const { bed, absent } = await cancelDuringAbsence(3, 16 * 60_000)
+  expect(await isStored(bed, 't')).toBe(true)
+  await bed.restart(absent)
+  await bed.advance(30_000)
+  expect(await bed.storedIds()).toEqual([])
+})
+
 test('a cancellation expires once the absent member is forgotten', async () => {
   const { bed, absent } = await cancelDuringAbsence(3)
   expect(await isStored(bed, 't')).toBe(true)
@@ -57,7 +65,7 @@ test('a cancellation expires once the absent member is forgotten', async () => {
   expect(await isStored(bed, 't')).toBe(false)
 })
 
-test('the cancellation of a task from long after the absence expires, also after a restart', async () => {
+test('the cancellation of a generated ID from long after the absence expires, also after a restart', async () => {
   const { bed } = await cancelDuringAbsence(3)
   await bed.advance(16 * 60_000)
   for (const node of bed.up) {
@@ -65,10 +73,10 @@ test('the cancellation of a task from long after the absence expires, also after
     await bed.restart(node)
     await bed.advance(10_000)
   }
-  await bed.done(bed.api.schedule({ id: 'later', name: 'renew', after: '30d' }))
-  await bed.done(bed.api.cancel('later'))
+  const { id } = await bed.done(bed.api.schedule({ name: 'renew', after: '30d' }))
+  await bed.done(bed.api.cancel(id))
   await bed.advance(20_000)
-  expect([await isStored(bed, 't'), await isStored(bed, 'later')]).toEqual([true, false])
+  expect([await isStored(bed, 't'), await isStored(bed, id)]).toEqual([true, false])
 })
 
 test('the end of a parent outlasts the age limit, unlike the completion of another workflow', async () => {
