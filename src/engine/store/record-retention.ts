@@ -14,6 +14,7 @@ import { nextCorrection } from '../../model/task/actions/corrections.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
+import { LATE_STEPS_NOTE } from '../../model/task/steps/notes.ts'
 import type { Steps } from '../../model/task/steps.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
@@ -76,6 +77,11 @@ const ANNOUNCE_GRACE_MS = 60_000
 const COPY_GRACE_MS = 3_600_000
 /** How long after its abort an attempt may still complete a step. */
 const LATE_STEP_MS = 3_600_000
+/**
+ * How long a cleanup that has received late steps is retained, as a multiple of the age limit. Any remaining copy of
+ * the rolled-back run can cause a report of those steps.
+ */
+const LATE_STEPS_RETENTION = 30
 const NONE = Number.NEGATIVE_INFINITY
 
 export class RecordRetention<R extends Run> {
@@ -219,7 +225,9 @@ export class RecordRetention<R extends Run> {
 
   #awaitsLateSteps(record: TaskRecord<R>): boolean {
     if (!mayGetLateSteps(record)) return false
-    const keepMs = Math.min(LATE_STEP_MS, this.#options.endedKeepMs)
+    const { endedKeepMs } = this.#options
+    const hasLateSteps = record.runs[0]?.steps?.get('begin', LATE_STEPS_NOTE) !== undefined
+    const keepMs = hasLateSteps ? LATE_STEPS_RETENTION * endedKeepMs : Math.min(LATE_STEP_MS, endedKeepMs)
     const isRecent = (record.endedEntry?.endAt ?? NONE) + keepMs > this.#parts.clock.now()
     return isRecent || isDecisive(record, this.#absenceAt(COPY_GRACE_MS))
   }

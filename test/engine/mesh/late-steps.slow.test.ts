@@ -6,21 +6,12 @@ import { LateRollbacks } from '../../../src/engine/runs/steps/late-rollbacks.ts'
 import { LATE_REPORT_KEYS, lateReportKey, META_KEY } from '../../../src/engine/store/keys.ts'
 import { encodeMeta } from '../../../src/engine/store/meta.ts'
 import { CarillonError, NonRetryableError, type Run } from '../../../src/index.ts'
-import type { FixtureNode, MeshFixtureOptions } from './fixture.ts'
+import type { FixtureNode } from './fixture.ts'
 import { EXACTLY_ONCE, type FixtureHandlers, idsOf, StrictFixture } from './strict-fixture.ts'
 
-/** The recent results forget a finished task after a second, as they do for a busy handler. */
-const FORGETFUL = { history: { completedMs: 1000 } }
-
 /** Starts the task `t`, and isolates its owner after a second. */
-async function cutOff(
-  size: number,
-  order: FixtureHandlers[string],
-  after = '0s',
-  task = {},
-  options: MeshFixtureOptions = {},
-) {
-  const bed = new StrictFixture(size, { routed: true, replicas: Math.min(3, size), ...options })
+async function cutOff(size: number, order: FixtureHandlers[string], after = '0s', task = {}) {
+  const bed = new StrictFixture(size, { routed: true, replicas: Math.min(3, size) })
   onTestFinished(() => bed.stop())
   bed.handle('order', order)
   await bed.found()
@@ -155,7 +146,7 @@ test.each([0, 1])(
 )
 
 /** The first attempt packs during the partition. Later attempts never finish that step. */
-async function cutOffWhilePacking(task = {}, options = {}, bytes = 300) {
+async function cutOffWhilePacking(task = {}, bytes = 300) {
   const { undone, book } = ledger()
   const order: FixtureHandlers[string] = async (run, node) => {
     await book(run, 'charge', undefined, bytes)
@@ -164,7 +155,7 @@ async function cutOffWhilePacking(task = {}, options = {}, bytes = 300) {
     )
     await run.waitFor('never')
   }
-  return { undone, ...(await cutOff(3, order, '0s', task, options)) }
+  return { undone, ...(await cutOff(3, order, '0s', task)) }
 }
 
 test.each(['cancellation', 'failure'])('a cut-off exactly-once step is undone long after a %s', async end => {
@@ -179,7 +170,7 @@ test.each(['cancellation', 'failure'])('a cut-off exactly-once step is undone lo
 })
 
 test('a cut-off exactly-once step is undone after a chunked result', async () => {
-  const { bed, api, undone } = await cutOffWhilePacking(EXACTLY_ONCE, {}, 1_100_000)
+  const { bed, api, undone } = await cutOffWhilePacking(EXACTLY_ONCE, 1_100_000)
   await bed.advance(20_000)
   await bed.done(api.cancel('t'))
   await bed.advance(100_000)
@@ -273,26 +264,24 @@ test('a repeated report does not undo the step of a long exactly-once workflow a
   expect(undone).toEqual(['pack'])
 })
 
-test.each(['at-least-once', 'exactly-once'] as const)(
-  'a repeated report undoes nothing again after the %s results have expired and the task has moved',
-  async guarantee => {
-    using _ = repeatReports()
-    const { bed, api, undone } = await cutOffWhilePacking({ guarantee }, FORGETFUL)
-    await bed.advance(20_000)
-    await bed.done(api.cancel('t'))
-    await bed.advance(100_000)
-    await bed.heal()
-    await bed.advance(150_000)
-    expect(undone).toEqual(['charge', 'pack'])
-    const owners = new Set(bed.nodes)
-    while (owners.has(bed.ownerOf('t'))) {
-      await bed.restart(bed.add())
-      await bed.advance(10_000)
-    }
-    await bed.advance(70_000)
-    expect(undone).toEqual(['charge', 'pack'])
-  },
-)
+test('a repeated report undoes nothing again after the results have expired and the task has moved again', async () => {
+  using _ = repeatReports()
+  const undone: string[] = []
+  const order: FixtureHandlers[string] = async (run, node) => {
+    await run.step('check', () => undefined)
+    await run.step('charge', () => node.sleep(70_000), { undo: () => void undone.push(run.taskId) })
+  }
+  const bed = await StrictFixture.start({ order }, { history: { completedMs: 1000 }, endedKeepMs: 20_000 })
+  const ids = idsOf('t', 8)
+  await bed.done(bed.api.schedule(ids.map(id => ({ id, name: 'order' }))))
+  await bed.advance(500)
+  await bed.done(Promise.all(ids.map(id => bed.api.cancel(id))))
+  for (const _ of [1, 2]) {
+    await bed.restart(bed.add())
+    await bed.advance(170_000)
+    expect(undone.toSorted()).toEqual(ids)
+  }
+})
 
 test('a new owner undoes only the late step of a long exactly-once rollback', async () => {
   const undone: string[] = []
@@ -322,16 +311,16 @@ test('a new owner undoes only the late step of a long exactly-once rollback', as
   expect(undone.toSorted()).toEqual(['refund', 'unlock'].flatMap(step => ids.map(id => `${step} ${id}`)))
 })
 
-test('a first step is undone although its node restarts after the cancellation', async () => {
+test('a first step is undone although all nodes restart after the cancellation', async () => {
   const { undone, book } = ledger()
   const order = (run: Run) => book(run, 'charge').then(() => run.waitFor('never'))
-  const { bed, api, isolated } = await cutOff(3, order, '40s')
+  const { bed, api } = await cutOff(3, order, '40s')
   await bed.advance(20_000)
   await bed.done(api.cancel('t'))
   await bed.advance(40_000)
-  isolated.crash()
+  for (const node of bed.nodes) node.crash()
   bed.switch.heal()
-  await bed.restart(isolated)
+  for (const node of bed.nodes) await bed.restart(node)
   await bed.advance(70_000)
   expect(undone).toEqual(['charge'])
 })

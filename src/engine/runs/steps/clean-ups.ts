@@ -32,13 +32,14 @@ import {
   STEP_ENTRY_DEFAULTS,
   type StepEntry,
 } from '../../../model/task/steps/entries.ts'
-import { NOTE, noteEntry, noteOf } from '../../../model/task/steps/notes.ts'
+import { LATE_STEPS_NOTE, NOTE, noteEntry, noteOf } from '../../../model/task/steps/notes.ts'
 import { wasCompensated } from '../../../model/task/steps/retry.ts'
 import {
   CLEANUP_RETRY,
   coverageNote,
   hasPendingRollback,
   isRetryableUndo,
+  isUndoable,
 } from '../../../model/task/steps/rollback.ts'
 import { Steps } from '../../../model/task/steps.ts'
 import { openRun } from '../../../model/task/transitions.ts'
@@ -172,7 +173,7 @@ export class CleanUps {
     const attempt = awaitsAttempt ? 'elsewhere' : undefined
     const id = definitionIdOf(new ByteReader(definition))
     const cancelled: CancelledRun = { reason: 'cancelled', attempt, cleanUp: undefined }
-    this.#pending.set(id, { cancelled, steps: stepsOf(generation, entries) })
+    this.#pending.set(id, { cancelled, steps: stepsOf(generation, this.#withLateStepsNote(entries)) })
     this.#parts
       .commitLog()
       .atomically(task, () => this.#parts.host.followUps.followUp(definition, task.range))
@@ -259,10 +260,16 @@ export class CleanUps {
   /** Adds steps that have ended after the cancel. */
   addSteps(cleanUp: LiveRun, generation: number, entries: readonly StepEntry[]): void {
     if (cleanUp.steps?.generation !== generation || cleanUp.record.gone) return
-    this.#addCompleted(cleanUp, cleanUp.steps, entries)
+    this.#addCompleted(cleanUp, cleanUp.steps, this.#withLateStepsNote(entries))
     // Journal only the steps. If a new owner also rewrote the unchanged run state, replicas would disagree about which
     // node wrote it.
     this.#lifecycle.writer.writeIncomingEntries(cleanUp)
+  }
+
+  /** The note makes a mesh retain the cleanup's record, so that a report of these steps has no further effect. */
+  #withLateStepsNote(entries: readonly StepEntry[]): readonly StepEntry[] {
+    if (!this.#parts.store.options.replicated || !entries.some(isUndoable)) return entries
+    return [...entries, { ...STEP_ENTRY_DEFAULTS, kind: 'begin', key: LATE_STEPS_NOTE, state: 'done' }]
   }
 
   /**

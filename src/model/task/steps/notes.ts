@@ -89,6 +89,9 @@ export const BRANCH_NOTE_PREFIX = `${CALL_NOTE_PREFIX}branch `
 /** Prefix of the notes that list the steps which were known when a run was rolled back (rollback.ts). */
 export const COVERAGE_NOTE_PREFIX = '/covered '
 
+/** Marks a cleanup that has received late steps. As a coverage note without steps, it outlasts the run's summary. */
+export const LATE_STEPS_NOTE: string = `${COVERAGE_NOTE_PREFIX}late`
+
 export function isCoverageNote({ kind, key }: StepEntry): boolean {
   return kind === 'begin' && key.startsWith(COVERAGE_NOTE_PREFIX)
 }
