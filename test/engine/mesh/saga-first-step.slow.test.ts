@@ -1,6 +1,11 @@
 /** An exactly-once saga is cancelled during its first step, and the owner loses its epoch before that step commits. */
 
 import { expect, test, vi } from 'vitest'
+import { Execution } from '../../../src/engine/assembly/execution.ts'
+import { parseReport, type StepReport } from '../../../src/engine/runs/steps/step-report.ts'
+import { encodeReport } from '../../../src/engine/runs/strict/report.ts'
+import { writeStagedItem } from '../../../src/engine/store/staged-records.ts'
+import { runIdOf } from '../../../src/model/task/ids.ts'
 import { EpochHolder } from '../../../src/protocols/consensus/epoch-holder.ts'
 import { EXACTLY_ONCE, idsOf, StrictFixture } from './strict-fixture.ts'
 
@@ -37,6 +42,42 @@ test.each(['keeps running', 'restarts'])(
     expect(await bed.storedIds('report')).toEqual([])
   },
 )
+
+test('the steps are compensated if a former owner with version 0.5.0 has left only its attempt report', async () => {
+  const { bed, undone, owner } = await booking()
+  using calls = vi.spyOn(Execution.prototype, 'askOwner').mockResolvedValue({ isDone: true })
+  await bed.done(owner.api.cancel('t'))
+  bed.isolate(owner)
+  await bed.advance(30_000)
+  await bed.heal()
+  const request = calls.mock.lastCall?.[0] as StepReport
+  calls.mockRestore()
+  expect(await bed.storedIds()).toEqual([])
+
+  const { life, firstLife, instant } = parseReport(request, 0).of
+  const bytes = encodeReport({
+    ...{
+      task: 't',
+      handler: 'trip',
+      run: runIdOf('t', life, firstLife, instant),
+      attempt: 1,
+      fence: 1,
+      enteredAt: 0,
+    },
+    ...{ by: undefined, notes: undefined },
+    event: { kind: 'steps', bytes: Buffer.from(request.steps, 'base64') },
+    cleanUp: { life, instant, definition: Buffer.from(request.cleanUp, 'base64') },
+  })
+  const { store, commitLog, requestTurnEnd } = bed.othersThan(bed.ownerOf('t'))[0].engine.execution.lifecycle
+    .context
+  const range = store.rangeOf('t')
+  commitLog().atomically(store.changeTargetIn(range, false), () => {
+    writeStagedItem(store, range, { kind: 'report', key: '1', bytes }, bed.now)
+  })
+  requestTurnEnd()
+  await bed.advance(70_000)
+  expect(undone).toEqual(['hotel', 'car'])
+})
 
 test('the steps are compensated if the next tenure publishes the cancel', async () => {
   const { bed, undone, owner } = await booking()
