@@ -6,6 +6,7 @@ import { parseReport, type StepReport } from '../../../src/engine/runs/steps/ste
 import { encodeReport } from '../../../src/engine/runs/strict/report.ts'
 import { writeStagedItem } from '../../../src/engine/store/staged-records.ts'
 import { runIdOf } from '../../../src/model/task/ids.ts'
+import { decodeSteps, encodeSteps } from '../../../src/model/wire/steps.ts'
 import { EpochHolder } from '../../../src/protocols/consensus/epoch-holder.ts'
 import { EXACTLY_ONCE, idsOf, StrictFixture } from './strict-fixture.ts'
 
@@ -55,24 +56,23 @@ test('the steps are compensated if a former owner with version 0.5.0 has left on
   expect(await bed.storedIds()).toEqual([])
 
   const { life, firstLife, instant } = parseReport(request, 0).of
-  const bytes = encodeReport({
-    ...{
-      task: 't',
-      handler: 'trip',
-      run: runIdOf('t', life, firstLife, instant),
-      attempt: 1,
-      fence: 1,
-      enteredAt: 0,
-    },
-    ...{ by: undefined, notes: undefined },
-    event: { kind: 'steps', bytes: Buffer.from(request.steps, 'base64') },
-    cleanUp: { life, instant, definition: Buffer.from(request.cleanUp, 'base64') },
+  // That version reports each step separately, and only the first report has the cleanup's definition.
+  const message = decodeSteps(Buffer.from(request.steps, 'base64'))
+  const reports = [false, true].map(isHotel => {
+    const entries = message.entries.filter(({ key }) => key.includes('hotel') === isHotel)
+    return encodeReport({
+      ...{ task: 't', handler: 'trip', run: runIdOf('t', life, firstLife, instant) },
+      ...{ attempt: 1, fence: 1, enteredAt: 0, by: undefined, notes: undefined },
+      event: { kind: 'steps', bytes: encodeSteps({ ...message, entries }) },
+      cleanUp: isHotel ? undefined : { life, instant, definition: Buffer.from(request.cleanUp, 'base64') },
+    })
   })
   const { store, commitLog, requestTurnEnd } = bed.othersThan(bed.ownerOf('t'))[0].engine.execution.lifecycle
     .context
   const range = store.rangeOf('t')
   commitLog().atomically(store.changeTargetIn(range, false), () => {
-    writeStagedItem(store, range, { kind: 'report', key: '1', bytes }, bed.now)
+    for (const [i, bytes] of reports.entries())
+      writeStagedItem(store, range, { kind: 'report', key: `${i}`, bytes }, bed.now)
   })
   requestTurnEnd()
   await bed.advance(70_000)

@@ -66,7 +66,8 @@ export class LateSteps {
       if (run.steps === undefined || run.isFenced || !mayNeedCleanUp(run)) continue
       // A copy can end a run without its outcome.
       const end = endOf(run)
-      if (end === 'unknown' || isRolledBack(run, end)) this.#check(run)
+      // A completion withdraws an earlier report.
+      if (this.#reportKeys.has(run) || end === 'unknown' || isRolledBack(run, end)) this.#check(run)
     }
     if (forgotten.length > 0) this.dropped(forgotten)
   }

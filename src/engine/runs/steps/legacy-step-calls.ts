@@ -29,10 +29,13 @@ export async function deliverToLegacyOwner(host: LifecycleHost, report: StepRepo
     const { state } = await host.askOwner<'remote-steps'>({
       method: 'remote-steps',
       id: runIdOf(id, of.life, of.firstLife, of.instant),
-      ...{ life: of.life, strict, steps, cleanUp: isFirst ? cleanUp : undefined, isCancelled: isRolledBack },
+      ...{ life: of.life, strict, steps, cleanUp: isFirst ? cleanUp : undefined },
+      // The owner would undo all the steps, including those that a rollback has covered.
+      isCancelled: strict && isRolledBack,
     })
     if (state === 'pending') return false
-    if (strict) return state === 'cancelled' && isFirst
+    // A repetition after `over` could undo the steps again, once the owner has forgotten the cleanup.
+    if (strict) return isFirst && state !== 'running'
   }
   // The `late-steps` call cannot change a strict task, so the report waits for the upgrade of the owner.
   if (strict) return false

@@ -12,8 +12,9 @@ import { definitionIdOf } from '../../../model/task/definition.ts'
 import { cleanUpIdOf } from '../../../model/task/derived-ids.ts'
 import { parseRunId } from '../../../model/task/ids.ts'
 import { type StagedItem, stagedBytes, stagedItems, toSortableKeyPart } from '../../../model/task/staged.ts'
+import type { StepEntry } from '../../../model/task/steps/entries.ts'
 import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
-import { encodeStepUpdate } from '../../../model/wire/steps.ts'
+import { decodeSteps, encodeSteps, encodeStepUpdate } from '../../../model/wire/steps.ts'
 import { findStagedItems, removeStagedItem } from '../../store/staged-records.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import { reportOfFirstStep } from '../steps/legacy-step-calls.ts'
@@ -31,6 +32,14 @@ export class StrictInbox {
   readonly #parts: StrictParts
   /** Ranges that are being processed. The value is true if further input has arrived meanwhile. */
   readonly #rangesInProgress = new Map<number, boolean>()
+  /**
+   * The late steps that version 0.5.0 has reported, by run ID. Only its report of a run's first step can create the
+   * cleanup task, so each further step is adopted together with the earlier ones.
+   */
+  readonly #adoptedSteps = new Map<
+    string,
+    { readonly definition: string; readonly entries: readonly StepEntry[] }
+  >()
   /** True while a report is applied to its run. */
   isAccepting = false
 
@@ -175,9 +184,15 @@ export class StrictInbox {
     const { store, lifecycle } = this.#parts
     const [cleanUp] = store.inMemory(cleanUpIdOf(task, run))?.runs ?? []
     if (cleanUp?.state === 'waiting') return lifecycle.steps.recordLateSteps(cleanUp, bytes)
-    if (first === undefined) return
-    const [steps, definition] = [Buffer.from(bytes), Buffer.from(first.definition)]
-    const report = reportOfFirstStep(task, steps.toString('base64'), definition.toString('base64'))
+    const earlier = this.#adoptedSteps.get(run)
+    const definition =
+      first === undefined ? earlier?.definition : Buffer.from(first.definition).toString('base64')
+    if (definition === undefined) return
+    const message = decodeSteps(bytes)
+    const entries = [...(earlier?.entries ?? []), ...message.entries]
+    this.#adoptedSteps.set(run, { definition, entries })
+    const steps = Buffer.from(encodeSteps({ ...message, entries })).toString('base64')
+    const report = reportOfFirstStep(task, steps, definition)
     void lifecycle.steps.late.reports.adopt(report)
   }
 
