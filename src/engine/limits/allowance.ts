@@ -264,7 +264,8 @@ export class LimitAllowance {
     this.#quota = quota
     // Confirm a reduced or unneeded quota, because the coordinator frees permits only after a report.
     if (more < 0 || quota > this.#permitsHeld) this.needsReport = true
-    this.#leaseUntil = Math.max(this.#leaseUntil, at + LEASE_MS)
+    // A grant for this node's previous process has a time from that process's clock.
+    this.#leaseUntil = Math.max(this.#leaseUntil, Math.min(at, now) + LEASE_MS)
     this.taken = taken
     this.why = why
     if (starts === 0) return
@@ -307,6 +308,8 @@ export class LimitAllowance {
   nextRequest(coordinator: string, now: number): QuotaRequest {
     // After the lease expires, the unused permits may have been granted to other nodes.
     if (now >= this.#leaseUntil) this.#quota = Math.min(this.#quota, this.#permitsInUse)
+    // Without a known limit, the request returns the whole quota. A limit that is declared next must not use it.
+    this.#quota = Math.min(this.#quota, this.#permitsHeld)
     // Request again if runs are still blocked. An earlier grant may have expired before it was used.
     if (this.blockedOn === 'permit' && this.#quota <= this.#permitsInUse)
       this.#permitsWanted = Math.max(1, this.#permitsWanted)
