@@ -48,6 +48,8 @@ export class HeldRuns {
   readonly #byHandler = new Map<string, HandlerHeldRuns>()
   /** The ranges of other owners' tasks with a held run, by task ID. Those records may be evicted before a takeover. */
   readonly #unowned = new Map<string, number>()
+  /** The tasks whose recheck is postponed until a worker has their handler, by handler name. */
+  readonly #awaitingWorker = new Map<string, Set<string>>()
   readonly #handlersToWake = new Set<string>()
   readonly #tasksToWake = new Set<string>()
   #timer: Timer | undefined
@@ -95,6 +97,8 @@ export class HeldRuns {
   /** Wakes the handler's held runs when its workers change. An outdated worker may take a recheck until it has left. */
   handlerChanged(queue: string): void {
     const name = handlerOf(queue)
+    for (const task of this.#awaitingWorker.get(name) ?? []) this.#wakeSoon(task)
+    this.#awaitingWorker.delete(name)
     if (!this.#byHandler.has(name)) return
     this.#handlersToWake.add(name)
     this.#scheduleWake()
@@ -157,9 +161,15 @@ export class HeldRuns {
   }
 
   #wake(record: LiveRecord): void {
-    const { store, ownership, now } = this.#parts
+    const { store, ownership, now, host } = this.#parts
     if (record.gone || record.paused || !ownership().ownsTask(record)) return
     this.#unowned.delete(record.id)
+    const { name, queue } = record.definition
+    if (!host.dispatcher.hasWorker(queue)) {
+      const tasks = this.#awaitingWorker.get(name) ?? new Set()
+      if (tasks.size < RUNS_MAX) this.#awaitingWorker.set(name, tasks.add(record.id))
+      return
+    }
     const held = record.runs.filter(run => isHeld(run) && record.isOpen(run))
     // A recheck in progress may be using the previous handler, so wait for its outcome.
     if (held.some(({ state }) => state === 'running')) this.#wakeSoon(record.id)
