@@ -5,7 +5,7 @@ import { expect, test } from 'vitest'
 import { RunSteps } from '../../../src/api/steps/run-steps.ts'
 import type { StepsHost } from '../../../src/api/steps/step-options.ts'
 import { jsonBody, STEP_ENTRY_DEFAULTS, type StepEntry } from '../../../src/model/task/steps/entries.ts'
-import { CALL_NOTE_PREFIX } from '../../../src/model/task/steps/notes.ts'
+import { CALL_NOTE_PREFIX, isWaitStartNote } from '../../../src/model/task/steps/notes.ts'
 import { Steps } from '../../../src/model/task/steps.ts'
 import { decodeSteps, encodeStepUpdate } from '../../../src/model/wire/steps.ts'
 
@@ -115,6 +115,9 @@ test('an aborted handler is released even if a sleep inside a step awaits a comm
   expect(state.hasLeft).toBe(true)
 })
 
+/** The notes about the start of a wait only serve the dashboard. */
+const withoutStartNotes = entries => entries.filter(entry => !isWaitStartNote(entry))
+
 test('restart() does not consume a message that is queued for delivery', async () => {
   const { run, said, settle, commit, send } = attempt()
   void Promise.race([run.step('first', async () => 1), run.waitFor('x')]).then(() => run.restart(1))
@@ -122,7 +125,7 @@ test('restart() does not consume a message that is queued for delivery', async (
   send('x')
   await settle()
   await commit()
-  expect(said.map(({ kind }) => kind)).toEqual(['begin', 'step', 'begin'])
+  expect(withoutStartNotes(said).map(({ kind }) => kind)).toEqual(['begin', 'step', 'begin'])
 })
 
 test('a step that finishes while a sleep result is queued is recorded after the sleep', async () => {
@@ -132,7 +135,7 @@ test('a step that finishes while a sleep result is queued is recorded after the 
   void run.sleep(1)
   await settle()
   await commit()
-  expect(said.map(({ key }) => key)).toEqual(['', 'first', 'sleep', 'later'])
+  expect(withoutStartNotes(said).map(({ key }) => key)).toEqual(['', 'first', 'sleep', 'later'])
 })
 
 test('a finished handler does not consume a message that is queued for delivery', async () => {
@@ -142,7 +145,7 @@ test('a finished handler does not consume a message that is queued for delivery'
   await settle()
   send('x')
   await commit()
-  expect([run.hasEnded, ...said.map(({ kind }) => kind)]).toEqual([true, 'begin', 'step'])
+  expect([run.hasEnded, ...withoutStartNotes(said).map(({ kind }) => kind)]).toEqual([true, 'begin', 'step'])
 })
 
 test('an error that arrives during a delivery round does not overtake the results of that round', async () => {
