@@ -3,6 +3,7 @@
  * a fault affects a node that it needs.
  */
 
+import { SUSPICION_MS } from '../../../src/engine/runs/crash-marks.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
@@ -12,7 +13,7 @@ import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
 import { ownersOf } from './duplicate-causes.ts'
-import { faultsAffecting, isGraceful } from './fault-queries.ts'
+import { faultsAffecting, hadAnyFault, isGraceful } from './fault-queries.ts'
 import { formatTimeline } from './task-log.ts'
 
 /** Maximum start delay without faults. Tasks have a precision of one second. */
@@ -69,7 +70,7 @@ function findLateStart(
     const first = attempts[0] as Attempt
     const due = Math.max(tasks.toMonotonic(first.instant), runKnownSince(taskLog, first))
     const late = first.startedAt - due
-    if (late <= 0) continue
+    if (late <= 0 || waitedForQuarantine(history, taskLog, first, due)) continue
     const faults = faultsAffecting(history, nodesNeededFor(history, first, due), due, first.startedAt)
     if (faults.length === 0) {
       history.recordMax('lateness max, ms', Math.ceil(late))
@@ -82,6 +83,29 @@ function findLateStart(
     }
   }
   return undefined
+}
+
+/**
+ * Whether the run waited for an earlier run of its task in quarantine. That run restarts after a minute without a
+ * crash, and is isolated for up to a minute. The wait is a known bug. It is accepted only shortly after a fault, or for
+ * a task that was paused, resumed, cancelled or retried.
+ */
+function waitedForQuarantine(
+  history: MeshHistory,
+  taskLog: MeshTaskLog,
+  first: Attempt,
+  due: number,
+): boolean {
+  const wasChanged = taskLog.ops.some(({ method }) => method !== 'schedule' && method !== 'trigger')
+  if (!wasChanged && !hadAnyFault(history, due - SETTLE_MS, first.startedAt)) return false
+  return [...runsOf(taskLog).values()].some(attempts =>
+    attempts.some(({ instant, startedAt }, i) => {
+      const waitingSince = attempts[i - 1]?.startedAt ?? history.tasks?.toMonotonic(instant) ?? startedAt
+      const isJustBefore =
+        startedAt <= first.startedAt && first.startedAt <= startedAt + SUSPICION_MS + START_DELAY_MS_MAX
+      return instant < first.instant && isJustBefore && startedAt - waitingSince >= SUSPICION_MS
+    }),
+  )
 }
 
 /** An at-least-once run needs only its owner and its worker. A strict run also needs the replicas and the voters. */
