@@ -147,7 +147,10 @@ export class CrashSuspectTracker implements EventReader {
 }
 
 /** Returns the earliest time at which the run's next attempt could have started, in epoch ms. */
-function earliestAttemptAt({ record, retryAt }: LiveRun, dueAt: number, now: number): number {
+function earliestAttemptAt(run: LiveRun, dueAt: number, now: number): number {
+  const { record, retryRound, roundAttempts } = run
+  // A run that is retried manually just after a crash may have caused that crash, so it remains a suspect.
+  const retryAt = retryRound > 0 && roundAttempts === 0 ? 0 : run.retryAt
   const { policy, madeAt } = record.definition
   // A message can wake a workflow before `retryAt`.
   return Math.max(policy.backfill === undefined ? dueAt : madeAt, retryAt <= now ? retryAt : 0)
