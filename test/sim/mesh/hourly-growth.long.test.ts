@@ -44,10 +44,17 @@ test('findLeaks needs enough samples from the same process', () => {
 
 test('findLeaks exempts the listed collections but not similarly named ones', () => {
   const counts = [10, 100, 200, 300, 400]
-  for (const name of ['RecentResults.#byTask', 'Actors.#names', 'Peers.#byNode[].hello.starts'])
+  for (const name of ['RecentResults.#byTask', 'Peers.#byNode[].hello.starts'])
     expect(findLeaks(held(name, counts))).toEqual([])
   for (const name of ['RecentResultsOfMore.#byTask', 'Memory.live', 'Peers.#byNode'])
     expect(findLeaks(held(name, counts))).toHaveLength(1)
+})
+
+test('findLeaks lets the table of actors grow only if a process has restarted', () => {
+  const actors = held('Actors.#names', [10, 100, 200, 300, 400])
+  expect(findLeaks(actors)).toHaveLength(1)
+  const restarts = held('Other.#map', [1, 1], [1, 2]).map(sample => ({ ...sample, node: 2 }))
+  expect(findLeaks([...actors, ...restarts])).toEqual([])
 })
 
 test('the limits checker reports hourly growth', () => {
