@@ -206,7 +206,7 @@ export class Engine {
       hosted: () =>
         execution.dispatcher.countKeptAttempts(({ isHosted }, via) => isHosted === true && !via.isRemote),
     })
-    this.slotHandover.takeOver(this.storage.store.identity.servedUntil)
+    this.slotHandover.takeOver(this.storage.store.identity)
     await this.#mesh.start()
   }
 

@@ -5,6 +5,7 @@
 
 import type { EngineBase } from './assembly/base.ts'
 import type { Execution } from './assembly/execution.ts'
+import type { Identity } from './store/meta.ts'
 
 /** A run that has been queued for longer waits for something else than the shutdown, such as a limit. */
 const SHUTDOWN_DELAY_MS_MAX = 5000
@@ -30,10 +31,15 @@ export class SlotHandover {
     this.#engine = engine
   }
 
-  /** Call this before the engine acquires its ranges, with the time that the previous engine has stored. */
-  takeOver(servedUntil = Number.POSITIVE_INFINITY): void {
+  /**
+   * Call this before the engine acquires its ranges, with the time that the previous engine has stored. A new slot has no
+   * previous engine, but can receive ranges whose occurrences another slot's handover has delayed.
+   */
+  takeOver({ servedUntil, fresh }: Pick<Identity, 'servedUntil' | 'fresh'>): void {
     const { clock, mesh } = this.#engine
-    this.#beganAt = Math.max(servedUntil, this.servedSince)
+    this.#beganAt = fresh
+      ? this.servedSince
+      : Math.max(servedUntil ?? Number.POSITIVE_INFINITY, this.servedSince)
     if (Number.isFinite(this.#beganAt)) mesh?.ranges.rebalancing.tookOver(clock.now() - this.#beganAt)
   }
 
