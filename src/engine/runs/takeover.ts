@@ -121,7 +121,7 @@ export class Takeover {
     if (this.#isShuttingDown || run.place !== 'idle' || !ownership().ownsTask(run.record)) return isAwaited
     const reported = reconciler.take(this.attemptNameOf(run, attempt), !isAwaited)
     if (reported === undefined || !reported.via.credits.has(run.name)) return isAwaited
-    lifecycle.attempts.resume(run)
+    lifecycle.attempts.resume(run, reported.state)
     return dispatcher.resume(run, reported)
   }
 

@@ -164,3 +164,25 @@ test.each([undefined, 300, 600, 900])(
       expect(new Set(await Promise.all(lists))).toEqual(new Set([IDS.length]))
     }),
 )
+
+test('a workflow keeps its attempt if it wakes while its last worker closes during a drain', () =>
+  onSharedDatabase(async db => {
+    const flow = async (run: Run): Promise<void> => {
+      await run.waitFor('go')
+      db.ran.push(run.attempt)
+    }
+    const options = { ...TWO_SCHEDULERS, handlers: { flow } }
+    const [stayer, leaver] = [await db.node(options), await db.node(options)]
+    await db.client({ handlers: { flow } })
+    await db.sleep(2000)
+    const ids = Array.from({ length: 200 }, (_, i) => `flow-${i}`)
+    await stayer.call(api => api.schedule(ids.map(id => ({ id, name: 'flow' }))))
+    await db.sleep(500)
+    await drain(leaver)
+    await Promise.all([
+      db.sleep(100).then(() => leaver.host.close(60_000)),
+      ...ids.map((id, i) => db.sleep(5 * i).then(() => stayer.call(api => api.send(id, 'go')))),
+    ])
+    await db.sleep(20_000)
+    expect(db.ran).toEqual(ids.map(() => 1))
+  }))

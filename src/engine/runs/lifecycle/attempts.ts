@@ -7,6 +7,7 @@ import type { ByteWriter } from '../../../lib/bytes.ts'
 import { mayRetry } from '../../../model/task/retry.ts'
 import { startAttempt } from '../../../model/task/transitions.ts'
 import { fenceText } from '../../../model/task/versions.ts'
+import type { ClientAttemptState } from '../../../model/wire/attempt-reconciliation.ts'
 import { splitRetryHint } from '../../../model/wire/retry-hint.ts'
 import { encodeRecordedSteps } from '../../../model/wire/steps.ts'
 import { type OutcomeMessage, writeRun } from '../../../model/wire/worker-protocol.ts'
@@ -32,6 +33,8 @@ export class Attempts implements OwnRunsHost<LiveRun> {
   readonly #attemptLog: AttemptLog
   /** The runs with `startWithin` whose handler has never been called. Their deadline still applies if a worker returns them. */
   readonly #uncalled = new WeakSet<LiveRun>()
+  /** The resumed runs whose handler had already returned without ending its attempt. */
+  readonly #resumedAfterReturn = new WeakSet<LiveRun>()
   /** The run whose held failure is being applied. */
   #releasedFailure: LiveRun | undefined
 
@@ -58,6 +61,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
   }
 
   starting(run: LiveRun): void {
+    this.#resumedAfterReturn.delete(run)
     // Skip runs whose start had to be committed before dispatch, because their attempt has already been started.
     if (!run.strict) this.#lifecycle.startAttempt(run)
   }
@@ -66,10 +70,12 @@ export class Attempts implements OwnRunsHost<LiveRun> {
    * Adopts a running attempt that another engine dispatched. The attempt is journaled under this node's name, so that a
    * later owner does not restart it while this node is alive.
    */
-  resume(run: LiveRun): void {
+  resume(run: LiveRun, reported: ClientAttemptState): void {
     run.dispatchedFence = run.fence
     if (run.state === 'running') continueRunning(run)
     else startAttempt(run, this.#context.now())
+    if (reported === 'returned' && !run.isFenced) this.#resumedAfterReturn.add(run)
+    else this.#resumedAfterReturn.delete(run)
     this.#lifecycle.writer.writeRunAndTimes(run)
   }
 
@@ -243,6 +249,8 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     const { host } = this.#context
     // A worker also reports an attempt as lost when another engine has resumed it.
     if (host.hasPassedOn(run)) return
+    // The worker has left since its report. No handler was running, so no attempt is lost.
+    if (this.#resumedAfterReturn.delete(run)) return requeueUnstarted(this.#lifecycle, run)
     if (run.record.tenure !== undefined && host.diverts(run, { kind: 'lost', death })) return
     retryLostAttempt(this.#lifecycle, run, {
       why: death ?? 'the worker disconnected while this attempt was running',
