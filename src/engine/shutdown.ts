@@ -53,7 +53,7 @@ interface ShutdownHost extends EngineBase {
   readonly execution: Execution
   readonly requests: Requests
   readonly mirror: Mirror | undefined
-  readonly slotHandover: Pick<SlotHandover, 'beginShutdown' | 'servedUntil'>
+  readonly slotHandover: Pick<SlotHandover, 'beginShutdown' | 'excludeQueuedRuns' | 'servedUntil'>
 }
 
 export class Shutdown {
@@ -137,6 +137,7 @@ export class Shutdown {
     const { state, events, storage, execution, mesh } = this.#engine
     if (state === 'stopped' || state === 'new') return
     await this.#finishWork(graceMs)
+    this.#engine.slotHandover.excludeQueuedRuns()
     events.record({ type: 'stopped', error: null })
     storage.store.stopRetrying()
     execution.lifecycle.steps.late.reports.stop()

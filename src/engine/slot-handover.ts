@@ -26,6 +26,8 @@ export class SlotHandover {
   readonly #engine: SlotHandoverHost
   /** When the handover to this engine began, in epoch ms. */
   #beganAt = Number.POSITIVE_INFINITY
+  /** When the shutdown began to take workers from this engine, in epoch ms. */
+  #shutdownAt = Number.POSITIVE_INFINITY
 
   constructor(engine: SlotHandoverHost) {
     this.#engine = engine
@@ -47,20 +49,28 @@ export class SlotHandover {
   beginShutdown(): void {
     const { clock, mesh, execution, isLoading } = this.#engine
     if (mesh?.membership.view.isKeptOnce !== true) return
-    const { dispatcher, lifecycle, recordTimers } = execution
     const now = clock.now()
-    let firstUnserved = Math.min(now, recordTimers.nextDueAt)
     // A failover engine has lost its workers when its host began to stop.
-    const beganAt = this.servedUntil ?? now
-    // A queued run is not stored, so the next engine opens it again.
+    this.#shutdownAt = this.servedUntil ?? now
+    // This engine may not have caught up with the previous handover yet.
+    const isCatchingUp = isLoading || mesh.ranges.rebalancing.areWorkersReconnecting
+    const firstUnserved = Math.min(now, execution.recordTimers.nextDueAt)
+    this.servedUntil = Math.min(firstUnserved - 1, isCatchingUp ? this.#beganAt : now, this.#shutdownAt)
+    this.excludeQueuedRuns()
+  }
+
+  /**
+   * A queued run is not stored, so the next engine opens it again. Call this when the shutdown has ended the last attempts,
+   * because closing workers return the runs that were in transit.
+   */
+  excludeQueuedRuns(): void {
+    if (this.servedUntil === undefined) return
+    const { dispatcher, lifecycle } = this.#engine.execution
     for (const name of dispatcher.waitingRuns().keys())
       for (const run of dispatcher.queuedRuns(name).flat()) {
         const hadWorker = dispatcher.hasWorker(name) || !lifecycle.occurrences.wasOpenedWithoutWorker(run)
-        if (hadWorker && !run.isForwarded && run.instant > beganAt - SHUTDOWN_DELAY_MS_MAX)
-          firstUnserved = Math.min(firstUnserved, run.instant)
+        if (hadWorker && !run.isForwarded && run.instant > this.#shutdownAt - SHUTDOWN_DELAY_MS_MAX)
+          this.servedUntil = Math.min(this.servedUntil, run.instant - 1)
       }
-    // This engine may not have caught up with the previous handover yet.
-    const isCatchingUp = isLoading || mesh.ranges.rebalancing.areWorkersReconnecting
-    this.servedUntil = Math.min(firstUnserved - 1, isCatchingUp ? this.#beganAt : now, beganAt)
   }
 }

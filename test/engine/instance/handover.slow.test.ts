@@ -2,6 +2,7 @@ import { beforeAll, describe, expect, test, vi } from 'vitest'
 import { INJECTED_FAILURE, InstanceProcess } from '../../../sim/instances/instance-process.ts'
 import type { Run } from '../../../src/api/handlers/run.ts'
 import type { LocalNode } from '../../../src/api/local-node.ts'
+import { InFlightAttempts } from '../../../src/engine/dispatch/in-flight-attempts.ts'
 import { Candidacy } from '../../../src/engine/instance/candidacy.ts'
 import { EpochHolder } from '../../../src/protocols/consensus/epoch-holder.ts'
 import { loadModules, type Member, onSharedDatabase, type SharedDatabase } from './shared-database.ts'
@@ -298,4 +299,32 @@ test('broadcast() on another scheduler waits for the client of a scheduler that 
       db.sleep(3000).then(() => client.host.process.stop(false)),
     ])
     expect(tasks).toHaveLength(1)
+  }))
+
+test('a successor runs an occurrence that a worker returned during the shutdown', () =>
+  onSharedDatabase(async db => {
+    const [node, successor] = [await db.node(), await db.node()]
+    const occurrences: number[] = []
+    await db.client({ handlers: { tick: ({ scheduledAt }: Run) => void occurrences.push(scheduledAt) } })
+    await node.schedule({ id: 'tick', name: 'tick', every: '1s', misfire: 'skip' })
+    await db.sleep(15_500)
+    const { engine } = node.host.instance
+    const { lifecycle } = engine.execution
+    // The next run is in transit when the shutdown begins, and its start is not stored.
+    vi.spyOn(engine.shutdown, 'flushJournal').mockResolvedValue()
+    vi.spyOn(lifecycle.writer, 'writeRunning').mockReturnValue()
+    const inTransit = Promise.withResolvers()
+    const send = vi.spyOn(InFlightAttempts.prototype, 'start').mockImplementationOnce(inTransit.resolve)
+    const run = await inTransit.promise
+    send.mockRestore()
+    const closed = node.host.close(60_000)
+    while (engine.state === 'running') await db.sleep(0.5)
+    run.place = 'idle'
+    await node.host.process.run(async () => lifecycle.attempts.outcome(run, { kind: 'unstarted' }))
+    successor.host.process.stop(true)
+    await Promise.all([closed, db.sleep(3000)])
+    successor.host.process.stop(false)
+    await db.sleep(5000)
+    expect(occurrences.length).toBeGreaterThan(20)
+    expect(occurrences).toEqual(occurrences.map((_, i) => occurrences[0] + 1000 * i))
   }))
