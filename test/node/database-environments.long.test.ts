@@ -47,6 +47,25 @@ describe.runIf(hasPostgres)('nodes on PostgreSQL', () => {
     expect((await copy.frozen()).freeze).toMatchObject({ why: 'a node was started frozen' })
   })
 
+  test('a node on a copy cannot join the mesh of the original', async () => {
+    const url = server.database()
+    const lines: string[] = []
+    const options = { listen: '127.0.0.1:0', mesh: { schedulers: 2 }, log: line => void lines.push(line) }
+    const originals = [await start({ ...options, store: url }), await start({ ...options, store: url })]
+    const membersOf = async (node: Node<Handlers>) =>
+      (await node.status()).mesh.stores.map(({ store, state, addresses }) => ({ store, state, addresses }))
+    for (const node of originals) await node.ready()
+    await expect.poll(() => membersOf(originals[0]), { timeout: 30_000 }).toHaveLength(2)
+    const before = await membersOf(originals[0])
+    const join = before.flatMap(({ addresses }) => addresses)
+    await start({ ...options, mesh: {}, store: server.copyOf(url), join })
+    await expect.poll(() => lines.join('\n'), { timeout: 30_000 }).toContain('copy of the database')
+    for (const node of originals) {
+      expect(await membersOf(node)).toEqual(before)
+      await node.schedule(Array.from({ length: 16 }, (_, i) => ({ name: 'mail', id: `mail-${i}` })))
+    }
+  })
+
   test('new connections get a rotated password from storePassword', async () => {
     let password = 'first'
     server.sql(`create role rotated superuser login password '${password}'`)

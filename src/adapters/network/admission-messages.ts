@@ -48,6 +48,7 @@ const REJECTION_REASONS = [
   'token unknown',
   'not ready',
   'node in use',
+  'no lease',
 ] as const
 export type RejectionReason = (typeof REJECTION_REASONS)[number]
 

@@ -8,7 +8,7 @@
  *                                 <-   challenge: nonce  (or refuse)
  *     prove: one for each secret  ->
  *                                 <-   welcome: proof    (or refuse; or the secrets, for a token)
- *     hello or verdict            ->
+ *     hello, verdict or both      ->
  *                                 <-   verdict           (sent by the node with the lower ID)
  *
  * The dialler sends its proof first, so an unauthenticated caller learns nothing about the mesh. If two nodes have
@@ -47,9 +47,11 @@ export interface AdmissionContext {
   hello(): ConnectionHello
   /**
    * Resolves to a rejection reason if this connection would replace one to another running process with the peer's ID.
-   * `theirs` is known only on the node with the lower ID.
+   * `theirs` is undefined if a dialler with the lower ID has sent no hello.
    */
   checkUnique(theirs?: ConnectionHello): Promise<RejectionReason | undefined>
+  /** Whether the peer checks this node's hello, even if this node sends the verdict (lease-check.ts). */
+  expectsHello?(theirs: ConnectionHello): boolean
   /** Decides whether to keep this connection, with immediate effect. Called only on the node with the lower ID. */
   decide(id: string, theirs: ConnectionHello): boolean
   /** Redeems the peer's join token. Resolves to a rejection reason, or undefined on success. */
@@ -125,9 +127,10 @@ async function dial(context: AdmissionContext, messages: AdmissionStream): Promi
   }
   const id = connectionId(transcript)
   context.proven(id)
-  if (self < peer) return sendVerdict(context, messages, id, welcome.hello)
-  messages.write({ type: 'hello', hello: context.hello() })
-  return receiveVerdict(context, messages, id)
+  const decides = self < peer
+  if (!decides || context.expectsHello?.(welcome.hello) === true)
+    messages.write({ type: 'hello', hello: context.hello() })
+  return (decides ? sendVerdict : receiveVerdict)(context, messages, id, welcome.hello)
 }
 
 async function sendVerdict(
@@ -152,9 +155,13 @@ async function receiveVerdict(
   context: AdmissionContext,
   messages: AdmissionStream,
   id: string,
+  theirs?: ConnectionHello,
 ): Promise<AdmissionOutcome> {
-  if (!expectType(await messages.read(), 'verdict').isTaken) return { kind: 'duplicate' }
-  const reason = await context.checkUnique()
+  const message = await messages.read()
+  if (message.type === 'hello' && theirs === undefined)
+    return receiveVerdict(context, messages, id, message.hello)
+  if (!expectType(message, 'verdict').isTaken) return { kind: 'duplicate' }
+  const reason = await context.checkUnique(theirs)
   if (reason !== undefined) throw new AdmissionRejected(reason, false)
   return { kind: 'taken', id }
 }

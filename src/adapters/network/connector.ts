@@ -34,6 +34,7 @@ interface ConnectorHost {
   proven(link: EncryptedLink, id: string, address: string | undefined): PeerConnection
   hello(peer: string): ConnectionHello
   checkUnique(peer: string, theirs: ConnectionHello | undefined): Promise<RejectionReason | undefined>
+  expectsHello(theirs: ConnectionHello): boolean
   decide(connection: PeerConnection, theirs: ConnectionHello): boolean
   /** Makes this the active connection to the peer, after either side has chosen it. */
   activate(connection: PeerConnection): void
@@ -234,6 +235,7 @@ export class Connector {
       },
       hello: () => host.hello(link.peer),
       checkUnique: theirs => host.checkUnique(link.peer, theirs),
+      expectsHello: theirs => host.expectsHello(theirs),
       decide: (_, theirs) => pending.connection !== undefined && host.decide(pending.connection, theirs),
       useToken: claim => host.useToken(claim, link.peer),
     }

@@ -38,6 +38,7 @@ import {
   UsedTokens,
   writeToken,
 } from './join-token.ts'
+import { LeaseCheck } from './lease-check.ts'
 import { createLinkTransport, type LinkTransport, listenError } from './libp2p.ts'
 import { deriveMeshKeys, type MeshKeys } from './mesh-secret.ts'
 import {
@@ -166,10 +167,11 @@ export class Libp2pNetwork implements Network {
     this.#usedTokens = new UsedTokens(options.usedTokens)
     this.#rejections = new RejectionReporter(ports.clock, rejection => options.refused?.(rejection))
     this.#rendezvous = this.#makeRendezvous()
-    this.#connections = new DuplicateConnections(hexOf(ports.random.bytes(8)))
+    const leaseCheck = options.leases && new LeaseCheck(options.leases)
+    this.#connections = new DuplicateConnections(leaseCheck?.startId ?? hexOf(ports.random.bytes(8)))
     const connectionHost = this.#connectionHost(creditBytes)
     // In a database, the lease decides which process has a node ID. Clients follow the members' decision.
-    const rejectsClones = options.database === undefined && options.listen !== undefined
+    const rejectsClones = leaseCheck === undefined && options.listen !== undefined
     this.#connector = new Connector(ports, parts.limits, {
       self: this.self,
       keys: () => this.#keys,
@@ -182,7 +184,8 @@ export class Libp2pNetwork implements Network {
       checkUnique: async (peer, theirs) =>
         rejectsClones
           ? checkUniqueProcess(this.#connections.current(peer), theirs, ports.clock, parts.limits)
-          : undefined,
+          : theirs && leaseCheck?.check(theirs.startId),
+      expectsHello: ({ startId }) => leaseCheck?.hasSameOrigin(startId) === true,
       decide: (connection, theirs) => {
         connection.theirs = theirs
         if (connection.state === 'over' || !this.#connections.becomesCurrent(connection)) return false

@@ -110,6 +110,7 @@ export async function openNetwork(
           ? await createLanDiscovery(mesh.name, line => refused('UNREACHABLE', line))
           : undefined,
       database: database && { ...createDatabaseFinder(database), isOnlyWay },
+      leases: await database?.leases(),
       usedTokens: credentials?.usedTokens,
       refused: ({ code, line, byThem, peer }) =>
         refused(

@@ -3,6 +3,7 @@
 import type { NetworkChannel } from '../../ports/network.ts'
 import type { DatabaseFinder, LanDiscovery } from './addresses.ts'
 import type { UsedTokenStore } from './join-token.ts'
+import type { DatabaseLeases } from './lease-check.ts'
 import type { MeshAccess } from './mesh-secret.ts'
 import type { ConnectionRejection } from './rejection-reporter.ts'
 
@@ -28,6 +29,8 @@ export interface Libp2pNetworkOptions {
   readonly lan?: LanDiscovery | undefined
   /** Finds the nodes whose stores are in the same database, for the address OTHERS_IN_DATABASE. */
   readonly database?: DatabaseFinder | undefined
+  /** Set if the node holds a slot in a database. */
+  readonly leases?: DatabaseLeases | undefined
   /** Persists redeemed join tokens. If omitted, a restart makes unexpired tokens redeemable again. */
   readonly usedTokens?: UsedTokenStore | undefined
   /** Called when either side rejects a connection, at most once a minute per address and code. */

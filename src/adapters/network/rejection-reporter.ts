@@ -81,6 +81,9 @@ function codeOf(reason: RejectionReason): ConnectionRejectionCode | undefined {
       return 'SECRET_DIFFERS'
     case 'node in use':
       return 'STORE_ROLLED_BACK'
+    // Either node may be the original, so the code must not make a node give up its membership.
+    case 'no lease':
+      return 'UNREACHABLE'
     case 'not ready':
       return undefined
     default:
@@ -102,6 +105,8 @@ function formatRejection({ address, peer, reason, byThem, version, mesh }: Rejec
       return `${what}the secrets for the mesh "${mesh}" differ. Start both nodes with the same secret, or join with a token`
     case 'node in use':
       return `${what}another running node has the same node key, so the data directory is a copy`
+    case 'no lease':
+      return `${what}the two nodes do not hold slots in the same database. One node has just lost its slot, or runs on a copy of the database. Remove the original's addresses from the \`join\` option of a copy`
     case 'token expired':
       return `${what}the join token has expired. Run \`carillon token\` on a member to create a new token`
     case 'token used':

@@ -1,4 +1,4 @@
-import { expect, onTestFinished, test } from 'vitest'
+import { describe, expect, onTestFinished, test } from 'vitest'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 import { generateNodeKey, nodeIdOf } from '../../../src/adapters/network/credentials.ts'
 import { checkUniqueProcess } from '../../../src/adapters/network/duplicate-processes.ts'
@@ -29,13 +29,14 @@ interface StartedNode {
   readonly log: string[]
 }
 
-async function start(key: Uint8Array): Promise<StartedNode> {
+async function start(key: Uint8Array, leases = undefined): Promise<StartedNode> {
   const clock = new SkippingClock()
   const log: string[] = []
   const network = await Libp2pNetwork.open(
     { clock, random: new SystemRandom() },
     {
       key,
+      leases,
       mesh: MESH,
       listen: '127.0.0.1:0',
       limits: LIMITS,
@@ -77,6 +78,25 @@ test.each([
 
   await original.network.stop()
   await expect.poll(() => clone.log.at(-1), WAIT).toBe('connected')
+})
+
+describe.each([
+  ['lower', 'dials'],
+  ['lower', 'listens'],
+  ['higher', 'dials'],
+  ['higher', 'listens'],
+])('a node with the %s ID that %s', (order, role) => {
+  test.each([
+    ['is admitted on the same database', ['a', 'b'], 'connected'],
+    ['is rejected on a copy that still lists the original lease', ['a'], 'UNREACHABLE false'],
+  ])('%s', async (_, held, event) => {
+    const [key, otherKey] = order === 'lower' ? [LOW, HIGH] : [HIGH, LOW]
+    const original = await start(otherKey, { origin: 'shop', token: 'a', heldTokens: async () => held })
+    const node = await start(key, { origin: 'shop', token: 'b', heldTokens: async () => ['a', 'b'] })
+    if (role === 'dials') node.network.connect(original.address)
+    else original.network.connect(node.address)
+    await expect.poll(() => original.log, WAIT).toEqual([event])
+  })
 })
 
 /** Returns a connection that is up, and whose peer never answers. */

@@ -6,6 +6,7 @@
  * (alerts/copied-alerts.ts). A file-level copy keeps the original's identity, so the operator must mark it.
  */
 
+import { randomUUID } from 'node:crypto'
 import { CarillonError } from '../../../errors.ts'
 import { sleep } from '../../../lib/try-again.ts'
 import { DEFAULT_MESH_NAME, type MeshAccess, parseMeshAccess } from '../../network/mesh-secret.ts'
@@ -28,6 +29,8 @@ interface StoredMesh {
   readonly mesh?: string
   /** The database's identity. */
   readonly home?: string | undefined
+  /** A random ID that copies retain (network/lease-check.ts). Absent until a node has used TCP. */
+  readonly origin?: string
   readonly isCopy?: boolean
   /** When a process first used the copy, in epoch milliseconds. Null until then, and absent up to release 0.4.0. */
   readonly copiedAt?: number | null
@@ -86,6 +89,13 @@ export class MeshRecord {
   async copiedAt(): Promise<number | undefined> {
     const { isCopy, copiedAt } = await this.#update()
     return isCopy === true ? (copiedAt ?? undefined) : undefined
+  }
+
+  /** Returns the ID that the database shares with its copies. The first call generates the ID. */
+  async origin(): Promise<string> {
+    const generated = randomUUID()
+    const { origin } = await this.#update(stored => ({ ...stored, origin: stored.origin ?? generated }))
+    return origin as string
   }
 
   /** Makes earlier releases reject the database, and withdraws any proposal to lower the format. */

@@ -2,6 +2,7 @@
 
 import { DATABASE } from '../../network/addresses.ts'
 import type { MailboxInfo, MessageTable } from '../../network/database/messages.ts'
+import type { DatabaseLeases } from '../../network/lease-check.ts'
 import type { MeshAccess } from '../../network/mesh-secret.ts'
 import type { Lease, SlotsWatcher } from './lease.ts'
 import { MeshRecord } from './mesh-record.ts'
@@ -83,6 +84,14 @@ export class SharedDatabase {
   /** Returns whether this database is a copy. If so, stored member addresses may belong to the original deployment. */
   async isCopy(): Promise<boolean> {
     return (await new MeshRecord(this.#databaseSlots).copiedAt()) !== undefined
+  }
+
+  async leases(): Promise<DatabaseLeases> {
+    return {
+      origin: await new MeshRecord(this.#databaseSlots).origin(),
+      token: this.#lease.token,
+      heldTokens: async () => (await this.#databaseSlots.held(SLOTS_MAX)).map(({ token }) => token),
+    }
   }
 
   /** Stores the mesh secrets unless some already exist, and resolves to the stored value. */
