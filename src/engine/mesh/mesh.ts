@@ -29,6 +29,7 @@ import type { FollowUps } from '../requests/schedule/follow-ups.ts'
 import type { LiveRun } from '../runs/live-run.ts'
 import { StrictRuns, type StrictRunsParts } from '../runs/strict/strict-runs.ts'
 import type { Takeover } from '../runs/takeover.ts'
+import { pauseAging } from '../store/request-log.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { OpenedStore } from '../store/task-store-contract.ts'
 import { AutoForget } from './auto-forget.ts'
@@ -336,6 +337,13 @@ export class Mesh implements MeshCalls {
         isWorking: node =>
           hasHealthyDatabase() &&
           this.membership.view.stores.some(each => each.node === node && each.state === 'live'),
+        // If this node stops, the caller repeats the answered parts too. Their owners must still remember them.
+        partlyAnswered: () => {
+          pauseAging(store.requests, clock.now())
+          this.others
+            .askAll(this.others.live, { method: 'keep-requests' }, requests.callDeadlineMs)
+            .catch(failed)
+        },
         databaseOutage: network.databaseOutage?.bind(network),
         forgetHere: asker => services.results.forget(asker),
       },

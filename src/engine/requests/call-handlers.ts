@@ -11,6 +11,7 @@ import {
 import { CAPABILITIES, unsupportedVersionText } from '../../model/wire/capabilities.ts'
 import { childStateOf, parentStateOf } from '../runs/steps/family-states.ts'
 import { receiveRemoteSteps } from '../runs/steps/legacy-step-calls.ts'
+import { pauseAging } from '../store/request-log.ts'
 import { parentRoleOf } from './actions/relatives.ts'
 import { backfill } from './backfill.ts'
 import type { RetryRound } from './call-order.ts'
@@ -82,6 +83,10 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
       parts.order.change([{ id: request.id }], () => backfill(parts, request, round)),
     forget: ({ call }, responder) => {
       services.results.forget(responder, call)
+      return {}
+    },
+    'keep-requests': () => {
+      pauseAging(parts.store.requests, parts.now())
       return {}
     },
 

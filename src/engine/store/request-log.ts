@@ -63,6 +63,11 @@ export interface Requests {
   sweep(now: number): void
 }
 
+/** Keeps the remembered requests for a call that is waiting, and may be repeated. */
+export function pauseAging(requests: Requests, now: number): void {
+  requests.pausedUntil = Math.max(requests.pausedUntil ?? 0, now + AGING_PAUSE_MS)
+}
+
 export function tooOldError(caller: string, n: number, windowMs: number): CarillonError {
   return new CarillonError(
     'TOO_OLD',

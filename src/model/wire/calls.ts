@@ -529,6 +529,8 @@ export const CALLS = {
     { worker: isString, session: isCount },
     answer<{ isConfirmed: boolean }>(),
   ),
+  /** Pauses the aging of the receiver's request log, because the caller holds a call that may be repeated. */
+  'keep-requests': defineNodeCall({}, answer<EmptyResponse>()),
   /** Counts the receiver's ranges. The count is null if the receiver may still need an outcome from the client. */
   'confirmed-ranges': defineNodeCall(
     { worker: isString, session: isCount },

@@ -255,6 +255,7 @@ export const RESPONSES = {
     handedOut: number,
     runs: STRINGS,
   }),
+  'keep-requests': object({}),
   'confirmed-ranges': object({ count: nullable(integer) }),
   quarantine: object({ hasConflict: boolean }),
   'queue-counts': object({

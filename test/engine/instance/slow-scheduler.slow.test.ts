@@ -274,6 +274,29 @@ test.each(['journal', 'index'])(
     }),
 )
 
+test.each([0, 1])('a list that waits for scheduler %i survives the crash of its gateway', slow =>
+  onSharedDatabase(async db => {
+    const gateway = await db.node({ schedulers: 3 })
+    const web = await db.client()
+    await web.call(api => api.ready())
+    const nodes = [gateway]
+    while (nodes.length < 4) nodes.push(await db.node({ schedulers: 3 }))
+    await db.sleep(60_000)
+    const store = nodes[slow].host.instance.engine.ports.store
+    const [write, recovered] = [store.write.bind(store), db.sleep(101_000)]
+    store.write = (...args) => recovered.then(() => write(...args))
+    const tasks = Array.from({ length: 40 }, (_, i) => ({ id: `t${i}`, name: 'work', every: '1d' }))
+    const results = web.call(api => api.schedule(tasks)).catch(error => error.results)
+    await db.sleep(95_000)
+    // A flush discards the expired requests.
+    for (const node of nodes.slice(0, 3))
+      void node.call(() => node.host.instance.engine.shutdown.flushJournal(Number.POSITIVE_INFINITY))
+    await db.sleep(5000)
+    gateway.host.exit()
+    expect((await results).map(({ status, code }) => status ?? code)).toEqual(tasks.map(() => 'created'))
+  }),
+)
+
 test('a waiting call fails once its sessions have kept ending for a minute', () =>
   onSharedDatabase(async db => {
     await db.node()

@@ -16,6 +16,8 @@ import type { ScheduleResult } from '../../requests/schedule/results.ts'
 import type { ScheduleResults } from '../../requests/schedule.ts'
 
 const OUTAGE_CHECK_MS = 500
+/** The interval between reports of partly answered calls. It is much shorter than the pause of the request logs that a report causes. */
+const PARTLY_ANSWERED_MS = 5000
 /** The deadline of a call is extended in these steps, so that the call still fails soon if members become unreachable. */
 const EXTENSION_MS = 1000
 /** With this limit, all retries arrive well within the minute for which an owner remembers a request. */
@@ -253,6 +255,8 @@ interface CallLimitsParts {
   readonly expired: (calls: readonly ForwardedCall[]) => void
   readonly isRebalancing: (range: number) => boolean
   readonly isWorking: (node: string) => boolean
+  /** Called periodically while a call with some answered parts waits for a slow owner. */
+  readonly partlyAnswered?: (() => void) | undefined
   readonly databaseOutage?: (() => Error | undefined) | undefined
 }
 
@@ -266,6 +270,7 @@ export class CallLimits {
   readonly #earliestTimer: EarliestTimer
   /** When the owner of each range last asked its callers to wait, in monotonic ms. */
   readonly #busyAt = new Map<number, number>()
+  #partlyAnsweredAt = Number.NEGATIVE_INFINITY
   #items = 0
   #bytes = 0
 
@@ -358,6 +363,9 @@ export class CallLimits {
     if (!isAtWorkingOwner && !call.parts.some(hasBusyOwner)) {
       if (call.extendedMs >= EXTENDED_MS_MAX || !call.parts.every(isWaiting)) return false
       call.extendedMs += EXTENSION_MS
+    } else if (call.pendingParts < call.parts.length && now - this.#partlyAnsweredAt >= PARTLY_ANSWERED_MS) {
+      this.#partlyAnsweredAt = now
+      this.#parts.partlyAnswered?.()
     }
     call.deadline = now + EXTENSION_MS
     this.#calls.delete(call)

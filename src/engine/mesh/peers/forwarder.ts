@@ -58,6 +58,8 @@ interface ForwarderParts extends OwnerLookupParts {
   readonly isOwnerBusy: (rejection: CarillonError) => boolean
   /** Returns true if the node is a live member, and shares a healthy database with this node. */
   readonly isWorking: (node: string) => boolean
+  /** Called periodically while a call with some answered parts waits for a slow owner. */
+  readonly partlyAnswered?: (() => void) | undefined
   /** Describes the range's unreachable replicas for an error message, if there are any. */
   readonly away?: ((range: number) => string | undefined) | undefined
   /** Set if calls reach other nodes through a database (ports/network.ts). */

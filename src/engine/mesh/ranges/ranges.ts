@@ -27,7 +27,7 @@ import type { LiveRun } from '../../runs/live-run.ts'
 import type { OwnedTask } from '../../runs/ownership.ts'
 import type { StrictRuns } from '../../runs/strict/strict-runs.ts'
 import type { Takeover } from '../../runs/takeover.ts'
-import { AGING_PAUSE_MS } from '../../store/request-log.ts'
+import { pauseAging } from '../../store/request-log.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import type { OpenedStore } from '../../store/task-store-contract.ts'
 import { Absences } from './absences.ts'
@@ -341,8 +341,7 @@ export class Ranges {
    */
   #admitWait(range: number): boolean {
     if (!this.#needsOnlyTime(range)) return false
-    const { requests } = this.#parts.store
-    requests.pausedUntil = Math.max(requests.pausedUntil ?? 0, this.#parts.clock.now() + AGING_PAUSE_MS)
+    pauseAging(this.#parts.store.requests, this.#parts.clock.now())
     return true
   }
 
