@@ -85,6 +85,7 @@ export function watchAlerts(
       engine.upSince = Math.min(engine.upSince, at)
     },
     outageBeforeStart: () => engine.outageBeforeStart,
+    leaseGapMs: engine.ports.lease?.gapMs,
     changed: look => settings.onNotification('alerts', look),
     reportFailuresSince: at => services.alertHistory.reportFailuresSince(at),
     succeededAt: subject => services.alertHistory.succeededAt(subject),

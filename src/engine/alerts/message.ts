@@ -93,3 +93,7 @@ export function resolvedText(kind: AlertKind, label: string, forMs: number): str
       return `${label} ran again ${after}`
   }
 }
+
+export function takeoverText(gapMs: number): string {
+  return `the database is reachable, and a node has taken over from one that was down or disconnected for ${formatRoughDuration(gapMs)}`
+}

@@ -4,8 +4,8 @@
  * in a single message (queue.ts).
  *
  * If the queue cannot be written, one of the connected nodes sends directly and updates the queue later. If that node
- * stops first, a standby that saw the outage and takes over assumes that it was reported. A node that may not run the alert's command leaves the sending to the other
- * nodes.
+ * stops first, its successor assumes that the outage was reported. A node that may not run the alert's command leaves the
+ * sending to the other nodes.
  *
  * Alert settings are read periodically, and whenever a node announces a change. Failures shortly before an alert was
  * added are read from the run history.
@@ -46,6 +46,7 @@ import {
   type Incident,
   type NodeObservation,
   outageOf,
+  POSSIBLE_DATABASE_OUTAGE,
   upSinceOf,
 } from './rules.ts'
 
@@ -60,6 +61,8 @@ export interface AlertsParts {
   readonly upSince: (at: number) => void
   /** Returns the latest database outage that this process saw before the engine started, in epoch ms. */
   readonly outageBeforeStart?: () => { readonly from: number; readonly until: number } | undefined
+  /** For how long the store's previous holder had not renewed its database lease, in ms. */
+  readonly leaseGapMs?: number | undefined
   /** Registers a callback for changes to the alert settings. */
   readonly changed: (listener: () => void) => void
   /**
@@ -260,15 +263,25 @@ export class Alerts {
 
   /** Records the outage before a takeover as reported, because the previous scheduler could not store that fact. */
   #adoptOutage(): void {
-    const outage = this.#parts.outageBeforeStart?.()
-    if (outage === undefined || this.#hasAdoptedOutage) return
+    const { clock, outageBeforeStart, leaseGapMs = 0 } = this.#parts
+    // The first alert may be added long after the takeover.
+    if (this.#hasAdoptedOutage || clock.now() - this.#startedAt > FAILURE_LOOKBACK_MS) return
+    const seen = outageBeforeStart?.()
+    const gap = { from: this.#startedAt - leaseGapMs, until: this.#startedAt }
+    const outage = [seen, gap].find(
+      each =>
+        each !== undefined &&
+        each.until - each.from >= DIRECT_SEND_AFTER_MS &&
+        this.#startedAt - each.until <= TAKEOVER_MS_MAX,
+    )
+    if (outage === undefined) return
     this.#hasAdoptedOutage = true
     const { from, until } = outage
-    if (until - from < DIRECT_SEND_AFTER_MS || this.#startedAt - until > TAKEOVER_MS_MAX) return
-    const entry = { at: until, sent: until, from, last: until, label: DATABASE_OUTAGE.label }
+    const incident = outage === seen ? DATABASE_OUTAGE : POSSIBLE_DATABASE_OUTAGE
+    const entry = { at: until, sent: until, from, last: until, label: incident.label }
     for (const name of this.#alerts.keys())
       this.#sentButNotStored.set(name, {
-        [incidentKeyOf(DATABASE_OUTAGE)]: entry,
+        [incidentKeyOf(incident)]: entry,
         ...this.#sentButNotStored.get(name),
       })
   }

@@ -10,7 +10,7 @@
  *    lease expires.
  * 3. No stale notification is sent, for example after all nodes restart. An ongoing incident or a resolution must be
  *    observed repeatedly until it is sent. A resolution's text is built when it is sent.
- * 4. A resolution is sent once, and only for a reported incident. An unreported incident that ends is removed.
+ * 4. A resolution is sent once, and only for an incident that may have been reported. An unreported incident that ends is removed.
  *    Notifications that a node sent without storage are merged in later (`withSent`), unless their resolution has been
  *    sent.
  * 5. Only entries that the alert's current settings cover are sent. The other entries stay until they expire, because a
@@ -18,8 +18,8 @@
  */
 
 import { type Alert, type AlertKind, alertCovers } from '../../model/task/alert.ts'
-import { type PendingNotice, resolvedText } from './message.ts'
-import type { Incident } from './rules.ts'
+import { type PendingNotice, resolvedText, takeoverText } from './message.ts'
+import { DATABASE_OUTAGE, type Incident, POSSIBLE_DATABASE_OUTAGE } from './rules.ts'
 
 /** The entries by incident key, plus the lease under SEND_LEASE_KEY. */
 export type AlertQueue = Readonly<Record<string, AlertQueueEntry>>
@@ -178,6 +178,8 @@ export function pendingNoticeOf([key, { telling, label = '', from = 0, last = 0 
 ]): PendingNotice {
   const [kind, subject] = parseIncidentKey(key)
   if (telling !== undefined) return { kind, subject, label, text: telling }
+  if (key === incidentKeyOf(POSSIBLE_DATABASE_OUTAGE))
+    return { ...DATABASE_OUTAGE, text: takeoverText(last - from), isOver: true }
   return { kind, subject, label, text: resolvedText(kind, label, last - from), isOver: true }
 }
 

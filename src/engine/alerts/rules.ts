@@ -365,7 +365,9 @@ export function canConfirmResolved(
       if (subject !== '') return subject === node
       return mesh !== null && mesh.ready !== false && mesh.ranges.belowReplicas === 0
     case 'disk':
-      return subject === '' ? isCutOff !== true : subject === node
+      return subject === '' || subject === POSSIBLE_DATABASE_OUTAGE.subject
+        ? isCutOff !== true
+        : subject === node
     case 'clock':
       return subject === node && others.length > 0 && others.every(({ skewMs }) => skewMs !== null)
     default:
@@ -446,6 +448,11 @@ const SMALL_STORE_FREE_FRACTION = 0.625
 
 /** All nodes share the database, so the incident has no node as its subject. */
 export const DATABASE_OUTAGE = { kind: 'disk', subject: '', label: 'the database' } as const
+/**
+ * A long gap between two leases, which an outage or a crash may have caused. Only its resolution is sent. The subject differs in the
+ * queue, so that the gap cannot suppress the alert about a real outage.
+ */
+export const POSSIBLE_DATABASE_OUTAGE = { kind: 'disk', subject: 'takeover', label: 'a node' } as const
 
 function diskIncidents(
   { freeBytes }: Alert,

@@ -63,3 +63,38 @@ test.each(['exits during', 'survives', 'closes just after'])(
       expect(texts.slice(1)).toEqual([expect.stringContaining('the database is reachable again')])
     }),
 )
+
+test('a new process reports the end of a database outage that no process has outlived', () =>
+  onSharedDatabase(async db => {
+    const texts = recordAlerts()
+    const scheduler = await db.node()
+    await scheduler.call(api => api.alerts.set('ops', { command: 'notify' }))
+    await db.sleep(40_000)
+    scheduler.host.connection.interrupt('refused')
+    await db.sleep(90_000)
+    scheduler.host.exit()
+    const next = await db.node()
+    await db.sleep(180_000)
+    // A quick restart after a crash is no outage.
+    next.host.exit()
+    await db.node()
+    await db.sleep(180_000)
+    expect(texts).toEqual([
+      expect.stringContaining('the database is unreachable'),
+      expect.stringContaining('Resolved: the database is reachable'),
+    ])
+  }))
+
+test('a slow restart after a crash does not suppress the alert about the next database outage', () =>
+  onSharedDatabase(async db => {
+    const texts = recordAlerts()
+    const scheduler = await db.node()
+    await scheduler.call(api => api.alerts.set('ops', { command: 'notify' }))
+    scheduler.host.exit()
+    await db.sleep(40_000)
+    const next = await db.node()
+    await db.sleep(15_000)
+    next.host.connection.interrupt('refused')
+    await db.sleep(90_000)
+    expect(texts).toEqual([expect.stringContaining('the database is unreachable')])
+  }))

@@ -15,7 +15,7 @@ import { hasProcessExited, holderText, type SlotHolder, thisProcess } from '../.
 import { DatabaseContact } from './database-contact.ts'
 import { DatabaseTimeoutError } from './database-server.ts'
 import type { RecentWrites, SequencedWrite, Statement } from './recent-writes.ts'
-import { type DatabaseSlots, type KnownSlot, LEASE_MS } from './slots.ts'
+import { type DatabaseSlots, type HeldSlot, type KnownSlot, LEASE_MS } from './slots.ts'
 
 /**
  * After a lost connection, a renewal is tried immediately and then at this interval for a short time. Other nodes take
@@ -29,6 +29,7 @@ export type SlotsWatcher = (slots: readonly KnownSlot[], queriedAt: number) => v
 
 export class Lease implements StoreLease {
   readonly slot: number
+  readonly gapMs: number
   onCurrentAgain = (): void => undefined
   /** In monotonic ms. */
   #currentUntil = performance.now() + LEASE_MS
@@ -61,7 +62,10 @@ export class Lease implements StoreLease {
     epoch: string,
     renewMs: number,
     instance: Pick<SlotHolder, 'instance' | 'name'> = {},
+    previous?: HeldSlot,
   ) {
+    this.gapMs =
+      previous?.renewedAt === undefined ? (previous?.silentMs ?? 0) : Date.now() - previous.renewedAt
     this.#instance = instance
     this.#databaseSlots = databaseSlots
     this.slot = slot

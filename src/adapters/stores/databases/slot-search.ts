@@ -122,8 +122,9 @@ export async function takeSlot(databaseSlots: DatabaseSlots, options: LeaseOptio
           dead,
           asMesh,
         })
+        const previous = all.find(each => each.slot === slot)
         if (epoch !== undefined)
-          return new Lease(databaseSlots, slot, token, epoch, renewMs, { instance, name })
+          return new Lease(databaseSlots, slot, token, epoch, renewMs, { instance, name }, previous)
         // Another holder won the race. If it is a failover engine, the next round requests the slot from it.
         lostRace = true
         if (handoverRequests.size > 0) break
@@ -175,7 +176,7 @@ async function takeChosenSlot(
       'STORE_LOCKED',
       `Slot ${slot} in ${databaseSlots.name} was taken by another node.`,
     )
-  return new Lease(databaseSlots, slot, token, epoch, renewMs, { instance, name })
+  return new Lease(databaseSlots, slot, token, epoch, renewMs, { instance, name }, now)
 }
 
 function allSlotsHeldError(

@@ -39,6 +39,8 @@ export interface HeldSlot {
   readonly until: string
   /** Time since the lease was last renewed. */
   readonly silentMs: number
+  /** When the lease was last renewed, in epoch ms. Set only by backends whose `silentMs` can omit a database outage. */
+  readonly renewedAt?: number | undefined
   /** Whether the lease has expired. A live holder can still continue unless another node takes the slot. */
   readonly isOver: boolean
   /** The holder's addresses, or undefined for a standalone node. */

@@ -39,7 +39,7 @@ interface LeaseRecord {
   /** The holder's token, which is absent after the slot is released. */
   readonly token?: string | undefined
   readonly holder: SlotHolder
-  /** A random value that changes with each renewal. */
+  /** Changes with each renewal. Versions after 0.5.0 append the holder's time to the random value. */
   readonly until: string
   readonly addresses?: readonly string[] | undefined
 }
@@ -99,7 +99,7 @@ export class RecordSlots implements DatabaseSlots {
         epoch: (lease?.epoch ?? 0) + 1,
         token,
         holder,
-        until: randomUUID(),
+        until: renewalId(),
         addresses: asMesh ? [] : undefined,
       }
     })
@@ -108,7 +108,7 @@ export class RecordSlots implements DatabaseSlots {
 
   async renew(slot: number, token: string, withSlots: boolean): Promise<Renewal | undefined> {
     const renewal = (lease: LeaseRecord | undefined): LeaseRecord | undefined =>
-      lease?.token === token ? { ...lease, until: randomUUID() } : undefined
+      lease?.token === token ? { ...lease, until: renewalId() } : undefined
     // Renewals are not synced. A slow disk would delay the next renewal and make this node look dead.
     const renewed = await this.#updateLease(slot, renewal, true)
     return renewed && { mark: undefined, slots: withSlots ? await this.#listSlots(LEASE_MS) : undefined }
@@ -117,7 +117,7 @@ export class RecordSlots implements DatabaseSlots {
   async raiseEpoch(slot: number, token: string): Promise<string | undefined> {
     const raised = await this.#updateOwnLease(slot, token, ({ epoch }) => ({
       epoch: epoch + 1,
-      until: randomUUID(),
+      until: renewalId(),
     }))
     return raised && String(raised.epoch)
   }
@@ -217,10 +217,11 @@ export class RecordSlots implements DatabaseSlots {
       if (token === undefined) return { slot, lease, held: undefined }
       const silentMs = this.#msSinceRenewal(slot, lease, queriedAt)
       const isOver = silentMs >= LEASE_MS
+      const renewedAt = Number(until.split(' ')[1]) || undefined
       return {
         slot,
         lease,
-        held: { slot, epoch: String(epoch), token, holder, until, silentMs, isOver, addresses },
+        held: { slot, epoch: String(epoch), token, holder, until, silentMs, renewedAt, isOver, addresses },
       }
     })
   }
@@ -294,4 +295,8 @@ function recordOf(text: string): VersionedRecord {
 
 function parseLease({ body }: VersionedRecord): LeaseRecord {
   return JSON.parse(utf8Of(body)) as LeaseRecord
+}
+
+function renewalId(): string {
+  return `${randomUUID()} ${Date.now()}`
 }

@@ -195,6 +195,7 @@ function toHeldSlot(
     holder: JSON.parse(String(holder)) as SlotHolder,
     until: String(until),
     silentMs,
+    renewedAt: Number(String(until)) - LEASE_MS,
     isOver: isHeld === 0,
     addresses: addresses.length === 0 ? undefined : (JSON.parse(String(addresses)) as readonly string[]),
   }
