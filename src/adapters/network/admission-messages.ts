@@ -61,7 +61,7 @@ const reason = mapped(
   known => (known === undefined ? 0 : REJECTION_REASONS.indexOf(known) + 1),
 )
 const hello = struct({
-  /** A random ID that changes whenever the sender restarts. */
+  /** An ID that changes whenever the sender restarts. */
   startId: hex(8),
   /** Increases with each hello that has the same `startId`. */
   seq: varuint,

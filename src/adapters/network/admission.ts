@@ -46,8 +46,8 @@ export interface AdmissionContext {
   proven(id: string): void
   hello(): ConnectionHello
   /**
-   * Resolves to a rejection reason if this connection would replace one to another running process with the peer's ID.
-   * `theirs` is undefined if a dialler with the lower ID has sent no hello.
+   * Resolves to a rejection reason if this connection would replace one to another running process with the peer's ID,
+   * or if the peer runs on a copy of this node's database. `theirs` is undefined if a dialler with the lower ID has sent no hello.
    */
   checkUnique(theirs?: ConnectionHello): Promise<RejectionReason | undefined>
   /** Whether the peer checks this node's hello, even if this node sends the verdict (lease-check.ts). */

@@ -17,7 +17,7 @@ interface KnownConnection {
 }
 
 export class DuplicateConnections<T extends KnownConnection> {
-  /** A random ID for this incarnation of the node. */
+  /** A unique ID for this incarnation of the node. */
   readonly #startId: string
   #seq = 0
   /** All admitted connections by peer, the current one included. */
