@@ -13,7 +13,7 @@
 import { truncateMiddle } from '../../lib/text.ts'
 import { POISON_FENCE } from '../../model/task/compatibility-codec.ts'
 import { NO_BYTES, type Run } from '../../model/task/record.ts'
-import { LOOP_NOTE_PREFIX } from '../../model/task/steps/notes.ts'
+import { LOOP_NOTE_PREFIX, NOTE, noteOf } from '../../model/task/steps/notes.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 
 /** How long a restarted attempt stays a suspect, and how long a node must be free of crashes before it isolates a run. */
@@ -61,6 +61,17 @@ export type MarkedError = WireError & { readonly crashMark?: CrashMark }
 
 const NO_CRASHES: CrashMark = { stage: 'cleared', losses: 0, workerDeaths: 0 }
 const WORKER_DEATHS_MAX = 3
+/** An attempt that has outlasted the lost attempts shows that the run did not cause them. One loss keeps the error visible. */
+const OUTLASTED_LOSSES: Partial<CrashMark> = {
+  losses: 1,
+  longestMs: undefined,
+  isolationMs: undefined,
+  wasSpared: undefined,
+}
+
+export function markAfterSurvival(mark: CrashMark): CrashMark {
+  return { ...mark, ...(isSlowSuspect(mark) && OUTLASTED_LOSSES), stage: 'cleared' }
+}
 
 /** Returns the crash mark of a run whose attempt was just lost. From `isolateAt` losses on, the run is quarantined. */
 export function markAfterLoss(
@@ -146,13 +157,16 @@ const CAUSE_BYTES_MAX = 800
 const POISON_CAUSE_BYTES_MAX = 300
 
 export function crashMarkOf(run: Run): CrashMark {
-  return lostErrorOf(run)?.crashMark ?? NO_CRASHES
+  const mark = lostErrorOf(run)?.crashMark
+  if (mark === undefined) return NO_CRASHES
+  const hasSurvived = run.state === 'running' && noteOf(run.steps, NOTE.survived) === run.fence
+  return hasSurvived ? markAfterSurvival(mark) : mark
 }
 
 /** Changes the run's crash mark. The caller journals the run. */
 export function updateCrashMark(run: Run, change: Partial<CrashMark>): void {
   const error = lostErrorOf(run)
-  const mark = { ...(error?.crashMark ?? NO_CRASHES), ...change }
+  const mark = { ...crashMarkOf(run), ...change }
   if (mark.stage !== 'cleared' || mark.losses > 0)
     run.body = lostError(error?.message ?? 'a process crashed while this run was due', mark)
   else if (error !== undefined) run.body = NO_BYTES

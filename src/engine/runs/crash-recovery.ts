@@ -13,7 +13,10 @@
 import { SharedTimer } from '../../lib/shared-timer.ts'
 import { wasLatestRunPoison } from '../../model/task/automatic-pause.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
+import { NOTE, noteEntry } from '../../model/task/steps/notes.ts'
+import { Steps } from '../../model/task/steps.ts'
 import { startAttempt } from '../../model/task/transitions.ts'
+import { encodeSteps } from '../../model/wire/steps.ts'
 import { outcomeWithoutResult } from '../../model/wire/worker-protocol.ts'
 import type { Timer } from '../../ports/clock.ts'
 import type { GateDecision, RunGate } from '../dispatch/due-run.ts'
@@ -26,6 +29,7 @@ import {
   isQuarantined,
   isSlowSuspect,
   type LostProcess,
+  markAfterSurvival,
   markAsPoison,
   SUSPICION_MS,
   updateCrashMark,
@@ -71,13 +75,6 @@ const UNJOURNALED_START_MS_MAX = 1000
 const SURVIVAL_POLL_MS = 250
 /** The tolerated difference between two clocks. Earlier crashes precede an isolated attempt by `SUSPICION_MS`. */
 const CLOCK_SKEW_MS_MAX = SUSPICION_MS / 2
-/** An attempt that has outlasted the lost attempts shows that the run did not cause them. One loss keeps the error visible. */
-const OUTLASTED_LOSSES: Partial<CrashMark> = {
-  losses: 1,
-  longestMs: undefined,
-  isolationMs: undefined,
-  wasSpared: undefined,
-}
 
 export class Recovery implements RunGate<LiveRun> {
   readonly possibleStarts: CrashSuspectTracker
@@ -186,7 +183,7 @@ export class Recovery implements RunGate<LiveRun> {
   processThatStarted({ actor, isFenced, record, startedAt }: LiveRun): LostProcess | undefined {
     const { peers, store } = this.#parts
     if (peers() === undefined) return true
-    // A former owner cannot journal that a strict attempt has survived, so the stored stage may be outdated.
+    // A former owner cannot withdraw the blame from a strict attempt, so the stored stage may be outdated.
     if (isFenced && !this.possibleStarts.wasOwnerLostSince(record.range, startedAt - CLOCK_SKEW_MS_MAX))
       return undefined
     return actor < 0 ? undefined : store.identity.startIds.nameOf(actor)
@@ -334,7 +331,8 @@ export class Recovery implements RunGate<LiveRun> {
       if (this.#parts.workerOf(run)?.wasAliveAt(survivedAt) === false)
         return this.#clearAfter(run, attempt, SURVIVAL_POLL_MS, survivedAt)
       if (isSlowSuspect(crashMarkOf(run))) this.#outlasting.add(run)
-      this.#writeStage(run, 'cleared', isSlowSuspect(crashMarkOf(run)) ? OUTLASTED_LOSSES : undefined)
+      this.#writeStage(run, 'cleared', markAfterSurvival(crashMarkOf(run)))
+      this.#reportSurvival(run)
       this.#stopWatching(run)
     })
   }
@@ -378,11 +376,33 @@ export class Recovery implements RunGate<LiveRun> {
    */
   #writeStage(run: LiveRun, stage: CrashStage, change?: Partial<CrashMark>): void {
     const { record, state, place } = run
-    const mayWrite = (place === 'sent' && !run.isFenced) || this.#owns(record)
+    const mayWrite =
+      (place === 'sent' && (!run.isFenced || record.tenure?.isOpen === true)) || this.#owns(record)
     if (state !== 'running' || record.gone || !mayWrite) return
     if (this.#parts.lifecycle.writer.isAttemptSuperseded(run)) return
     updateCrashMark(run, { ...change, stage })
     this.#write(run)
+  }
+
+  /**
+   * Tells the next owner that a strict attempt has survived, unless this node commits the cleared stage. The report is a
+   * note, because an owner that rewrote the run's state would appear to be running the attempt.
+   */
+  #reportSurvival(run: LiveRun): void {
+    if (run.record.tenure === undefined || run.state !== 'running') return
+    const { lifecycle, now, requestTurnEnd } = this.#parts
+    const { steps = new Steps(), dispatchedFence } = run
+    const entries = [noteEntry(steps, NOTE.survived, dispatchedFence)]
+    const bytes = encodeSteps({
+      now: now(),
+      number: 0,
+      generation: steps.generation,
+      entries,
+      children: [],
+      tried: [],
+    })
+    lifecycle.context.host.diverts(run, { kind: 'steps', bytes })
+    requestTurnEnd()
   }
 
   #write(run: LiveRun): void {

@@ -117,9 +117,14 @@ export class Steps {
     return this.#entries.size
   }
 
+  /** Excludes `NOTE.survived`, which does not make a run a workflow. */
+  get workflowSize(): number {
+    return this.size - (this.get('begin', NOTE.survived) === undefined ? 0 : 1)
+  }
+
   /** True for a child run without real steps, whose only entry records that its parent has retried it. */
   get isOnlyRetryNote(): boolean {
-    return this.size === 1 && this.get('begin', NOTE.retriedAs) !== undefined
+    return this.workflowSize === 1 && this.get('begin', NOTE.retriedAs) !== undefined
   }
 
   values(): IterableIterator<StepEntry> {
@@ -485,9 +490,9 @@ export class Steps {
     return this.add({ ...(begin ?? noteEntry(this, NOTE.payload, undefined)), body: payload.slice() })
   }
 
-  /** True for a run without real steps, whose only entry is its payload. */
+  /** True for a run without real steps, which stores at most its payload and `NOTE.survived`. */
   get isOnlyPayload(): boolean {
-    return this.size === 1 && this.keptPayload !== undefined
+    return this.size > 0 && this.workflowSize === (this.keptPayload === undefined ? 0 : 1)
   }
 
   /** Replaces the run's payload and keeps its finished steps. Returns false if no handler has started the run. */

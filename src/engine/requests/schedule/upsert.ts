@@ -215,7 +215,7 @@ function isWorkflowInProgress(record: LiveRecord, definition: Definition): boole
   if (before.recurring || definition.recurring || record.nextAt !== NEVER) return false
   if (isCoalesced(definition) || definition.at > definition.madeAt || before.at > before.madeAt) return false
   return (
-    record.runs.some(run => run.steps !== undefined && record.isOpen(run)) &&
+    record.runs.some(run => (run.steps?.workflowSize ?? 0) > 0 && record.isOpen(run)) &&
     before.name === definition.name &&
     samePolicy(before, definition) &&
     Buffer.compare(before.payload, definition.payload) === 0

@@ -74,6 +74,8 @@ export const NOTE = {
   renewable: '/renewable',
   /** The loop items that have used a name in `once()` or `fetchOnce()` (api/steps/loop-effects.ts). */
   effects: '/effects',
+  /** The fencing token of an exactly-once attempt that has outlasted its crash suspicion on a former owner. */
+  survived: '/survived',
   /** Sent to a worker and never stored: a node that this attempt depends on is closing. */
   handOver: '/hand-over',
 } as const
