@@ -70,13 +70,22 @@ test('the steps are compensated if a former owner with version 0.5.0 has left on
   const { store, commitLog, requestTurnEnd } = bed.othersThan(bed.ownerOf('t'))[0].engine.execution.lifecycle
     .context
   const range = store.rangeOf('t')
-  commitLog().atomically(store.changeTargetIn(range, false), () => {
-    for (const [i, bytes] of reports.entries())
-      writeStagedItem(store, range, { kind: 'report', key: `${i}`, bytes }, bed.now)
-  })
-  requestTurnEnd()
-  await bed.advance(70_000)
+  const stage = async (staged: readonly Uint8Array[]): Promise<void> => {
+    commitLog().atomically(store.changeTargetIn(range, false), () => {
+      for (const [i, bytes] of staged.entries())
+        writeStagedItem(store, range, { kind: 'report', key: `${staged.length}${i}`, bytes }, bed.now)
+    })
+    requestTurnEnd()
+    await bed.advance(70_000)
+  }
+  await stage(reports)
   expect(undone).toEqual(['hotel', 'car'])
+
+  // After an hour, the owner no longer keeps the first report in memory.
+  await bed.advance(3_600_000)
+  using adopt = vi.spyOn(bed.ownerOf('t').engine.execution.lifecycle.steps.late.reports, 'adopt')
+  await stage(reports.slice(1))
+  expect(adopt).not.toHaveBeenCalled()
 })
 
 test('the steps are compensated if the next tenure publishes the cancel', async () => {

@@ -8,6 +8,7 @@
  */
 
 import { ByteReader } from '../../../lib/bytes.ts'
+import { TimerGroup } from '../../../lib/timer-group.ts'
 import { definitionIdOf } from '../../../model/task/definition.ts'
 import { cleanUpIdOf } from '../../../model/task/derived-ids.ts'
 import { parseRunId } from '../../../model/task/ids.ts'
@@ -28,6 +29,9 @@ interface PendingInput {
   readonly accept: () => void
 }
 
+/** An aborted attempt starts no further step, so its steps end within a limited time. */
+const ADOPTED_STEPS_RETENTION_MS = 3_600_000
+
 export class StrictInbox {
   readonly #parts: StrictParts
   /** Ranges that are being processed. The value is true if further input has arrived meanwhile. */
@@ -40,11 +44,16 @@ export class StrictInbox {
     string,
     { readonly definition: string; readonly entries: readonly StepEntry[] }
   >()
+  readonly #timers = new TimerGroup()
   /** True while a report is applied to its run. */
   isAccepting = false
 
   constructor(parts: StrictParts) {
     this.#parts = parts
+  }
+
+  stop(): void {
+    this.#timers.stop()
   }
 
   get isBusy(): boolean {
@@ -181,7 +190,7 @@ export class StrictInbox {
 
   /** The sender also stores a step report (steps/late-steps.ts), unless it runs version 0.5.0. */
   #acceptLateSteps({ task, run, cleanUp: first }: Report, bytes: Uint8Array): void {
-    const { store, lifecycle } = this.#parts
+    const { store, lifecycle, clock } = this.#parts
     const [cleanUp] = store.inMemory(cleanUpIdOf(task, run))?.runs ?? []
     if (cleanUp?.state === 'waiting') return lifecycle.steps.recordLateSteps(cleanUp, bytes)
     const earlier = this.#adoptedSteps.get(run)
@@ -191,6 +200,9 @@ export class StrictInbox {
     const message = decodeSteps(bytes)
     const entries = [...(earlier?.entries ?? []), ...message.entries]
     this.#adoptedSteps.set(run, { definition, entries })
+    this.#timers.set(clock, ADOPTED_STEPS_RETENTION_MS, () => {
+      if (this.#adoptedSteps.get(run)?.entries === entries) this.#adoptedSteps.delete(run)
+    })
     const steps = Buffer.from(encodeSteps({ ...message, entries })).toString('base64')
     const report = reportOfFirstStep(task, steps, definition)
     void lifecycle.steps.late.reports.adopt(report)

@@ -37,6 +37,7 @@ export class StrictRuns {
 
   stop(): void {
     this.handover.stop()
+    this.inbox.stop()
     this.receipts.stop()
   }
 
