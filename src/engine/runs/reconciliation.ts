@@ -25,7 +25,7 @@ import type { ApplyResult } from '../store/change-applier.ts'
 import type { EngineContext } from './context.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
-import { decodeMarker, encodeMarker, runEndKey } from './when/markers.ts'
+import { decodeMarker, encodeMarker, encodeWithResentCopy, runEndKey } from './when/markers.ts'
 import { type MissedCompletion, readMissedCompletions } from './when/missed-completions.ts'
 
 interface ReconciliationParts extends EngineContext {
@@ -95,18 +95,19 @@ export class PartitionReconciler {
     if (copy !== undefined && (copy.sender.contains(copy.receiver) || copy.receiver.coversAll(record.dots)))
       return
     const subscription = decodeMarker(record)
-    const { kind, to, from, stamp } = subscription
+    const { kind, to, from, stamp, isStrict } = subscription
     if (kind !== 'waits') return
     const reading = readMissedCompletions(store, subscription, writtenAt, (definition, run) =>
       this.#parts.lifecycle.when.nominalTimeOf(definition, run),
     )
     store.mesh.afterRead(reading, missed => {
       if (missed.length === 0 || record.gone) return
-      const markerOf = ({ taskId, life, firstLife, run, scheduledAt }: MissedCompletion): Uint8Array => {
+      const markersOf = ({ taskId, life, firstLife, run, scheduledAt }: MissedCompletion): Uint8Array[] => {
         const mark = { kind: 'completed', to: from, from: to, stamp, at: run.endedAt, scheduledAt } as const
-        return encodeMarker(mark, runEndKey(runIdOf(taskId, life, firstLife, run.instant)), now())
+        const key = runEndKey(runIdOf(taskId, life, firstLife, run.instant))
+        return isStrict ? encodeWithResentCopy(mark, key, now()) : [encodeMarker(mark, key, now())]
       }
-      this.#add(record, { record, followUps: () => missed.map(markerOf) })
+      this.#add(record, { record, followUps: () => missed.flatMap(markersOf) })
     })
   }
 

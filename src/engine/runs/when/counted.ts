@@ -26,9 +26,9 @@ export function withConsumedCompletions(
   previous: Marker | undefined,
   dependencies: readonly string[],
 ): ConsumedCompletions {
-  const consumed: ConsumedCompletions = completions.map(({ from, at, record }) => {
+  const consumed: ConsumedCompletions = completions.map(({ from, at, record, repeats }) => {
     const earlier = previous?.took?.find(([task]) => task === from)?.[2] ?? []
-    const newest: CountedCompletion = [hash32(record.id, 0), Math.floor(at)]
+    const newest: CountedCompletion = [hash32(repeats ?? record.id, 0), Math.floor(at)]
     return [from, at, [newest, ...earlier].slice(0, REMEMBERED_COMPLETIONS_MAX)]
   })
   // With `any`, a run consumes completions of only some dependencies.
@@ -39,7 +39,7 @@ export function withConsumedCompletions(
 }
 
 export function wasCounted(
-  { from, at, hlc = 0, record }: StoredMarker,
+  { from, at, hlc = 0, record, repeats }: StoredMarker,
   counted: Marker | undefined,
 ): boolean {
   const entry = counted?.took?.find(([task]) => task === from)
@@ -50,7 +50,9 @@ export function wasCounted(
   const isLate = record.hlc / 1000 - sentAt > LATE_DELIVERY_MS
   // Earlier releases stored no list of completion IDs, so compare timestamps instead.
   if (recent === undefined) return at === lastAt || (isLate && sentAt < lastAt)
-  const idHash = hash32(record.id, 0)
+  const idHash = hash32(repeats ?? record.id, 0)
+  // The original of a resent completion may have coalesced with a later completion.
+  if (repeats !== undefined) return at <= lastAt || recent.some(([hash]) => hash === idHash)
   // A known ID is a duplicate, unless the completion is newer and arrived promptly. A deleted and recreated task can
   // produce the same run ID again.
   if (recent.some(([hash]) => hash === idHash)) return at <= lastAt || isLate

@@ -8,8 +8,8 @@
  * no worker.
  */
 
-import { ByteWriter, utf8Of } from '../../../lib/bytes.ts'
-import { writeDefinition } from '../../../model/task/definition.ts'
+import { ByteReader, ByteWriter, utf8Of } from '../../../lib/bytes.ts'
+import { definitionIdOf, writeDefinition } from '../../../model/task/definition.ts'
 import { callerIdOfRun, hashText } from '../../../model/task/derived-ids.ts'
 import { findIdInSlot, hashSlotOfId } from '../../../model/task/ids.ts'
 import { RESERVED_HANDLERS } from '../../../model/task/record-kind.ts'
@@ -33,6 +33,10 @@ export interface Marker extends Completion {
   readonly stamp: DefinitionStamp
   /** Set in the subscription of a task with `when.per`, which also needs scheduled times and backfill runs. */
   readonly hasPeriod?: true | undefined
+  /** Set in the subscription of a strict task, if the other side of a partition could use the task's ID too. */
+  readonly isStrict?: true | undefined
+  /** In a resent completion, the ID of the marker that it repeats. */
+  readonly repeats?: string
   /** The sender's hybrid logical clock, in `completed` and `failed` markers. Earlier releases omit it. */
   readonly hlc?: number
   readonly error?: string | undefined
@@ -42,6 +46,9 @@ export interface Marker extends Completion {
    */
   readonly took?: ReadonlyArray<readonly [task: string, at: number, recent?: readonly CountedCompletion[]]>
 }
+
+/** A resent completion is stored with its own kind, which version 0.5.0 discards instead of counting it twice. */
+type EncodedMarker = Omit<Marker, 'kind'> & { readonly kind: Marker['kind'] | 'resent' }
 
 export interface StoredMarker extends Marker {
   readonly record: LiveRecord
@@ -68,7 +75,7 @@ export function runEndKey(runId: string, failedRound?: number): string {
 /**
  * Encodes a marker as a task definition. `eventKey` goes into the marker's ID, so that each event is delivered once.
  */
-export function encodeMarker(mark: Marker, eventKey: string, now: number): Uint8Array {
+export function encodeMarker(mark: EncodedMarker, eventKey: string, now: number): Uint8Array {
   const name = hashText(`${mark.kind} ${mark.to} ${mark.from} ${eventKey}`).slice(0, 24)
   const out = new ByteWriter(512)
   const input = {
@@ -87,8 +94,19 @@ export function encodeMarker(mark: Marker, eventKey: string, now: number): Uint8
   return out.take()
 }
 
+/**
+ * Encodes a completion together with a copy that has its own ID. A strict task needs the copy after a partition,
+ * because the at-least-once task that it replaces may have consumed the original.
+ */
+export function encodeWithResentCopy(mark: Marker, eventKey: string, now: number): Uint8Array[] {
+  const original = encodeMarker(mark, eventKey, now)
+  const repeats = definitionIdOf(new ByteReader(original))
+  return [original, encodeMarker({ ...mark, kind: 'resent', repeats }, eventKey, now)]
+}
+
 export function decodeMarker({ definition }: LiveRecord): Marker {
-  return JSON.parse(utf8Of(definition.payload)) as Marker
+  const mark = JSON.parse(utf8Of(definition.payload)) as EncodedMarker
+  return { ...mark, kind: mark.kind === 'resent' ? 'completed' : mark.kind }
 }
 
 /** The markers in memory, indexed by recipient task. */

@@ -42,9 +42,9 @@ import { isCreatedEarly, type LiveRecord, type LiveRun } from '../live-run.ts'
 import { wasCounted, withConsumedCompletions } from './counted.ts'
 import {
   compareStamps,
-  type DefinitionStamp,
   decodeMarker,
   encodeMarker,
+  encodeWithResentCopy,
   isPairable,
   type Marker,
   MarkerIndex,
@@ -52,6 +52,7 @@ import {
   type StoredMarker,
   stampOf,
 } from './markers.ts'
+import { isFirstOfRenewals, isSubscription, latestSubscriptions, subscribersOf } from './subscriptions.ts'
 
 /**
  * How long a dependency message (marker) that arrived out of order is kept. It waits for its task, or for the
@@ -86,6 +87,8 @@ export class TaskDependencies {
   readonly #delayedChecks = new Map<string, number>()
   /** The latest period that this node opened for each task, and when that period became ready to run. */
   readonly #openedPeriods = new WeakMap<LiveRecord, { readonly start: number; readonly readyAt: number }>()
+  /** The strict tasks whose new `counted` marker awaits its commit. Until then, a duplicate would count again. */
+  readonly #consuming = new Set<string>()
   readonly #timer: EarliestTimer
 
   constructor(lifecycle: FeatureLifecycle, parts: RunContext) {
@@ -203,8 +206,13 @@ export class TaskDependencies {
   #subscriptionMarkers(kind: Marker['kind'], record: LiveRecord, tasks: readonly string[]): Uint8Array[] {
     const [at, stamp] = [this.#parts.now(), stampOf(record)]
     const hasPeriod = record.definition.runsByPeriod || undefined
+    const mayCollide = this.#parts.ownership().mayBothSidesDecide && isStrict(record.definition.policy)
     return tasks.map(to =>
-      encodeMarker({ kind, to, from: record.id, stamp, at, hasPeriod }, stamp.join(), at),
+      encodeMarker(
+        { kind, to, from: record.id, stamp, at, hasPeriod, isStrict: mayCollide || undefined },
+        stamp.join(),
+        at,
+      ),
     )
   }
 
@@ -215,6 +223,7 @@ export class TaskDependencies {
     at: number,
     body: Uint8Array,
     subscriptions = latestSubscriptions(this.#markers.of(awaitedIdOf(run.record))),
+    isRepair = false,
   ): readonly Uint8Array[] {
     const isFailure = state === 'failed' || state === 'unknown'
     if (state !== 'completed' && !isFailure) return NO_MARKERS
@@ -224,11 +233,12 @@ export class TaskDependencies {
       ? ({ kind: 'failed', error: errorMessageOf(body)?.slice(0, ERROR_LENGTH_MAX) } as const)
       : ({ kind: 'completed' } as const)
     const hlc = this.#parts.hlc()
-    return subscriptions
-      .filter(({ kind, hasPeriod }) => kind === 'waits' && (hasPeriod || id === run.record.id))
-      .map(({ from, stamp, hasPeriod }) => {
+    return subscribersOf(subscriptions)
+      .filter(({ hasPeriod }) => hasPeriod || id === run.record.id)
+      .flatMap(({ from, stamp, hasPeriod, isStrict }) => {
         const scheduledAt = hasPeriod && this.nominalTimeOf(run.record.definition, run)
-        return encodeMarker(
+        const encode = isRepair && isStrict ? encodeWithResentCopy : encodeMarker
+        return encode(
           { ...end, to: from, from: id, stamp, at, hlc, scheduledAt },
           eventKey,
           this.#parts.now(),
@@ -253,9 +263,10 @@ export class TaskDependencies {
     const subscriptions = latestSubscriptions(
       marks.filter(({ kind, at }) => kind === 'leaves' || at < endedAt),
     ).filter(subscription => copy?.sender.coversAll(subscription.record.dots) !== true)
+    const isRepair = copy !== undefined || this.#parts.ownership().mayLackChanges(record.range)
     // Omit the completion markers that the other node did write. They replicate before the completion itself, so the
     // request log already has them.
-    return this.markersForEnd(run, state, endedAt, body, subscriptions).filter(bytes => {
+    return this.markersForEnd(run, state, endedAt, body, subscriptions, isRepair).filter(bytes => {
       const { caller, n: number } = readDefinitionRequest(new ByteReader(bytes))
       return [number, outboxRequestNumber(number)].every(
         each => this.#parts.store.requests.peek(caller, each) === undefined,
@@ -344,6 +355,7 @@ export class TaskDependencies {
    */
   #processCompletionsIfOwned(id: string, record: LiveRecord | undefined): void {
     const { store, ownership, commitLog } = this.#parts
+    if (this.#consuming.has(id)) return
     const subject = store.changeTargetOf(id)
     if (ownership().ownsTask(subject) && !store.isBeingCreated(id))
       commitLog().atomically(subject, () => this.#processCompletions(id, record))
@@ -357,10 +369,12 @@ export class TaskDependencies {
       record === undefined || record.nextAt === NEVER ? [] : (dependenciesOf(record.definition) ?? [])
     const known =
       record === undefined ? ([store.lastGenerationOf(id) ?? 0, NEVER, NEVER] as const) : stampOf(record)
-    const ends = this.#markers.of(id).filter(mark => !isSubscription(mark))
+    const ends = this.#markers
+      .of(id)
+      .filter(mark => !isSubscription(mark) && !this.#tryPostpone(mark, record))
     ends.sort((a, b) => b.at - a.at)
-    const isOfGeneration = ({ stamp }: Marker): boolean =>
-      record !== undefined && all.length > 0 && inheritsMarkers(record, stamp)
+    const isOfGeneration = (mark: Marker): boolean =>
+      record !== undefined && all.length > 0 && inheritsMarker(record, mark)
     const stored = record?.definition.schedule
     const schedule = stored !== undefined && isDependencySchedule(stored) ? stored : undefined
     const isPaired = (mark: Marker): boolean =>
@@ -377,7 +391,8 @@ export class TaskDependencies {
       const isWanted = isOfGeneration(mark) && all.includes(mark.from)
       // Keep a marker that is addressed to a newer definition of the task, which this replica may not have received
       // yet.
-      if (!isWanted && compareStamps(mark.stamp, known) > 0) this.#dropWhenExpired(mark)
+      if (!isWanted && compareStamps(mark.stamp, known) > 0 && !isCountOfReplacedTask(record, mark))
+        this.#dropWhenExpired(mark)
       else if (
         isWanted &&
         mark.kind === 'completed' &&
@@ -398,6 +413,15 @@ export class TaskDependencies {
     if (pairing !== undefined) this.#openPeriodRun(record, pairing, required)
     else if (completed.size >= required) this.#openDependentRun(record, [...completed.values()], counted)
     store.release(record)
+  }
+
+  /** A resent completion waits while its strict task may still arrive from the other side of a partition. */
+  #tryPostpone(mark: StoredMarker, record: LiveRecord | undefined): boolean {
+    if (mark.repeats === undefined || (record !== undefined && isStrict(record.definition.policy)))
+      return false
+    if (!this.#parts.ownership().mayLackChanges(mark.record.range)) return false
+    this.#checkLater(mark.to, RENEWED_RECHECK_MS)
+    return true
   }
 
   #openDependentRun(record: LiveRecord, marks: readonly StoredMarker[], previous: Marker | undefined): void {
@@ -444,23 +468,34 @@ export class TaskDependencies {
         },
       )
     })
+    if (record.tenure !== undefined) this.#consuming.add(id)
+    record.tenure?.after(() => {
+      this.#consuming.delete(id)
+      this.#scheduleCheck(id)
+    })
     lifecycle.settle(record)
   }
 }
 
 /**
- * Returns true if markers with this stamp apply to the record. An owner that lacks a task's record starts a new
+ * Returns true if the marker applies to the record. An owner that lacks a task's record starts a new
  * generation when the task is scheduled again. To the user this is the same task, so a generation without a known
  * predecessor inherits earlier markers. A generation that follows a cancellation or an end does not.
  */
-function inheritsMarkers(
-  { life, firstLife, definition }: LiveRecord,
-  [collectedIn]: DefinitionStamp,
-): boolean {
+function inheritsMarker(record: LiveRecord, mark: Marker): boolean {
+  const { life, firstLife, definition } = record
+  const [collectedIn] = mark.stamp
+  if (isCountOfReplacedTask(record, mark)) return false
   // An at-most-once or exactly-once task can supersede an instance with a higher generation
   // (model/task/strict-precedence.ts). Completions still carry that instance's stamp, so accept them.
   if (collectedIn > life) return isStrict(definition.policy)
   return collectedIn === life || firstLife
+}
+
+/** A strict task takes over no runs from the task that it replaces, so that task has used up no completions. */
+function isCountOfReplacedTask(record: LiveRecord | undefined, { kind, stamp }: Marker): boolean {
+  if (record === undefined || !isStrict(record.definition.policy)) return false
+  return kind === 'counted' && stamp[0] !== record.life
 }
 
 /** Returns the ID under which other tasks depend on the record. A backfill run belongs to its recurring task. */
@@ -481,31 +516,4 @@ function missingDependencies({ when }: DependencySchedule, marks: readonly Marke
 
 function isUnstarted(run: LiveRun): boolean {
   return run.state === 'queued' && run.attempt === 0 && run.record.isOpen(run)
-}
-
-function isSubscription({ kind }: Marker): boolean {
-  return kind === 'waits' || kind === 'leaves'
-}
-
-/**
- * Returns each dependent task's latest subscription marker. On equal stamps, unsubscribing wins, because it reuses the
- * subscription's stamp.
- */
-function latestSubscriptions(marks: readonly StoredMarker[]): StoredMarker[] {
-  const latest = new Map<string, StoredMarker>()
-  for (const mark of marks.filter(isSubscription)) {
-    const other = latest.get(mark.from)
-    const order = other === undefined ? 1 : compareStamps(mark.stamp, other.stamp)
-    if (order > 0 || (order === 0 && mark.kind === 'leaves')) latest.set(mark.from, mark)
-  }
-  return [...latest.values()]
-}
-
-/** Returns true if all other subscriptions of the marker's task only renew this one. */
-function isFirstOfRenewals({ from, stamp }: Marker, subscriptions: readonly Marker[]): boolean {
-  return subscriptions
-    .filter(each => each.from === from)
-    .every(
-      each => each.kind === 'waits' && each.stamp[0] === stamp[0] && compareStamps(each.stamp, stamp) >= 0,
-    )
 }
