@@ -45,6 +45,7 @@ import {
   taskIdsOf,
 } from './deferred-changes.ts'
 import { Drafts, type DraftsHost } from './drafts.ts'
+import { EvictedEnds } from './evicted-ends.ts'
 import type { RecentResults, RecentResultsOptions } from './history/recent-results.ts'
 import type { PendingRangeDeletions } from './index-flush.ts'
 import type { IndexReader } from './index-reader.ts'
@@ -162,6 +163,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   readonly #readQuota: ReadQuota
   readonly #retention: RecordRetention<R>
   readonly #reads: ReplicaReads<R>
+  readonly evictedEnds: EvictedEnds
   #nextHistoryDecodeAt = NONE
   #isStopped = false
 
@@ -198,6 +200,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
         parts.release(record)
       },
     })
+    this.evictedEnds = new EvictedEnds(options.endedKeepMs, this.#reads)
   }
 
   stop(): void {
@@ -689,6 +692,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   sweepEnded(now: number): void {
     this.#retention.sweepEnded(now)
+    this.evictedEnds.tick(now)
   }
 
   saveState(range: number, state: RangeState): void {

@@ -12,7 +12,7 @@ interface ReplicaReadsParts<R extends Run> {
   readonly host: { failed(error: unknown): void; requestTurnEnd(): void }
   /** Returns undefined if the changes were applied synchronously. */
   readonly applyDeferred: (range: number) => Promise<void> | undefined
-  /** Evicts a record from memory unless it is still in use. */
+  /** Drops a finished record that has expired. Evicts any other record from memory unless it is still in use. */
   readonly release: (record: TaskRecord<R>) => void
 }
 
@@ -59,7 +59,7 @@ export class ReplicaReads<R extends Run> {
 
   page(range: number, after: string | undefined, limit: number, done: PageCallback): void {
     if (this.#isStopped) return
-    const { memory, release } = this.#parts
+    const { memory } = this.#parts
     this.afterRead(this.pageOf(range, after, limit), ({ heads, isLast }) => {
       const ids = heads.map(({ id }) => id)
       const now: RecordHead[] = []
@@ -70,11 +70,38 @@ export class ReplicaReads<R extends Run> {
         now.push(headOf(record))
       }
       done(now, isLast)
-      for (const id of ids) {
-        const record = memory.find(range, id)
-        if (record !== undefined) release(record)
-      }
+      this.#releaseAll(range, ids)
     })
+  }
+
+  /** Reads up to `max` entries of the range's due-time index. */
+  readDueKeys(
+    range: number,
+    from: Uint8Array,
+    max: number,
+    done: (entries: Array<[key: Uint8Array, value: Uint8Array]>) => void,
+  ): void {
+    if (this.#isStopped) return
+    const cursor = this.#parts.reader.dueCursor(range, from)
+    this.afterRead(
+      cursor.next(max).finally(() => cursor.close()),
+      done,
+    )
+  }
+
+  /** Loads the records, and drops the finished records that have expired. */
+  expire(range: number, ids: readonly string[], done: () => void): void {
+    this.load(range, ids, () => {
+      this.#releaseAll(range, ids)
+      done()
+    })
+  }
+
+  #releaseAll(range: number, ids: readonly string[]): void {
+    for (const id of ids) {
+      const record = this.#parts.memory.find(range, id)
+      if (record !== undefined) this.#parts.release(record)
+    }
   }
 
   /** Calls `done` in a new turn when the read completes, unless the store has stopped. */

@@ -504,7 +504,8 @@ export class TaskStore<R extends Run> {
     if (Number.isNaN(record.indexedDue) || this.#flusher.isWriting(record)) return
     memory.remove(record)
     this.#counts.evicted(record)
-    if (!record.gone) this.#host.evicted(record)
+    if (record.gone) this.#mesh?.evictedEnds.add(record)
+    else this.#host.evicted(record)
     if (draft === undefined) return
     drafts?.records.delete(draft.id)
     draft.indexedDue = record.indexedDue

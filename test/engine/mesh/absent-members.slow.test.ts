@@ -1,6 +1,7 @@
 /** The limits on finished records drop no end that an absent member must learn. */
 
 import { expect, onTestFinished, test } from 'vitest'
+import { keysWithPrefix } from '../../../src/engine/store/keys.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { meshOf } from '../../testing/meshes.ts'
 import { type FixtureNode, RANGES } from './fixture.ts'
@@ -63,6 +64,23 @@ test('a cancellation expires once the absent member is forgotten', async () => {
   await bed.done(bed.api.forget(absent.engine.storage.store.identity.meta.store))
   await bed.advance(31 * 60_000)
   expect(await isStored(bed, 't')).toBe(false)
+})
+
+test('retained cancellations expire without a restart or a comparison of the replicas', async () => {
+  const { bed, absent } = await cancelDuringAbsence(3)
+  const ids = idsOf('c', 40 * RANGES)
+  await bed.done(bed.api.schedule(ids.map(id => ({ id, name: 'renew', after: '30d' }))))
+  await bed.done(Promise.all(ids.map(id => bed.api.cancel(id))))
+  await bed.advance(60_000)
+  const countStored = async (): Promise<number[]> => {
+    const cursors = bed.up.map(({ engine }) => engine.storage.store.shared.cursor(keysWithPrefix('t')))
+    const pages = cursors.map(cursor => cursor.next(10_000).finally(() => cursor.close()))
+    return (await bed.done(Promise.all(pages))).map(page => page.length)
+  }
+  expect(await countStored()).toEqual([ids.length + 1, ids.length + 1])
+  await bed.done(bed.api.forget(absent.engine.storage.store.identity.meta.store))
+  await bed.advance(60_000)
+  expect(await countStored()).toEqual([0, 0])
 })
 
 test('the cancellation of a generated ID from long after the absence expires, also after a restart', async () => {
