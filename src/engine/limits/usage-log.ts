@@ -7,7 +7,7 @@
  * test/testing/limit-restarts.slow.test.ts.
  *
  * While the coordinator's storage is blocked, the disk of another node counts instead. One full disk must not stop a
- * limit in the whole mesh.
+ * limit in the whole mesh. A restarted node therefore sends its stored snapshots even if no handler declares a limit yet.
  */
 
 import type { SharedStarts } from '../../model/wire/limits.ts'
@@ -156,6 +156,7 @@ export class UsageLog {
       this.#syncWaiters.delete(waiter)
       waiter.resolve(waiter.isSynced())
     }
+    if (this.#parts.store?.wasUsed === true) this.load()
     if (this.#state !== 'loaded') return
     const now = this.#parts.now()
     if (now >= this.#sweptAt + SWEEP_MS) this.#sweep(now)

@@ -8,13 +8,19 @@ import { parseChecksummedJson, toChecksummedJson } from '../../lib/checksum.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
 import { areSharedStarts, type SharedStarts } from '../../model/wire/limits.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { StoreOp } from '../../ports/store.ts'
-import { RATE_USAGE_KEYS } from '../store/keys.ts'
+import { PLACEHOLDER_VALUE, type StoreOp } from '../../ports/store.ts'
+import { RATE_USAGE_KEYS, RATE_USAGE_MARKER_KEY } from '../store/keys.ts'
+import type { Identity } from '../store/meta.ts'
 import type { SharedStore } from '../store/retrying-store.ts'
 
 interface UsageStoreParts {
   readonly clock: Pick<Clock, 'now'>
-  readonly store: { readonly shared: SharedStore; readonly writesBlockedBy: Error | undefined }
+  readonly store: {
+    readonly shared: SharedStore
+    /** Undefined until the store has started. */
+    readonly identity: Pick<Identity, 'hasRateUsage'> | undefined
+    readonly writesBlockedBy: Error | undefined
+  }
   readonly failed: (error: unknown) => void
   readonly requestTurnEnd: () => void
 }
@@ -37,6 +43,11 @@ export class UsageStore {
 
   constructor(parts: UsageStoreParts) {
     this.#parts = parts
+  }
+
+  /** True if an earlier process has stored snapshots. */
+  get wasUsed(): boolean {
+    return this.#parts.store.identity?.hasRateUsage === true
   }
 
   /** Calls `found` for each stored snapshot, and then `done`. */
@@ -84,6 +95,8 @@ export class UsageStore {
         ? { type: 'del', key }
         : { type: 'put', key, value: toChecksummedJson(usage) }
     })
+    if (this.#syncedCount === 0)
+      ops.push({ type: 'put', key: RATE_USAGE_MARKER_KEY, value: PLACEHOLDER_VALUE })
     this.#unwritten.clear()
     this.#isWriting = true
     this.#parts.store.shared.write(ops, { sync: true }).then(

@@ -18,6 +18,7 @@
  * - `mn`: the ranges whose copies descend from a confirmed owner (engine/mesh/ranges/inherited-ranges.ts).
  * - `mo`: an upper bound on the due times of accepted `inOrder` tasks.
  * - `mp`: the queue pauses and concurrency changes (engine/requests/queue-controls.ts).
+ * - `mt`: present if the usage of a rate limit has been stored.
  * - `mu`: present if the audit log has been used. The value is the time up to which the log was truncated.
  * - `mv`: present once the range states cover the store's early standalone boots (early-boots.ts).
  * - `mw/<boot>/<number>`: an undelivered report of late workflow steps (engine/runs/steps/late-reports.ts).
@@ -64,6 +65,7 @@ export const UPGRADED_STARTS_KEY = Uint8Array.of(0x6d, 0x67)
 export const HAS_CALENDARS_KEY = Uint8Array.of(0x6d, 0x6b)
 export const INCIDENTS_KEY = Uint8Array.of(0x6d, 0x69)
 export const RATE_USAGE_KEYS = { gte: Uint8Array.of(0x6d, 0x6c), lt: Uint8Array.of(0x6d, 0x6d) } as const
+export const RATE_USAGE_MARKER_KEY = Uint8Array.of(0x6d, 0x74)
 export const ORDER_HORIZON_KEY = Uint8Array.of(0x6d, 0x6f)
 export const AUDIT_MARKER_KEY = Uint8Array.of(0x6d, 0x75)
 export const EARLY_BOOTS_COVERED_KEY = Uint8Array.of(0x6d, 0x76)

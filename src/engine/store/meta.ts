@@ -19,6 +19,7 @@ import {
   keysWithPrefix,
   META_KEY,
   numberFromKey,
+  RATE_USAGE_MARKER_KEY,
   REGISTRATIONS_KEY,
   RENEW_STORE_ID_KEY,
   SHUTDOWN_MARKER_KEY,
@@ -75,6 +76,8 @@ export interface Identity {
   readonly registrations: readonly StoredRegistration[]
   /** The value of AUDIT_MARKER_KEY at startup. */
   readonly auditMarker?: Uint8Array | undefined
+  /** True if an earlier boot has stored the usage of a rate limit. */
+  readonly hasRateUsage?: boolean | undefined
   /** The value of RETAINED_RANGES_KEY at startup, unless a repair has deleted it. */
   readonly retainedRanges?: Uint8Array | undefined
   /** The value of ABSENCES_KEY at startup, unless a repair has deleted it. */
@@ -131,14 +134,16 @@ export async function registerBoot(
     summariesFrom: known?.summariesFrom ?? (known?.boot ?? 0) + 1,
     reportsFrom: known?.reportsFrom ?? (known?.boot ?? 0) + 1,
   }
-  const [end, registrations, auditMarker, retainedRanges, absences, inheritedRanges] = await store.getMany([
-    SHUTDOWN_MARKER_KEY,
-    REGISTRATIONS_KEY,
-    AUDIT_MARKER_KEY,
-    RETAINED_RANGES_KEY,
-    ABSENCES_KEY,
-    INHERITED_RANGES_KEY,
-  ])
+  const [end, registrations, auditMarker, retainedRanges, absences, inheritedRanges, rateUsageMarker] =
+    await store.getMany([
+      SHUTDOWN_MARKER_KEY,
+      REGISTRATIONS_KEY,
+      AUDIT_MARKER_KEY,
+      RETAINED_RANGES_KEY,
+      ABSENCES_KEY,
+      INHERITED_RANGES_KEY,
+      RATE_USAGE_MARKER_KEY,
+    ])
   // Older versions do not update the marker, so it counts only if it names the previous boot.
   const wasUncleanShutdown =
     known !== undefined && end !== undefined && Buffer.from(end).toString() === runningMarker(known.boot)
@@ -170,6 +175,7 @@ export async function registerBoot(
     servedUntil: readServedUntil(end),
     registrations: readRegistrations(registrations),
     auditMarker,
+    hasRateUsage: rateUsageMarker !== undefined,
     retainedRanges: options.renew ? undefined : retainedRanges,
     absences: options.renew ? undefined : absences,
     inheritedRanges: options.renew ? undefined : inheritedRanges,
