@@ -226,6 +226,35 @@ test.each([{}, { inOrder: true, tenant: 'acme' }])(
   },
 )
 
+test.each([
+  ['before', () => ({})],
+  ['after', () => ({})],
+  ['after', () => ({ inOrder: true, tenant: 'acme' })],
+  ['after', (i: number) => ({ inOrder: true, tenant: `t${i}` })],
+])(
+  'retried tasks do not inherit the age of earlier retries that were queued %s them (%#)',
+  async (place, optionsOf) => {
+    const bed = new NodeFixture(TINY)
+    bed.handle('job', () => Promise.reject(new Error('down')))
+    await bed.start()
+    const tasks = times(300, i => ({ name: 'job', retry: false as const, ...optionsOf(i) }))
+    const ids = (await bed.done(bed.node.schedule(tasks))).map(({ id }) => id)
+    if (place === 'after') ids.reverse()
+    await bed.clock.advanceBy(600_000)
+    await bed.done(bed.node.pauseQueue('job'))
+    const retriedAt: number[] = []
+    for (const group of [ids.slice(0, 150), ids.slice(150)]) {
+      retriedAt.push(bed.now)
+      await bed.done(Promise.all(group.map(id => bed.node.retry(id))), 10_000)
+      await bed.clock.advanceBy(60_000)
+    }
+    expect((await rowOf(bed))?.oldestQueuedMs).toBeCloseTo(bed.now - retriedAt[0], -3.5)
+    await bed.done(Promise.all(ids.slice(0, 150).map(id => bed.node.cancel(id))), 10_000)
+    await bed.clock.advanceBy(1000)
+    expect((await rowOf(bed))?.oldestQueuedMs).toBeCloseTo(bed.now - retriedAt[1], -3.5)
+  },
+)
+
 test('a manual retry does not hide the age of the backlog behind it', async () => {
   const bed = new NodeFixture(TINY)
   bed.handle('job', () => Promise.reject(new Error('down')))

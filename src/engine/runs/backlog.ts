@@ -18,7 +18,7 @@ import { type Lane, type LaneKey, Lanes } from './backlog-lanes.ts'
 import { BacklogReader, type BacklogReaderParts } from './backlog-reader.ts'
 import type { LiveRecord } from './live-run.ts'
 import { queueEntry, weightOfEntry } from './queue-entry.ts'
-import { requeueTimeOf } from './queued-list.ts'
+import { requeueTagOf, requeueTimeOf } from './queued-list.ts'
 
 interface BacklogParts extends Omit<BacklogReaderParts, 'admit' | 'laneCount'> {
   readonly weigh: PayloadWeigher
@@ -115,9 +115,8 @@ export class Backlog {
     this.#places.set(record.id, { lane, entry, wasAdded: true })
     this.#addedBeforeScan?.add(record.id)
     this.#residentWeight += weightOfEntry(entry)
-    lane.list.beforeAdd(entry, requeueTimeOf(record))
     // The lane may still have this entry, if the task's range was deleted and then copied here again.
-    this.#parts.lists.add(lane.list, entry)
+    this.#parts.lists.add(lane.list, entry, false, requeueTagOf(entry, requeueTimeOf(record)))
   }
 
   /** Adds a task whose record is only in the index. */
@@ -125,7 +124,6 @@ export class Backlog {
     const weight = this.#parts.weigh(summary.payloadBytes)
     const lane = this.#lanes.find(summary) ?? this.#lanes.create(summary, weight)
     const entry = queueEntry(due, summary.hlc, weight, id)
-    lane.list.beforeAdd(entry)
     this.#parts.lists.add(lane.list, entry, this.#addedBeforeScan?.has(id) === false)
   }
 

@@ -42,7 +42,7 @@ import {
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import { isImmediate, type OrderHorizon } from './order-horizon.ts'
 import { idOfEntry, stampOfEntry, timeOfEntry } from './queue-entry.ts'
-import { QueuedList } from './queued-list.ts'
+import { QueuedList, requeueTagOf } from './queued-list.ts'
 import { mayPrecede, UnsequencedTasks } from './unsequenced-tasks.ts'
 
 interface OrderedTasksParts {
@@ -172,8 +172,7 @@ export class OrderedTasks {
     // `loaded` can find only an entry that follows from the record.
     const encoded = encode(entry)
     if (tail.queue !== queue || tail.width !== width || encoded !== encode(sequenceEntryOf(record))) return
-    tail.list.beforeAdd(encoded, entry.requeuedAt)
-    this.#parts.lists.add(tail.list, encoded, true)
+    this.#parts.lists.add(tail.list, encoded, true, requeueTagOf(encoded, entry.requeuedAt))
     this.#dequeue(sequence, record.id)
     if (sequence.reached.delete(record.id) && record.nextAt !== NEVER && !isImmediate(record.definition))
       tail.latestDueAt = Math.max(tail.latestDueAt, record.nextAt)
@@ -349,7 +348,7 @@ export class OrderedTasks {
     const entry = { id: idOfEntry(head), at: timeOfEntry(head), stamp: stampOfEntry(head), queue, width }
     const first = firstWaitingEntry(sequence)
     if (first !== undefined && compare(first, entry) < 0) return true
-    this.#restore(sequence, { ...entry, requeuedAt: list.queuedSince })
+    this.#restore(sequence, { ...entry, requeuedAt: list.tags?.inMemory.get(head) ?? 0 })
     lists.shift(list, 1)
     return true
   }

@@ -14,7 +14,7 @@ import type { ByteString, SortedLists } from '../store/sorted-lists.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import { idOfEntry, timeOfEntry } from './queue-entry.ts'
-import { QueuedList, requeueTimeOf } from './queued-list.ts'
+import { QueuedList, requeueTagOf, requeueTimeOf } from './queued-list.ts'
 
 interface UnsequencedParts {
   readonly lists: SortedLists
@@ -82,8 +82,7 @@ export class UnsequencedTasks {
     if (of === undefined) return false
     const place = { of, entry: entry(), wasAdded: true }
     this.#places.set(record.id, place)
-    of.list.beforeAdd(place.entry, requeueTimeOf(record))
-    lists.add(of.list, place.entry)
+    lists.add(of.list, place.entry, false, requeueTagOf(place.entry, requeueTimeOf(record)))
     return true
   }
 

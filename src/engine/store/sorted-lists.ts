@@ -12,11 +12,14 @@
 
 import { InvariantError } from '../../errors.ts'
 import { PLACEHOLDER_VALUE, type StoreOp } from '../../ports/store.ts'
+import { EntryTags, tagOfValue } from './entry-tags.ts'
 import { keysWithPrefix } from './keys.ts'
 import type { SharedStore } from './retrying-store.ts'
 
 /** A string with one character for each byte. It needs a third of the memory of a Uint8Array, and sorts the same. */
 export type ByteString = string
+
+type StoredEntry = readonly [key: ByteString, value: Uint8Array]
 
 interface SortedListsParts {
   readonly store: SharedStore
@@ -32,6 +35,7 @@ const BATCH_MAX = 2048
 /** An insertion that moves more entries than this is slower than a write to the store. */
 const MOVED_ENTRIES_MAX = 4 * BATCH_MAX
 const CONCURRENT_READS_MAX = 64
+const SEEK_PAGE_MAX = 256
 /** The hexadecimal digits of a list's number in its keys. */
 const NUMBER_DIGITS = 10
 
@@ -45,6 +49,8 @@ export class SortedList {
   storedFrom: ByteString = ''
   storedTo: ByteString = ''
   keyPrefix: ByteString = ''
+  /** Undefined while no entry has a tag. */
+  tags: EntryTags | undefined
 
   constructor(resized: (by: number) => void) {
     this.resized = resized
@@ -58,6 +64,14 @@ export class SortedList {
   /** No entry is below this value. */
   get lowerBound(): ByteString {
     return this.at(0) ?? this.storedFrom
+  }
+
+  /** No entry without a tag is below this value. Undefined if all entries have tags. */
+  get untaggedBound(): ByteString | undefined {
+    if (this.tags === undefined) return this.lowerBound
+    const { inMemory: tagged, untaggedFrom } = this.tags
+    const first = this.inMemory.find(entry => !tagged.has(entry))
+    return first === undefined || (untaggedFrom !== undefined && untaggedFrom < first) ? untaggedFrom : first
   }
 
   /** Returns the entry at this position, or undefined if it does not exist or the store must be read first. */
@@ -90,6 +104,8 @@ export class SortedLists {
   /** The keys to delete, which may not exist. */
   readonly #deletions = new Map<ByteString, SortedList>()
   readonly #toRead = new Set<SortedList>()
+  /** The lists whose first stored entry without a tag must be found. */
+  readonly #toSeek = new Set<SortedList>()
   #sweep: { from: Uint8Array } | undefined
   #hasSwept = false
   #needsSpill = false
@@ -106,7 +122,9 @@ export class SortedLists {
   }
 
   /** Adds the entry unless the list has it. `isNew` promises that the list does not, which saves a read. */
-  add(list: SortedList, entry: ByteString, isNew = false): void {
+  add(list: SortedList, entry: ByteString, isNew = false, tag?: number): void {
+    if (tag === undefined) list.tags?.inMemory.delete(entry)
+    else this.#tagsOf(list).inMemory.set(entry, tag)
     const at = list.rankOf(entry)
     if (list.inMemory[at] === entry) return
     if (!isNew) this.#deleteStored(list, entry)
@@ -123,6 +141,7 @@ export class SortedLists {
     const at = list.rankOf(entry)
     if (list.inMemory[at] === entry) {
       list.inMemory.splice(at, 1)
+      list.tags?.inMemory.delete(entry)
       this.#removed(list, 1, 0)
     } else this.#deleteStored(list, entry)
     // Without this read, `lowerBound` would stay at a deleted entry.
@@ -134,6 +153,7 @@ export class SortedLists {
     if (count > 0 && list.at(count - 1) === undefined)
       throw new InvariantError(`${count} entries were taken from a queue whose head is not in memory`)
     const entries = list.inMemory.splice(0, count)
+    if (list.tags !== undefined) for (const entry of entries) list.tags.inMemory.delete(entry)
     this.#removed(list, entries.length, 0)
     return entries
   }
@@ -152,9 +172,9 @@ export class SortedLists {
     // The latest spill may not have reached the store yet.
     await this.#round
     while (from < key) {
-      const keys = await this.#readKeys(bytesOf(from), bytesOf(key), BATCH_MAX)
-      count += keys.length
-      from = keys.length === 0 ? key : `${keys.at(-1)}\0`
+      const page = await this.#read(bytesOf(from), bytesOf(key), BATCH_MAX, false)
+      count += page.length
+      from = page.length === 0 ? key : `${page.at(-1)?.[0]}\0`
     }
     return count
   }
@@ -162,6 +182,7 @@ export class SortedLists {
   /** Empties a list that will not be used again. */
   discard(list: SortedList): void {
     if (list.storedCount > 0) this.#startSweep()
+    list.tags = undefined
     this.#removed(list, list.inMemory.splice(0).length, list.storedCount)
   }
 
@@ -170,6 +191,8 @@ export class SortedLists {
     for (const list of this.#nonEmpty) {
       const before = list.inMemory.length
       list.inMemory = list.inMemory.filter(entry => !this.#parts.isObsolete(entry))
+      for (const entry of list.tags?.inMemory.keys() ?? [])
+        if (this.#parts.isObsolete(entry)) list.tags?.inMemory.delete(entry)
       this.#removed(list, before - list.inMemory.length, 0)
     }
     if (this.#byKeyPrefix.size > 0) this.#startSweep()
@@ -190,7 +213,8 @@ export class SortedLists {
   /** Starts the pending I/O. Called at the end of each turn. */
   flush(): void {
     if (this.#round !== undefined || this.#isStopped) return
-    if (this.#deletions.size + this.#toRead.size === 0 && this.#sweep === undefined && !this.#isFull) return
+    const pending = this.#deletions.size + this.#toRead.size + this.#toSeek.size
+    if (pending === 0 && this.#sweep === undefined && !this.#isFull) return
     this.#round = this.#runRound()
       .catch((error: unknown) => {
         if (!this.#isStopped) this.#parts.failed(error)
@@ -222,8 +246,24 @@ export class SortedLists {
       this.#deletions.set(list.keyPrefix + entry, list)
   }
 
+  #tagsOf(list: SortedList): EntryTags {
+    if (list.tags === undefined && list.storedCount > 0) this.#toSeek.add(list)
+    list.tags ??= new EntryTags(list.storedCount > 0 ? list.storedFrom : undefined)
+    return list.tags
+  }
+
+  /** Call this when an entry leaves the store. Returns the entry's tag. */
+  #takeStoredTag(list: SortedList, key: ByteString, value: Uint8Array): number | undefined {
+    if (list.tags === undefined) return undefined
+    const tag = tagOfValue(value)
+    if (tag !== undefined) list.tags.unstore(tag)
+    else if (key.slice(list.keyPrefix.length) === list.tags.untaggedFrom) this.#toSeek.add(list)
+    return tag
+  }
+
   #removed(list: SortedList, fromMemory: number, fromStore: number): void {
     if (fromMemory + fromStore === 0) return
+    if (list.tags?.isEmpty === true) list.tags = undefined
     this.#inMemoryCount -= fromMemory
     this.#countStored(list, -fromStore)
     if (list.size === 0) this.#nonEmpty.delete(list)
@@ -241,15 +281,22 @@ export class SortedLists {
     if (this.#isFull) await this.#spill()
     if (this.#toRead.size > 0 && !this.#isStopped) await this.#readHeads()
     if (this.#sweep !== undefined && !this.#isStopped) await this.#sweepPage(this.#sweep)
+    if (this.#toSeek.size > 0 && !this.#isStopped)
+      await Promise.all(firstOf(this.#toSeek, CONCURRENT_READS_MAX).map(list => this.#seekUntagged(list)))
   }
 
   async #applyDeletions(): Promise<void> {
     const batch = firstOf(this.#deletions, BATCH_MAX)
     const values = await this.#parts.store.getMany(batch.map(([key]) => bytesOf(key)))
-    const found = batch.filter((_, i) => values[i] !== undefined)
+    const found = batch.flatMap(([key, list], i) =>
+      values[i] === undefined ? [] : { key, list, value: values[i] },
+    )
     for (const [key] of batch) this.#deletions.delete(key)
-    for (const [, list] of found) if (list.storedCount > 0) this.#removed(list, 0, 1)
-    await this.#deleteKeys(found.map(([key]) => key))
+    for (const { key, list, value } of found) {
+      this.#takeStoredTag(list, key, value)
+      if (list.storedCount > 0) this.#removed(list, 0, 1)
+    }
+    await this.#deleteKeys(found.map(({ key }) => key))
   }
 
   /** The number of entries that each list may keep in memory after a spill or a read. */
@@ -261,19 +308,19 @@ export class SortedLists {
     this.#needsSpill = false
     this.deleteLeftovers()
     const share = this.#share
-    const keys: ByteString[] = []
+    const moved: StoredEntry[] = []
     for (const list of this.#nonEmpty) {
       // Entries behind the stored ones are not needed soon.
       const keep = list.storedCount === 0 ? share : Math.min(share, list.rankOf(list.storedFrom))
-      if (list.inMemory.length > keep) this.#moveTail(list, keep, keys)
+      if (list.inMemory.length > keep) this.#moveTail(list, keep, moved)
     }
-    for (let at = 0; at < keys.length && !this.#isStopped; at += BATCH_MAX) {
-      const batch = keys.slice(at, at + BATCH_MAX)
-      await this.#write(batch.map(key => ({ type: 'put', key: bytesOf(key), value: PLACEHOLDER_VALUE })))
+    for (let at = 0; at < moved.length && !this.#isStopped; at += BATCH_MAX) {
+      const batch = moved.slice(at, at + BATCH_MAX)
+      await this.#write(batch.map(([key, value]) => ({ type: 'put', key: bytesOf(key), value })))
     }
   }
 
-  #moveTail(list: SortedList, keep: number, keys: ByteString[]): void {
+  #moveTail(list: SortedList, keep: number, moved: StoredEntry[]): void {
     const tail = list.inMemory.slice(keep)
     list.inMemory = list.inMemory.slice(0, keep)
     if (list.storedCount === 0) {
@@ -291,7 +338,7 @@ export class SortedLists {
         list.inMemory.push(entry)
         continue
       }
-      keys.push(key)
+      moved.push([key, list.tags?.store(entry) ?? PLACEHOLDER_VALUE])
       if (entry < list.storedFrom) list.storedFrom = entry
       if (entry > list.storedTo) list.storedTo = entry
       list.storedCount++
@@ -311,13 +358,21 @@ export class SortedLists {
     const { keyPrefix, storedFrom, storedTo, storedCount } = list
     const max = Math.min(storedCount, this.#share)
     const [from, to] = [bytesOf(keyPrefix + storedFrom), bytesOf(`${keyPrefix}${storedTo}\0`)]
-    const keys = max === 0 ? [] : await this.#readKeys(from, to, max)
+    const page = max === 0 ? [] : await this.#read(from, to, max, list.tags !== undefined)
+    const keys = page.map(([key]) => key)
     this.#toRead.delete(list)
     if (list.storedCount === 0) return keys
     const last = keys.at(-1)
     if (last === undefined)
       throw new InvariantError(`the store returned none of the ${storedCount} entries of a queue`)
-    const entries = keys.filter(key => !this.#deletions.delete(key)).map(key => key.slice(keyPrefix.length))
+    const entries: ByteString[] = []
+    for (const [key, value] of page) {
+      const tag = this.#takeStoredTag(list, key, value)
+      if (this.#deletions.delete(key)) continue
+      const entry = key.slice(keyPrefix.length)
+      entries.push(entry)
+      if (tag !== undefined) list.tags?.inMemory.set(entry, tag)
+    }
     list.inMemory = entries.concat(list.inMemory).sort()
     list.storedFrom = `${last.slice(keyPrefix.length)}\0`
     this.#inMemoryCount += entries.length
@@ -327,24 +382,40 @@ export class SortedLists {
     return keys
   }
 
+  /** Advances the list's `untaggedFrom` by at most one page. */
+  async #seekUntagged(list: SortedList): Promise<void> {
+    const { tags, keyPrefix, storedTo, storedCount } = list
+    this.#toSeek.delete(list)
+    if (tags?.untaggedFrom === undefined) return
+    const [from, to] = [bytesOf(keyPrefix + tags.untaggedFrom), bytesOf(`${keyPrefix}${storedTo}\0`)]
+    const isAtEnd = storedCount === 0 || tags.untaggedFrom > storedTo
+    const page = isAtEnd ? [] : await this.#read(from, to, SEEK_PAGE_MAX, true)
+    const found = page.find(([, value]) => tagOfValue(value) === undefined)
+    tags.untaggedFrom = (found ?? page.at(-1))?.[0].slice(keyPrefix.length)
+    if (found !== undefined || tags.untaggedFrom === undefined) return
+    tags.untaggedFrom += '\0'
+    this.#toSeek.add(list)
+  }
+
   async #sweepPage(sweep: { from: Uint8Array }): Promise<void> {
-    const keys = await this.#readKeys(sweep.from, keysWithPrefix('w').lt, BATCH_MAX)
-    if (keys.length > 0) sweep.from = bytesOf(`${keys.at(-1)}\0`)
+    const page = await this.#read(sweep.from, keysWithPrefix('w').lt, BATCH_MAX, this.#byKeyPrefix.size > 0)
+    if (page.length > 0) sweep.from = bytesOf(`${page.at(-1)?.[0]}\0`)
     else if (this.#sweep === sweep) this.#sweep = undefined
-    const obsolete = keys.filter(key => {
+    const obsolete = page.filter(([key, value]) => {
       const list = this.#byKeyPrefix.get(key.slice(0, this.#keyPrefixLength))
       if (list === undefined) return true
       if (!this.#parts.isObsolete(key.slice(this.#keyPrefixLength))) return false
+      this.#takeStoredTag(list, key, value)
       this.#removed(list, 0, 1)
       return true
     })
-    await this.#deleteKeys(obsolete)
+    await this.#deleteKeys(obsolete.map(([key]) => key))
   }
 
-  async #readKeys(gte: Uint8Array, lt: Uint8Array, max: number): Promise<ByteString[]> {
-    const cursor = this.#parts.store.cursor({ gte, lt, values: false })
+  async #read(gte: Uint8Array, lt: Uint8Array, max: number, values: boolean): Promise<StoredEntry[]> {
+    const cursor = this.#parts.store.cursor({ gte, lt, values })
     const entries = await cursor.next(max).finally(() => cursor.close())
-    return entries.map(([key]) => Reflect.apply(String.fromCharCode, null, key))
+    return entries.map(([key, value]) => [Reflect.apply(String.fromCharCode, null, key), value])
   }
 
   #deleteKeys(keys: readonly ByteString[]): Promise<void> {

@@ -108,3 +108,47 @@ test('a sweep of several pages deletes obsolete entries and those of an earlier 
   await run(restarted)
   expect(await storedKeys()).toBe(0)
 })
+
+test.each([1, 2, 3, 4])(
+  'a list knows its lowest tag and its first entry without a tag (seed %i)',
+  async seed => {
+    const { random, open, run } = await setUp(`tags ${seed}`)
+    const lists = open('a')
+    const { list } = modelledList()
+    const tags = new Map<string, number | undefined>()
+    for (let step = 0; step < 3000; step++) {
+      const entry = `${below(random, 20)}${pickOf(random, ['', '!'])}`
+      const choice = below(random, 100)
+      if (choice < 45) {
+        tags.set(entry, below(random, 17) < seed ** 2 ? below(random, 1000) : undefined)
+        lists.add(list, entry, false, tags.get(entry))
+      } else if (choice < 65) {
+        lists.delete(list, entry)
+        tags.delete(entry)
+      } else if (choice < 75 && list.at(0) !== undefined) tags.delete(lists.shift(list, 1)[0])
+      else if (choice < 90) await run(lists, random.float())
+      else {
+        if (choice === 99) {
+          lists.deleteObsolete()
+          for (const each of tags.keys()) if (each.endsWith('!')) tags.delete(each)
+        }
+        await run(lists)
+        expect(list.tags?.min ?? Infinity).toBe(Math.min(...[...tags.values()].map(tag => tag ?? Infinity)))
+        const untagged = [...tags.keys()].filter(each => tags.get(each) === undefined)
+        if (list.tags !== undefined) expect(list.untaggedBound).toBe(untagged.sort()[0])
+      }
+    }
+  },
+)
+
+test('the lowest of many stored tags is rounded down by less than 1% of their spread', async () => {
+  const { open, run } = await setUp('buckets')
+  const lists = open('a')
+  const { list } = modelledList()
+  for (let i = 0; i < 1000; i++) lists.add(list, `${9999 - i}`, true, i * 1000)
+  await run(lists)
+  for (let i = 0; i < 500; i++) lists.delete(list, `${9999 - i}`)
+  await run(lists)
+  expect(list.tags.min).toBeLessThanOrEqual(500_000)
+  expect(list.tags.min).toBeGreaterThan(490_000)
+})
