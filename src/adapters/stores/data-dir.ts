@@ -2,7 +2,7 @@
  * Creates, validates, locks and opens a node's data directory, which contains:
  *
  *     FORMAT   {"format":1,"product":"carillon"}. Written first and atomically. Also the directory's lock file.
- *     OWNER    {"pid":…,"host":…,"startedAt":…}. Identifies the current process, for diagnostics only.
+ *     OWNER    {"pid":…,"host":…,"startedAt":…}. Identifies the current process, for diagnostics and for weak-lock.ts.
  *     TOKEN, HTTP, METRICS_TOKEN      HTTP API and metrics files (see adapters/system/api-files.ts)
  *     NODE_KEY, MESH_SECRET, TOKENS   mesh credentials (see network/credentials.ts)
  *     db/      the LevelStore, which has its own lock
@@ -28,9 +28,10 @@ import type { Store } from '../../ports/store.ts'
 import { storeError, writeAtomically, writeIfAbsent } from '../system/atomic-files.ts'
 import { makeDirectory } from '../system/make-directory.ts'
 import { syncFileData } from '../system/sync-file.ts'
-import { type FileLock, isOpenInThisProcess, lockFile } from './file-lock.ts'
+import { type AcquiredLock, isOpenInThisProcess, lockFile } from './file-lock.ts'
 import { LevelStore } from './level-store.ts'
 import { slotPath } from './slots.ts'
+import { isStillHeld, startHeartbeat, type WeakLock, weakLockOf } from './weak-lock.ts'
 
 interface DataDirOptions {
   readonly clock: Clock
@@ -69,22 +70,33 @@ export async function openDataDir(givenPath: string, options: DataDirOptions): P
   await checkFormat(path)
   const { store, lock } = await openStore(path, options)
   const ownerPath = join(path, 'OWNER')
+  const weakLock = weakLockOf(lock)
   try {
     const owner = {
       pid: process.pid,
       host: hostname(),
       startedAt: new Date(options.clock.now()).toISOString(),
+      weakLock,
     }
     await writeAtomically(path, 'OWNER', `${JSON.stringify(owner)}\n`)
   } catch (error) {
     await store.close().finally(() => lock.release())
     throw storeError(error, `Cannot write ${ownerPath}`)
   }
+  const stopHeartbeat = weakLock && startHeartbeat(ownerPath)
+  const deleteOwner = (): Promise<void> => rm(ownerPath, { force: true }).catch(() => {})
   let closed: Promise<void> | undefined
   const close = async (): Promise<void> => {
     // Delete OWNER before releasing the lock, because the next process writes its own file.
-    await rm(ownerPath, { force: true }).catch(() => {})
-    await store.close().finally(() => lock.release())
+    if (weakLock === undefined) await deleteOwner()
+    try {
+      await store.close()
+    } finally {
+      // OWNER is part of a weak lock, so it must outlast the store.
+      if (weakLock !== undefined) await deleteOwner()
+      stopHeartbeat?.()
+      lock.release()
+    }
   }
   return {
     path,
@@ -162,7 +174,7 @@ async function setFormat(path: string, digit: number): Promise<void> {
 
 interface LockedStore {
   readonly store: LevelStore
-  readonly lock: FileLock
+  readonly lock: AcquiredLock
 }
 
 async function openStore(path: string, options: DataDirOptions): Promise<LockedStore> {
@@ -184,7 +196,7 @@ function isLocked(error: unknown): error is CarillonError {
 
 async function openLocked(
   path: string,
-  { repair, isSlot, bufferBytes }: DataDirOptions,
+  { clock, repair, isSlot, bufferBytes }: DataDirOptions,
 ): Promise<LockedStore> {
   const lock = lockFormatFile(path)
   try {
@@ -193,6 +205,8 @@ async function openLocked(
     if (isOpenInThisProcess(join(database, 'LOCK'))) {
       throw new CarillonError('STORE_LOCKED', `This process has already opened the database in ${database}.`)
     }
+    if (await isStillHeld(clock, join(path, 'OWNER'), (await readOwner(path)).weakLock, lock))
+      throw new CarillonError('STORE_LOCKED', `Another process is using the database in ${database}.`)
     const store = new LevelStore(database, {
       bufferBytes,
       valueLog: {
@@ -210,9 +224,9 @@ async function openLocked(
   }
 }
 
-function lockFormatFile(path: string): FileLock {
+function lockFormatFile(path: string): AcquiredLock {
   const formatPath = join(path, 'FORMAT')
-  let lock: FileLock | undefined
+  let lock: AcquiredLock | undefined
   try {
     lock = lockFile(formatPath)
   } catch (error) {
@@ -231,7 +245,9 @@ async function lockedError(path: string, cause: unknown): Promise<CarillonError>
   return new CarillonError('STORE_LOCKED', message, { cause })
 }
 
-async function readOwner(path: string): Promise<{ pid?: unknown; host?: unknown; startedAt?: unknown }> {
+async function readOwner(
+  path: string,
+): Promise<{ pid?: unknown; host?: unknown; startedAt?: unknown; weakLock?: WeakLock }> {
   try {
     const owner: unknown = JSON.parse(await readFile(join(path, 'OWNER'), 'utf8'))
     return typeof owner === 'object' && owner !== null ? owner : {}

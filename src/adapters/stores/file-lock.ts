@@ -17,6 +17,11 @@ export interface FileLock {
   release(): void
 }
 
+export interface AcquiredLock extends FileLock {
+  readonly method: 'native' | 'command' | 'none'
+  readonly fd: number
+}
+
 interface Binding {
   /** Throws EAGAIN, or EBUSY on Windows, if the byte range is already locked. */
   tryLock(fd: number, offset: number, length: number, exclusive: boolean): void
@@ -31,14 +36,15 @@ const LOCKED_BYTE_OFFSET = 2 ** 30
 /**
  * Locks a file, or returns undefined if any process already has the lock. Without the native addon (as on Alpine, Deno
  * and 32-bit ARM) or kernel support (gVisor), the `flock` command takes the lock. If that is missing too, the returned
- * lock has no effect and only LevelDB's lock applies.
+ * lock has no effect (see weak-lock.ts).
  */
-export function lockFile(path: string): FileLock | undefined {
+export function lockFile(path: string): AcquiredLock | undefined {
   const fd = openSync(path, 'r+')
   // macOS locks only whole files.
   const native = process.platform === 'darwin' ? tryLock(fd, 0, 0) : tryLock(fd, LOCKED_BYTE_OFFSET, 1)
-  const isTaken = native === 'unsupported' ? lockWithCommand(fd) === 'taken' : native === 'taken'
-  if (!isTaken) return lockHandle(fd)
+  if (native === 'locked') return { ...lockHandle(fd), fd, method: 'native' }
+  const result = native === 'unsupported' ? lockWithCommand(fd) : native
+  if (result !== 'taken') return { ...lockHandle(fd), fd, method: result === 'locked' ? 'command' : 'none' }
   closeSync(fd)
   return undefined
 }
@@ -105,7 +111,7 @@ export function isOpenInThisProcess(path: string): boolean {
   })
 }
 
-function tryStat(stat: () => Stats): Stats | undefined {
+export function tryStat(stat: () => Stats): Stats | undefined {
   try {
     return stat()
   } catch {

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { Worker } from 'node:worker_threads'
 import { ClassicLevel } from 'classic-level'
-import { afterEach, beforeEach, describe, expect, test } from 'vitest'
+import { afterEach, beforeEach, describe, expect, onTestFinished, test } from 'vitest'
 import { openDataDir } from '../../../src/adapters/stores/data-dir.ts'
 import { SystemClock } from '../../../src/adapters/system/system-clock.ts'
 
@@ -134,6 +134,62 @@ describe('openDataDir', () => {
       expect(await open()).toBe('opened')
     },
     60_000,
+  )
+
+  describe.runIf(process.platform === 'linux')(
+    'held by a process without the addon that has read db/LOCK',
+    () => {
+      let holder: ChildProcess
+
+      async function hold(prelude = "process.env.PATH = '/nonexistent'"): Promise<void> {
+        holder = spawnScript(`${WITHOUT_ADDON}${openScript(path)}
+        import { cpSync } from 'node:fs'
+        ${prelude}
+        globalThis.held = await openDataDir(${JSON.stringify(path)}, { clock: new SystemClock() })
+        cpSync(${JSON.stringify(path)}, ${JSON.stringify(join(parent, 'copy'))}, { recursive: true })
+        console.log('copied')
+        setInterval(() => {}, 1000)
+      `)
+        onTestFinished(() => void holder.kill('SIGKILL'))
+        await once(holder.stdout as NodeJS.ReadableStream, 'data')
+      }
+
+      const open = (directory = path): Promise<string> =>
+        openDataDir(directory, { clock, waitMs: 0 }).then(
+          dataDir => dataDir.close().then(() => 'opened'),
+          error => error.code,
+        )
+
+      async function expectLockedUntilKilled(): Promise<void> {
+        expect(await open()).toBe('STORE_LOCKED')
+        holder.kill('SIGKILL')
+        await once(holder, 'exit')
+        expect(await open()).toBe('opened')
+      }
+
+      test('stays locked without flock while the holder is suspended, unlike its copy', async () => {
+        await hold()
+        holder.kill('SIGSTOP')
+        expect(await open(join(parent, 'copy'))).toBe('opened')
+        await expectLockedUntilKilled()
+      }, 60_000)
+
+      test('stays locked with flock against a process that has the addon', async () => {
+        await hold('')
+        await expectLockedUntilKilled()
+      }, 60_000)
+
+      test('stays locked against another container with the same pid', async () => {
+        await hold()
+        const owner = JSON.parse(await readFile(join(path, 'OWNER'), 'utf8'))
+        const weakLock = {
+          ...owner.weakLock,
+          holder: { ...owner.weakLock?.holder, pid: process.pid, machine: 'other' },
+        }
+        await writeFile(join(path, 'OWNER'), JSON.stringify({ ...owner, pid: process.pid, weakLock }))
+        await expectLockedUntilKilled()
+      }, 60_000)
+    },
   )
 
   test('reopens in the same process after corruption is fixed', async () => {
