@@ -4,14 +4,17 @@
  */
 
 import type { TasksFilter } from '../../api/contracts/common-calls.ts'
+import { isCarillonError } from '../../errors.ts'
 import { printable } from '../../lib/text.ts'
 import { frozenText } from '../../model/task/freeze.ts'
 import { type ExportedTask, toExportedTask } from '../../model/task/options/export.ts'
+import { paginate } from '../../model/task/options/run-filter.ts'
 import type { CalendarView } from '../../model/task/schedule/calendars/calendar.ts'
 import { calendarsOf } from '../../model/task/schedule/schedule.ts'
 import { FINAL_TASK_STATES } from '../../model/task/states.ts'
 import type { TaskView } from '../../model/task/views.ts'
-import { EXIT } from '../arguments.ts'
+import { type BackupPage, RETAINED_TASKS_BACKUP } from '../../model/wire/backup.ts'
+import { EXIT, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import type { RemoteNode } from '../remote.ts'
@@ -22,8 +25,14 @@ const CHUNK_FETCH_CONCURRENCY = 16
 
 /** Holds one page of tasks in memory. The next page is fetched only after stdout has accepted the previous one. */
 export async function exportTasks(context: CommandContext): Promise<number> {
-  const node = await findNode(context)
   const filter = context.flags.texts<TasksFilter>('--state', '--name', '--tag')
+  const isRetained = context.flags.has('--retained')
+  if (isRetained && (filter.state ?? filter.name ?? filter.tag) !== undefined)
+    throw usageError(
+      '--retained cannot be combined with --state, --name or --tag. Filter the output instead.',
+    )
+  const node = await findNode(context)
+  if (isRetained) return exportRetainedTasks(context, node)
   const frozen = fetchFreezeState(node)
   const written = new Set<string>()
   let calendars: readonly CalendarView[] | undefined
@@ -48,6 +57,40 @@ export async function exportTasks(context: CommandContext): Promise<number> {
       `carillon: The mesh is ${printable(frozenText(freeze, at => timeText(at, context.now, context.zone)))}. An export does not include the freeze. To keep the tasks from starting at the destination, run \`carillon freeze\` there first.`,
     )
   return EXIT.done
+}
+
+/** Prints the tasks that members keep because a range has different contents. Fails if any member cannot be read. */
+async function exportRetainedTasks(context: CommandContext, node: RemoteNode): Promise<number> {
+  const { stores = [] } = (await node.status()).mesh ?? {}
+  const names = new Map(stores.filter(({ role }) => role !== 'standby').map(each => [each.node, each.name]))
+  let exit: number = EXIT.done
+  for (const [member, name = member] of names) {
+    try {
+      for await (const line of retainedTasksOf(node, member)) await context.printJson(line)
+    } catch (error) {
+      if (!isCarillonError(error, 'NOT_OWNER')) throw error
+      context.warn(
+        `carillon: Cannot export the retained tasks of node ${printable(name)}. Check that all nodes are reachable and run a version after 0.5.0.`,
+      )
+      exit = EXIT.failed
+    }
+  }
+  return exit
+}
+
+/** Omits the tasks that the mesh has, or knows to have finished. */
+async function* retainedTasksOf(node: RemoteNode, member: string): AsyncGenerator<ExportedTask> {
+  const read = (part: { after?: string | undefined; piece?: string }): Promise<BackupPage> =>
+    node.readBackup(RETAINED_TASKS_BACKUP, { node: member, ...part })
+  const readChunk = async (piece: string): Promise<TaskView | null> =>
+    (await read({ piece })).tasks[0]?.view ?? null
+  for await (const { tasks } of paginate(after => read({ after })))
+    for (const { view } of tasks)
+      if (
+        (view.state === 'dead' || !FINAL_TASK_STATES.includes(view.state)) &&
+        (await node.task(view.id)) === null
+      )
+        yield* exportWithChunks({ task: readChunk }, view)
 }
 
 /**

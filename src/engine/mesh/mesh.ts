@@ -530,6 +530,10 @@ export class Mesh implements MeshCalls {
     return isAdmitted ? [...new Set(view.stores.map(({ node }) => node))] : []
   }
 
+  get mismatchedRanges(): number[] {
+    return this.ranges.mismatched
+  }
+
   holdDeliveries(except: ReadonlySet<string>): (() => void) | undefined {
     return this.ranges.replication?.holdDeliveries(except)
   }

@@ -44,9 +44,7 @@ export function meshView(ring: RingParts, parts: MeshParts): MeshView {
   const { quorum } = membership
   const suspects = new Set<string>(membership.suspects)
   const { acting, unsure } = ranges.status()
-  const mismatched = [...(ranges.replication?.replicas() ?? [])].filter(
-    each => each.contentCheck.isMismatched,
-  ).length
+  const mismatched = ranges.mismatched.length
   const { missing } = readiness
   const indirectLinks = indirectLinkViews(view, parts)
   return {

@@ -6,7 +6,13 @@
 import { waitUntil } from '../../lib/try-again.ts'
 import { recordKind } from '../../model/task/record-kind.ts'
 import { stagedItems } from '../../model/task/staged.ts'
-import type { BackupPage, BackupReadRequest, BackupStep, NodeSnapshot } from '../../model/wire/backup.ts'
+import {
+  type BackupPage,
+  type BackupReadRequest,
+  type BackupStep,
+  type NodeSnapshot,
+  RETAINED_TASKS_BACKUP,
+} from '../../model/wire/backup.ts'
 import type { CallResponses, MeshCalls } from '../../model/wire/calls.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { Events } from '../events/events.ts'
@@ -14,6 +20,7 @@ import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
 import { type Snapshot, snapshotLostError } from '../store/snapshots.ts'
 import { type PageParts, readBackupPage } from './backup-pages.ts'
+import { readRetainedTasks } from './retained-tasks.ts'
 
 export interface BackupParts extends PageParts {
   readonly clock: Clock
@@ -77,6 +84,8 @@ export class BackupParticipant {
   }
 
   async read(backup: string, read: BackupReadRequest): Promise<BackupPage> {
+    if (backup === RETAINED_TASKS_BACKUP)
+      return readRetainedTasks(this.#parts.store, this.#parts.mesh()?.mismatchedRanges ?? [], read)
     const open = this.#snapshots.get(backup)
     if (open === undefined) throw snapshotLostError('it expired, or its node restarted')
     open.expiry.cancel()

@@ -55,6 +55,10 @@ const LAST_RUN_PREFIX = 0x72
 export const META_KEY = Uint8Array.of(0x6d)
 export const RENEW_STORE_ID_KEY = Uint8Array.of(0x6d, 0x72)
 export const ABSENCES_KEY = Uint8Array.of(0x6d, 0x61)
+export const ARCHIVE_KEYS = {
+  gte: Uint8Array.of(0x6d, 0x63, 0x2f),
+  lt: Uint8Array.of(0x6d, 0x63, 0x30),
+} as const
 export const COUNTS_HEADER_KEY = Uint8Array.of(0x6d, 0x64)
 export const SHUTDOWN_MARKER_KEY = Uint8Array.of(0x6d, 0x65)
 export const REGISTRATIONS_KEY = Uint8Array.of(0x6d, 0x73)
@@ -84,6 +88,10 @@ export function requestsKey(seq: number): Uint8Array {
 
 export function lateReportKey(boot: number, number: number): Uint8Array {
   return Uint8Array.of(0x6d, ...numberedKey(0x77, boot), ...numberedKey(0, number))
+}
+
+export function archiveKey(name: string): Uint8Array {
+  return Buffer.concat([ARCHIVE_KEYS.gte, Buffer.from(name)])
 }
 
 export function stateKey(range: number): Uint8Array {

@@ -28,6 +28,9 @@ export interface NodeSnapshot {
 export const BACKUP_STEPS = ['hold', 'snapshot', 'release', 'discard'] as const
 export type BackupStep = (typeof BACKUP_STEPS)[number]
 
+/** Reading this backup returns the tasks that a node keeps because other replicas have lost them. It need not be opened. */
+export const RETAINED_TASKS_BACKUP = 'retained'
+
 export interface BackupReadRequest {
   readonly node: string
   /** The cursor of the previous page. */

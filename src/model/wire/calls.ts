@@ -1078,6 +1078,8 @@ export interface MeshCalls {
   answer(request: MeshRequest): Promise<CallResponses[MeshRequest['method']]>
   /** Delivers only the outbox entries with these ids until the returned function is called. */
   holdDeliveries(except: ReadonlySet<string>): (() => void) | undefined
+  /** The ranges that this member keeps because a replica has different contents. */
+  readonly mismatchedRanges: readonly number[]
   readonly missingData: MissingDataChecks
   readonly queueListing: { collect(): Promise<CollectedQueues> }
   readonly others: PeerCalls & {

@@ -391,6 +391,13 @@ export class Ranges {
     this.#earliestTimer.fireBy(Math.max(now, dueAt))
   }
 
+  /** The ranges that this member keeps because a replica has different contents. */
+  get mismatched(): number[] {
+    return [...(this.#replication?.replicas() ?? [])].flatMap(({ range, contentCheck }) =>
+      contentCheck.isMismatched ? range : [],
+    )
+  }
+
   #tick(): void {
     const { clock, store, takeover } = this.#parts
     this.#replication?.tick()

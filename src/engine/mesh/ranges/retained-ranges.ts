@@ -6,6 +6,7 @@
 import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
 import type { Store } from '../../../ports/store.ts'
 import type { ReplicaHost } from '../../../protocols/replication/replica-host.ts'
+import { archiveKey } from '../../store/keys.ts'
 import { type Identity, RETAINED_RANGES_KEY } from '../../store/meta.ts'
 
 export function openRetainedRanges(
@@ -23,8 +24,7 @@ export function openRetainedRanges(
       store.write([{ type: 'put', key: RETAINED_RANGES_KEY, value }], { sync: true }).catch(failed)
     },
     archive(name, value) {
-      const key = Buffer.concat([RETAINED_RANGES_KEY, Buffer.from(`/${name}`)])
-      store.write([{ type: 'put', key, value }], { sync: true }).catch(failed)
+      store.write([{ type: 'put', key: archiveKey(name), value }], { sync: true }).catch(failed)
     },
   }
 }
