@@ -8,9 +8,9 @@
  */
 
 import { fstatSync, statSync, utimesSync } from 'node:fs'
-import { clearInterval, setInterval } from 'node:timers'
 import { waitUntil } from '../../lib/try-again.ts'
 import type { Clock } from '../../ports/clock.ts'
+import { setRepeatingTimer, wallNow } from '../system/native-time.ts'
 import { hasProcessExited, processStart, type SlotHolder, thisProcess } from '../system/process-identity.ts'
 import { type AcquiredLock, tryStat } from './file-lock.ts'
 
@@ -30,16 +30,16 @@ export function weakLockOf({ method, fd }: AcquiredLock): WeakLock | undefined {
 
 /** Returns a function that stops the heartbeat. */
 export function startHeartbeat(ownerPath: string): () => void {
-  const timer = setInterval(() => {
-    const now = new Date()
+  const timer = setRepeatingTimer(HEARTBEAT_MS, () => {
+    const seconds = wallNow() / 1000
     try {
       // An asynchronous call could wait behind a busy thread pool.
-      utimesSync(ownerPath, now, now)
+      utimesSync(ownerPath, seconds, seconds)
     } catch {
       // The store reports a failing disk.
     }
-  }, HEARTBEAT_MS).unref()
-  return () => clearInterval(timer)
+  })
+  return () => timer.cancel()
 }
 
 /** Whether the process that has written `theirs` still uses the directory, although this process has acquired `ours`. */
