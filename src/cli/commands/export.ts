@@ -64,9 +64,20 @@ async function exportRetainedTasks(context: CommandContext, node: RemoteNode): P
   const { stores = [] } = (await node.status()).mesh ?? {}
   const names = new Map(stores.filter(({ role }) => role !== 'standby').map(each => [each.node, each.name]))
   let exit: number = EXIT.done
+  const exported = new Set<string>()
+  // Importing a second line for a dead workflow would retry the workflow.
+  const isFirstCopy = (id: string): boolean => {
+    const isFirst = !exported.has(id)
+    exported.add(id)
+    if (!isFirst)
+      context.warn(
+        `carillon: Task "${printable(id)}" has several retained copies. The exported copy may not be the newest.`,
+      )
+    return isFirst
+  }
   for (const [member, name = member] of names) {
     try {
-      for await (const line of retainedTasksOf(node, member)) await context.printJson(line)
+      for await (const line of retainedTasksOf(node, member, isFirstCopy)) await context.printJson(line)
     } catch (error) {
       if (!isCarillonError(error, 'NOT_OWNER')) throw error
       context.warn(
@@ -79,7 +90,11 @@ async function exportRetainedTasks(context: CommandContext, node: RemoteNode): P
 }
 
 /** Omits the tasks that the mesh has, or knows to have finished. */
-async function* retainedTasksOf(node: RemoteNode, member: string): AsyncGenerator<ExportedTask> {
+async function* retainedTasksOf(
+  node: RemoteNode,
+  member: string,
+  isFirstCopy: (id: string) => boolean,
+): AsyncGenerator<ExportedTask> {
   const read = (part: { after?: string | undefined; piece?: string }): Promise<BackupPage> =>
     node.readBackup(RETAINED_TASKS_BACKUP, { node: member, ...part })
   const readChunk = async (piece: string): Promise<TaskView | null> =>
@@ -88,7 +103,8 @@ async function* retainedTasksOf(node: RemoteNode, member: string): AsyncGenerato
     for (const { view } of tasks)
       if (
         (view.state === 'dead' || !FINAL_TASK_STATES.includes(view.state)) &&
-        (await node.task(view.id)) === null
+        (await node.task(view.id)) === null &&
+        isFirstCopy(view.id)
       )
         yield* exportWithChunks({ task: readChunk }, view)
 }

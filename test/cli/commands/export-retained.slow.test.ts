@@ -76,6 +76,14 @@ test.each(['in its range', 'in its archive'])('restores the workflows that a nod
       .sort(),
   ).toEqual(LOST)
   expect(lines.length).toBeGreaterThan(LOST.length)
+  const twice = vi.spyOn(node, 'readBackup').mockImplementation(async (id, read) => {
+    const page = await api.readBackup(id, read)
+    return { ...page, tasks: [...page.tasks, ...page.tasks] }
+  })
+  const withCopies = await exportRetained()
+  expect(withCopies.out.trim().split('\n')).toHaveLength(lines.length)
+  expect(withCopies.err).toContain('several retained copies')
+  twice.mockRestore()
   await mesh.done(api.scheduleEach(lines))
   expect((await exportRetained()).out).toBe('')
   expect([await mesh.done(api.result(LOST[0]), 400_000), steps]).toMatchObject([{ result: true }, 1])
