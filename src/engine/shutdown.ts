@@ -114,6 +114,8 @@ export class Shutdown {
     if (state === 'stopped') return
     // A shutdown on a full disk abandons the writes that wait for space. That is not a failure.
     if ((state === 'closing' || state === 'leaving') && isTransientStoreError(error)) return
+    // Background scans stop only after the store has closed.
+    if (isCarillonError(error, 'CLOSED') && this.#engine.storage.store.isClosed) return
     this.#engine.state = 'stopped'
     const why = error instanceof Error ? error.message : String(error)
     const known = isCarillonError(error) ? error : new CarillonError('ENGINE_STOPPED', why, { cause: error })

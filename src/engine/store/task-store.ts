@@ -102,6 +102,8 @@ export class TaskStore<R extends Run> {
   /** The number of entries of the actor table that are on disk. */
   #actorsStored = 0
   #hasStarted = false
+  /** True once `stop` has written everything. Further reads reject with CLOSED. */
+  isClosed = false
   /** The latest segment that reached EARLY_FLUSH_TOMBSTONE_BYTES, and when it did. */
   #deletionsSeen = { segment: 0, at: 0 }
 
@@ -682,6 +684,7 @@ export class TaskStore<R extends Run> {
       if (this.#retryingStore.writesBlockedBy === undefined)
         await markCleanShutdown(this.#ports.store, servedUntil).catch(() => undefined)
     }
+    this.isClosed = true
     await this.#ports.store.close()
   }
 
