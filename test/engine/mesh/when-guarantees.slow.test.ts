@@ -66,6 +66,8 @@ describe.each([
     const hasLoaded = actions.includes(load)
     expect(starts.splice(0).sort()).toEqual(hasLoaded ? IDS : [])
     await on(sides[0], load)
+    // The last resent markers are still being deleted. They must not open another run.
+    await bed.advance(10_000)
     expect(starts.sort()).toEqual(hasLoaded && strictWhen === HOURLY ? [] : IDS)
     await bed.expectConverged()
   })
