@@ -5,6 +5,7 @@
 
 import { ownershipModeOf } from '../../../src/engine/mesh/ownership-mode.ts'
 import { Placement } from '../../../src/engine/mesh/ranges/placement/placement.ts'
+import type { MemberView } from '../../../src/protocols/membership/view.ts'
 import type { InjectedFault, MeshHistory } from '../history.ts'
 import type { MeshPlan } from '../planner.ts'
 
@@ -256,13 +257,15 @@ function wasReplica(history: MeshHistory, node: number, range: number, at: numbe
   const store = history.starts.findLast(each => each.node === node && each.at <= at)?.store
   const recent = views.filter((_, i) => (views[i + 1]?.at ?? at) >= at - CATCH_UP_MS)
   return (
-    recent.length === 0 ||
-    recent.some(({ view: { stores, ranges, replicas, isKeptOnce } }) =>
-      new Placement(stores, { ranges, replicas, ownership: ownershipModeOf(ranges), isKeptOnce })
-        .list(range)
-        .some(member => member.store === store),
-    )
+    recent.length === 0 || recent.some(({ view }) => replicasOf(view, range).some(each => each === store))
   )
+}
+
+/** Returns the member IDs of the range's replicas. */
+export function replicasOf({ stores, ranges, replicas, isKeptOnce }: MemberView, range: number): string[] {
+  return new Placement(stores, { ranges, replicas, ownership: ownershipModeOf(ranges), isKeptOnce })
+    .list(range)
+    .map(({ store }) => store)
 }
 
 /** Returns the time of the first process exit after which the node did not return with the same disk and member ID. */

@@ -12,8 +12,8 @@ import type { MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
-import { ownersOf } from './duplicate-causes.ts'
-import { faultsAffecting, hadAnyFault, isGraceful } from './fault-queries.ts'
+import { hadAnyFault, isGraceful } from './fault-queries.ts'
+import { faultsDelaying } from './start-dependencies.ts'
 import { formatTimeline } from './task-log.ts'
 
 /** Maximum start delay without faults. Tasks have a precision of one second. */
@@ -71,12 +71,12 @@ function findLateStart(
     const due = Math.max(tasks.toMonotonic(first.instant), runKnownSince(taskLog, first))
     const late = first.startedAt - due
     if (late <= 0 || waitedForQuarantine(history, taskLog, first, due)) continue
-    const faults = faultsAffecting(history, nodesNeededFor(history, first, due), due, first.startedAt)
-    if (faults.length === 0) {
+    const faults = faultsDelaying(history, taskLog, first, due)
+    if (faults.length === 0 && !wasMeshForming(history, taskLog, due)) {
       history.recordMax('lateness max, ms', Math.ceil(late))
       if (late > START_DELAY_MS_MAX)
         return `${runId} started ${late.toFixed(0)} ms late without a recent fault`
-    } else if (hasSpareNodes && faults.every(fault => isGraceful(history, fault))) {
+    } else if (faults.every(fault => hasSpareNodes && isGraceful(history, fault))) {
       history.recordMax('lateness max in a graceful operation, ms', Math.ceil(late))
       if (late > HANDOVER_DELAY_MS_MAX)
         return `${runId} started ${late.toFixed(0)} ms late during a graceful operation`
@@ -108,14 +108,10 @@ function waitedForQuarantine(
   )
 }
 
-/** An at-least-once run needs only its owner and its worker. A strict run also needs the replicas and the voters. */
-function nodesNeededFor(
-  history: MeshHistory,
-  { story, client, fence, startedAt }: Attempt,
-  due: number,
-): number[] {
-  if (fence !== undefined) return history.starts.map(({ node }) => node)
-  return [client, ...ownersOf(history, rangeOf(story.id, RANGES), due, startedAt)]
+/** Whether the task's range had yet to get its first owner. The nodes were then still joining. */
+function wasMeshForming({ ownershipChanges }: MeshHistory, { id }: MeshTaskLog, at: number): boolean {
+  const range = rangeOf(id, RANGES)
+  return at < (ownershipChanges.find(each => each.range === range)?.at ?? at)
 }
 
 /** Returns the latest time at which the mesh may have learned of the run, or of a call that released it. */

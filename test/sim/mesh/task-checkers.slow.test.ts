@@ -1125,6 +1125,65 @@ describe('timeliness', () => {
     expect(judged(timelinessChecker)).toHaveLength(failures)
   })
 
+  describe('node 0 owns a range with three replicas', () => {
+    const range = rangeOf('a', RANGES)
+    beforeEach(() => {
+      const stores = [0, 1, 2].map(node => {
+        const store = String(node).repeat(32)
+        history.starts.push({ at: 0, node, store, boot: 1, startId: '', disk: 0 })
+        return { store, state: 'live', zone: '', weight: 1 }
+      })
+      history.views.push({ at: 0, node: 0, view: { stores, ranges: RANGES, replicas: 3 } })
+      history.ownershipChanges.push({ at: 1000, node: 0, range, acts: true })
+    })
+
+    test.each([
+      ['an acknowledged task needs no replica', 100_005, 0, [1, 2], 1],
+      ['a pending call needs no more than a quorum', 103_005, 0, [1], 1],
+      ['a pending call needs a quorum', 103_005, 0, [1, 2], 0],
+      ['a pending call needs the node that received it', 103_005, 1, [1], 0],
+    ])('%s', (_, ackAt, node, crashed, failures) => {
+      ran(oneShot('a', 100_000, 100_000, { ackAt, sends: [{ at: 100_000, node }] }), 103_000)
+      strike('crash', 99_000, 103_000, crashed)
+      expect(judged(timelinessChecker)).toHaveLength(failures)
+    })
+
+    test('a member that has lost its disk is missing from the quorum', () => {
+      ran(oneShot('a', 100_000, 100_000, { ackAt: 120_005 }), 120_000)
+      strike('restart', 99_000, 120_000, [1])
+      strike('wipe', 10_000, 11_000, [2])
+      expect(judged(timelinessChecker)).toHaveLength(1)
+      history.starts.push({ ...history.starts[2], at: 11_000, store: 'new', disk: 1 })
+      expect(judged(timelinessChecker)).toEqual([])
+    })
+
+    test('a follow-up needs a quorum for the completion of its parent', () => {
+      const parent = ran(oneShot('a', 2000, 100_000), 100_000)
+      ran(oneShot('b', 2000, 100_000), 103_000).story.parent = { ...parent, attempts: [parent] }
+      strike('crash', 99_000, 103_000, [1])
+      expect(judged(timelinessChecker)).toHaveLength(1)
+      strike('disk-full', 99_000, 103_000, [2])
+      expect(judged(timelinessChecker)).toEqual([])
+    })
+
+    test('a paused replica delays a run only during a takeover', () => {
+      ran(oneShot('a', 2000, 100_000), 103_000)
+      strike('pause', 99_000, 103_000, [1])
+      expect(judged(timelinessChecker)).toHaveLength(1)
+      history.ownershipChanges.push({ at: 103_000, node: 0, range, acts: true })
+      expect(judged(timelinessChecker)).toEqual([])
+    })
+
+    test.each([
+      [500, 2000, 0],
+      [500, 9000, 1],
+      [1500, 2000, 1],
+    ])('the mesh forms at 1000 ms, and a run due at %d ms starts %d ms late', (at, lateMs, failures) => {
+      ran(oneShot('a', 100, at), at + lateMs)
+      expect(judged(timelinessChecker)).toHaveLength(failures)
+    })
+  })
+
   test('a task that was already overdue when scheduled does not count as late', () => {
     ran(oneShot('a', 100_000, 50_000), 100_007)
     ran(oneShot('b', 100_000, 50_000, { sends: [{ at: 109_000, node: 1 }], ackAt: 109_800 }), 109_010)

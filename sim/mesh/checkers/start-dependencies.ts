@@ -1,0 +1,111 @@
+/** Finds the faults that can delay the start of a run. A fault counts only if the run had to wait for an affected node. */
+
+import { rangeOf } from '../../../src/lib/hash.ts'
+import type { Attempt } from '../../history.ts'
+import { RANGES } from '../engine-node.ts'
+import type { InjectedFault, MeshHistory } from '../history.ts'
+import type { MeshTaskLog } from '../tasks/mesh-op.ts'
+import { ownersOf } from './duplicate-causes.ts'
+import { faultsAffecting, replicasOf } from './fault-queries.ts'
+
+/** A node has executed or rejected a call within this time. */
+const CALL_DEADLINE_MS = 30_000
+
+/** The time from a run's due time until its start. */
+interface Wait {
+  readonly history: MeshHistory
+  readonly since: number
+  readonly until: number
+}
+
+/** A replica's node, and when that node lost the replica's disk, if it did. */
+interface Replica {
+  readonly node: number
+  readonly lostAt: number | undefined
+}
+
+export function faultsDelaying(
+  history: MeshHistory,
+  { id, ops, parent }: MeshTaskLog,
+  first: Attempt,
+  due: number,
+): InjectedFault[] {
+  const wait = { history, since: due, until: first.startedAt }
+  // The owner executes a call only while it can reach a write quorum.
+  const gateways = ops
+    .filter(({ sentAt, ackAt }) => sentAt <= wait.until && (ackAt === undefined || ackAt > due))
+    .filter(({ sends }) => sends.some(({ at }) => at <= wait.until && at >= due - CALL_DEADLINE_MS))
+    .flatMap(({ sends }) => sends.filter(({ at }) => at <= wait.until).map(({ node }) => node))
+  // A follow-up is delivered only after a write quorum has the parent's completion.
+  const parents = (parent?.attempts ?? []).filter(({ startedAt }) => startedAt <= wait.until)
+  return [
+    ...faultsOfAttempt(wait, first),
+    ...(gateways.length === 0 ? [] : [...faultsOfEngines(wait, gateways), ...faultsOfQuorum(wait, id)]),
+    ...parents.flatMap(each => [...faultsOfAttempt(wait, each), ...faultsOfQuorum(wait, each.story.id)]),
+  ]
+}
+
+/** An at-least-once run needs only its owner and its worker. A strict run also needs the replicas and the voters. */
+function faultsOfAttempt(wait: Wait, { story, client, fence }: Attempt): InjectedFault[] {
+  const { history, since, until } = wait
+  const range = rangeOf(story.id, RANGES)
+  const nodes =
+    fence === undefined
+      ? [client, ...ownersOf(history, range, since, until)]
+      : history.starts.map(({ node }) => node)
+  return [...faultsAffecting(history, nodes, since, until), ...faultsOfTakeover(wait, range)]
+}
+
+/** A new owner first asks the previous owner and the replicas, because one of them may have completed the run. */
+function faultsOfTakeover(wait: Wait, range: number): InjectedFault[] {
+  const changes = wait.history.ownershipChanges.filter(each => each.range === range && each.at <= wait.until)
+  if (!changes.some(({ at, acts }) => acts && at >= wait.since)) return []
+  const previous = changes.filter(({ at }) => at < wait.since).slice(-1)
+  const replicas = replicaSetsOf(wait, range).flatMap(({ replicas }) => replicas)
+  return faultsOfEngines(
+    wait,
+    [...previous, ...replicas].map(({ node }) => node),
+  )
+}
+
+/** Returns the faults of the task's replicas, but only if the unaffected replicas are too few for a write quorum. */
+function faultsOfQuorum(wait: Wait, id: string): InjectedFault[] {
+  return replicaSetsOf(wait, rangeOf(id, RANGES)).flatMap(({ replicas, quorum }) => {
+    // A member without a disk stays in the roster, so its fault never ends.
+    const faults = replicas.map(({ node, lostAt }) =>
+      faultsOfEngines(lostAt === undefined ? wait : { ...wait, since: lostAt, until: lostAt }, [node]),
+    )
+    const healthyCount = faults.filter(({ length }) => length === 0).length
+    return healthyCount < quorum ? faults.flat() : []
+  })
+}
+
+function faultsOfEngines({ history, since, until }: Wait, nodes: readonly number[]): InjectedFault[] {
+  return faultsAffecting(history, nodes, since, until).filter(({ fault }) => fault !== 'worker-loss')
+}
+
+/** Returns the range's replicas in each view that one of its owners had during the wait. */
+function replicaSetsOf(
+  { history, since, until }: Wait,
+  range: number,
+): Array<{ readonly replicas: Replica[]; readonly quorum: number }> {
+  const starts = history.starts.filter(({ at }) => at <= until)
+  const toReplica = (store: string): Replica[] => {
+    const start = starts.findLast(each => each.store === store)
+    if (start === undefined) return []
+    const { node, at } = start
+    return [{ node, lostAt: starts.find(each => each.node === node && each.at > at)?.at }]
+  }
+  return ownersOf(history, range, since, until).flatMap(owner => {
+    const views = history.views.filter(({ node, at }) => node === owner && at <= until)
+    return views
+      .filter((_, i) => (views[i + 1]?.at ?? until) >= since)
+      .map(({ view }) => {
+        const size = Math.min(view.replicas, view.stores.length)
+        const listed = replicasOf(view, range)
+        // A gone member leaves the replica set, but still counts towards the quorum if no member can replace it.
+        const stores = listed.length < size ? view.stores.map(({ store }) => store) : listed
+        return { replicas: stores.flatMap(toReplica), quorum: Math.floor(size / 2) + 1 }
+      })
+  })
+}
