@@ -357,3 +357,56 @@ test('many small rows share one commit', async () => {
   expect((await bed.done(bed.node.status())).counters.commits).toBeLessThan(4)
   expect(Math.max(...deletions.mock.calls.map(([ids]) => ids.length))).toBe(250)
 })
+
+test('calls about single tasks do not wait until the whole inbox is scheduled', async () => {
+  const { bed, rows, leave, table } = setUp()
+  const unknown = await leave()
+  rows.clear()
+  const later = {
+    payload: `"${'x'.repeat(70_000)}"`,
+    schedule: { kind: 'at', at: bed.clock.now() + HOUR_MS },
+  }
+  const ids = []
+  for (let i = 0; i < 40; i++) ids.push(await leave(later))
+  const deleted: string[] = []
+  const remove = table.delete
+  table.delete = async some => {
+    deleted.push(...some)
+    await bed.sleep(1000)
+    await remove(some)
+  }
+  await bed.start()
+  // The pass has already listed row 20, but not row 39.
+  const calls = [bed.node.task(unknown), bed.node.cancel(ids[20]), bed.node.cancel(ids[39])]
+  expect(await bed.done(Promise.all(calls), 60_000)).toEqual([null, true, true])
+  expect(rows.size).toBeGreaterThan(25)
+  await bed.clock.advanceBy(HOUR_MS + 5000)
+  expect(deleted.toSorted()).toEqual(ids)
+  expect(bed.entered).toHaveLength(38)
+})
+
+test('a call about a task reads only the rows from around the time of its ID', async () => {
+  const { bed, rows, leave, table } = setUp()
+  const ids = []
+  for (let i = 0; i < 1000; i++) {
+    ids.push(await leave({ payload: `"${'x'.repeat(5000)}"` }))
+    await bed.clock.advanceBy(10_000)
+  }
+  rows.delete(ids[500])
+  const { page } = table
+  table.page = (after, max) => bed.sleep(1000).then(() => page(after, max))
+  await bed.start()
+  const calls = [bed.node.task(ids[500]), bed.node.result(ids[900])]
+  expect(await bed.done(Promise.all(calls), 60_000)).toMatchObject([null, { state: 'completed' }])
+  expect(rows.size).toBeGreaterThan(700)
+})
+
+test.each([HOUR_MS, -HOUR_MS])(
+  'tasks get separate rows if the clock moves by %d ms between them',
+  async ms => {
+    const { bed, rows, leave } = setUp()
+    const id = new IdGenerator(new Uint8Array(8), () => bed.clock.now() + ms).next()
+    await leave([{}, {}, { id }])
+    expect([...rows.values()].map(row => decodeInboxRow(row)?.length)).toEqual([2, 1])
+  },
+)

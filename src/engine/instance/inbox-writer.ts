@@ -2,7 +2,7 @@
 
 import { InvariantError, isCarillonError } from '../../errors.ts'
 import { ByteReader } from '../../lib/bytes.ts'
-import { IdGenerator } from '../../lib/id-generator.ts'
+import { generatedAt, IdGenerator } from '../../lib/id-generator.ts'
 import { tryAgain } from '../../lib/try-again.ts'
 import { CALLER_BYTES, Definition } from '../../model/task/definition.ts'
 import { isStrict } from '../../model/task/policy.ts'
@@ -13,6 +13,7 @@ import {
   encodeDeferredRow,
   encodeInboxRow,
   isPlainTask,
+  PLAIN_ROW_SPAN_MS,
   readTasks,
 } from '../../model/wire/inbox-row.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -160,7 +161,7 @@ export class InboxWriter implements RelayInbox {
   async #write({ tasks, calls, process }: QueuedWrite): Promise<void> {
     this.#queued = undefined
     // Task IDs are unique and ordered by time.
-    for (const some of splitIntoRows(tasks.flat()))
+    for (const some of splitIntoRows(tasks.flat(), areCloseInTime))
       await this.#insert({ id: (some[0] as Definition).id, bytes: encodeInboxRow(some) })
     for (const some of splitIntoRows(calls.flat())) {
       const id = DEFERRED_ROW_PREFIX + this.#nextId()
@@ -193,12 +194,20 @@ function tasksOf(message: Uint8Array): Definition[] {
   return tasks
 }
 
-function splitIntoRows<Call extends DeferredCall>(calls: readonly Call[]): Call[][] {
+function areCloseInTime(a: Definition, b: Definition): boolean {
+  return Math.abs((generatedAt(a.id) ?? 0) - (generatedAt(b.id) ?? 0)) < PLAIN_ROW_SPAN_MS
+}
+
+function splitIntoRows<Call extends DeferredCall>(
+  calls: readonly Call[],
+  mayShareRow: (first: Call, call: Call) => boolean = () => true,
+): Call[][] {
   const rows: Call[][] = []
-  let rowBytes = Number.POSITIVE_INFINITY
+  let rowBytes = 0
   for (const call of calls) {
     const bytes = call instanceof Definition ? call.end - call.start : CANCEL_BYTES + call.id.length
-    if (rowBytes + bytes > ROW_BYTES) {
+    const first = rows.at(-1)?.[0]
+    if (first === undefined || rowBytes + bytes > ROW_BYTES || !mayShareRow(first, call)) {
       rows.push([])
       rowBytes = 0
     }

@@ -13,7 +13,7 @@ import { ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import { crc32 } from '../../lib/checksum.ts'
 import { isLogTime, logFromTimes, logToTimes } from '../../model/task/actions/codec.ts'
 import { readRuns, readTimes, writeRunState, writeTimes } from '../../model/task/change.ts'
-import { Definition } from '../../model/task/definition.ts'
+import { Definition, withoutPayload } from '../../model/task/definition.ts'
 import { hasEnded } from '../../model/task/merge.ts'
 import {
   BEFORE_ALL_TIMES,
@@ -133,9 +133,19 @@ export function encodeSnapshot<R extends Run>(
   }
   if (expiresAt !== NEVER) out.f64(expiresAt)
   const { source, start, end } = record.definition
-  out.slice(source, start, end)
+  if (onlyReservesId(record)) out.bytes(withoutPayload(record.definition))
+  else out.slice(source, start, end)
   out.patchU32(1, crc32(out.view().subarray(5)))
   return out.take()
+}
+
+/** A cancelled task from the inbox keeps its record (record-retention.ts), but must free its space in a full database. */
+function onlyReservesId({ cancelled, definition, runs }: TaskRecord): boolean {
+  return (
+    cancelled &&
+    definition.isFromInbox &&
+    runs.every(({ attempt, steps }) => attempt === 0 && steps === undefined)
+  )
 }
 
 /** Throws CorruptBytes for anything that encodeSnapshot did not write. */

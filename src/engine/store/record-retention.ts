@@ -7,7 +7,8 @@
  * returns or is forgotten.
  *
  * Invariant: the end of a rollback (`mayGetLateSteps`) stays in the same way for as long as a node may report a late step
- * (engine/runs/steps/late-rollbacks.ts).
+ * (engine/runs/steps/late-rollbacks.ts). A cancelled task from the inbox stays for as long as a scheduler may still
+ * have its row, which would create the task again.
  */
 
 import { nextCorrection } from '../../model/task/actions/corrections.ts'
@@ -46,6 +47,8 @@ export interface RecordRetentionHost {
   hasSpares?(): boolean
   /** When the latest absence of a member began, in epoch ms. Absences that ended within `graceMs` count too. */
   latestAbsenceAt?(graceMs: number): number
+  /** Whether the database's inbox may have rows that this engine has not executed. */
+  isInboxBehind?(): boolean
 }
 
 interface RecordRetentionParts<R extends Run> {
@@ -156,7 +159,7 @@ export class RecordRetention<R extends Run> {
         (record.actions !== undefined && nextCorrection(record, this.#parts.clock.now()) !== undefined)
       ) {
         this.#rangesWithRetainedEnds.add(range)
-      } else if (isDecisive(record, absenceAt) || this.#awaitsLateSteps(record)) {
+      } else if (this.#mustStayInIndex(record, absenceAt)) {
         this.#rangesWithRetainedEnds.add(range)
         this.#evict(record)
       } else {
@@ -223,6 +226,16 @@ export class RecordRetention<R extends Run> {
     }
   }
 
+  #mustStayInIndex(record: TaskRecord<R>, absenceAt: number): boolean {
+    return isDecisive(record, absenceAt) || this.#awaitsLateSteps(record) || this.#mayReturnFromInbox(record)
+  }
+
+  #mayReturnFromInbox({ cancelled, definition }: TaskRecord<R>): boolean {
+    if (!cancelled || !definition.isFromInbox) return false
+    const { clock, host } = this.#parts
+    return definition.madeAt + this.#options.endedKeepMs > clock.now() || host.isInboxBehind?.() === true
+  }
+
   #awaitsLateSteps(record: TaskRecord<R>): boolean {
     if (!mayGetLateSteps(record)) return false
     const { endedKeepMs } = this.#options
@@ -239,7 +252,7 @@ export class RecordRetention<R extends Run> {
   }
 
   #dropEarly(record: TaskRecord<R>, absenceAt: number): void {
-    if (isDecisive(record, absenceAt) || this.#awaitsLateSteps(record)) return this.#evict(record)
+    if (this.#mustStayInIndex(record, absenceAt)) return this.#evict(record)
     if (this.hasDeferredChanges(record.range, record.id)) return
     this.drop(record)
     this.#parts.host.dropped?.(record.range, record.life)

@@ -27,6 +27,12 @@ export const MARKER_ROW_PREFIX = 'allow_calls_'
 /** Begins the ID of a row of deferred calls. These IDs sort last. */
 export const DEFERRED_ROW_PREFIX = 'calls_'
 
+/**
+ * The IDs in a row of plain tasks were generated within this time of the row's ID, so a search can skip the other rows.
+ * Version 0.5.0 does not check this limit, but stores a call within its deadline of 30 seconds.
+ */
+export const PLAIN_ROW_SPAN_MS = 120_000
+
 export interface DeferredCancel extends ChangeRequest {
   /** A task ID or a run ID. */
   readonly id: string

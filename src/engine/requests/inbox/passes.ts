@@ -55,6 +55,10 @@ export class InboxPasses<Row> {
   #lastPass: Promise<void> = Promise.resolve()
   /** The pass that waits for the current one. */
   #nextPass: Promise<void> | undefined
+  /** Resolves when the latest batch of rows has been executed, even if it failed. */
+  #lastBatch: Promise<unknown> = Promise.resolve()
+  /** The rows that were executed ahead of the current pass. The pass may have listed them already. */
+  readonly #executedEarly = new Set<string>()
   #idlePasses = 0
   #failures = 0
   /** Since when the passes have failed on a reachable database. Infinite once that has been logged. */
@@ -80,6 +84,14 @@ export class InboxPasses<Row> {
     return this.#nextPass
   }
 
+  /** Executes and deletes a row ahead of the current pass. Use this only for rows whose order does not matter. */
+  executeEarly(id: string, row: Row): Promise<void> {
+    return this.#afterLastBatch(async () => {
+      await this.#executeAndDelete(this.#kind.begin(this.#parts.clock.now()), new Map([[id, row]]))
+      this.#executedEarly.add(id)
+    })
+  }
+
   stop(): void {
     this.#isStopped = true
     this.#timer?.cancel()
@@ -87,6 +99,7 @@ export class InboxPasses<Row> {
 
   async #pass(): Promise<void> {
     this.#nextPass = undefined
+    this.#executedEarly.clear()
     const beganAt = this.#parts.clock.now()
     const executor = this.#kind.begin(beganAt)
     let unreadableCount = 0
@@ -104,10 +117,10 @@ export class InboxPasses<Row> {
       batch.set(id, row)
       batchBytes += bytes.length
       if (batchBytes < BATCH_BYTES) continue
-      await this.#executeAndDelete(executor, batch)
+      await this.#executeBatch(executor, batch)
       batchBytes = 0
     }
-    await this.#executeAndDelete(executor, batch)
+    await this.#executeBatch(executor, batch)
     if (unreadableCount > this.#unreadableCount)
       this.#parts.inbox.log(
         `Cannot read ${unreadableCount} of the rows in the database's task inbox, such as row ${firstUnreadable}. The rows are kept, but their tasks do not run. Check that this node has the encryption keys and at least the Carillon version of every client.`,
@@ -117,6 +130,20 @@ export class InboxPasses<Row> {
     this.isBehind = false
     this.#failures = 0
     this.#failingSince = undefined
+  }
+
+  #executeBatch(executor: PassExecutor<Row>, rows: Map<string, Row>): Promise<void> | undefined {
+    if (rows.size === 0) return undefined
+    return this.#afterLastBatch(() => {
+      for (const id of rows.keys()) if (this.#executedEarly.has(id)) rows.delete(id)
+      return this.#executeAndDelete(executor, rows)
+    })
+  }
+
+  #afterLastBatch(execute: () => Promise<void>): Promise<void> {
+    const executed = this.#lastBatch.then(execute)
+    this.#lastBatch = executed.catch(() => undefined)
+    return executed
   }
 
   /** Empties the map. */

@@ -10,8 +10,8 @@ import { CALLER_BYTES, type Definition, withRequest } from '../../../model/task/
 import { decodeInboxRow, MARKER_ROW_PREFIX } from '../../../model/wire/inbox-row.ts'
 import type { EngineContext } from '../../runs/context.ts'
 import type { ScheduleResults } from '../schedule.ts'
-import { IDLE_POLL_MS_MAX, InboxPasses, type InboxPassesParts, isTransientPassError } from './passes.ts'
-import { type RowRange, rowsOf } from './rows.ts'
+import { IDLE_POLL_MS_MAX, InboxPasses, type InboxPassesParts } from './passes.ts'
+import { type RowRange, rowsNear, rowsOf } from './rows.ts'
 
 export interface PlainTasksParts
   extends InboxPassesParts,
@@ -25,6 +25,10 @@ export class PlainTasks {
   readonly #rows: RowRange
   readonly #caller: string
   #requestCount = 0
+  /** Resolves when the latest search has ended, even if it failed. */
+  #lastSearch: Promise<unknown> = Promise.resolve()
+  /** The search that waits for the current one. */
+  #nextSearch: { readonly ids: Set<string>; readonly errors: Promise<Map<string, unknown>> } | undefined
 
   constructor(parts: PlainTasksParts) {
     this.#parts = parts
@@ -57,25 +61,45 @@ export class PlainTasks {
     })
   }
 
-  /** Like `waitFor`, but also waits for the deletion of a known task's row, because a cancellation frees the task's ID. */
+  /** Like `waitFor`, but also waits for the deletion of a known task's row, because a standalone store frees a cancelled ID. */
   waitToCancel(id: string): Promise<void> | undefined {
     // A failure must not prevent the cancellation, which may be the remedy for a full database.
     const rowDeleted = (): Promise<void> | undefined =>
       this.#parts.store.inMemory(id)?.definition.isFromInbox === true
-        ? this.passes.read().catch(() => undefined)
+        ? this.#readFor(id).catch(() => undefined)
         : undefined
     return this.waitFor(id)?.then(rowDeleted) ?? rowDeleted()
   }
 
-  /** A pass that cannot succeed, for example on a full database, affects only the tasks that are in the inbox. */
+  /** Resolves when the inbox has no row with this task. Concurrent calls share one search. */
   async #readFor(id: string): Promise<void> {
-    try {
-      await this.passes.read()
-    } catch (error) {
-      if (!isCarillonError(error) || isTransientPassError(error)) throw error
-      for await (const { bytes } of rowsOf(this.#rows, this.#parts.clock.now()))
-        if (decodeInboxRow(bytes)?.some(task => task.id === id) === true) throw error
+    if (this.#nextSearch === undefined) {
+      const ids = new Set<string>()
+      const errors = this.#lastSearch.then(() => this.#search(ids))
+      this.#nextSearch = { ids, errors }
+      this.#lastSearch = errors.catch(() => undefined)
     }
+    this.#nextSearch.ids.add(id)
+    const error = (await this.#nextSearch.errors).get(id)
+    if (error !== undefined) throw error
+  }
+
+  /** Schedules the rows that have these tasks, and leaves all other rows to a pass. Returns the errors by task ID. */
+  async #search(ids: Set<string>): Promise<Map<string, unknown>> {
+    this.#nextSearch = undefined
+    const errors = new Map<string, unknown>()
+    let pass: Promise<void> | undefined
+    for await (const row of rowsNear(this.#rows, this.#parts.clock.now(), ids)) {
+      pass ??= this.passes.read()
+      const tasks = decodeInboxRow(row.bytes) ?? []
+      const found = tasks.filter(({ id }) => ids.delete(id))
+      if (found.length === 0) continue
+      await this.passes.executeEarly(row.id, tasks).catch((error: unknown) => {
+        for (const { id } of found) errors.set(id, error)
+      })
+      if (ids.size === 0) break
+    }
+    return errors
   }
 
   /** Each task becomes a new request, because the caller's request may be too old by now. */

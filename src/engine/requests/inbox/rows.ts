@@ -1,7 +1,8 @@
 /** Lists the rows of the database's inbox, while other processes keep inserting rows (docs/internals/inbox.md). */
 
 import { InvariantError } from '../../../errors.ts'
-import { generatedAt } from '../../../lib/id-generator.ts'
+import { generatedAt, idTimePrefix } from '../../../lib/id-generator.ts'
+import { PLAIN_ROW_SPAN_MS } from '../../../model/wire/inbox-row.ts'
 import type { InboxRow, InboxTable } from '../../../ports/inbox.ts'
 
 /** A row can have 300 KiB, and some databases limit the size of a statement. */
@@ -36,6 +37,24 @@ export async function* rowsOf({ page, prefix, before }: RowRange, beganAt: numbe
       rows.length < PAGE_ROWS && rows.reduce((sum, { bytes }) => sum + bytes.length, 0) < SMALL_PAGE_BYTES
     if (isLast && (generatedAt(after.slice(prefix.length)) ?? 0) > beganAt) return
   }
+}
+
+/** Like `rowsOf` for plain rows. After the first page, it skips the pages that cannot have one of these tasks. */
+export function rowsNear(
+  range: RowRange,
+  beganAt: number,
+  taskIds: Iterable<string>,
+): AsyncGenerator<InboxRow> {
+  const times = Array.from(taskIds, id => generatedAt(id) || 0).sort((a, b) => b - a)
+  const page: RowRange['page'] = async (after, max) => {
+    if (after === range.prefix) return range.page(after, max)
+    times.length = times.findLastIndex(at => idTimePrefix(at + PLAIN_ROW_SPAN_MS) > after) + 1
+    const earliest = times.at(-1)
+    if (earliest === undefined) return []
+    const from = idTimePrefix(earliest - PLAIN_ROW_SPAN_MS)
+    return range.page(from > after ? from : after, max)
+  }
+  return rowsOf({ ...range, page }, beganAt)
 }
 
 /**
