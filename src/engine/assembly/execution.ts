@@ -28,6 +28,7 @@ import { ClockRewind } from '../runs/clock-rewind.ts'
 import type { EngineContext } from '../runs/context.ts'
 import { Recovery } from '../runs/crash-recovery.ts'
 import { DeadLetterLimit } from '../runs/dead-letter-limit.ts'
+import { FollowUpBackpressure } from '../runs/follow-up-backpressure.ts'
 import type {
   FollowUpScheduler,
   LifecycleHost,
@@ -78,6 +79,7 @@ export class Execution implements LifecycleHost {
   readonly recordCache: RecordCache
   readonly recovery: Recovery
   readonly limits: Limits
+  readonly followUpBackpressure: FollowUpBackpressure
   readonly callPermits: CallPermits
   /** Runs that other engines have sent to this node's workers. */
   readonly forwardedRuns: ForwardedRuns
@@ -116,6 +118,7 @@ export class Execution implements LifecycleHost {
     this.recordCache = this.#createRecordCache(context)
     this.recovery = this.#createRecovery(context)
     this.limits = this.#createLimits(context)
+    this.followUpBackpressure = new FollowUpBackpressure({ ...context, log: engine.ports.log })
     const isStandalone = (): boolean => engine.mesh === undefined
     this.callPermits = new CallPermits({
       ...context,
@@ -203,6 +206,7 @@ export class Execution implements LifecycleHost {
     this.dispatcher.stop()
     this.recovery.stop()
     this.limits.stop()
+    this.followUpBackpressure.stop()
     this.forwardedRuns.stop()
   }
 
@@ -378,6 +382,7 @@ export class Execution implements LifecycleHost {
       forwardedGates: [new OwnerCheck(clock)],
       limits,
       mayStart: (lease ?? inbox) && mayStart,
+      isHeldBack: queue => this.followUpBackpressure.holds(queue),
       weigh: this.#weigh,
       recoveryHost: {
         nameOf: (run: LiveRun) => this.takeover.attemptNameOf(run),

@@ -23,6 +23,7 @@ import { Settings } from '../requests/settings.ts'
 import type { EngineContext } from '../runs/context.ts'
 import { RemoteStepUpdates } from '../runs/remote-step-updates.ts'
 import type { AuditStore } from '../store/audit-store.ts'
+import { RequestPacer } from '../store/request-pacer.ts'
 import type { EngineBase } from './base.ts'
 import { createCallServices } from './call-services.ts'
 import type { Execution } from './execution.ts'
@@ -72,7 +73,8 @@ export class Requests {
       stampOf: task => recordCache.orderedTasks.stampOf(task),
     })
     this.followUps = new FollowUps({ ...context, lifecycle, creator, refusal: () => engine.writeRefusal })
-    const scheduleCalls = this.#createScheduleCalls(context, creator)
+    const pacer = new RequestPacer(context)
+    const scheduleCalls = this.#createScheduleCalls(context, creator, pacer)
     this.inbox = this.#createInboxReader(context)
     const parts = { ...this.#callsParts(context), creator }
     this.services = createCallServices(engine.options.calls, parts)
@@ -81,6 +83,8 @@ export class Requests {
     this.router = new RequestRouter({
       ...context,
       scheduleCalls,
+      pacer,
+      waitedCalls: this.#waitedCalls,
       calls,
       subscribers,
       peers: () => engine.mesh,
@@ -134,7 +138,7 @@ export class Requests {
     })
   }
 
-  #createScheduleCalls(context: EngineContext, creator: TaskCreator): ScheduleCalls {
+  #createScheduleCalls(context: EngineContext, creator: TaskCreator, pacer: RequestPacer): ScheduleCalls {
     const { lifecycle, dispatcher, limits, recordCache } = this.#engine.execution
     const { orderedTasks } = recordCache
     const waitingOf = (name: string, tenant?: string): number =>
@@ -143,6 +147,7 @@ export class Requests {
       ...context,
       lifecycle,
       creator,
+      pacer,
       waitedCalls: this.#waitedCalls,
       order: this.#order,
       refusal: () => this.#engine.writeRefusal,

@@ -63,6 +63,8 @@ interface DispatcherParts<R extends DueRun> {
   readonly limits?: DispatchLimits | undefined
   /** While this returns false, the queued runs wait. */
   readonly mayStart?: (() => boolean) | undefined
+  /** While this returns true, the runs of that queue wait. */
+  readonly isHeldBack?: ((queue: string) => boolean) | undefined
   readonly weigh?: PayloadWeigher | undefined
   /** Callbacks for attempts that outlive their engine or their connection. */
   readonly recoveryHost?: RecoveryHost<R> | undefined
@@ -604,7 +606,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   /** Dispatches at most `turn` runs of the queue, and returns how many. */
   readonly #dispatchFrom = (queue: RunQueue<R>, turn: number): number => {
     const { name } = queue
-    if (this.#isFrozenFor(name)) return 0
+    if (this.#isFrozenFor(name) || this.#parts.isHeldBack?.(name) === true) return 0
     const { limits } = this.#parts
     const admit =
       limits?.has(handlerOf(name)) === true

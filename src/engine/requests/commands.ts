@@ -232,7 +232,12 @@ export class Commands {
       if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
       return this.#respondAfterCommit(responder, call, JSON.parse(known.answer) as object, position, method)
     }
-    const refusal = (isFirm ? undefined : this.#parts.refusal()) ?? ownership.decisionRejection(range)
+    const refusal =
+      (isFirm ? undefined : this.#parts.refusal()) ??
+      ownership.decisionRejection(range) ??
+      (mayHaveRequestId(request, this.#parts.waitedCalls)
+        ? store.requestIdRefusal(now(), 'other')
+        : undefined)
     if (refusal !== undefined) throw round.checkChange(range, refusal)
     const isOver =
       method !== 'restore' &&
@@ -429,6 +434,17 @@ export class Commands {
 export function isCommand(request: CallRequest): request is CallRequest<Command> {
   const { method } = request
   return callDefinitionOf(method)?.kind === 'change' && method !== 'change-setting' && method !== 'backfill'
+}
+
+/**
+ * Each `requestId` is a caller whose only request has the number 0. A deferred call does not count, because the
+ * remembered requests do not age while it waits.
+ */
+export function mayHaveRequestId(
+  request: CallRequest<Command>,
+  waitedCalls: Pick<WaitedCalls, 'isDeferred'>,
+): boolean {
+  return request.n === 0 && !(request.method === 'cancel' && waitedCalls.isDeferred(request))
 }
 
 function preventsRuns(method: Command): boolean {

@@ -22,10 +22,14 @@ import type { EventReader } from '../events/events.ts'
 import type { CommitLog } from '../runs/commit-log.ts'
 import type { LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
+import { CALLER_MEMORY_BYTES } from '../store/request-log.ts'
+import type { RequestPacer } from '../store/request-pacer.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { NO_RETRY_ROUND, type RetryRound } from './call-order.ts'
 import type { Calls } from './calls.ts'
+import { isCommand, mayHaveRequestId } from './commands.ts'
 import type { Responder } from './results.ts'
+import type { WaitedCalls } from './schedule/waited-calls.ts'
 import { type ScheduleCalls, type ScheduledBatch, type ScheduleResults, withCommitError } from './schedule.ts'
 import type { Session, SessionHost } from './session.ts'
 
@@ -69,6 +73,8 @@ interface RequestRouterParts {
   readonly clock: Pick<Clock, 'setTimer' | 'monotonic'>
   readonly store: TaskStore<LiveRun>
   readonly scheduleCalls: ScheduleCalls
+  readonly pacer: RequestPacer
+  readonly waitedCalls: Pick<WaitedCalls, 'isDeferred'>
   readonly calls: Calls
   readonly subscribers: Subscribers
   readonly ownership: () => Ownership
@@ -185,7 +191,26 @@ export class RequestRouter implements SessionHost {
 
   callHere(responder: Responder, call: number, request: CallRequest, round: RetryRound): void {
     const refused = (error: unknown): void => this.#reject(responder, call, error)
-    this.#parts.calls.handle(responder, call, request, round).catch(refused)
+    this.#parts.calls.handle(this.#paced(responder, request), call, request, round).catch(refused)
+  }
+
+  /** Delays the response to a command with a new `requestId` while the request log is filling up. The command does not wait. */
+  #paced(responder: Responder, request: CallRequest): Responder {
+    const { store, clock, pacer, waitedCalls } = this.#parts
+    if (!isCommand(request) || !mayHaveRequestId(request, waitedCalls)) return responder
+    const delayMs = pacer.delayOf(
+      store.requests.peek(request.caller, 0) === undefined ? CALLER_MEMORY_BYTES : 0,
+    )
+    if (delayMs === 0) return responder
+    const dueAt = clock.monotonic() + delayMs
+    return {
+      answer: (call, answer) => this.#respondAt(dueAt, () => responder.answer(call, answer)),
+      // The log also remembers the cancellation of an unknown task.
+      refuse: (call, error) =>
+        request.method === 'cancel' && isCarillonError(error, 'NOT_FOUND')
+          ? this.#respondAt(dueAt, () => responder.refuse(call, error))
+          : responder.refuse(call, error),
+    }
   }
 
   /** Rejects the call. An unexpected error or a storage failure also stops the engine. */
@@ -207,6 +232,7 @@ export class RequestRouter implements SessionHost {
   }
 
   #respondAt(dueAt: number, respond: () => void): void {
+    if (this.#isPacingStopped) return respond()
     const { clock } = this.#parts
     const timer = clock.setTimer(Math.max(0, dueAt - clock.monotonic()), () => this.#sendPaced(timer))
     this.#pacedResponses.set(timer, respond)
@@ -240,8 +266,7 @@ export class RequestRouter implements SessionHost {
         const respond = (): void => responder.scheduled(finalResults, Math.max(1, copies))
         // Delaying the response applies backpressure, because callers limit their calls in flight.
         if (error === undefined && store.isBehind) this.#delayedResponses.push(respond)
-        else if (error === undefined && dueAt !== undefined && !this.#isPacingStopped)
-          this.#respondAt(dueAt, respond)
+        else if (error === undefined && dueAt !== undefined) this.#respondAt(dueAt, respond)
         else respond()
       })
     }

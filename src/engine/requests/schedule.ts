@@ -18,7 +18,7 @@ import type { LiveRecord } from '../runs/live-run.ts'
 import type { OwnedTask } from '../runs/ownership.ts'
 import { withExistingJitter } from '../runs/replace-definition.ts'
 import type { DefiningCall } from '../store/history/recent-results.ts'
-import { RequestPacer } from '../store/request-pacer.ts'
+import type { RequestPacer } from '../store/request-pacer.ts'
 import { hasCalendars } from './calendars.ts'
 import { fifoQueueOf, type RetryRound, type TaskCallSequencer } from './call-order.ts'
 import { journalOvertaken } from './journal-response.ts'
@@ -27,6 +27,7 @@ import { sameDefinition, TaskUpsert, type TaskUpsertParts } from './schedule/ups
 
 interface ScheduleCallsParts extends TaskUpsertParts {
   readonly order: TaskCallSequencer
+  readonly pacer: RequestPacer
   /** Returns an error if the node currently accepts no new work. */
   readonly refusal: () => CarillonError | undefined
 }
@@ -34,13 +35,10 @@ interface ScheduleCallsParts extends TaskUpsertParts {
 export class ScheduleCalls {
   readonly #parts: ScheduleCallsParts
   readonly #upsert: TaskUpsert
-  readonly #pacer: RequestPacer
 
   constructor(parts: ScheduleCallsParts) {
     this.#parts = parts
     this.#upsert = new TaskUpsert(parts)
-    const { requestWindowMs, unflushedBytesMax } = parts.store.options
-    this.#pacer = new RequestPacer(requestWindowMs, unflushedBytesMax)
   }
 
   /** Schedules one caller's batch in order. Returns a promise only if the batch must wait for a read. */
@@ -86,19 +84,19 @@ export class ScheduleCalls {
     const { caller } = first
     const at = now()
     const bytesBefore = mark === 0 ? store.requests.callerBytes : 0
-    store.requests.raiseMark(caller, mark, at)
-    // The first call of a process has the mark 0 too. Its recurring tasks are exempt, so that the application can start.
-    // A deferred call is exempt too, because the remembered requests do not age while it waits.
-    const mayHaveRequestId =
-      mark === 0 && !first.isGenerated && !first.recurring && !this.#parts.waitedCalls.isDeferred(first)
+    // The first call of a process has the mark 0 too.
+    // A deferred call is exempt, because the remembered requests do not age while it waits.
+    const mayHaveRequestId = mark === 0 && !first.isGenerated && !this.#parts.waitedCalls.isDeferred(first)
     const refusal =
       this.#parts.refusal() ??
       store.memoryRefusal ??
-      (mayHaveRequestId ? store.requestIdRefusal(at) : undefined)
+      (mayHaveRequestId ? store.requestIdRefusal(at, first.recurring ? 'other' : 'one-off') : undefined)
     // A bulk cancellation is a way to free disk space.
     const isExempt = refusal?.code === 'STORE_FULL' && definitions.every(({ name }) => isBulkHandler(name))
     if (refusal !== undefined && !isExempt) return this.#rejectBatch(definitions, caller, round, refusal)
-    const delayMs = mayHaveRequestId ? this.#pacingDelay(bytesBefore, at) : 0
+    // This registers the caller, so a rejected call must not get here.
+    store.requests.raiseMark(caller, mark, at)
+    const delayMs = mayHaveRequestId ? this.#parts.pacer.delayOf(store.requests.callerBytes - bytesBefore) : 0
     const scheduleAll = (): ScheduledBatch => {
       const batch = this.#scheduleAll(definitions, caller, mark, at, round)
       return delayMs === 0 ? batch : { ...batch, delayMs }
@@ -113,15 +111,6 @@ export class ScheduleCalls {
         return this.#rejectBatch(definitions, caller, round, error)
       throw error
     })
-  }
-
-  #pacingDelay(bytesBefore: number, at: number): number {
-    const { store, clock } = this.#parts
-    const { requests } = store
-    const addedBytes = requests.callerBytes - bytesBefore
-    // Otherwise, requests expire only during a flush, which slow calls rarely cause.
-    if (this.#pacer.isPacing(requests.callerBytes)) requests.sweep(at)
-    return this.#pacer.delayOf(requests.callerBytes, addedBytes, clock.monotonic())
   }
 
   /** Rejects a batch, except for repeated requests. Those were already accepted and get their original result. */

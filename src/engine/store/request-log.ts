@@ -100,6 +100,12 @@ export const CALLERS_MAX = 10_000
 /** The approximate memory of a caller with one request, including its encoding during a flush. */
 export const CALLER_MEMORY_BYTES = 1024
 
+/**
+ * How much of the log's memory limit each kind of request may fill. New one-off tasks stop first, so that running work
+ * continues. Other calls stop last, so that an application can start and an operator can cancel the source of a flood.
+ */
+export const REQUEST_LOG_SHARES = { 'one-off': 1, 'follow-up': 1.1, other: 1.2 } as const
+
 /** The memory that a packed span needs while a flush encodes it: about 130 bytes of JSON, which are copied once. */
 const ENCODED_SPAN_BYTES = 260
 /** A caller with more spans is likely to return. */

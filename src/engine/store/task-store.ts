@@ -52,7 +52,7 @@ import { MeshRequestLog } from './mesh-request-log.ts'
 import { actorOps, type Identity, markCleanShutdown, registerBoot } from './meta.ts'
 import { RecordWriter } from './record-writer.ts'
 import { hasGap } from './replay.ts'
-import { RequestLog, type Requests } from './request-log.ts'
+import { REQUEST_LOG_SHARES, RequestLog, type Requests } from './request-log.ts'
 import { MeshRestartData, type RestartData, StandaloneRestartData } from './restart-data.ts'
 import { ApiReadTimeouts, RetryingStore, type SharedStore } from './retrying-store.ts'
 import { Snapshots } from './snapshots.ts'
@@ -348,8 +348,9 @@ export class TaskStore<R extends Run> {
   }
 
   /** The error for a call with a new `requestId`, if the request log is full. */
-  requestIdRefusal(now: number): CarillonError | undefined {
-    const { unflushedBytesMax: bytesMax = Number.POSITIVE_INFINITY, requestWindowMs } = this.options
+  requestIdRefusal(now: number, kind: keyof typeof REQUEST_LOG_SHARES): CarillonError | undefined {
+    const { unflushedBytesMax = Number.POSITIVE_INFINITY, requestWindowMs } = this.options
+    const bytesMax = Math.ceil(REQUEST_LOG_SHARES[kind] * unflushedBytesMax)
     // Otherwise, requests expire only during a flush, and rejected calls cause none.
     if (this.requests.callerBytes >= bytesMax) this.requests.sweep(now)
     if (this.requests.callerBytes < bytesMax) return undefined

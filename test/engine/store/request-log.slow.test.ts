@@ -55,6 +55,48 @@ test('an import with more request IDs than the log holds slows down instead of f
   await bed.stop()
 })
 
+test.each(['cancel', 'pause', 'recurring'])(
+  '%s calls with request IDs slow down before the log is full',
+  async kind => {
+    const bed = await nodeWithRoomFor(2.2 * CALLERS_MAX)
+    const task = { id: 't', name: 'work', every: '1d' } as const
+    await bed.done(bed.node.schedule(task))
+    const call = (requestId: string): Promise<unknown> =>
+      kind === 'recurring'
+        ? bed.node.schedule(task, { requestId })
+        : bed.node[kind]('t', { requestId }).catch(({ code }) => expect(code).toBe('NOT_FOUND'))
+    const { requests, options } = bed.engine.storage.store
+    for (let from = 0; from < 2.5 * CALLERS_MAX; from += 250) {
+      await bed.done(Promise.all(Array.from({ length: 250 }, (_, i) => call(`call-${from + i}`))), 5000)
+      expect(requests.callerBytes).toBeLessThan(options.unflushedBytesMax)
+    }
+    await bed.stop()
+  },
+)
+
+test.each(['cancel', 'recurring'])(
+  'a burst of %s calls with request IDs is rejected beyond the limit',
+  async kind => {
+    const bed = await nodeWithRoomFor(50)
+    const task = { id: 't', name: 'work', every: '1d' } as const
+    await bed.done(bed.node.schedule(task))
+    const call = (requestId: string): Promise<unknown> =>
+      kind === 'cancel' ? bed.node.cancel('t', { requestId }) : bed.node.schedule(task, { requestId })
+    const results = await bed.done(
+      Promise.allSettled(Array.from({ length: 200 }, (_, i) => call(`call-${i}`))),
+      5000,
+    )
+    expect(results[55].status).toBe('fulfilled')
+    expect(results[65]).toMatchObject({ reason: { code: 'TOO_MANY' } })
+    const { requests, options } = bed.engine.storage.store
+    expect(requests.callerBytes).toBeLessThan(1.25 * options.unflushedBytesMax)
+    expect(await bed.done(call('call-0'), 5000)).toEqual(results[0].value)
+    await bed.clock.advanceBy(11 * WINDOW_MS)
+    await bed.done(call('later'), 5000)
+    await bed.stop()
+  },
+)
+
 test('a closing node sends the responses that it has delayed', async () => {
   const bed = await nodeWithRoomFor(40)
   await bed.done(importRows(bed, 0, 19))

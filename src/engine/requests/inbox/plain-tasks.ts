@@ -88,9 +88,10 @@ export class PlainTasks {
   async #search(ids: Set<string>): Promise<Map<string, unknown>> {
     this.#nextSearch = undefined
     const errors = new Map<string, unknown>()
-    let pass: Promise<void> | undefined
+    let hasSeenRow = false
     for await (const row of rowsNear(this.#rows, this.#parts.clock.now(), ids)) {
-      pass ??= this.passes.read()
+      if (!hasSeenRow) void this.passes.read()
+      hasSeenRow = true
       const tasks = decodeInboxRow(row.bytes) ?? []
       const found = tasks.filter(({ id }) => ids.delete(id))
       if (found.length === 0) continue

@@ -32,6 +32,7 @@ export interface LifecycleHost {
   readonly takeover: OtherNodesRuns
   readonly recovery: CrashRecovery
   readonly followUps: FollowUpScheduler
+  readonly followUpBackpressure: { created(handler: string): void }
   readonly results: RunObserver
   /** True while the database's inbox may have rows of plain tasks that this engine has not deleted. */
   readonly isInboxBehind: boolean

@@ -85,6 +85,7 @@ export class RunWriter {
       }
       write()
     })
+    if (followUps.length > 0) host.followUpBackpressure.created(record.definition.name)
     if (waiting.length > 0) commitLog().deliverFollowUps(record, waiting)
   }
 
