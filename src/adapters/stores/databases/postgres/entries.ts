@@ -42,22 +42,31 @@ const LAST_WRITE_ID_SQL = lastWriteIdSql('$1')
 /**
  * Builds the CTEs that guard every write. `next` has a row only if the slot's lease epoch is $2 and the ID of its last
  * write is $3. The ID of the new write is $4, and is stored under the key $5 (write-id.ts).
+ *
+ * While any transaction stays open, the server retains one version of the slot's row per lease renewal, and an index
+ * lookup visits them all. A write therefore first tries the physical location $6, at which the previous write found the
+ * row. Adding 0 keeps the planner from using an index for that try.
  */
 const updateWriteIdCte = (sync: boolean): string =>
-  `with mine as materialized (
-     select set_config('synchronous_commit', ${sync ? SYNCHRONOUS_COMMIT_SQL : `'off'`}, true)
-     from carillon.places where place = $1 and epoch = $2 for key share),
+  `with unmoved as materialized (
+     select ctid as location from carillon.places where ctid = $6::tid and place + 0 = $1 and epoch + 0 = $2 for key share),
+   moved as materialized (
+     select ctid from carillon.places where place = $1 and epoch = $2 and not exists (select from unmoved) for key share),
+   mine as materialized (
+     select location, set_config('synchronous_commit', ${sync ? SYNCHRONOUS_COMMIT_SQL : `'off'`}, true)
+     from (table unmoved union all table moved) found),
    next as (update carillon.entries set value = $4, key = $5
      where ctid = ${writeIdRowSql('ctid', '$1')} and value = $3 and exists (select from mine) returning 1)`
+const SLOT_ROW_SQL = '(select location::text from mine)'
 const INSERT_ENTRIES_SQL = `insert into carillon.entries (place, key, value)`
 const UPSERT_CLAUSE = 'on conflict (place, key) do update set value = excluded.value'
 
 /** The write statements, by operation and sync mode. Each returns a row only if it was applied. */
 const STATEMENTS = {
-  nothing: bySyncMode(sync => prepared(`${updateWriteIdCte(sync)} select 1 from next`)),
+  nothing: bySyncMode(sync => prepared(`${updateWriteIdCte(sync)} select 1, ${SLOT_ROW_SQL} from next`)),
   put: bySyncMode(sync =>
     prepared(
-      `${updateWriteIdCte(sync)} ${INSERT_ENTRIES_SQL} select $1, $6, $7 from next ${UPSERT_CLAUSE} returning 1`,
+      `${updateWriteIdCte(sync)} ${INSERT_ENTRIES_SQL} select $1, $7, $8 from next ${UPSERT_CLAUSE} returning 1, ${SLOT_ROW_SQL}`,
     ),
   ),
   // The subquery forces one index lookup per deleted key. A plan for `key = any(...)` that was cached while the table
@@ -66,17 +75,17 @@ const STATEMENTS = {
     prepared(`${updateWriteIdCte(sync)},
       gone as (delete from carillon.entries where exists (select from next) and ctid = any(array(
         select (select ctid from carillon.entries e where e.place = $1 and e.key = deleted.key)
-        from unnest($6::bytea[]) as deleted (key)))),
-      here as (${INSERT_ENTRIES_SQL} select $1, key, value from unnest($7::bytea[], $8::bytea[]) as given (key, value)
+        from unnest($7::bytea[]) as deleted (key)))),
+      here as (${INSERT_ENTRIES_SQL} select $1, key, value from unnest($8::bytea[], $9::bytea[]) as given (key, value)
         where exists (select from next) ${UPSERT_CLAUSE})
-      select 1 from next`),
+      select 1, ${SLOT_ROW_SQL} from next`),
   ),
   clear: bySyncMode(
     sync => `${updateWriteIdCte(sync)},
       gone as (delete from carillon.entries where place = $1 and exists (select from next) and key in
-        (select key from carillon.entries where place = $1 and key >= $6 and key < $7 order by key limit ${KEYS_PER_CLEAR_MAX})
+        (select key from carillon.entries where place = $1 and key >= $7 and key < $8 order by key limit ${KEYS_PER_CLEAR_MAX})
         returning 1)
-      select (select count(*) from gone) from next`,
+      select (select count(*) from gone), ${SLOT_ROW_SQL} from next`,
   ),
 }
 
@@ -143,6 +152,8 @@ class PostgresEntries implements SlotEntries<WriteStatement> {
     sizeMax: BATCH_VALUES_MAX,
   })
   readonly #pageBatchers = new Map<Sql, ReadBatcher<PageQuery, Row[]>>()
+  /** The `ctid` of the slot's row at the last write. It may be outdated. */
+  #slotRow = '(0,1)'
   readonly fillsPages = true
 
   constructor(database: Database, context: SlotContext, base: string) {
@@ -171,6 +182,7 @@ class PostgresEntries implements SlotEntries<WriteStatement> {
     const { sql, values } = this.#buildQuery(step)
     const [row] = await this.#database.write(sql, values)
     if (row === undefined) return undefined
+    this.#slotRow = String(row[1])
     this.#database.noteWriteSucceeded()
     return Number(row[0]) < KEYS_PER_CLEAR_MAX ? 'done' : 'more'
   }
@@ -257,6 +269,7 @@ class PostgresEntries implements SlotEntries<WriteStatement> {
         Buffer.from(before),
         Buffer.from(mark),
         writeIdKey(epoch, number),
+        this.#slotRow,
         ...statement.values,
       ],
     }

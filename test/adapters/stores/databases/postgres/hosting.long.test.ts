@@ -128,6 +128,31 @@ describe.runIf(hasPostgres && hasPgBouncer)('PostgreSQL with a serializable defa
     expect(await pagesFor(64)).toBeLessThan(2 * early)
   })
 
+  test('lease renewals do not slow down writes during a long transaction', async () => {
+    const url = server.database()
+    sql(url, 'create extension pg_stat_statements')
+    const store = await opened(url)
+    const pagesOfWrites = async (prefix: string): Promise<number> => {
+      sql(url, 'select pg_stat_statements_reset()')
+      for (let i = 0; i < 64; i++) await write(store, prefix + i)
+      return Number(sql(url, 'select sum(shared_blks_hit + shared_blks_read) from pg_stat_statements'))
+    }
+    await session(url, 'begin; select 1')
+    const early = await pagesOfWrites('a')
+    const renew = `update carillon.places set held_until = held_until + interval '1 ms'`
+    sql(url, `do $$ begin for i in 1..3600 loop ${renew}; end loop; end $$`)
+    // Autovacuum does this within a minute.
+    sql(url, 'analyze carillon.places')
+    expect(await pagesOfWrites('b')).toBeLessThan(2 * early)
+
+    const taker = await session(url, `begin; update carillon.places set epoch = epoch + 1, token = 'other'`)
+    const fenced = expect(write(store, 'c')).rejects.toMatchObject({ code: 'STORE_LOCKED' })
+    await expect.poll(() => sql(url, 'select count(*) from pg_locks where not granted'), PATIENT).toBe('1')
+    await taker.query('commit')
+    await fenced
+    expect(sql(url, `select count(*) from carillon.entries where key = 'c'`)).toBe('0')
+  })
+
   test('outbox relays share one server connection with their node, and relay each row once and in order', async () => {
     const url = server.database()
     const pool = poolOf(through(pooler, url))
