@@ -30,6 +30,8 @@ export const cancelChecker: Checker = {
         const to = others.find(mayFollow)?.sentAt ?? Number.POSITIVE_INFINITY
         for (const attempt of taskLog.attempts) {
           if (attempt.startedAt <= from || attempt.startedAt >= to) continue
+          // The task had already ended, and a later call has retried one of its failed runs.
+          if (op.answer?.cancelled === false && mayBeRedriven(taskLog, op.sentAt, attempt.startedAt)) continue
           if (op.method === 'pause') {
             if (history.whenWallClockReached(attempt.instant, 0) <= from || manual.has(attempt.runId))
               continue

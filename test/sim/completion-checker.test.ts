@@ -122,3 +122,24 @@ test.each([
   ran(replacement, 20_000)
   expect(violations(cancelChecker)).toHaveLength(count)
 })
+
+test.each([
+  [60_000, 1],
+  [ENDED_AT, 0],
+])('a run is not retried after the clock was set back by %d ms during its backoff', (ms, count) => {
+  ran(schedule('a', 2000), 2001, { end: 'failed' })
+  history.wallClockOffsets.push({ at: 2100, offset: -ms })
+  expect(violations()).toHaveLength(count)
+})
+
+test.each([
+  [true, 1],
+  [false, 0],
+])('a manual retry starts a run after cancel() has returned %s', (cancelled, count) => {
+  const op = schedule('a', 2000)
+  call('a', 'cancel', 5000, { answer: { cancelled } })
+  ran(op, 20_010)
+  expect(violations(cancelChecker)).toHaveLength(1)
+  call('a', 'retry', 20_000)
+  expect(violations(cancelChecker)).toHaveLength(count)
+})
