@@ -59,12 +59,13 @@ export class ExampleNode {
     for (const peer of peers) args.push('--join', peer)
     const child = spawn(
       process.execPath,
-      ['--import', here('with-parent.ts'), here('../src/cli/main.ts'), ...args],
+      ['--import', import.meta.resolve('./with-parent.ts'), here('../src/cli/main.ts'), ...args],
       {
         env: { ...process.env, CARILLON_SECRET: secret },
         stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
         // A separate process group keeps Ctrl-C from reaching the child twice.
         detached: true,
+        windowsHide: true,
       },
     )
     this.#child = child
@@ -85,7 +86,9 @@ export class ExampleNode {
     const isSecond = this.#isStopping
     this.#isStopping = true
     const closed = once(child, 'close')
-    child.kill(isSecond ? 'SIGKILL' : 'SIGTERM')
+    if (isSecond) child.kill('SIGKILL')
+    // The message fails only if the process is already exiting.
+    else child.send('stop', () => undefined)
     await closed
   }
 }

@@ -23,6 +23,10 @@ const SIZE = 3
 const FIRST_PORT = 7401
 const FIRST_HTTP_PORT = 7410
 const RESTART_MS = 10_000
+const IS_WINDOWS = process.platform === 'win32'
+const KILL_COMMAND = IS_WINDOWS ? 'taskkill /f /pid' : 'kill -9'
+/** A crontab needs a POSIX shell. */
+const EXAMPLE_CRONTABS = IS_WINDOWS ? [] : [relative('.', fileURLToPath(new URL('crontab', import.meta.url)))]
 
 const { data, crontab, until, http } = settings()
 const world = machine()
@@ -57,7 +61,7 @@ function settings(): { data: string; crontab: string[]; until: number | undefine
       throw new Error(`--http is '${values.http}'. Expected on or off.`)
     return {
       data: values.data ?? relative('.', fileURLToPath(new URL('data', import.meta.url))),
-      crontab: [relative('.', fileURLToPath(new URL('crontab', import.meta.url))), ...values.crontab],
+      crontab: [...EXAMPLE_CRONTABS, ...values.crontab],
       until: values.for === undefined ? undefined : parseDuration(values.for, '--for'),
       http: values.http === 'on',
     }
@@ -141,7 +145,7 @@ function head(): void {
   for (const line of taken) say(line)
   if (keptCount > 0) say(`\n  loaded from disk: ${pluralize(keptCount, 'task')}`)
   say(
-    `\n  Each task is replicated to all three nodes and runs on one. To see a failover:  kill -9 ${nodes[1]?.pid}`,
+    `\n  Each task is replicated to all three nodes and runs on one. To see a failover:  ${KILL_COMMAND} ${nodes[1]?.pid}`,
   )
   if (hasApi) {
     const { http, dataDir } = nodes[0]?.options ?? {}

@@ -236,6 +236,7 @@ export class HandlerWorkers {
     if (spec.run === 'process') assertPosix('process')
     else if (spec.memoryMb !== undefined && runtimeName() === 'Bun')
       assertNodeRuntime("memoryMb with run: 'thread'", "V8's heap limits for threads", "Use run: 'process'")
+    else if (spec.memoryMb !== undefined) warnIfHeapLimitIsOverridden(spec.name)
     return this.#request({ name: spec.name, spec })
   }
 
@@ -286,4 +287,15 @@ export class HandlerWorkers {
 
 function runExitHooks(): void {
   for (const onExit of exitHooks) onExit()
+}
+
+/** A heap flag of the process also applies to its threads, and V8 then ignores a thread's own limit. */
+function warnIfHeapLimitIsOverridden(handler: string): void {
+  const flags = [...process.execArgv, process.env.NODE_OPTIONS].join(' ')
+  const [flag] = /--max[-_](?:old[-_]space|heap)[-_]size[\w-]*/.exec(flags) ?? []
+  if (flag === undefined) return
+  process.emitWarning(
+    `memoryMb cannot stop a run of the handler "${handler}", because ${flag} overrides the heap limit of every thread. Remove the flag, or use run: 'process'.`,
+    'CarillonWarning',
+  )
 }

@@ -247,7 +247,15 @@ function oneLine(text: string): string {
   )
 }
 
+/** Quotes an argument of a command that the user may type on this system. cmd.exe knows only double quotes. */
 export function shellQuote(text: string): string {
+  if (process.platform !== 'win32') return posixQuote(text)
+  if (/^[\w+:./\\-]+$/.test(text)) return text
+  // A backslash is special only before a quote.
+  return `"${text.replace(/\\+(?="|$)/g, '$&$&').replaceAll('"', '""')}"`
+}
+
+export function posixQuote(text: string): string {
   return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`
 }
 

@@ -17,7 +17,7 @@ export type Interfaces = NodeJS.Dict<ReadonlyArray<{ readonly address: string; r
 const ANY_IPV4 = '0.0.0.0'
 /** The default names of bridges for local containers and virtual machines. `br0` is usually the host's main interface. */
 const CONTAINER_BRIDGE =
-  /^(?:docker|br-[0-9a-f]{12}|virbr|lx[cd]br|incusbr|podman|cni|veth|vmnet|vboxnet|kube-|nodelocaldns)/
+  /^(?:docker|br-[0-9a-f]{12}|virbr|lx[cd]br|incusbr|podman|cni|veth|vEthernet|bridge1\d\d|vmnet|vboxnet|kube-|nodelocaldns)/
 const LINK_LOCAL = /^(?:fe[89ab][0-9a-f]:|169\.254\.)/i
 
 export class OwnAddresses {

@@ -26,6 +26,7 @@ import { tryAgain } from '../../lib/try-again.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Store } from '../../ports/store.ts'
 import { storeError, writeAtomically, writeIfAbsent } from '../system/atomic-files.ts'
+import { isIncidentalFile } from '../system/incidental-files.ts'
 import { makeDirectory } from '../system/make-directory.ts'
 import { syncFileData } from '../system/sync-file.ts'
 import { type AcquiredLock, isOpenInThisProcess, lockFile } from './file-lock.ts'
@@ -117,8 +118,10 @@ async function checkFormat(path: string): Promise<void> {
   })
   const text = await readFormat(formatPath)
   if (text !== undefined) return assertKnownFormat(text, formatPath)
-  // Ignore temporary files from an interrupted start, and the lost+found directory of a new file system.
-  const foreign = names.filter(name => !/^FORMAT$|^FORMAT\..*\.tmp$|^lost\+found$/.test(name))
+  // Ignore temporary files from an interrupted start, and a file that keeps the data out of Git.
+  const foreign = names.filter(
+    name => !/^FORMAT$|^FORMAT\..*\.tmp$|^\.gitignore$/.test(name) && !isIncidentalFile(name),
+  )
   if (foreign.length > 0) {
     const message = `${path} is not a Carillon data directory: it has no FORMAT file and is not empty (it contains ${foreign.slice(0, 3).join(', ')}${foreign.length > 3 ? ', …' : ''}). Use an empty or new directory.`
     throw new CarillonError('STORE_FORMAT', message)

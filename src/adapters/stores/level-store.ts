@@ -496,7 +496,7 @@ export class LevelStore implements Store {
 
   #translateError(error: unknown, doing: string): CarillonError {
     if (isCarillonError(error)) return error
-    return storeError(error, `Cannot ${doing} the database in ${this.#path}`)
+    return storeError(error, `Cannot ${doing} the database in ${this.#path}`, this.#path)
   }
 }
 

@@ -1,14 +1,30 @@
 /** Crash-safe, atomic writes of files that only their owner can read. */
 
 import { randomUUID } from 'node:crypto'
+import { statfsSync } from 'node:fs'
 import { link, open, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { CarillonError } from '../../errors.ts'
+import { tryAgain } from '../../lib/try-again.ts'
+import { NATIVE_TIME } from './native-time.ts'
 import { syncFile } from './sync-file.ts'
+
+/** Windows refuses a rename while another program, such as a virus scanner, has either file open. */
+const RENAME_TRIES = {
+  pauseMs: 50,
+  forMs: 5000,
+  isTransient: (error: unknown): boolean =>
+    process.platform === 'win32' &&
+    ['EPERM', 'EACCES', 'EBUSY'].includes((error as NodeJS.ErrnoException).code ?? ''),
+}
+
+export function renameFile(from: string, to: string): Promise<void> {
+  return tryAgain(NATIVE_TIME, () => rename(from, to), RENAME_TRIES)
+}
 
 /** Atomically creates or replaces a file. */
 export function writeAtomically(directory: string, name: string, text: string): Promise<void> {
-  return write(directory, name, text, rename)
+  return write(directory, name, text, renameFile)
 }
 
 /** Atomically creates a file unless it exists. The first of two concurrent writers wins. */
@@ -19,7 +35,7 @@ export function writeIfAbsent(directory: string, name: string, text: string): Pr
     } catch (error) {
       const { code } = error as NodeJS.ErrnoException
       // On file systems without hard links, fall back to a rename, where the last writer wins.
-      if (code !== 'EEXIST') return rename(temporary, path)
+      if (code !== 'EEXIST') return renameFile(temporary, path)
     }
     await rm(temporary)
   })
@@ -59,11 +75,19 @@ export async function readIfExists(path: string): Promise<string | undefined> {
   }
 }
 
-/** Throws INVALID if other users can access the file. The message offers `remedy` as an alternative to chmod. */
+/**
+ * Throws INVALID if other users can access the file. The message offers `remedy` as an alternative to chmod. Only warns
+ * if chmod would have no effect.
+ */
 export async function assertPrivate(path: string, what: string, remedy: string): Promise<void> {
   if (process.platform === 'win32') return
   const { mode } = await stat(path)
   if ((mode & 0o077) === 0) return
+  if (await ignoresFileModes(dirname(path)))
+    return process.emitWarning(
+      `The ${what} ${path} may be accessible to other users, because its file system ignores file modes. To protect the file, move the data directory to another file system.`,
+      'CarillonWarning',
+    )
   const shown = (mode & 0o777).toString(8).padStart(4, '0')
   throw new CarillonError(
     'INVALID',
@@ -71,17 +95,52 @@ export async function assertPrivate(path: string, what: string, remedy: string):
   )
 }
 
+/** True on a Windows drive in WSL, for example, where even a new private file has the mode 0777. */
+async function ignoresFileModes(directory: string): Promise<boolean> {
+  const probe = join(directory, `MODE.${randomUUID()}.tmp`)
+  try {
+    await writeFile(probe, '', { mode: 0o600 })
+    return ((await stat(probe)).mode & 0o077) !== 0
+  } catch {
+    return false
+  } finally {
+    await rm(probe, { force: true }).catch(() => {})
+  }
+}
+
 /** LevelDB errors have no errno, so match the messages of glibc, musl, macOS and Windows. */
 const NO_SPACE = /no space left on device|quota exceeded|not enough space on the disk/i
 const NO_DESCRIPTORS = /too many open files|no file descriptors available/i
 
-/** Converts a LevelDB or file system error to a CarillonError, based on the code or message of its innermost cause. */
-export function storeError(error: unknown, what: string): CarillonError {
+/** A failed write leaves less free space than this. LevelDB may already have deleted the file that did not fit. */
+const FULL_DISK_BYTES_MAX = 32 * 1024 * 1024
+
+/** On Windows, LevelDB reports errors in the user's language, so only the free space shows that a disk is full. */
+function isFullWindowsDisk(directory: string | undefined): boolean {
+  if (process.platform !== 'win32' || directory === undefined) return false
+  try {
+    const { bavail, blocks, bsize } = statfsSync(directory)
+    return blocks > 0 && bavail * bsize < FULL_DISK_BYTES_MAX
+  } catch {
+    return false
+  }
+}
+
+/**
+ * Converts a LevelDB or file system error to a CarillonError, based on the code or message of its innermost cause.
+ * `directory` is the location of the LevelDB database.
+ */
+export function storeError(error: unknown, what: string, directory?: string): CarillonError {
   let cause = error
   while (cause instanceof Error && cause.cause instanceof Error) cause = cause.cause
   const { code = '', message = String(cause) } = cause as { code?: string; message?: string }
   const text = `${what}: ${message}`
-  if (code === 'ENOSPC' || code === 'EDQUOT' || NO_SPACE.test(message)) {
+  if (
+    code === 'ENOSPC' ||
+    code === 'EDQUOT' ||
+    NO_SPACE.test(message) ||
+    (code === 'LEVEL_IO_ERROR' && isFullWindowsDisk(directory))
+  ) {
     return new CarillonError('STORE_FULL', text, { cause: error })
   }
   // Running out of file descriptors is temporary, so handle it like a full disk.

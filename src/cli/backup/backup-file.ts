@@ -8,9 +8,9 @@
  */
 
 import { createHash, randomBytes } from 'node:crypto'
-import { type FileHandle, open, realpath, rename, rm, stat } from 'node:fs/promises'
+import { type FileHandle, open, realpath, rm, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { syncDirectory } from '../../adapters/system/atomic-files.ts'
+import { renameFile, syncDirectory } from '../../adapters/system/atomic-files.ts'
 import { syncFile } from '../../adapters/system/sync-file.ts'
 import type { ExportedTask } from '../../model/task/options/export.ts'
 import type { CalendarOptions } from '../../model/task/schedule/calendars/options.ts'
@@ -152,7 +152,7 @@ async function writeAtomically<T>(
     await flush()
     await syncFile(file).catch(failed)
     await file.close().catch(failed)
-    await rename(partial, path).catch(failed)
+    await renameFile(partial, path).catch(failed)
     await syncDirectory(dirname(path)).catch(failed)
     return result
   } catch (error) {

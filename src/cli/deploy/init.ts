@@ -11,6 +11,7 @@ import { cp, mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/pr
 import { tmpdir } from 'node:os'
 import { basename, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { isIncidentalFile } from '../../adapters/system/incidental-files.ts'
 import { VERSION } from '../../package-version.ts'
 import { CliError, EXIT, usageError } from '../arguments.ts'
 import { type CommandContext, shellQuote, unreadableFileError } from '../context.ts'
@@ -63,7 +64,7 @@ async function checkEmpty(folder: string): Promise<void> {
       ? []
       : Promise.reject(usageError(`Cannot use ${folder} as the project directory: ${error.message}`)),
   )
-  const other = names.find(name => name !== '.git')
+  const other = names.find(name => name !== '.git' && !isIncidentalFile(name))
   if (other !== undefined)
     throw usageError(
       `${resolve(folder)} is not empty (it contains ${other}). Choose a new directory, for example \`carillon init jobs\`.`,

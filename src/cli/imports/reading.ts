@@ -3,7 +3,7 @@
 import { isCarillonError } from '../../errors.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import type { ScheduleFields } from '../../model/task/schedule/foreign/times.ts'
-import { type CommandContext, shellQuote } from '../context.ts'
+import { type CommandContext, posixQuote } from '../context.ts'
 
 export interface FieldWarning {
   readonly field: string
@@ -104,5 +104,5 @@ export function safeName(text: string): string {
 /** Quotes the text as a single shell word. */
 export function quoteShellWord(text: string): string {
   if (text.includes('\0')) throw new NotImportable('The command contains a NUL character.')
-  return shellQuote(text)
+  return posixQuote(text)
 }

@@ -25,6 +25,11 @@ test('container bridges come after the other interfaces', () => {
   expect(own.current).toEqual(['10.0.0.2:7400', '172.17.0.1:7400', '172.18.0.1:7400'])
 })
 
+test.each(['vEthernet (WSL)', 'bridge100'])("the bridge %s comes after a laptop's network", name => {
+  const own = listening('0.0.0.0', { [name]: ['172.17.0.1'], 'Wi-Fi': ['10.0.0.2'] })
+  expect(own.current).toEqual(['10.0.0.2:7400', '172.17.0.1:7400'])
+})
+
 test('temporary IPv6 addresses come after the first address of every interface', () => {
   const own = listening('::', { eth0: ['10.0.0.2', 'fd00::1', 'fd00::2', 'fe80::1'], wg0: ['10.8.0.2'] })
   expect(own.current).toEqual(['10.0.0.2:7400', '[fd00::1]:7400', '10.8.0.2:7400', '[fd00::2]:7400'])
