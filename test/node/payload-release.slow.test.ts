@@ -155,7 +155,7 @@ test('a full request log rejects only new request IDs, until the old ones have e
       ),
       PACING_DELAY_MS_MAX + 1000,
     )
-  for (let i = 0; i < 19; i++) expect(await schedule(`call-${i}`)).toBe('created')
+  for (let i = 0; i < 20; i++) expect(await schedule(`call-${i}`)).toBe('created')
   expect(await schedule('late')).toBe('TOO_MANY')
   expect(await schedule('call-0')).toBe('created')
   expect(await schedule(undefined)).toBe('created')

@@ -1,6 +1,7 @@
 /** Finds the faults that can delay the start of a run. A fault counts only if the run had to wait for an affected node. */
 
 import { rangeOf } from '../../../src/lib/hash.ts'
+import type { ViewMember } from '../../../src/protocols/membership/view.ts'
 import type { Attempt } from '../../history.ts'
 import { RANGES } from '../engine-node.ts'
 import type { InjectedFault, MeshHistory } from '../history.ts'
@@ -22,6 +23,8 @@ interface Wait {
 interface Replica {
   readonly node: number
   readonly lostAt: number | undefined
+  /** Whether the owner's view lists the replica as live. */
+  readonly isLive: boolean
 }
 
 export function faultsDelaying(
@@ -33,6 +36,7 @@ export function faultsDelaying(
   const wait = { history, since: due, until: first.startedAt }
   // The owner executes a call only while it can reach a write quorum.
   const gateways = ops
+    .filter(({ method }) => method !== 'cancel' && method !== 'pause')
     .filter(({ sentAt, ackAt }) => sentAt <= wait.until && (ackAt === undefined || ackAt > due))
     .filter(({ sends }) => sends.some(({ at }) => at <= wait.until && at >= due - CALL_DEADLINE_MS))
     .flatMap(({ sends }) => sends.filter(({ at }) => at <= wait.until).map(({ node }) => node))
@@ -40,8 +44,13 @@ export function faultsDelaying(
   const parents = (parent?.attempts ?? []).filter(({ startedAt }) => startedAt <= wait.until)
   return [
     ...faultsOfAttempt(wait, first),
-    ...(gateways.length === 0 ? [] : [...faultsOfEngines(wait, gateways), ...faultsOfQuorum(wait, id)]),
-    ...parents.flatMap(each => [...faultsOfAttempt(wait, each), ...faultsOfQuorum(wait, each.story.id)]),
+    ...(gateways.length === 0
+      ? []
+      : [...faultsOfEngines(wait, gateways), ...faultsOfQuorum(wait, rangeOf(id, RANGES))]),
+    ...parents.flatMap(each => [
+      ...faultsOfAttempt(wait, each),
+      ...faultsOfQuorum(wait, rangeOf(each.story.id, RANGES)),
+    ]),
   ]
 }
 
@@ -56,28 +65,34 @@ function faultsOfAttempt(wait: Wait, { story, client, fence }: Attempt): Injecte
   return [...faultsAffecting(history, nodes, since, until), ...faultsOfTakeover(wait, range)]
 }
 
-/** A new owner first asks the previous owner and the replicas, because one of them may have completed the run. */
+/** A new owner first asks the previous owner and the live replicas, because one of them may have completed the run. */
 function faultsOfTakeover(wait: Wait, range: number): InjectedFault[] {
   const changes = wait.history.ownershipChanges.filter(each => each.range === range && each.at <= wait.until)
   if (!changes.some(({ at, acts }) => acts && at >= wait.since)) return []
-  const previous = changes.filter(({ at }) => at < wait.since).slice(-1)
-  const replicas = replicaSetsOf(wait, range).flatMap(({ replicas }) => replicas)
-  return faultsOfEngines(
-    wait,
-    [...previous, ...replicas].map(({ node }) => node),
-  )
+  const previous = changes.filter(({ at, acts }) => acts && at < wait.since).slice(-1)
+  const live = replicaSetsOf(wait, range).flatMap(({ replicas }) => replicas.filter(({ isLive }) => isLive))
+  const asked = [...previous, ...live].map(({ node }) => node)
+  return [...faultsOfEngines(wait, asked), ...faultsOfQuorum(wait, range)]
 }
 
-/** Returns the faults of the task's replicas, but only if the unaffected replicas are too few for a write quorum. */
-function faultsOfQuorum(wait: Wait, id: string): InjectedFault[] {
-  return replicaSetsOf(wait, rangeOf(id, RANGES)).flatMap(({ replicas, quorum }) => {
-    // A member without a disk stays in the roster, so its fault never ends.
-    const faults = replicas.map(({ node, lostAt }) =>
-      faultsOfEngines(lostAt === undefined ? wait : { ...wait, since: lostAt, until: lostAt }, [node]),
-    )
-    const healthyCount = faults.filter(({ length }) => length === 0).length
-    return healthyCount < quorum ? faults.flat() : []
-  })
+/** Returns the faults of the range's replicas at the moments when the unaffected replicas were too few for a quorum. */
+function faultsOfQuorum(wait: Wait, range: number): InjectedFault[] {
+  const { history, since, until } = wait
+  const moments = [
+    since,
+    ...history.injectedFaults.flatMap(({ from }) => (from > since && from <= until ? from : [])),
+  ]
+  return replicaSetsOf(wait, range).flatMap(({ replicas, quorum }) =>
+    moments.flatMap(moment => {
+      const faults = replicas.map(({ node, lostAt = moment }) => {
+        // A member without a disk stays in the roster, so its fault never ends.
+        const at = Math.min(moment, lostAt)
+        return faultsOfEngines({ history, since: at, until: at }, [node])
+      })
+      const healthyCount = faults.filter(({ length }) => length === 0).length
+      return healthyCount < quorum ? faults.flat() : []
+    }),
+  )
 }
 
 function faultsOfEngines({ history, since, until }: Wait, nodes: readonly number[]): InjectedFault[] {
@@ -90,11 +105,13 @@ function replicaSetsOf(
   range: number,
 ): Array<{ readonly replicas: Replica[]; readonly quorum: number }> {
   const starts = history.starts.filter(({ at }) => at <= until)
-  const toReplica = (store: string): Replica[] => {
+  const toReplica = ({ store, state }: ViewMember): Replica[] => {
     const start = starts.findLast(each => each.store === store)
     if (start === undefined) return []
     const { node, at } = start
-    return [{ node, lostAt: starts.find(each => each.node === node && each.at > at)?.at }]
+    return [
+      { node, isLive: state === 'live', lostAt: starts.find(each => each.node === node && each.at > at)?.at },
+    ]
   }
   return ownersOf(history, range, since, until).flatMap(owner => {
     const views = history.views.filter(({ node, at }) => node === owner && at <= until)
@@ -104,7 +121,7 @@ function replicaSetsOf(
         const size = Math.min(view.replicas, view.stores.length)
         const listed = replicasOf(view, range)
         // A gone member leaves the replica set, but still counts towards the quorum if no member can replace it.
-        const stores = listed.length < size ? view.stores.map(({ store }) => store) : listed
+        const stores = view.stores.filter(({ store }) => listed.length < size || listed.includes(store))
         return { replicas: stores.flatMap(toReplica), quorum: Math.floor(size / 2) + 1 }
       })
   })

@@ -184,7 +184,9 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   /** How many more runs of a handler may be accepted from other engines. */
   forwardedRoomFor(name: string): number {
-    return this.#isFrozenFor(name) || this.#hasPause(name, null) ? 0 : this.#queues.forwardedRoomFor(name)
+    const isStopped =
+      this.#isFrozenFor(name) || this.#hasPause(name, null) || this.#parts.isHeldBack?.(name) === true
+    return isStopped ? 0 : this.#queues.forwardedRoomFor(name)
   }
 
   /** How much weight of a handler may be offered from its tails, which may exceed the capacity by `extra`. */

@@ -236,7 +236,7 @@ export class Commands {
       (isFirm ? undefined : this.#parts.refusal()) ??
       ownership.decisionRejection(range) ??
       (mayHaveRequestId(request, this.#parts.waitedCalls)
-        ? store.requestIdRefusal(now(), 'other')
+        ? store.requestIdRefusal(now(), isFirm ? 'essential' : 'ordinary')
         : undefined)
     if (refusal !== undefined) throw round.checkChange(range, refusal)
     const isOver =

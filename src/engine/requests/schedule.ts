@@ -86,11 +86,15 @@ export class ScheduleCalls {
     const bytesBefore = mark === 0 ? store.requests.callerBytes : 0
     // The first call of a process has the mark 0 too.
     // A deferred call is exempt, because the remembered requests do not age while it waits.
-    const mayHaveRequestId = mark === 0 && !first.isGenerated && !this.#parts.waitedCalls.isDeferred(first)
+    const mayHaveRequestId =
+      mark === 0 &&
+      !first.isGenerated &&
+      (!first.recurring || first.requestNumber === 0) &&
+      !this.#parts.waitedCalls.isDeferred(first)
     const refusal =
       this.#parts.refusal() ??
       store.memoryRefusal ??
-      (mayHaveRequestId ? store.requestIdRefusal(at, first.recurring ? 'other' : 'one-off') : undefined)
+      (mayHaveRequestId ? store.requestIdRefusal(at, first.recurring ? 'essential' : 'ordinary') : undefined)
     // A bulk cancellation is a way to free disk space.
     const isExempt = refusal?.code === 'STORE_FULL' && definitions.every(({ name }) => isBulkHandler(name))
     if (refusal !== undefined && !isExempt) return this.#rejectBatch(definitions, caller, round, refusal)

@@ -7,8 +7,8 @@
  * returns or is forgotten.
  *
  * Invariant: the end of a rollback (`mayGetLateSteps`) stays in the same way for as long as a node may report a late step
- * (engine/runs/steps/late-rollbacks.ts). A cancelled task from the inbox stays for as long as a scheduler may still
- * have its row, which would create the task again.
+ * (engine/runs/steps/late-rollbacks.ts). A cancelled task from the inbox stays until the age limit, and while the inbox
+ * is behind. A stale row would otherwise create the task again.
  */
 
 import { nextCorrection } from '../../model/task/actions/corrections.ts'

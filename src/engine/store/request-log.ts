@@ -101,10 +101,11 @@ export const CALLERS_MAX = 10_000
 export const CALLER_MEMORY_BYTES = 1024
 
 /**
- * How much of the log's memory limit each kind of request may fill. New one-off tasks stop first, so that running work
- * continues. Other calls stop last, so that an application can start and an operator can cancel the source of a flood.
+ * How much of the log's memory limit each kind of request may fill. New work stops first, so that running work continues.
+ * Recurring schedules and commands that prevent runs stop last, so that an application can start and an operator can
+ * cancel the source of a flood.
  */
-export const REQUEST_LOG_SHARES = { 'one-off': 1, 'follow-up': 1.1, other: 1.2 } as const
+export const REQUEST_LOG_SHARES = { ordinary: 1, 'follow-up': 1.1, essential: 1.2 } as const
 
 /** The memory that a packed span needs while a flush encodes it: about 130 bytes of JSON, which are copied once. */
 const ENCODED_SPAN_BYTES = 260

@@ -1172,6 +1172,15 @@ describe('timeliness', () => {
       expect(judged(timelinessChecker)).toHaveLength(1)
       history.ownershipChanges.push({ at: 103_000, node: 0, range, acts: true })
       expect(judged(timelinessChecker)).toEqual([])
+      history.views[0].view.stores[1].state = 'away'
+      expect(judged(timelinessChecker)).toHaveLength(1)
+    })
+
+    test('two replicas that fail in turn leave a quorum', () => {
+      ran(oneShot('a', 100_000, 100_000, { ackAt: 130_005 }), 130_000)
+      strike('crash', 86_000, 87_000, [1])
+      strike('crash', 120_000, 121_000, [2])
+      expect(judged(timelinessChecker)).toHaveLength(1)
     })
 
     test.each([
