@@ -103,15 +103,23 @@ function expectedProgress(
   return { minority, since: fault.from + TAKEOVER_PROBES * TIMINGS[plan.profile].probeMs }
 }
 
-/** Returns the side that cannot have a majority of the voters: a single node, or two nodes of an intact mesh of five or more. */
+/** Returns the side that cannot have a majority of the voters. In an intact mesh of five or more, that is usually two nodes. */
 function minorityOf(
   history: MeshHistory,
   plan: MeshPlan,
   split: InjectedFault,
 ): readonly number[] | undefined {
   const { nodes, others } = split
-  const hasFiveVoters = nodes.length + others.length >= 5 && hadAllVoters(history, plan, split)
-  return [nodes, others].find(side => side.length <= (hasFiveVoters ? 2 : 1))
+  const isIntact = nodes.length + others.length >= 5 && hadAllVoters(history, plan, split)
+  const zonesOf = (some: readonly number[]): number[][] => [
+    ...Map.groupBy(some, node => plan.nodes[node]?.zone).values(),
+  ]
+  const zones = zonesOf([...nodes, ...others])
+  // If one of three zones would have three of five voters, each zone gets one voter (docs/internals/raft.md, V2).
+  const hasOneVoterPerZone = zones.length === 3 && zones.filter(({ length }) => length > 1).length === 1
+  const isMinority = (side: readonly number[]): boolean =>
+    side.length <= 1 || (isIntact && (hasOneVoterPerZone ? zonesOf(side).length === 1 : side.length === 2))
+  return [nodes, others].find(isMinority)
 }
 
 function hadAllVoters(

@@ -9,6 +9,7 @@ import { duplicatesChecker } from '../../../sim/mesh/checkers/duplicates.ts'
 import { durabilityChecker } from '../../../sim/mesh/checkers/durability.ts'
 import { TASK_CHECKERS } from '../../../sim/mesh/checkers/index.ts'
 import { resourceLeakChecker } from '../../../sim/mesh/checkers/limits.ts'
+import { minorityChecker } from '../../../sim/mesh/checkers/majority.ts'
 import { recurrenceChecker } from '../../../sim/mesh/checkers/recurrence.ts'
 import { requestsChecker } from '../../../sim/mesh/checkers/requests.ts'
 import { runHistoryChecker } from '../../../sim/mesh/checkers/run-history.ts'
@@ -1521,4 +1522,21 @@ test('task checkers pass a history without tasks', () => {
   history.tasks = undefined
   expect(TASK_CHECKERS.length).toBeGreaterThan(0)
   for (const checker of TASK_CHECKERS) expect(judged(checker)).toEqual([])
+})
+
+test.each([
+  ['aaaaa', 0, 1],
+  ['bcaab', 0, 1],
+  ['bcaaa', 0, 0],
+  ['bcaaa', 2, 1],
+  ['aaabc', 0, 1],
+])('in the zones %s, node %d decides while nodes 0 and 1 are cut off', (zones, node, failures) => {
+  tasks.beganAt = 0
+  strike('halves', 50_000, 150_000, [0, 1], [2, 3, 4])
+  oneShot('a', 100_000, 200_000, { answers: [{ at: 100_005, node, code: 'created' }] })
+  const found = []
+  minorityChecker.check(history, { ...PLAN, nodes: [...zones].map(zone => ({ zone })) }, text =>
+    found.push(text),
+  )
+  expect(found).toHaveLength(failures)
 })
