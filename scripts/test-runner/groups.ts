@@ -30,6 +30,7 @@ export const GROUPS: readonly Group[] = [
     short: ['test/pack/{install,prepare}.*'],
     rest: ['test/pack/{jest,next,runtimes,toolchains,vitest}.*'],
   },
+  { name: 'windows', short: ['windows:checks'], rest: ['windows:unit'] },
   { name: 'frameworks', short: ['test/integrations/frameworks/**'], rest: [] },
   { name: 'containers', short: ['test/containers/chart.*'], rest: ['test/containers/**'] },
   {

@@ -44,6 +44,7 @@ const TEST_FILES = globSync('{test,examples}/**/*.test.ts', { cwd: ROOT, exclude
 /** The data of every release, all checks of the latest release, and the short checks of the older APIs. */
 const CORE_RELEASED_CHECKS = 'data released-5 rejection http types testing'
 
+const WINE_TOOLS = ['wine', 'ld', 'unshare', 'ip']
 const ZOOKEEPER_JAR = '/usr/share/java/zookeeper.jar'
 
 /** Returns the steps of the given parts, in the order of execution. */
@@ -72,6 +73,8 @@ export function stepsOf(parts: readonly string[]): Step[] {
     ...long(
       released('released:core', CORE_RELEASED_CHECKS),
       released('released:older-apis', `--except ${CORE_RELEASED_CHECKS}`),
+      script('windows:checks', 'test/windows/main.ts', WINE_TOOLS),
+      script('windows:unit', 'test/windows/main.ts --unit', WINE_TOOLS),
       script('terminal', 'test/terminal/main.ts', ['tmux']),
       script('browser:viewer', 'test/sim/viewer/browser.ts', ['chromium']),
       script('browser:nodes', 'test/dashboard/nodes.ts', ['chromium']),
