@@ -415,12 +415,13 @@ export class TaskDependencies {
     store.release(record)
   }
 
-  /** A resent completion waits while its strict task may still arrive from the other side of a partition. */
+  /** A resent completion waits for up to a day while its strict task may still arrive from the other side of a partition. */
   #tryPostpone(mark: StoredMarker, record: LiveRecord | undefined): boolean {
     if (mark.repeats === undefined || (record !== undefined && isStrict(record.definition.policy)))
       return false
     if (!this.#parts.ownership().mayLackChanges(mark.record.range)) return false
     this.#checkLater(mark.to, RENEWED_RECHECK_MS)
+    this.#dropWhenExpired(mark)
     return true
   }
 
