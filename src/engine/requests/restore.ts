@@ -16,6 +16,7 @@ import { isStrict } from '../../model/task/policy.ts'
 import { BEFORE_ALL_TIMES, NEVER, NO_WATERMARKS, TaskRecord } from '../../model/task/record.ts'
 import { isHidden } from '../../model/task/record-kind.ts'
 import { isRunEnd } from '../../model/task/states.ts'
+import { workflowStepsOf } from '../../model/task/steps.ts'
 import { deadRunOf, isTaskFinished, maxOccurrencesOf, retryManually } from '../../model/task/transitions.ts'
 import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
 import type { Events } from '../events/events.ts'
@@ -57,7 +58,8 @@ export function restore(
     const failed = failedRun(existing)
     if (
       isTaskFinished(existing) &&
-      failed?.steps !== undefined &&
+      failed !== undefined &&
+      workflowStepsOf(failed) !== undefined &&
       given.policy.guarantee !== 'at-most-once'
     ) {
       revive(parts, existing, failed, given)
@@ -86,7 +88,7 @@ export function retriedChildOf(
   const staysDead =
     existing === undefined
       ? isSameTask(child.definition, withExistingJitter(child.definition, given))
-      : given.ifAbsent && failed.steps === undefined
+      : given.ifAbsent && workflowStepsOf(failed) === undefined
   return staysDead ? undefined : child
 }
 

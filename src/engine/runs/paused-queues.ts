@@ -5,6 +5,7 @@
 
 import { handlerOf } from '../../model/task/policy-text.ts'
 import type { QueuePause } from '../../model/task/queue-controls.ts'
+import { workflowStepsOf } from '../../model/task/steps.ts'
 import type { Dispatcher } from '../dispatch/dispatcher.ts'
 import type { ForwardedRun } from '../dispatch/forwarded-run.ts'
 import type { Lifecycle } from './lifecycle.ts'
@@ -22,7 +23,7 @@ export function moveToBacklog(
     if (run.isForwarded || (tenant !== null && run.tenant !== tenant)) continue
     const { record } = run
     // Schedules and resuming workflows stay in the queue, because part of their state exists only in memory.
-    if (record.definition.recurring || run.steps !== undefined) continue
+    if (record.definition.recurring || workflowStepsOf(run) !== undefined) continue
     if (!lifecycle.context.ownership().ownsTask(record) || !dispatcher.withdraw(run)) continue
     // The stored run is still `retrying`, so the stored record would not lead to its entry in the backlog.
     if (run.attempt > 0 || run.returned > 0) lifecycle.writer.writeRunAndTimes(run)

@@ -19,6 +19,7 @@ import { Jitter } from '../../model/task/schedule/jitter.ts'
 import { stableJitter } from '../../model/task/schedule/recurrence.ts'
 import type { RecurringSchedule, Schedule } from '../../model/task/schedule/schedule.ts'
 import { isRunEnd } from '../../model/task/states.ts'
+import { workflowStepsOf } from '../../model/task/steps.ts'
 import {
   carriedOccurrenceCount,
   isTaskFinished,
@@ -244,7 +245,9 @@ function isCancelledByReschedule(run: LiveRun, definition: Definition): boolean 
 function changesWorkflow(run: LiveRun, before: Definition, after: Definition): boolean {
   const wasFanOut = before.policy.on !== undefined
   return (
-    wasFanOut !== (after.policy.on !== undefined) && run.attempt > 0 && (wasFanOut || run.steps !== undefined)
+    wasFanOut !== (after.policy.on !== undefined) &&
+    run.attempt > 0 &&
+    (wasFanOut || workflowStepsOf(run) !== undefined)
   )
 }
 

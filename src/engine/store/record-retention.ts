@@ -15,7 +15,7 @@ import type { Definition } from '../../model/task/definition.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import { LATE_STEPS_NOTE } from '../../model/task/steps/notes.ts'
-import type { Steps } from '../../model/task/steps.ts'
+import { type Steps, workflowStepsOf } from '../../model/task/steps.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
 import { type ChangeApplier, CLIENT_RETRY_MS } from './change-applier.ts'
@@ -258,14 +258,20 @@ function isDecisive({ outbox, cancelled, definition, life, runs }: TaskRecord, a
   if ((definition.extras?.cleansUp?.life ?? life) > absenceAt + CLIENT_RETRY_MS) return false
   return (
     cancelled ||
-    runs.some(({ state, steps }) => steps !== undefined && (state !== 'completed' || isParent(steps)))
+    runs.some(run => {
+      const steps = workflowStepsOf(run)
+      return steps !== undefined && (run.state !== 'completed' || isParent(steps))
+    })
   )
 }
 
 /** True for a rolled-back workflow, a cleanup task, and a run that may have been cancelled during its first step. */
 export function mayGetLateSteps({ runs }: TaskRecord): boolean {
-  for (const { state, steps, attempt } of runs)
-    if (steps === undefined ? state === 'cancelled' && attempt > 0 : state !== 'completed') return true
+  for (const run of runs) {
+    const { state, attempt } = run
+    if (workflowStepsOf(run) === undefined ? state === 'cancelled' && attempt > 0 : state !== 'completed')
+      return true
+  }
   return false
 }
 

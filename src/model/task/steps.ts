@@ -556,6 +556,11 @@ export class Steps {
   }
 }
 
+/** Returns the run's steps, or undefined if the run stores only `NOTE.survived`. */
+export function workflowStepsOf({ steps }: { readonly steps: Steps | undefined }): Steps | undefined {
+  return steps?.size === 1 && steps.workflowSize === 0 ? undefined : steps
+}
+
 export function readSteps(reader: ByteReader): Steps {
   const steps = new Steps()
   steps.generation = reader.varuint()

@@ -1,6 +1,8 @@
 /** A restarted exactly-once attempt ends its suspicion even if its node has lost the task. */
 
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
+import { VersionGate } from '../../../src/engine/mesh/peers/version-gate.ts'
+import { restore } from '../../../src/engine/requests/restore.ts'
 import { EXACTLY_ONCE, StrictFixture } from './strict-fixture.ts'
 
 test.each([
@@ -25,4 +27,39 @@ test.each([
   expect(bed.attemptsOf('t')).toEqual(attempts)
   expect((await bed.done(bed.api.runs('t')))[0]).not.toHaveProperty('steps')
   await bed.expectConverged()
+})
+
+/** Returns once the attempt of task `t` has survived on a former owner. The attempt fails 30 seconds later. */
+async function withSurvivor() {
+  const bed = await StrictFixture.start({
+    work: (_, node) => node.sleep(120_000).then(() => Promise.reject(new Error('failed'))),
+  })
+  await bed.done(bed.api.schedule({ id: 't', name: 'work', retry: false, ...EXACTLY_ONCE }), 10_000)
+  await bed.advance(1000)
+  const owner = bed.ownerOf('t')
+  owner.crash()
+  await bed.until(() => bed.entered.length === 2)
+  await bed.restart(owner)
+  await bed.advance(90_000)
+  return { bed, owner, record: owner.engine.storage.store.inMemory('t')! }
+}
+
+test('a plain run gets no note while a member runs version 0.5.0', async () => {
+  const { admit } = VersionGate.prototype
+  using _ = vi.spyOn(VersionGate.prototype, 'admit').mockImplementation(function (node) {
+    return admit.call(this, node, ['urgent-copies'])
+  })
+  const { record } = await withSurvivor()
+  expect(record.runs[0]!.steps).toBeUndefined()
+})
+
+test('an import does not resume a dead plain run with the note as a workflow', async () => {
+  const { bed, owner, record } = await withSurvivor()
+  expect(record.runs[0]!.steps?.size).toBe(1)
+  await bed.advance(40_000)
+  const { source, start, end } = record.definition
+  const definition = Buffer.from(source.subarray(start, end)).toString('base64')
+  const [dead] = await bed.done(owner.engine.storage.store.loadStored(['t']))
+  const { answer } = restore({ ownership: {} } as never, { method: 'restore', id: 't', definition }, dead)
+  expect([dead?.runs[0]?.state, answer.status]).toEqual(['failed', 'known'])
 })

@@ -7,11 +7,12 @@ import type { RecoveryPeers } from '../../runs/crash-recovery.ts'
 
 interface RecoveryPeersParts extends Pick<MeshCalls, 'others'> {
   readonly membership: Pick<Membership, 'view' | 'hasCrashed'>
+  readonly versionGate: { readonly olderNodes: ReadonlySet<string> }
 }
 
 const RESPONSE_TIMEOUT_MS = 1000
 
-export function recoveryPeers({ membership, others }: RecoveryPeersParts): RecoveryPeers {
+export function recoveryPeers({ membership, others, versionGate }: RecoveryPeersParts): RecoveryPeers {
   return {
     startIdOf: node => {
       // A node that has replaced its data is listed twice.
@@ -23,6 +24,7 @@ export function recoveryPeers({ membership, others }: RecoveryPeersParts): Recov
       const member = membership.view.stores.find(each => each.startId.startsWith(prefix))
       return member === undefined || membership.hasCrashed(member.store)
     },
+    hasOlderMember: () => membership.view.stores.some(({ node }) => versionGate.olderNodes.has(node)),
     hasQuarantineConflict: async (isRemote, isolationMs) => {
       // Members that do not respond are ignored, because one broken link must not prevent every isolation.
       const { responses } = await others.askAll(

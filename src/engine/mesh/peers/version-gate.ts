@@ -6,7 +6,11 @@
  */
 
 import { shortNode } from '../../../lib/text.ts'
-import { isSupportedPeer, unsupportedVersionText } from '../../../model/wire/capabilities.ts'
+import {
+  isNewerThanOldestPeer,
+  isSupportedPeer,
+  unsupportedVersionText,
+} from '../../../model/wire/capabilities.ts'
 import type { NetworkEvents } from '../../../ports/network.ts'
 import type { PeerChannels } from './channels.ts'
 import { queryVersion } from './version-query.ts'
@@ -17,6 +21,8 @@ export class VersionGate {
   readonly rejections = new Map<string, string>()
   /** The capabilities of each connected node that has announced them. */
   readonly capabilities = new Map<string, readonly string[] | undefined>()
+  /** The nodes that last announced version 0.5.0 or earlier, including disconnected nodes. */
+  readonly olderNodes = new Set<string>()
   /** The nodes that have yet to respond to `checkBeforeJoin`. */
   readonly #asked = new Set<string>()
   #events: NetworkEvents | undefined
@@ -58,6 +64,8 @@ export class VersionGate {
   /** Returns false if the node is rejected. */
   admit(node: string, capabilities: readonly string[] | undefined): boolean {
     this.capabilities.set(node, capabilities)
+    if (isNewerThanOldestPeer(capabilities)) this.olderNodes.delete(node)
+    else this.olderNodes.add(node)
     if (isSupportedPeer(capabilities)) return true
     if (this.rejections.has(node)) return false
     const reason = rejectionOf(node)
