@@ -109,7 +109,7 @@ const EARLY_FLUSH_TASK_COUNT = 500
 /** As many calls as a relay accepts. */
 const WAITING_CALLS_MAX = 1_000_000
 /** A running attempt makes these queries. They do not depend on a waiting call about its task. */
-const ATTEMPT_QUERIES: ReadonlySet<Method> = new Set(['owned', 'news'])
+const ATTEMPT_QUERIES: ReadonlySet<Method> = new Set(['owned', 'news', 'timed-out-step'])
 
 /** The memory of a pending call's promises, and of a pending task's objects in both threads. */
 const CALL_OVERHEAD_BYTES = 1000

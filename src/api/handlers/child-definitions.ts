@@ -20,7 +20,7 @@ export class ChildDefinitions
 {
   readonly #defaults: TaskDefaults
   readonly #hostKind: string
-  readonly #engineCalls: Pick<EngineCalls, 'call'>
+  readonly engineCalls: Pick<EngineCalls, 'call'>
   readonly #validatePayload: (task: DefinitionInput) => void
 
   /**
@@ -36,7 +36,7 @@ export class ChildDefinitions
     this.#validatePayload = check
     this.#defaults = defaults
     this.#hostKind = hostKind
-    this.#engineCalls = engineCalls
+    this.engineCalls = engineCalls
   }
 
   /**
@@ -45,7 +45,7 @@ export class ChildDefinitions
    */
   async owned({ id, attempt, fence }: HandlerRun): Promise<boolean> {
     try {
-      return (await this.#engineCalls.call({ method: 'owned', id, attempt, fence })).owned
+      return (await this.engineCalls.call({ method: 'owned', id, attempt, fence })).owned
     } catch (cause) {
       const why = cause instanceof Error ? cause.message : String(cause)
       throw new CarillonError(

@@ -42,6 +42,7 @@ import type {
   StepContext,
   StepOptions,
   StepsHost,
+  TimedOutStep,
   WaitOptions,
 } from '../steps/step-options.ts'
 import type { DelayOf } from './backoff.ts'
@@ -76,6 +77,7 @@ export interface RunHost {
 export interface WorkflowServices {
   sendSteps(run: HandlerRun, bytes: Uint8Array): void
   child(run: HandlerRun, task: TaskOptions, id: string, child: string, origin: ChildOrigin): Uint8Array
+  reportTimedOutStep?(run: HandlerRun, step: TimedOutStep): void
   suspend(run: HandlerRun): void
   failed(run: HandlerRun, error: string, isRetryable: boolean): void
   /**
@@ -557,6 +559,10 @@ class RunStepsHost implements StepsHost {
 
   sendSteps(bytes: Uint8Array): void {
     this.#host.steps.sendSteps(this.#run, bytes)
+  }
+
+  reportTimedOutStep(step: TimedOutStep): void {
+    this.#host.steps.reportTimedOutStep?.(this.#run, step)
   }
 
   child(task: TaskOptions, id: string, child: string, origin: ChildOrigin): Uint8Array {

@@ -14,6 +14,7 @@ import {
 } from '../../model/task/steps/entries.ts'
 import { NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
 import { UNDO_TRIES_MAX } from '../../model/task/steps/rollback.ts'
+import { callKeyOf, isRepeatedInTime, isTimedOutResult } from '../../model/task/steps/timed-out.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { errorText } from '../../model/wire/worker-protocol.ts'
 import { isRetryable } from '../handlers/run-errors.ts'
@@ -50,7 +51,7 @@ const MISSING_UNDO_MESSAGE =
 
 export class Compensations {
   readonly #parts: CompensationsParts
-  readonly #completed: CompletedStep[] = []
+  #completed: CompletedStep[] = []
   /** The async context of the handler, which includes the stores that its middleware has set. */
   readonly #context = new AsyncResource('Carillon')
   hasBegun = false
@@ -92,9 +93,15 @@ export class Compensations {
       // The stored failure may come from a node that was cut off, while the majority completed the run.
       await attempt.commit()
     }
-    const unregistered = history.unreplayed
-      .values()
-      .filter(({ kind, key, undo }) => kind === 'step' && undo && steps.get('undo', key) === undefined)
+    const timedOut = [...steps.values()].filter(isTimedOutResult)
+    const repeated = new Set(timedOut.filter(entry => isRepeatedInTime(entry, steps)).map(({ key }) => key))
+    this.#completed = this.#completed.filter(({ key }) => !repeated.has(key))
+    const unreached = timedOut.filter(
+      ({ key }) => !repeated.has(key) && !this.#completed.some(each => each.key === key),
+    )
+    const unregistered = [...history.unreplayed.values(), ...unreached].filter(
+      ({ kind, key, undo }) => kind === 'step' && undo && steps.get('undo', key) === undefined,
+    )
     if (cleanUp?.requestReplayIfNeeded(unregistered.length > 0) === true) return attempt.suspend()
     const hasAny = this.#completed.length > 0 || [...steps.values()].some(({ kind }) => kind === 'undo')
     if (cleanUp === undefined && !hasAny) {
@@ -146,7 +153,7 @@ export class Compensations {
     for (let tries = 1; !attempt.hasEnded; tries++) {
       const entry = { kind: 'undo', key, tries } as const
       try {
-        await calls.call(`undo ${key}`, context => undo(result as never, context), tries, 0)
+        await calls.call(`undo ${callKeyOf(key)}`, context => undo(result as never, context), tries, 0)
         await this.#commit(entry, 'done', NO_BODY)
         return undefined
       } catch (error) {

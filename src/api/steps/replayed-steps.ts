@@ -11,6 +11,7 @@ import {
 } from '../../model/task/steps/entries.ts'
 import { isInLoop, originalKeyOf, stepKeyOf } from '../../model/task/steps/keys.ts'
 import { droppedStepNoteKey, noteOf } from '../../model/task/steps/notes.ts'
+import { isTimedOutResult } from '../../model/task/steps/timed-out.ts'
 import type { Steps } from '../../model/task/steps.ts'
 import type { CallNumbers } from './call-numbers.ts'
 import { UnreplayedSteps } from './unreplayed-steps.ts'
@@ -82,7 +83,8 @@ export class StepHistory {
                 entry.state !== 'open' &&
                 !INTERNAL_KINDS.includes(entry.kind) &&
                 !isAbandonedEntry(entry) &&
-                !isInLoop(entry),
+                !isInLoop(entry) &&
+                !isTimedOutResult(entry),
             )
             .sort((a, b) => a.order - b.order)
     let handler: string | undefined

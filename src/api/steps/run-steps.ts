@@ -26,6 +26,7 @@ import {
   noteEntry,
   noteOf,
 } from '../../model/task/steps/notes.ts'
+import { timedOutKeyOf } from '../../model/task/steps/timed-out.ts'
 import { Steps } from '../../model/task/steps.ts'
 import { decodeStepUpdate } from '../../model/wire/steps.ts'
 import { RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
@@ -294,6 +295,8 @@ export class RunSteps {
     options?: StepOptions<T>,
   ): Promise<T> {
     const { key, known } = lookup
+    if (plan.undo !== undefined && this.#replayGuard !== undefined)
+      this.#addTimedOutResults(key, plan.was, plan.undo)
     if (known !== undefined && known.state !== 'open') {
       if (plan.undo !== undefined && known.state === 'done') this.#compensations.add(known, plan.undo)
       return this.#replayResult(known)
@@ -311,6 +314,17 @@ export class RunSteps {
           : execute())
       )
     })
+  }
+
+  /** Registers the compensation of a result that arrived after a timeout, also under a previous name of the step. */
+  #addTimedOutResults(key: string, was: readonly string[], undo: NonNullable<StepPlan['undo']>): void {
+    for (const each of new Set([
+      originalKeyOf(key),
+      ...was.map(name => stepKeyOf('step', name, parseStepKey(key)[1])),
+    ])) {
+      const entry = this.#log.steps.get('step', timedOutKeyOf(each))
+      if (entry !== undefined) this.#compensations.add(entry, undo)
+    }
   }
 
   sleep(duration: string | number, options?: SleepOptions): Promise<void> {
@@ -663,6 +677,7 @@ export class RunSteps {
 
   /** Aborts the attempt, so that no further step starts. */
   abort(): void {
+    this.#calls.onAborted()
     this.#attempt.abort(this.#lazyChunkFetcher?.isWaiting === true)
   }
 

@@ -19,6 +19,7 @@ import {
   type StepsHost,
 } from './step-options.ts'
 import { encodeStepError, encodeStepResult, stepError } from './step-values.ts'
+import { TimedOutResults, type UndoCall } from './timed-out-steps.ts'
 import type { Waits } from './waits.ts'
 
 export type StepFunction<T> = (context: StepContext) => T | Promise<T>
@@ -31,6 +32,8 @@ export interface ActiveStep {
   followUps: Uint8Array[] | undefined
   hasEnded: boolean
   limit?: StepPlan['limit']
+  /** Receives the value that the function returns after the step's timeout. */
+  onLateResult?: (value: unknown) => void
 }
 
 /** Tracks the step of the current async context, so that nested steps can be rejected. */
@@ -48,6 +51,7 @@ interface StepCallsParts {
     | 'retryPermit'
     | 'tooManyRequests'
     | 'backOffAfter'
+    | 'reportTimedOutStep'
   >
   readonly attempt: StepsAttempt
   readonly log: StepLog
@@ -58,6 +62,8 @@ interface StepCallsParts {
 
 export class StepCalls {
   readonly #parts: StepCallsParts
+  /** Created by the first step with `undo`. */
+  #timedOut: TimedOutResults | undefined
 
   constructor(parts: StepCallsParts) {
     this.#parts = parts
@@ -67,6 +73,10 @@ export class StepCalls {
   get current(): ActiveStep | undefined {
     const step = activeStep.getStore()
     return step?.owner === this && !step.hasEnded ? step : undefined
+  }
+
+  onAborted(): void {
+    this.#timedOut?.onAborted()
   }
 
   #createActiveStep(key: string): ActiveStep {
@@ -209,7 +219,9 @@ export class StepCalls {
           continue
         }
         const startedAt = host.now()
+        const onReturned = undo && this.#watchForTimeouts(step, attemptNumber, undo)
         const body = encodeStepResult(await this.call(key, fn, attemptNumber, timeoutMs, step, permit))
+        onReturned?.(body)
         const turn = attempt.turns.waitForResultTurn()
         if (turn !== undefined) await turn
         if (attempt.hasEnded) return NEVER_SETTLES
@@ -218,6 +230,7 @@ export class StepCalls {
         const settled = log.settle(entry, 'done', body)
         if (undo !== undefined) addCompensation(settled, undo)
         await attempt.commit(step.followUps)
+        if (undo !== undefined) this.#timedOut?.committed(key)
         return parseEntryBody(body) as T
       } catch (error) {
         const postponed = this.#postponeIfRateLimited(step, error, tries, begunAt)
@@ -243,6 +256,35 @@ export class StepCalls {
     }
   }
 
+  /** Returns the function to call with a result that arrives within the step's own timeout. */
+  #watchForTimeouts(
+    step: ActiveStep,
+    tries: number,
+    undo: NonNullable<StepPlan['undo']>,
+  ): (body: Uint8Array) => void {
+    const { host, log } = this.#parts
+    if (this.#timedOut === undefined) {
+      this.#timedOut = new TimedOutResults(host, log)
+      // The attempt may have timed out before its first step.
+      this.#timedOut.onAborted()
+    }
+    const results = this.#timedOut
+    const startedAt = host.now()
+    const entryOf = (body: Uint8Array): StepEntry => ({
+      ...createStepEntry(step.key, tries, host.now() - startedAt, true),
+      body,
+    })
+    const suffix = this.#idempotencySuffix(`undo ${step.key}`)
+    // The compensation outlives the attempt, whose signal may be aborted.
+    const callUndo: UndoCall = async (result, undoTries) =>
+      undo(
+        result as never,
+        new LazyStepContext({ id: host.id, signal: new AbortController().signal }, suffix, undoTries),
+      )
+    step.onLateResult = value => results.report(entryOf(encodeStepResult(value)), callUndo)
+    return body => results.returned(entryOf(body), callUndo)
+  }
+
   /** Waits for a permit. Resolves with 'interrupted' if the step must not start here anymore. */
   async #awaitPermit(wait: Promise<CallPermit | undefined>): Promise<CallPermit | undefined | 'interrupted'> {
     const { host, attempt, waits } = this.#parts
@@ -256,7 +298,7 @@ export class StepCalls {
     return 'interrupted'
   }
 
-  /** Calls the function once. Rejects after `timeoutMs` (0 means no limit) and ignores any later result. */
+  /** Calls the function once. Rejects after `timeoutMs` (0 means no limit), and passes a later result to `step`. */
   async call<T>(
     key: string,
     fn: StepFunction<T>,
@@ -281,9 +323,12 @@ export class StepCalls {
           )
           controller.abort(error)
           reject(error)
+          // A step that throws or has an invalid result has not completed.
+          result.then(step.onLateResult).catch(() => undefined)
         })
       })
-      return await Promise.race([activeStep.run(step, fn, context), timeout])
+      const result = Promise.resolve(activeStep.run(step, fn, context))
+      return await Promise.race([result, timeout])
     } finally {
       step.hasEnded = true
       timer?.cancel()

@@ -317,7 +317,7 @@ export class StepLog {
   /** Restarts the run with this payload and no recorded steps. */
   restart(payload: Uint8Array): void {
     this.flushIfNeeded()
-    const begin = { ...this.#beginEntry(), body: payload }
+    const begin = { ...this.beginEntry(), body: payload }
     const generation = this.steps.generation + 1
     this.#host.sendSteps(
       encodeSteps({
@@ -336,7 +336,7 @@ export class StepLog {
     this.#unsent = []
     this.#unsentBytes = 0
     if (this.steps.get('begin', '') === undefined) {
-      const begin = this.#beginEntry()
+      const begin = this.beginEntry()
       this.steps.take(begin)
       entries.unshift(begin)
     }
@@ -346,7 +346,7 @@ export class StepLog {
     )
   }
 
-  #beginEntry(): StepEntry {
+  beginEntry(): StepEntry {
     return { ...STEP_ENTRY_DEFAULTS, kind: 'begin', key: '', state: 'done', tries: this.#host.handlerVersion }
   }
 

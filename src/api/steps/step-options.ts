@@ -21,6 +21,15 @@ import type { OutcomeSequencer } from './turns.ts'
 
 export { checkStepName }
 
+/** A step with `undo` that has completed after a timeout. */
+export interface TimedOutStep {
+  readonly name: string
+  /** The step message with the result. */
+  readonly message: Uint8Array
+  /** Calls the step's `undo` function once. */
+  undo(tries: number): Promise<unknown>
+}
+
 /** The argument of a step function. */
 export interface StepContext {
   /**
@@ -278,6 +287,8 @@ export interface StepsHost {
   backOffAfter?(error: unknown, step?: Pick<StepPlan, 'limit'>): number | undefined
   /** Sends an encoded step update to the engine. */
   sendSteps(bytes: Uint8Array): void
+  /** Reports a step to the task's owner, even after the attempt has ended. */
+  reportTimedOutStep?(step: TimedOutStep): void
   /** Encodes a child task. `child` is its key in the parent run. */
   child(task: TaskOptions, id: string, child: string, origin: ChildOrigin): Uint8Array
   /** Aborts `run.signal` during the cleanup of a cancelled run. The steps' signals are not aborted. */

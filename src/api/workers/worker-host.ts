@@ -101,7 +101,9 @@ async function runWorkerHost(
     worker.release(name)
     await worker.idle()
     link.flush()
-    end()
+    worker.closed()
+    // Node.js prints the warnings about pending reports in the next tick.
+    process.nextTick(end)
   }
   await tracingLoaded()
   link.start(engineCalls, worker)

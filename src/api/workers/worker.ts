@@ -39,17 +39,18 @@ import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { EngineLink, LinkUser } from '../engine-link.ts'
 import type { DelayOf } from '../handlers/backoff.ts'
+import type { ChildDefinitions } from '../handlers/child-definitions.ts'
 import {
   type Executor,
   type ExecutorHost,
   type HandlerRegistration,
   HandlerRun,
   type RunHost,
-  type WorkflowServices,
 } from '../handlers/run.ts'
 import { RunSpans, tracing } from '../handlers/tracing.ts'
 import type { CallLimit } from '../limits/permits.ts'
 import { Prefetch } from './prefetch.ts'
+import { TimedOutReports } from './timed-out-reports.ts'
 
 interface HandlerState {
   registration: HandlerRegistration
@@ -131,6 +132,7 @@ export class Worker implements LinkUser, ExecutorHost {
   #nextHandlerIndex = 0
   /** The number of prefetched runs across all handlers. */
   #waitingCount = 0
+  readonly #timedOutReports: TimedOutReports
   readonly #spans = new RunSpans()
   #isStallCheckScheduled = false
   #whenIdle: (() => void) | undefined
@@ -138,12 +140,13 @@ export class Worker implements LinkUser, ExecutorHost {
   constructor(
     ports: { link: EngineLink; clock: WorkerClock; random: Pick<Random, 'float'> } & Pick<RunHost, 'permits'>,
     options: WorkerOptions,
-    tasks: Pick<RunHost, 'followUp' | 'owned'> & Pick<WorkflowServices, 'child'>,
+    tasks: Pick<ChildDefinitions, 'followUp' | 'owned' | 'child' | 'engineCalls'>,
   ) {
     this.#link = ports.link
     this.#clock = ports.clock
     this.#options = options
     this.#window = options.window
+    this.#timedOutReports = new TimedOutReports({ ...ports, calls: tasks.engineCalls })
     this.#host = {
       progress: (handle, json) => this.#sendJson(MESSAGE.progress, handle, json),
       log: (handle, json) => {
@@ -168,6 +171,7 @@ export class Worker implements LinkUser, ExecutorHost {
           run.message.isOnce !== true &&
           !this.#isPinned(run),
         warn: line => this.onWarning?.(line),
+        reportTimedOutStep: (run, step) => this.#timedOutReports.add(run, step),
         random: () => ports.random.float(),
         defer: callback => ports.clock.defer(callback),
         setTimer: (ms, callback) => ports.clock.setTimer(ms, callback),
@@ -375,6 +379,7 @@ export class Worker implements LinkUser, ExecutorHost {
 
   /** Aborts all handlers when the engine disconnects. Their outcomes are discarded. */
   closed(): void {
+    this.#timedOutReports.close()
     for (const handle of this.#runs.keys()) this.#abort(handle, 'closing')
   }
 

@@ -96,6 +96,7 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
     'confirmed-ranges': request => ({ count: parts.outcomeReceipts.countConfirmedRanges(request) }),
     news: async request => ({ news: await services.attempts.news(request) }),
     'step-report': async request => ({ isDone: await parts.lifecycle.steps.receiveReport(request) }),
+    'timed-out-step': async request => ({ verdict: await parts.lifecycle.steps.timedOut.receive(request) }),
     'remote-steps': async request => ({
       state: await receiveRemoteSteps(parts.lifecycle.context, parts.lifecycle.steps, request),
     }),

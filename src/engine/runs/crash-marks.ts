@@ -215,7 +215,7 @@ export function markAsPoison(run: Run & { isFenced: boolean }, id: string): Uint
  * recognized by its error, because its `fence` holds a fencing token.
  */
 export function isPoison(
-  run: Run & { isFenced: boolean },
+  run: Pick<Run, 'state' | 'body' | 'fence'> & { isFenced: boolean },
   error: Uint8Array = run.state === 'failed' ? run.body : NO_BYTES,
 ): boolean {
   return run.isFenced ? startsWith(error, POISON_ERROR_PREFIX) : run.fence === POISON_FENCE

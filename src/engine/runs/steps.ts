@@ -24,7 +24,7 @@ import {
 } from '../../model/task/steps/notes.ts'
 import { PARTITION_MESSAGES_BYTES_MAX, receiptOf } from '../../model/task/steps/receipts.ts'
 import { coverageNote, hasUndoableStep } from '../../model/task/steps/rollback.ts'
-import { Steps } from '../../model/task/steps.ts'
+import { Steps, SUMMARY_ENTRIES_MAX } from '../../model/task/steps.ts'
 import { deadRunOf, requeue, suspend, wakeRun } from '../../model/task/transitions.ts'
 import { dependencyIdsOf } from '../../model/task/when.ts'
 import { wireError } from '../../model/wire/frame.ts'
@@ -47,6 +47,7 @@ import { LateSteps } from './steps/late-steps.ts'
 import { NoticeProcessor } from './steps/notices.ts'
 import { ResultChunks } from './steps/result-chunks.ts'
 import type { StepReport } from './steps/step-report.ts'
+import { TimedOutSteps } from './steps/timed-out-steps.ts'
 import { errorCodeOf } from './views.ts'
 
 /** The delay before retrying a failed read or an unfinished commit wait. */
@@ -68,6 +69,7 @@ export class StepRecorder {
   readonly family: FamilyCheck
   readonly late: LateSteps
   readonly lateRollbacks: LateRollbacks
+  readonly timedOut: TimedOutSteps
   readonly #timers = new Set<Timer>()
   /** The latest chunk fetch of each run. Fetches are chained, so that responses arrive in request order. */
   readonly #lastChunkFetch = new WeakMap<LiveRun, Promise<void>>()
@@ -93,6 +95,11 @@ export class StepRecorder {
     this.cleanUps = new CleanUps(lifecycle, parts, chunks)
     this.late = new LateSteps(parts, this.cleanUps)
     this.lateRollbacks = new LateRollbacks(lifecycle, parts, this.cleanUps)
+    this.timedOut = new TimedOutSteps(lifecycle, parts, {
+      chunks,
+      cleanUps: this.cleanUps,
+      lateRollbacks: this.lateRollbacks,
+    })
     this.barrier = new StepBarrier(lifecycle, (run, bytes, isLate) => this.onStepMessage(run, bytes, isLate))
     this.family = new FamilyCheck(lifecycle, parts)
     this.held = new HeldRuns(parts, record => lifecycle.settle(record))
@@ -505,7 +512,7 @@ export class StepRecorder {
     if (record.definition.extras === undefined && steps === undefined)
       return this.#endRecordOf(run, state, body)
     this.held.set(run, undefined)
-    if (state !== 'completed' && this.#parts.store.options.replicated && needsCoverageNote(run))
+    if (state !== 'completed' && needsCoverageNote(run, this.#parts.store.options.replicated))
       steps?.add(coverageNote(steps))
     const cleanUp = state === 'cancelled' ? this.cleanUps.definitionOf(run) : []
     const rollback = state === 'failed' && !isPoison(run, body) ? this.cleanUps.handOverRollback(run) : []
@@ -558,7 +565,9 @@ export class StepRecorder {
 }
 
 /** The note outlasts the summary of a long run, so a step that is reported later is not undone again. */
-function needsCoverageNote(run: LiveRun): boolean {
+function needsCoverageNote(run: LiveRun, isReplicated: boolean): boolean {
+  if (!isReplicated)
+    return run.steps !== undefined && run.steps.size > SUMMARY_ENTRIES_MAX && hasUndoableStep(run.steps)
   if (run.record.definition.policy.guarantee !== 'exactly-once') return isAtLeastOnceWorkflow(run)
   return run.steps !== undefined && hasUndoableStep(run.steps)
 }

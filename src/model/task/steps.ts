@@ -56,7 +56,7 @@ const ENTRY_OVERHEAD_BYTES = 16
  */
 const RETIRED_MESSAGES_MAX = 256
 /** Limits for the summary of a finished run: the number of entries, and the size of each included result. */
-const SUMMARY_ENTRIES_MAX = 100
+export const SUMMARY_ENTRIES_MAX = 100
 const SUMMARY_BODY_BYTES_MAX = 256
 
 /** How many child tasks of one `run.all()` call have ended, and how many of those have failed. */

@@ -22,6 +22,7 @@ import type { CollectedQueues, NodeQueues, QueuesResponse } from '../task/queues
 import type { Disownment } from '../task/relatives.ts'
 import type { RunForecast } from '../task/run-forecast.ts'
 import type { ContentFilter, RunSearchPage, TaskSearchPage } from '../task/search.ts'
+import type { TimedOutVerdict } from '../task/steps/timed-out.ts'
 import type {
   BackfillView,
   DrainView,
@@ -251,6 +252,17 @@ export const CALLS = {
       isLeaving: optional(isBoolean),
     },
     answer<{ isDone: boolean }>(),
+  ),
+  /**
+   * A worker reports a step with `undo` that has completed after a timeout. `steps` has the result and the run's `begin`
+   * entry. `token` identifies the report, so that a repetition gets the same verdict.
+   */
+  'timed-out-step': defineTaskQuery(
+    {
+      ...{ life: isNumber, firstLife: isBoolean, instant: isNumber, name: isString, strict: isBoolean },
+      ...{ steps: isString, token: isCount, isOnce: isBoolean },
+    },
+    answer<{ verdict: TimedOutVerdict }>(),
   ),
   /**
    * Version 0.5.0 sends this call for each step that an attempt completes on a former owner. The first call includes

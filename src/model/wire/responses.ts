@@ -10,6 +10,7 @@ import { type FreezeState, isFreezeState } from '../task/freeze.ts'
 import { isProcessIncident } from '../task/process-incident.ts'
 import { areQueueControls, type QueueControl } from '../task/queue-controls.ts'
 import { DISOWNMENTS } from '../task/relatives.ts'
+import { TIMED_OUT_VERDICTS } from '../task/steps/timed-out.ts'
 import { isAuditPosition, isStoredAuditEntry } from './audit.ts'
 import {
   anything,
@@ -156,6 +157,7 @@ export const RESPONSES = {
   'remote-steps': object({ state: ATTEMPT_STATE }),
   'late-steps': object({ isDone: boolean }),
   'step-report': object({ isDone: boolean }),
+  'timed-out-step': object({ verdict: oneOf(...TIMED_OUT_VERDICTS) }),
   'parent-state': object({ state: FAMILY_STATE }),
   'parent-role': object({
     disownment: nullable(object({ why: oneOf(...DISOWNMENTS), run: string })),

@@ -1,8 +1,11 @@
 /** A failed run of a recurring task may have left the task's record. A manual retry first restores the run from the run history. */
 
-import { parseRunId } from '../../../model/task/ids.ts'
+import { lateCleanUpIdOf } from '../../../model/task/derived-ids.ts'
+import { parseRunId, runIdOf } from '../../../model/task/ids.ts'
 import { Steps } from '../../../model/task/steps.ts'
 import { type LiveRecord, LiveRun } from '../../runs/live-run.ts'
+import { failureEntry } from '../../runs/steps/late-rollbacks.ts'
+import { readStoredRuns } from '../../runs/steps/stored-run.ts'
 import type { EndedRun } from '../../store/history/ended-run.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import type { HistoryQueries } from '../history.ts'
@@ -22,6 +25,7 @@ export async function reviveFailedRun(
   const failed =
     recent.find(({ run }) => (instant === undefined ? run.state === 'failed' : run.instant === instant)) ??
     (instant === undefined ? undefined : await findInHistory(history, record, instant))
+  const wasUndone = failed !== undefined && (await hasLateCleanUp(store, history, record, failed))
   if (failed === undefined || record.gone || record.findRun(failed.run.instant) !== undefined)
     return undefined
   if (instant === undefined && record.runs.some(run => run.state === 'failed')) return undefined
@@ -41,7 +45,34 @@ export async function reviveFailedRun(
     revived.steps.merge(run.steps)
     revived.steps.markUnjournaled()
   }
+  if (wasUndone) {
+    revived.steps ??= new Steps()
+    revived.steps.generation = run.steps?.generation ?? 0
+    revived.steps.add(failureEntry(run))
+  }
   return revived
+}
+
+/** True if the run failed with nothing to undo, and a step was undone later. The run's stored outcome does not show that. */
+async function hasLateCleanUp(
+  store: TaskStore<LiveRun>,
+  history: HistoryQueries,
+  record: LiveRecord,
+  { run }: EndedRun,
+): Promise<boolean> {
+  if (
+    run.state !== 'failed' ||
+    run.steps?.isCompensating === true ||
+    record.findRun(run.instant) !== undefined
+  )
+    return false
+  const runId = runIdOf(record.id, record.life, record.firstLife, run.instant)
+  for (let n = 1; ; n++) {
+    const id = lateCleanUpIdOf(record.id, runId, n)
+    const cleanUp = (await readStoredRuns(store, id)).runs[0] ?? (await history.entriesOf(id, 1))[0]?.ended
+    if (cleanUp === undefined) return false
+    if ((cleanUp.run.steps?.generation ?? 0) === (run.steps?.generation ?? 0)) return true
+  }
 }
 
 /** Finds a run's latest outcome in the history, which outlasts the task's recent results. */

@@ -180,6 +180,16 @@ export class CleanUps {
     this.#pending.delete(id)
   }
 
+  /** Creates a cleanup task that only records its entries, and ends immediately. */
+  createFinished(task: OwnedTask, definition: Uint8Array, steps: Steps): LiveRecord | undefined {
+    const id = definitionIdOf(new ByteReader(definition))
+    const cancelled: CancelledRun = { reason: 'cancelled', attempt: undefined, cleanUp: undefined }
+    this.#pending.set(id, { cancelled, steps, isFinished: true })
+    this.#parts.host.followUps.followUp(definition, task.range)
+    this.#pending.delete(id)
+    return cancelled.cleanUp?.record
+  }
+
   /** True if this node has cancelled the run during a local attempt, and still owns the task. */
   awaitsAttempt(run: LiveRun): boolean {
     return this.#cancelled.get(run)?.attempt === 'here' && this.#parts.ownership().ownsTask(run.record)
@@ -224,6 +234,7 @@ export class CleanUps {
     openRun(record, run, NEVER)
     const retryAt = now + startDelayMs(cancelled)
     Object.assign(run, { steps, state: 'waiting', startedAt: now, retryAt })
+    if (cancelled !== undefined && isFinished === true) cancelled.cleanUp = run
     if (cancelled?.attempt === 'here') {
       cancelled.cleanUp = run
       record.pins++
@@ -316,9 +327,15 @@ export function cleanUpDefinition(run: LiveRun, at: number, rollbackId?: string)
   return encodeCleanUp(definition, original, at, rollbackId)
 }
 
+interface CleanUpSource
+  extends Partial<Pick<Definition, 'tenant' | 'meta'>>,
+    Pick<Definition, 'name' | 'hasPayload' | 'payload'> {
+  readonly policy: Pick<Definition['policy'], 'guarantee' | 'priority' | 'label'>
+}
+
 /** Encodes a cleanup task with the handler and payload of `definition`. */
 export function encodeCleanUp(
-  definition: Definition,
+  definition: CleanUpSource,
   run: RunIdentity,
   at: number,
   rollbackId?: string,

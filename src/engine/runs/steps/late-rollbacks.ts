@@ -56,8 +56,8 @@ export class LateRollbacks {
   readonly #lifecycle: FeatureLifecycle
   readonly #parts: RunContext
   readonly #cleanUps: CleanUps
-  /** The tasks whose reports are being processed. */
-  readonly #busy = new Set<string>()
+  /** The tasks whose reports are being processed. One report at a time may choose the ID of a new cleanup. */
+  readonly busy = new Set<string>()
 
   constructor(lifecycle: FeatureLifecycle, parts: RunContext, cleanUps: CleanUps) {
     this.#lifecycle = lifecycle
@@ -68,12 +68,12 @@ export class LateRollbacks {
   /** Resolves to false if the sender must repeat the report. */
   async receive(request: StepReport): Promise<boolean> {
     const report = parseReport(request, this.#parts.now())
-    if (this.#busy.has(request.id)) return false
-    this.#busy.add(request.id)
+    if (this.busy.has(request.id)) return false
+    this.busy.add(request.id)
     try {
       return await this.#process(report)
     } finally {
-      this.#busy.delete(request.id)
+      this.busy.delete(request.id)
     }
   }
 
@@ -257,6 +257,6 @@ function entriesToUndo(steps: Steps, late: readonly StepEntry[]): StepEntry[] {
   })
 }
 
-function failureEntry({ body, endedAt }: Run): StepEntry {
+export function failureEntry({ body, endedAt }: Run): StepEntry {
   return { ...STEP_ENTRY_DEFAULTS, kind: 'failure', key: '', state: 'done', at: endedAt, body }
 }

@@ -28,6 +28,7 @@ import {
   replayMismatchOf,
   waitStartNoteOf,
 } from './notes.ts'
+import { callKeyOf, isTimedOutResult } from './timed-out.ts'
 
 const GENERATIONS_MAX = 999_999_999_999
 
@@ -159,7 +160,11 @@ function findRetryStart(steps: Steps, id: string, name: string): StepEntry {
 
 function isSettledCall(entry: StepEntry): boolean {
   return (
-    CALL_KINDS.includes(entry.kind) && entry.state !== 'open' && !isAbandonedEntry(entry) && !isInLoop(entry)
+    CALL_KINDS.includes(entry.kind) &&
+    entry.state !== 'open' &&
+    !isAbandonedEntry(entry) &&
+    !isInLoop(entry) &&
+    !isTimedOutResult(entry)
   )
 }
 
@@ -179,6 +184,7 @@ function rewindTo(steps: Steps, first: StepEntry): void {
   const retainedCalls = new Set(all.filter(isBefore).map(({ kind, key }) => `${kind} ${originalKeyOf(key)}`))
   const retained = all.filter(entry => {
     const { kind, key } = entry
+    if (isTimedOutResult(entry)) return retainedCalls.has(`step ${callKeyOf(key)}`)
     if (kind === 'child') return isGroupRetained(groupOfChild(key))
     if (kind === 'all') return isGroupRetained(key)
     // A loop that ended with `break` has no step, so only its checkpoint keeps it from starting over.

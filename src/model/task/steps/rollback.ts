@@ -6,6 +6,7 @@ import type { Steps } from '../steps.ts'
 import { jsonBody, parseEntryBody, STEP_ENTRY_DEFAULTS, type StepEntry } from './entries.ts'
 import { COVERAGE_NOTE_PREFIX, isCoverageNote } from './notes.ts'
 import { receiptOf } from './receipts.ts'
+import { isRepeatedInTime } from './timed-out.ts'
 
 /** How often one attempt calls an `undo` function that throws a retryable error. */
 export const UNDO_TRIES_MAX = 3
@@ -27,9 +28,9 @@ export function isRetryableUndo({ kind, state, tries }: StepEntry): boolean {
 /** True if the workflow began its rollback, and a later attempt could compensate more steps. */
 export function hasPendingRollback(steps: Steps): boolean {
   if (!steps.isCompensating) return false
-  return [...steps.values()].some(({ kind, key, state, undo }) => {
-    if (kind !== 'step' || state !== 'done' || !undo) return false
-    const compensation = steps.get('undo', key)
+  return [...steps.values()].some(entry => {
+    if (!isUndoable(entry) || isRepeatedInTime(entry, steps)) return false
+    const compensation = steps.get('undo', entry.key)
     return compensation === undefined || isRetryableUndo(compensation)
   })
 }

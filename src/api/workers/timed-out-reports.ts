@@ -1,0 +1,107 @@
+/**
+ * Reports the steps that have completed after a timeout to their tasks' owners (engine/runs/steps/timed-out-steps.ts).
+ * If the run's rollback is over, this worker undoes the step. Every step that the worker gives up causes a warning.
+ */
+
+import { isCarillonError } from '../../errors.ts'
+import { printable } from '../../lib/text.ts'
+import { sleep } from '../../lib/try-again.ts'
+import { CLEANUP_RETRY } from '../../model/task/steps/rollback.ts'
+import type { TimedOutVerdict } from '../../model/task/steps/timed-out.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { Random } from '../../ports/random.ts'
+import type { EngineCalls } from '../calls.ts'
+import type { HandlerRun } from '../handlers/run.ts'
+import { isRetryable, serializeThrown } from '../handlers/run-errors.ts'
+import type { TimedOutStep } from '../steps/step-options.ts'
+
+interface ReportParts {
+  readonly calls: Pick<EngineCalls, 'call'>
+  readonly clock: Pick<Clock, 'setTimer'>
+  readonly random: Pick<Random, 'float'>
+}
+
+interface PendingReport {
+  readonly run: HandlerRun
+  readonly step: TimedOutStep
+  readonly ended: AbortController
+}
+
+const PENDING_MAX = 1000
+const PENDING_BYTES_MAX = 32 * 1024 * 1024
+const FIRST_PAUSE_MS = 250
+/** A new owner may not know the run yet, so `unknown` is final only after this many tries, or about a minute. */
+const UNKNOWN_TRIES_MAX = 9
+const CLOSED_CAUSE = 'The worker has closed.'
+
+export class TimedOutReports {
+  readonly #parts: ReportParts
+  readonly #pending = new Set<PendingReport>()
+  #bytes = 0
+  #isClosed = false
+
+  constructor(parts: ReportParts) {
+    this.#parts = parts
+  }
+
+  add(run: HandlerRun, step: TimedOutStep): void {
+    const report = { run, step, ended: new AbortController() }
+    this.#pending.add(report)
+    this.#bytes += step.message.length
+    if (this.#isClosed) this.#end(report, CLOSED_CAUSE)
+    else if (this.#pending.size > PENDING_MAX || this.#bytes > PENDING_BYTES_MAX)
+      this.#end(report, 'Too many such steps are pending.')
+    else void this.#deliver(report).then(problem => this.#end(report, problem))
+  }
+
+  close(): void {
+    this.#isClosed = true
+    for (const report of this.#pending) this.#end(report, CLOSED_CAUSE)
+  }
+
+  #end(report: PendingReport, problem: string | undefined): void {
+    if (!this.#pending.delete(report)) return
+    const { run, step, ended } = report
+    this.#bytes -= step.message.length
+    ended.abort()
+    // A client or a dedicated worker has no log.
+    if (problem !== undefined)
+      process.emitWarning(
+        printable(
+          `Step "${step.name}" of run ${run.id} completed after a timeout, and may not be undone. If the run is rolled back, undo the step manually. Cause: ${problem}`,
+        ),
+        'CarillonWarning',
+      )
+  }
+
+  /** Tries for about a day, like a cleanup task. Resolves to the cause of a failure. */
+  async #deliver(report: PendingReport): Promise<string | undefined> {
+    const { clock, random } = this.#parts
+    const { signal } = report.ended
+    const token = Math.floor(random.float() * Number.MAX_SAFE_INTEGER)
+    let verdict: TimedOutVerdict = 'wait'
+    let problem = "The task's owner did not accept the step."
+    for (let tries = 1, undoTries = 0; tries <= CLEANUP_RETRY.max && !signal.aborted; tries++) {
+      try {
+        if (verdict !== 'undo') verdict = await this.#ask(report, token)
+        if (verdict === 'undo') await report.step.undo(++undoTries)
+        if (verdict === 'undo' || verdict === 'done') return undefined
+        if (verdict === 'unknown' && tries >= UNKNOWN_TRIES_MAX)
+          return "The run's outcome is no longer known."
+      } catch (error) {
+        problem = serializeThrown(error).message
+        // An owner that runs 0.5.0 rejects the call until its upgrade.
+        if (verdict === 'undo' ? !isRetryable(error) : isCarillonError(error, 'CLOSED')) break
+      }
+      await sleep(clock, Math.min(CLEANUP_RETRY.maxDelayMs, FIRST_PAUSE_MS * 2 ** (tries - 1)), signal)
+    }
+    return problem
+  }
+
+  async #ask({ run, step }: PendingReport, token: number): Promise<TimedOutVerdict> {
+    const { taskId: id, life, firstLife, scheduledAt: instant, fence, isOnce = false } = run.message
+    const steps = Buffer.from(step.message).toString('base64')
+    const fields = { id, life, firstLife, instant, name: run.name, strict: fence !== undefined, steps, token }
+    return (await this.#parts.calls.call({ method: 'timed-out-step', ...fields, isOnce })).verdict
+  }
+}
