@@ -37,8 +37,9 @@ test('a failing compensation is retried, and causes a warning when its worker cl
   const { mesh } = await shop(1, {}, step => step('charge', 5000, { ...TIMEOUT, undo }))
   await mesh.advance('1m')
   expect(undo.mock.calls.length).toBeGreaterThan(3)
+  expect(warn).toHaveBeenCalledExactlyOnceWith(expect.stringContaining('still pending'), 'CarillonWarning')
   await mesh.close()
-  expect(warn).toHaveBeenCalledExactlyOnceWith(expect.stringContaining('Step "charge"'), 'CarillonWarning')
+  expect(warn).toHaveBeenLastCalledWith(expect.stringContaining('has closed'), 'CarillonWarning')
 })
 
 test('a step beyond the limit of pending steps causes a warning', async () => {

@@ -32,6 +32,8 @@ const PENDING_BYTES_MAX = 32 * 1024 * 1024
 const FIRST_PAUSE_MS = 250
 /** A new owner may not know the run yet, so `unknown` is final only after this many tries, or about a minute. */
 const UNKNOWN_TRIES_MAX = 9
+/** A dedicated worker is killed without notice, so a report that is pending after about two seconds causes a warning. */
+const SILENT_TRIES = 4
 const CLOSED_CAUSE = 'The worker has closed.'
 
 export class TimedOutReports {
@@ -61,16 +63,13 @@ export class TimedOutReports {
 
   #end(report: PendingReport, problem: string | undefined): void {
     if (!this.#pending.delete(report)) return
-    const { run, step, ended } = report
+    const { step, ended } = report
     this.#bytes -= step.message.length
     ended.abort()
-    // A client or a dedicated worker has no log.
     if (problem !== undefined)
-      process.emitWarning(
-        printable(
-          `Step "${step.name}" of run ${run.id} completed after a timeout, and may not be undone. If the run is rolled back, undo the step manually. Cause: ${problem}`,
-        ),
-        'CarillonWarning',
+      warn(
+        report,
+        `It may not be undone. If the run is rolled back, undo the step manually. Cause: ${problem}`,
       )
   }
 
@@ -80,7 +79,7 @@ export class TimedOutReports {
     const { signal } = report.ended
     const token = Math.floor(random.float() * Number.MAX_SAFE_INTEGER)
     let verdict: TimedOutVerdict = 'wait'
-    let problem = "The task's owner did not accept the step."
+    let problem = "The task's owner has not accepted the step."
     for (let tries = 1, undoTries = 0; tries <= CLEANUP_RETRY.max && !signal.aborted; tries++) {
       try {
         if (verdict !== 'undo') verdict = await this.#ask(report, token)
@@ -93,6 +92,11 @@ export class TimedOutReports {
         // An owner that runs 0.5.0 rejects the call until its upgrade.
         if (verdict === 'undo' ? !isRetryable(error) : isCarillonError(error, 'CLOSED')) break
       }
+      if (tries === SILENT_TRIES)
+        warn(
+          report,
+          `Its compensation is still pending. If this worker stops, check whether the step must be undone manually. Cause: ${problem}`,
+        )
       await sleep(clock, Math.min(CLEANUP_RETRY.maxDelayMs, FIRST_PAUSE_MS * 2 ** (tries - 1)), signal)
     }
     return problem
@@ -104,4 +108,10 @@ export class TimedOutReports {
     const fields = { id, life, firstLife, instant, name: run.name, strict: fence !== undefined, steps, token }
     return (await this.#parts.calls.call({ method: 'timed-out-step', ...fields, isOnce })).verdict
   }
+}
+
+/** Uses a process warning, because a client or a dedicated worker has no log. */
+function warn({ run, step }: PendingReport, text: string): void {
+  const line = `Step "${step.name}" of run ${run.id} completed after a timeout. ${text}`
+  process.emitWarning(printable(line), 'CarillonWarning')
 }

@@ -101,9 +101,7 @@ async function runWorkerHost(
     worker.release(name)
     await worker.idle()
     link.flush()
-    worker.closed()
-    // Node.js prints the warnings about pending reports in the next tick.
-    process.nextTick(end)
+    end()
   }
   await tracingLoaded()
   link.start(engineCalls, worker)
