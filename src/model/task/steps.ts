@@ -56,7 +56,7 @@ const ENTRY_OVERHEAD_BYTES = 16
  */
 const RETIRED_MESSAGES_MAX = 256
 /** Limits for the summary of a finished run: the number of entries, and the size of each included result. */
-const SUMMARY_ENTRIES_MAX = 100
+export const SUMMARY_ENTRIES_MAX = 100
 const SUMMARY_BODY_BYTES_MAX = 256
 
 /** How many child tasks of one `run.all()` call have ended, and how many of those have failed. */
@@ -554,6 +554,11 @@ export class Steps {
   markUnjournaled(): void {
     this.#unjournaled = [...this.values()]
   }
+}
+
+/** Returns the run's steps, or undefined if the run stores only `NOTE.survived`. */
+export function workflowStepsOf({ steps }: { readonly steps: Steps | undefined }): Steps | undefined {
+  return steps?.size === 1 && steps.workflowSize === 0 ? undefined : steps
 }
 
 export function readSteps(reader: ByteReader): Steps {
