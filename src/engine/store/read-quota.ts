@@ -1,6 +1,7 @@
 /**
  * Limits the memory of records that are read concurrently. The size of a record is unknown until it has been read, so
  * the quota starts with the largest payload, and then assumes that the next records resemble the latest ones.
+ * That assumption can fail at any read, so the records must also fit a larger limit if all have the largest payload.
  */
 
 import { Deque } from '../../lib/deque.ts'
@@ -8,6 +9,9 @@ import { PAYLOAD_BYTES_MAX } from '../../model/task/json-value.ts'
 
 /** Resolves with the memory of the records that it has read, once it no longer needs them. */
 type Read = () => Promise<number>
+
+/** The limit for the worst case, as a multiple of the quota. It amounts to half of the memory budget. */
+const WORST_CASE_QUOTAS = 6
 
 export class ReadQuota {
   readonly #bytesMax: number
@@ -20,7 +24,7 @@ export class ReadQuota {
   }
 
   get recordsMax(): number {
-    return this.#bytesMax / this.#bytesPerRecord
+    return this.#bytesMax / Math.max(this.#bytesPerRecord, PAYLOAD_BYTES_MAX / WORST_CASE_QUOTAS)
   }
 
   /** Starts a read of `count` records as soon as they fit. Reads start in order, and an oversized read runs alone. */
