@@ -260,6 +260,7 @@ function isSameDefinition(before: DefinitionInput, input: DefinitionInput): bool
     before.payload === input.payload &&
     before.policyText === input.policyText &&
     before.keyTtlMs === input.keyTtlMs &&
+    before.outboxCall === input.outboxCall &&
     (input.isGenerated || input.ifAbsent || isSameExplicitMeta(before, input))
   )
 }

@@ -22,6 +22,7 @@ import type { RequestPacer } from '../store/request-pacer.ts'
 import { hasCalendars } from './calendars.ts'
 import { fifoQueueOf, type RetryRound, type TaskCallSequencer } from './call-order.ts'
 import { journalOvertaken } from './journal-response.ts'
+import { outboxReceiptIdOf, writeOutboxReceipt } from './schedule/outbox-receipts.ts'
 import { EXISTS, findRequest, REPLACED, type ScheduleResult } from './schedule/results.ts'
 import { sameDefinition, TaskUpsert, type TaskUpsertParts } from './schedule/upsert.ts'
 
@@ -107,10 +108,13 @@ export class ScheduleCalls {
     }
     const isUnknown = (definition: Definition): boolean =>
       mayExist(definition) && store.peek(definition.id) === undefined
-    if (!definitions.some(isUnknown)) return scheduleAll()
+    const receipts = definitions.some(isCoalesced)
+      ? definitions.flatMap(each => outboxReceiptIdOf(this.#parts, each) ?? [])
+      : []
+    if (receipts.length === 0 && !definitions.some(isUnknown)) return scheduleAll()
     // Include the records that are in memory. They could be evicted during the read and would then look new.
     const ids = definitions.filter(mayExist).map(({ id }) => id)
-    return store.load(ids).then(scheduleAll, (error: unknown) => {
+    return store.load([...ids, ...receipts]).then(scheduleAll, (error: unknown) => {
       if (isCarillonError(error, 'STORE_UNREACHABLE'))
         return this.#rejectBatch(definitions, caller, round, error)
       throw error
@@ -270,13 +274,20 @@ export class ScheduleCalls {
     position: LogPosition,
   ): ScheduleResult | undefined {
     const { store, waitedCalls } = this.#parts
+    const receiptId = outboxReceiptIdOf(this.#parts, definition)
+    const receipt = receiptId === undefined ? undefined : store.inMemory(receiptId)
+    if (receipt !== undefined) {
+      position.addAll(receipt.range, receipt.dots)
+      return EXISTS
+    }
     if (task !== undefined) this.#upsert.moveDeadLetterFor(definition, position)
     const mayOvertake = waitedCalls.hasRejected(definition)
-    if (!mayOvertake && (task === undefined || task.definition === definition))
+    if (!mayOvertake && receiptId === undefined && (task === undefined || task.definition === definition))
       return this.#upsert.define(definition, position)
     const define = (): ScheduleResult | undefined => {
       const result = this.#upsert.define(definition, position)
       journalOvertaken(this.#parts, definition.id, waitedCalls.takeOvertaken(definition))
+      if (receiptId !== undefined) position.add(writeOutboxReceipt(this.#parts, receiptId))
       return result
     }
     return task === undefined ? define() : store.mesh.drafts.together(task, define)

@@ -14,6 +14,7 @@ import { whenClosed } from '../../api/when-closed.ts'
 import { isCarillonError } from '../../errors.ts'
 import { printable } from '../../lib/text.ts'
 import { backoffMs, waitUntil } from '../../lib/try-again.ts'
+import { OUTBOX_CALL_META_KEY } from '../../model/task/meta.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import type { Timer } from '../../ports/clock.ts'
@@ -283,8 +284,8 @@ class Relay implements OutboxRelay {
     const rowIds: string[] = []
     for (const row of rows) {
       const id = String(row.id)
-      for (const task of tasksOf(row, why => rejected.set(id, why))) {
-        tasks.push(task)
+      for (const [i, task] of tasksOf(row, why => rejected.set(id, why)).entries()) {
+        tasks.push(withCallId(task, `${id} ${i}`))
         rowIds.push(id)
       }
     }
@@ -324,6 +325,12 @@ class Relay implements OutboxRelay {
       return failures
     }
   }
+}
+
+/** The key of a debounced or throttled task does not prevent duplicates, so the call needs an ID of its own. */
+function withCallId(task: TaskOptions, id: string): TaskOptions {
+  if ((task?.debounce ?? task?.throttle) === undefined) return task
+  return { ...task, meta: { ...task.meta, [OUTBOX_CALL_META_KEY]: id } }
 }
 
 function isPermanent(error: unknown): boolean {

@@ -10,6 +10,8 @@ import { DEFAULT_POLICY, type Policy } from './policy.ts'
 
 /** The fields that are appended to the policy JSON when a definition is encoded. */
 export interface EmbeddedFields {
+  /** Identifies a debounced or throttled call of an outbox relay, in hex digits. */
+  readonly outboxCall?: string | undefined
   /** The deduplication key, which is stored only for display. */
   readonly key?: string | undefined
   /** The task's meta as JSON (meta.ts). */
@@ -35,9 +37,10 @@ const policyCache = new Map<string, Policy>()
 /** Appends the fields in their stored order. `policyText` already contains the tenant, if there is one. */
 export function encodePolicy(
   policyText: string,
-  { key, meta, ambientMask, origin, trace }: EmbeddedFields,
+  { outboxCall, key, meta, ambientMask, origin, trace }: EmbeddedFields,
 ): string {
   let text = policyText
+  if (outboxCall !== undefined) text = `${openForAppend(text)}"outboxCall":"${outboxCall}"}`
   if (key !== undefined) text = withKey(text, key, meta)
   if (meta !== undefined) text = withMeta(text, meta, ambientMask)
   if (origin !== undefined) text = withOrigin(text, origin)
@@ -57,8 +60,10 @@ export function decodePolicy(stored: string): DecodedPolicy {
 /** Decodes the fields that `encodePolicy` appended. Dispatch needs only `metaIn` and `traceIn`, which cost less. */
 export function decodeEmbeddedFields(stored: string): EmbeddedFields {
   const meta = metaIn(stored)
+  const text = meta === undefined ? stored : withoutMeta(stored, meta)
   return {
-    key: keyIn(meta === undefined ? stored : withoutMeta(stored, meta)),
+    outboxCall: OUTBOX_CALL_FIELD.exec(text)?.[1],
+    key: keyIn(text),
     meta,
     ambientMask: meta === undefined ? undefined : ambientMaskIn(stored),
     origin: originIn(withoutTrace(stored)),
@@ -69,7 +74,7 @@ export function decodeEmbeddedFields(stored: string): EmbeddedFields {
 function policyOf(written: string): Policy {
   const known = policyCache.get(written)
   if (known !== undefined) return known
-  const text = withoutKey(withoutOrigin(withoutTrace(written)))
+  const text = withoutKey(withoutOrigin(withoutTrace(written))).replace(OUTBOX_CALL_FIELD, '')
   if (text === '{}') return DEFAULT_POLICY
   return intern(policyCache, text, () =>
     Object.freeze({ ...DEFAULT_POLICY, ...(parseObject(text) as Partial<Policy>) }),
@@ -136,6 +141,10 @@ function withoutMeta(text: string, meta: string): string {
   const rest = text.slice(at + META_PREFIX.length + meta.length).replace(AMBIENT_FIELD, '')
   return at === 1 ? `{${rest.replace(/^,/, '')}` : text.slice(0, at - 1) + rest
 }
+
+// --- Outbox call. This field follows a policy with `debounce` or `throttle`, so it never comes first.
+
+const OUTBOX_CALL_FIELD = /,"outboxCall":"([0-9a-f]{1,40})"/
 
 // --- Key. The task ID contains only a hash of the key, so this field stores the key for display. It precedes the meta.
 

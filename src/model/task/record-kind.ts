@@ -21,7 +21,7 @@ export type RecordKind =
   | 'receipt'
   /** The durable loop of a bulk operation (api/bulk/loop.ts). */
   | 'bulk'
-  /** A shared setting (model/wire/settings.ts), or a hidden record from a newer release. */
+  /** A shared setting (model/wire/settings.ts), an outbox receipt, or a hidden record from a newer release. */
   | 'setting'
 
 /** A user's handler name never contains a slash. It may equal the name of chunks, so a chunk also has a reserved ID. */

@@ -48,7 +48,12 @@ export function isStagedId(id: string): boolean {
  * to the range. The kind `receipt` has a separate prefix.
  */
 export function stagedPrefix(range: number, ranges: number, kind?: StagedKind): string {
-  const key = `${kind === 'receipt' ? '~strict-receipts' : ID_PREFIX}-range-${range}-of-${ranges}`
+  return idPrefixInRange(kind === 'receipt' ? '~strict-receipts' : ID_PREFIX, range, ranges)
+}
+
+/** Extends `start` to a prefix with which every ID hashes to the range. */
+export function idPrefixInRange(start: string, range: number, ranges: number): string {
+  const key = `${start}-range-${range}-of-${ranges}`
   let anchor = idPrefixCache.get(key)
   for (let n = 0; anchor === undefined; n++) {
     if (rangeOf(`${key}-${n}`, ranges) !== range) continue

@@ -11,6 +11,7 @@ import type { Update } from './change.ts'
 import type { Definition } from './definition.ts'
 import { hasEnded } from './merge.ts'
 import { NEVER, NO_BYTES, type Run, type TaskRecord } from './record.ts'
+import { isHidden } from './record-kind.ts'
 import type { Schedule } from './schedule/schedule.ts'
 import { assertTransition, isRunEnd, type RunEnd, type RunState } from './states.ts'
 import { storedAttemptStart } from './steps/continuation.ts'
@@ -282,9 +283,11 @@ export function expiryOf(record: TaskRecord, deadMs: number): number {
   const last = record.runs.at(-1)
   const { isFromInbox, madeAt } = record.definition
   const reservedUntil = isFromInbox ? Math.floor(madeAt) + INBOX_RETENTION_MS : undefined
-  if (last === undefined) return reservedUntil ?? NEVER
-  const isDead = last.state === 'failed' || last.state === 'unknown'
   const { keyTtlMs, policy } = record.definition
+  // An outbox receipt is a hidden task that only has a key.
+  if (last === undefined)
+    return keyTtlMs > 0 && isHidden(record.id) ? madeAt + keyTtlMs : (reservedUntil ?? NEVER)
+  const isDead = last.state === 'failed' || last.state === 'unknown'
   const retentionMs = isDead && policy.backfill === undefined ? Math.max(deadMs, keyTtlMs) : keyTtlMs
   const until = Math.max(
     reservedUntil ?? 0,

@@ -268,3 +268,21 @@ test('enqueue accepts and rejects the same times as schedule', async () => {
   await enqueue(app, { name: 'mail', at: '1970-01-24T00:00:00Z' })
   await expect.poll(left).toEqual([])
 })
+
+test.each(['debounce', 'throttle'])(
+  'a row with %s that is relayed twice counts as one call',
+  async option => {
+    await relayOutbox(node, file, { log })
+    const task = { name: 'mail', key: 'a', [option]: 20 }
+    app.exec('begin')
+    const { id } = await enqueue(app, { ...task, payload: 'first' })
+    app.exec('create table saved as select * from carillon_outbox; commit')
+    await until(() => ran.length === 1 && left().length === 0)
+    app.exec('insert into carillon_outbox select * from saved')
+    await until(() => left().length === 0)
+    await node.result(id)
+    await enqueue(app, { ...task, payload: 'second' })
+    await until(() => ran.includes('second'))
+    expect([ran, lines]).toEqual([['first', 'second'], []])
+  },
+)

@@ -9,11 +9,12 @@
 
 import { CarillonError } from '../../../errors.ts'
 import type { DefinitionInput } from '../definition.ts'
+import { hashText } from '../derived-ids.ts'
 import { toStoredPolicy } from '../fan-out.ts'
 import { hostOfLabel } from '../hosts.ts'
 import { hashSlotOfSequence, inOrderKey, isInHashSlot, keyedIdInSlot, NAME_PATTERN } from '../ids.ts'
 import { jsonText, PAYLOAD_BYTES_MAX } from '../json-value.ts'
-import { ambientMaskOf, type MetaOptions, serializeMeta } from '../meta.ts'
+import { ambientMaskOf, type MetaOptions, OUTBOX_CALL_META_KEY, serializeMeta } from '../meta.ts'
 import { isKeyedId } from '../moved-dead-letters.ts'
 import { KEY_TTL_MS } from '../pending.ts'
 import { DEFAULT_POLICY, type Policy, policyText } from '../policy.ts'
@@ -79,9 +80,19 @@ export function defineTask(
     const input = tryFastPath(options, defaults, at) ?? validateFully(options, defaults, at)
     if (options.meta === undefined && inherited === undefined) return input
     const field = at === '' ? 'meta' : `${at}.meta`
-    const meta = serializeMeta(inherited, options.meta, input.policyText, field)
+    const call =
+      (options.debounce ?? options.throttle) === undefined ? undefined : options.meta?.[OUTBOX_CALL_META_KEY]
+    const outboxCall = typeof call === 'string' ? hashText(`${input.id} ${call}`).slice(0, 24) : undefined
+    const own =
+      outboxCall === undefined ? options.meta : { ...options.meta, [OUTBOX_CALL_META_KEY]: undefined }
+    const meta = serializeMeta(inherited, own, input.policyText, field)
     // Only a task with a chosen id is compared with a later definition.
-    return { ...input, meta, ambientMask: input.isGenerated ? undefined : ambientMaskOf(meta, options.meta) }
+    return {
+      ...input,
+      outboxCall,
+      meta,
+      ambientMask: input.isGenerated ? undefined : ambientMaskOf(meta, options.meta),
+    }
   } catch (error) {
     if (error instanceof CarillonError) throw error
     // A getter, proxy or toJSON method in the user's options threw.
