@@ -51,7 +51,6 @@ export interface MeshFixtureOptions {
   readonly partitions?: 'available'
   readonly forgetAfterMs?: number
   readonly segmentChangesMax?: number
-  readonly segmentMemoryMax?: number
   readonly history?: Partial<typeof DEFAULT_OPTIONS.store.history>
   readonly engine?: Partial<typeof DEFAULT_OPTIONS>
   /** Whether nodes forward calls to the owner, as in production. Otherwise non-owners reject calls. */
@@ -130,7 +129,6 @@ export class FixtureNode {
         name,
         store: {
           ...DEFAULT_OPTIONS.store,
-          segmentMemoryMax: options.segmentMemoryMax ?? DEFAULT_OPTIONS.store.segmentMemoryMax,
           history: { ...DEFAULT_OPTIONS.store.history, ...options.history },
           ...{ endedKeepMs, ranges: RANGES, journal: { ...journal, segmentChangesMax } },
         },
