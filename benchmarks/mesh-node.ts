@@ -80,11 +80,16 @@ function handles(): number {
 }
 
 async function bulk(request: Request & { readonly do: 'bulk' }): Promise<void> {
-  const { count, guarantee = 'at-least-once', name = 'work', isLarge } = request
+  const { count, guarantee = 'at-least-once', name = 'work', isLarge, hasIds } = request
   const payload = isLarge ? LARGE_PAYLOAD : PAYLOAD
   let left = count / BULK
   const one = async (): Promise<void> => {
-    while (left-- > 0) await node.schedule(Array.from({ length: BULK }, () => ({ name, payload, guarantee })))
+    while (left-- > 0)
+      await node.schedule(
+        Array.from({ length: BULK }, () =>
+          hasIds ? { name, payload, guarantee, id: crypto.randomUUID() } : { name, payload, guarantee },
+        ),
+      )
   }
   await Promise.all(Array.from({ length: DEPTH }, one))
 }

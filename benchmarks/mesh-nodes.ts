@@ -22,6 +22,8 @@ export type Request =
       readonly guarantee?: Guarantee
       readonly name?: 'three' | 'forwarded'
       readonly isLarge?: boolean
+      /** Gives each task an ID, which every replica must look up. */
+      readonly hasIds?: boolean
     }
   | {
       readonly do: 'callers'

@@ -33,6 +33,7 @@ export const paired: Benchmark = {
     const largeBulk = { do: 'bulk', count: 3 * count } as const
     const workflows = { do: 'bulk', name: 'three', count: quick ? 1000 : 3000 } as const
     const forwarded = { do: 'bulk', name: 'forwarded', count: count / 2 } as const
+    const withIds = { do: 'bulk', hasIds: true, count: count / 2 } as const
     const callers = { do: 'callers', count, parallel: 64 } as const
     return [
       ...(await withBothVersions(BenchMesh.alone, async (now, before) => [
@@ -43,6 +44,7 @@ export const paired: Benchmark = {
         entry => BenchMesh.start(3, entry),
         async (now, before) => [
           await compare('three nodes, bulk', [now, bulk], [before, bulk]),
+          await compare('three nodes, own IDs', [now, withIds], [before, withIds]),
           await compare('three nodes, handler on one', [now, forwarded], [before, forwarded]),
           await compare('three nodes, workflows', [now, workflows], [before, workflows]),
           await compare(
