@@ -73,6 +73,27 @@ export function testTimedOutSteps(nodes: number, guarantee: string): void {
     expect(undone).toEqual(['card', 'invoice'])
   })
 
+  test('a handler that checks its signal still undoes a timed-out step', async () => {
+    const retry = { max: 2, kind: 'fixed', base: '1h', jitter: false }
+    const { mesh, undone } = await shop(nodes, { guarantee, retry }, async (step, run) => {
+      await step('reserve')
+      run.signal.throwIfAborted()
+      await step('charge', 5000, TIMEOUT)
+    })
+    await mesh.advance('10s')
+    await mesh.node.cancel('o')
+    await mesh.advance('1m')
+    expect(undone.toSorted()).toEqual(['charge', 'reserve'])
+  })
+
+  test('twenty steps that end together are undone promptly', async () => {
+    const { mesh, undone } = await shop(nodes, { guarantee }, step =>
+      Promise.all(Array.from({ length: 20 }, (_, i) => step(`part-${i}`, 5000, TIMEOUT))),
+    )
+    await mesh.advance('8s')
+    expect([undone.length, new Set(undone).size]).toEqual([20, 20])
+  })
+
   test('a step that ends while a cleanup waits does not hide the step that replaced it', async () => {
     const { mesh, undone } = await shop(nodes, { guarantee }, step =>
       step('card', 5000, TIMEOUT).catch(() => step('invoice').then(() => step('mail', 9000))),

@@ -6,6 +6,7 @@
 
 import { NO_BODY, STEP_ENTRY_DEFAULTS, type StepEntry } from '../../model/task/steps/entries.ts'
 import { NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
+import { hasUnrepeatedTimedOutResult } from '../../model/task/steps/timed-out.ts'
 import type { WorkflowAttempt } from './attempt.ts'
 import type { StepHistory } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
@@ -76,7 +77,9 @@ export class CancellationCleanup {
 
   /** Called when the handler receives a recorded result. */
   onResultReplayed(): void {
-    if (!this.#parts.history.hasUndelivered && !this.#wasCancelledDuringWait)
+    if (this.#parts.history.hasUndelivered || this.#wasCancelledDuringWait) return
+    // The handler must still reach the step that has timed out, because that call has the `undo` function.
+    if (!this.#delaysAbort || !hasUnrepeatedTimedOutResult(this.#parts.log.steps))
       this.#parts.host.cancel(this.#reason)
   }
 

@@ -62,6 +62,8 @@ export class Compensations {
 
   /** Registers a step's compensation, unless it has already run. */
   add({ key, order, body }: StepEntry, undo: Undo): void {
+    // With the `was` option, two calls can find the same timed-out result.
+    if (callKeyOf(key) !== key && this.#completed.some(each => each.key === key)) return
     if (this.#parts.log.steps.get('undo', key) === undefined)
       this.#completed.push({ key, order, undo, result: parseEntryBody(body) })
   }

@@ -3,6 +3,7 @@
  * If the run's rollback is over, this worker undoes the step. Every step that the worker gives up causes a warning.
  */
 
+import { TaskCallSequencer } from '../../engine/requests/call-order.ts'
 import { isCarillonError } from '../../errors.ts'
 import { printable } from '../../lib/text.ts'
 import { sleep } from '../../lib/try-again.ts'
@@ -32,13 +33,15 @@ const PENDING_BYTES_MAX = 32 * 1024 * 1024
 const FIRST_PAUSE_MS = 250
 /** A new owner may not know the run yet, so `unknown` is final only after this many tries, or about a minute. */
 const UNKNOWN_TRIES_MAX = 9
-/** A dedicated worker is killed without notice, so a report that is pending after about two seconds causes a warning. */
-const SILENT_TRIES = 4
+/** A dedicated worker is killed without notice, so a report that is pending after this time causes a warning. */
+const SILENT_MS = 2000
 const CLOSED_CAUSE = 'The worker has closed.'
 
 export class TimedOutReports {
   readonly #parts: ReportParts
   readonly #pending = new Set<PendingReport>()
+  /** The owner accepts one report per task at a time. */
+  readonly #order = new TaskCallSequencer()
   #bytes = 0
   #isClosed = false
 
@@ -80,9 +83,17 @@ export class TimedOutReports {
     const token = Math.floor(random.float() * Number.MAX_SAFE_INTEGER)
     let verdict: TimedOutVerdict = 'wait'
     let problem = "The task's owner has not accepted the step."
+    void sleep(clock, SILENT_MS, signal).then(() => {
+      if (signal.aborted) return
+      warn(
+        report,
+        `Its compensation is still pending. If this worker stops, check whether the step must be undone manually. Cause: ${problem}`,
+      )
+    })
     for (let tries = 1, undoTries = 0; tries <= CLEANUP_RETRY.max && !signal.aborted; tries++) {
       try {
         if (verdict !== 'undo') verdict = await this.#ask(report, token)
+        if (verdict === 'undo' && undoTries === 0) problem = 'The undo function has not returned.'
         if (verdict === 'undo') await report.step.undo(++undoTries)
         if (verdict === 'undo' || verdict === 'done') return undefined
         if (verdict === 'unknown' && tries >= UNKNOWN_TRIES_MAX)
@@ -92,11 +103,6 @@ export class TimedOutReports {
         // An owner that runs 0.5.0 rejects the call until its upgrade.
         if (verdict === 'undo' ? !isRetryable(error) : isCarillonError(error, 'CLOSED')) break
       }
-      if (tries === SILENT_TRIES)
-        warn(
-          report,
-          `Its compensation is still pending. If this worker stops, check whether the step must be undone manually. Cause: ${problem}`,
-        )
       await sleep(clock, Math.min(CLEANUP_RETRY.maxDelayMs, FIRST_PAUSE_MS * 2 ** (tries - 1)), signal)
     }
     return problem
@@ -106,7 +112,11 @@ export class TimedOutReports {
     const { taskId: id, life, firstLife, scheduledAt: instant, fence, isOnce = false } = run.message
     const steps = Buffer.from(step.message).toString('base64')
     const fields = { id, life, firstLife, instant, name: run.name, strict: fence !== undefined, steps, token }
-    return (await this.#parts.calls.call({ method: 'timed-out-step', ...fields, isOnce })).verdict
+    return (
+      await this.#order.change([{ id }], () =>
+        this.#parts.calls.call({ method: 'timed-out-step', ...fields, isOnce }),
+      )
+    ).verdict
   }
 }
 

@@ -41,6 +41,7 @@ import {
   isRetryableUndo,
   isUndoable,
 } from '../../../model/task/steps/rollback.ts'
+import { hasUnrepeatedTimedOutResult } from '../../../model/task/steps/timed-out.ts'
 import { Steps } from '../../../model/task/steps.ts'
 import { openRun } from '../../../model/task/transitions.ts'
 import { ABORT_TEXT, type AbortReason } from '../../../model/wire/worker-protocol.ts'
@@ -159,7 +160,8 @@ export class CleanUps {
     // A running attempt may be about to call an `undo` function.
     if (record?.gone !== false || cleanUp?.steps === undefined || cleanUp.state === 'running')
       return undefined
-    return wasCompensated(cleanUp.steps) ? undefined : record
+    // A retry repeats a timed-out step with a new idempotency key, so the first result must still be undone.
+    return wasCompensated(cleanUp.steps) || hasUnrepeatedTimedOutResult(cleanUp.steps) ? undefined : record
   }
 
   /** Creates the clean-up for steps that another node has reported after the end of their run. */

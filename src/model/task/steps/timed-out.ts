@@ -40,3 +40,8 @@ export function isRepeatedInTime(entry: StepEntry, steps: { values(): Iterable<S
     if (kind === 'step' && state === 'done' && originalKeyOf(key) === call) return true
   return false
 }
+
+/** True if a rollback must undo a step whose only result has arrived after a timeout. */
+export function hasUnrepeatedTimedOutResult(steps: { values(): Iterable<StepEntry> }): boolean {
+  return [...steps.values()].some(entry => isTimedOutResult(entry) && !isRepeatedInTime(entry, steps))
+}
