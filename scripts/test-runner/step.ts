@@ -15,6 +15,8 @@ export interface Step {
   readonly timeoutMinutes?: number
   /** Commands on the PATH, or absolute paths, that must exist. Without them, the step is skipped locally and fails in CI. */
   readonly needs?: readonly string[]
+  /** The step uses signals, shells or servers that Windows lacks, and is skipped there. */
+  readonly needsPosix?: boolean
   /** The step's tests are counted from Vitest's report. */
   readonly isVitest?: boolean
   /** Runs at low priority beside the other steps. Such a step must not use real-time deadlines, ports or `dist`. */

@@ -78,10 +78,13 @@ export class SuiteRun {
     const { print, keepGoing, requireTools } = this.#options
     for (const step of steps) {
       if (this.#isStopped) return
+      const lacksPosix = step.needsPosix === true && process.platform === 'win32'
       const missing = step.needs?.find(command => !isOnPath(command))
-      if (missing !== undefined && !requireTools) {
+      if (lacksPosix || (missing !== undefined && !requireTools)) {
         this.#counts.skipped++
-        print(`\n=== ${step.name}: skipped, because ${missing} is not installed`)
+        print(
+          `\n=== ${step.name}: skipped, because ${lacksPosix ? 'it needs POSIX' : `${missing} is not installed`}`,
+        )
         continue
       }
       const startedAt = performance.now()

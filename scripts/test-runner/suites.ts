@@ -51,12 +51,15 @@ const ZOOKEEPER_JAR = '/usr/share/java/zookeeper.jar'
 export function stepsOf(parts: readonly string[]): Step[] {
   const isSelected = (owners: readonly string[]): boolean => owners.some(part => parts.includes(part))
   const quick = (...steps: Step[]): Step[] => (parts.includes('quick') ? steps : [])
-  const long = (...steps: Step[]): Step[] => steps.filter(({ name }) => isSelected(partsOf(name)))
+  const long = (...steps: Step[]): Step[] =>
+    steps.filter(({ name }) => isSelected(partsOf(name))).map(step => ({ ...step, needsPosix: true }))
   const env = { TEST_SHORT: isSelected(GROUPS.map(({ name }) => name)) ? '0' : '1' }
   // The parts share their Vitest steps, so that a small group does not leave workers idle.
   const testFiles = (name: string, ...flags: string[]): Step[] => {
     const files = TEST_FILES.filter(file => file.step === name && isSelected(file.parts))
-    return files.length === 0 ? [] : [{ ...vitest(name, [...files.map(({ file }) => file), ...flags]), env }]
+    return files.length === 0
+      ? []
+      : [{ ...vitest(name, [...files.map(({ file }) => file), ...flags]), env, needsPosix: name !== 'unit' }]
   }
   const foreground = [
     ...quick(
