@@ -29,6 +29,7 @@ import { sameDefinition, TaskUpsert, type TaskUpsertParts } from './schedule/ups
 interface ScheduleCallsParts extends TaskUpsertParts {
   readonly order: TaskCallSequencer
   readonly pacer: RequestPacer
+  readonly hasOlderMember: () => boolean
   /** Returns an error if the node currently accepts no new work. */
   readonly refusal: () => CarillonError | undefined
 }
@@ -287,10 +288,17 @@ export class ScheduleCalls {
     const define = (): ScheduleResult | undefined => {
       const result = this.#upsert.define(definition, position)
       journalOvertaken(this.#parts, definition.id, waitedCalls.takeOvertaken(definition))
-      if (receiptId !== undefined) position.add(writeOutboxReceipt(this.#parts, receiptId))
+      // Version 0.5.0 would not expire the receipt.
+      if (receiptId !== undefined && !this.#parts.hasOlderMember())
+        position.add(writeOutboxReceipt(this.#parts, receiptId))
       return result
     }
-    return task === undefined ? define() : store.mesh.drafts.together(task, define)
+    if (task === undefined) return define()
+    let result: ScheduleResult | undefined
+    this.#parts.commitLog().atomically(task, () => {
+      result = define()
+    })
+    return result
   }
 
   /**

@@ -11,6 +11,7 @@ import { UNKNOWN_DEFINITION_REV } from '../../model/task/inheritance.ts'
 import { applyChange, hasEnded, type MergeOptions, mergeRecords } from '../../model/task/merge.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { listOf, NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
+import { isHidden } from '../../model/task/record-kind.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import { strictCreationReplaces, strictTaskTakesPrecedence } from '../../model/task/strict-precedence.ts'
 import type { Actors } from '../../model/task/versions.ts'
@@ -234,6 +235,8 @@ export class ChangeApplier<R extends Run> {
     isOutbox: boolean,
     { range, actor }: Pick<RequestChangeId, 'range' | 'actor'>,
   ): void {
+    // The outbox receipts of a range share one request ID.
+    if (definition.keyTtlMs > 0 && isHidden(definition.id)) return
     const before = this.#parts.requests.peek(definition.caller, requestNumberOf(definition, isOutbox))?.dot
     if (before !== undefined && before.range === range && before.actor !== actor)
       this.rangesToCompare.add(range)

@@ -1,7 +1,7 @@
 /**
  * Limits the memory of records that are read concurrently. The size of a record is unknown until it has been read, so
  * the quota starts with the largest payload, and then assumes that the next records resemble the latest ones.
- * That assumption can fail at any read, so the records must also fit a larger limit if all have the largest payload.
+ * That assumption can fail at any read, so a replica's records must also fit a larger limit if all have the largest payload.
  */
 
 import { Deque } from '../../lib/deque.ts'
@@ -15,16 +15,18 @@ const WORST_CASE_QUOTAS = 6
 
 export class ReadQuota {
   readonly #bytesMax: number
+  readonly #bytesPerRecordMin: number
   readonly #waiting = new Deque<{ readonly count: number; readonly start: () => void }>()
   #bytesPerRecord = PAYLOAD_BYTES_MAX
   #recordsInFlight = 0
 
-  constructor(bytesMax: number) {
+  constructor(bytesMax: number, worstCaseQuotas = WORST_CASE_QUOTAS) {
+    this.#bytesPerRecordMin = PAYLOAD_BYTES_MAX / worstCaseQuotas
     this.#bytesMax = bytesMax
   }
 
   get recordsMax(): number {
-    return this.#bytesMax / Math.max(this.#bytesPerRecord, PAYLOAD_BYTES_MAX / WORST_CASE_QUOTAS)
+    return this.#bytesMax / Math.max(this.#bytesPerRecord, this.#bytesPerRecordMin)
   }
 
   /** Starts a read of `count` records as soon as they fit. Reads start in order, and an oversized read runs alone. */

@@ -131,7 +131,10 @@ export class DueLoader<R extends Run> {
     this.#clock = ports.clock
     this.#options = options
     this.#host = host
-    this.#readQuota = options.readBytesMax === undefined ? undefined : new ReadQuota(options.readBytesMax)
+    this.#readQuota =
+      options.readBytesMax === undefined
+        ? undefined
+        : new ReadQuota(options.readBytesMax, Number.POSITIVE_INFINITY)
   }
 
   start(ranges: number): void {

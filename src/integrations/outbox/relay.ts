@@ -71,6 +71,8 @@ export interface OutboxRelay {
 
 /** Errors that a retry cannot fix. */
 const PERMANENT_ERROR_CODES = new Set(['INVALID', 'CONFLICT', 'UNSUPPORTED'])
+/** Only the row IDs of `enqueue()` identify a call, because plain SQL may reuse the ID of a deleted row. */
+const ENQUEUED_ROW_ID = /^[0-9a-z]{9}-[0-9a-f]{24}$/
 const BACKOFF_MS_MAX = 5000
 /** An application may close its node before its relay. That is logged only if the relay keeps running. */
 const FAILURES_IN_SHUTDOWN_MAX = 6
@@ -285,7 +287,7 @@ class Relay implements OutboxRelay {
     for (const row of rows) {
       const id = String(row.id)
       for (const [i, task] of tasksOf(row, why => rejected.set(id, why)).entries()) {
-        tasks.push(withCallId(task, `${id} ${i}`))
+        tasks.push(ENQUEUED_ROW_ID.test(id) ? withCallId(task, `${id} ${i}`) : task)
         rowIds.push(id)
       }
     }

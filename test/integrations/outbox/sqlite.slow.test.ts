@@ -286,3 +286,12 @@ test.each(['debounce', 'throttle'])(
     expect([ran, lines]).toEqual([['first', 'second'], []])
   },
 )
+
+test('plain SQL can reuse the ID of a debounced row for a new call', async () => {
+  await relayOutbox(node, file, { log })
+  const insert = app.prepare("insert into carillon_outbox (id, tasks) values ('mail-17', ?)")
+  for (const count of [1, 2]) {
+    insert.run(JSON.stringify([{ name: 'mail', key: 'a', debounce: 20 }]))
+    await until(() => ran.length === count && left().length === 0)
+  }
+})
