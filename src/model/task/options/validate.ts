@@ -9,7 +9,6 @@
 
 import { CarillonError } from '../../../errors.ts'
 import type { DefinitionInput } from '../definition.ts'
-import { hashText } from '../derived-ids.ts'
 import { toStoredPolicy } from '../fan-out.ts'
 import { hostOfLabel } from '../hosts.ts'
 import { hashSlotOfSequence, inOrderKey, isInHashSlot, keyedIdInSlot, NAME_PATTERN } from '../ids.ts'
@@ -82,7 +81,7 @@ export function defineTask(
     const field = at === '' ? 'meta' : `${at}.meta`
     const call =
       (options.debounce ?? options.throttle) === undefined ? undefined : options.meta?.[OUTBOX_CALL_META_KEY]
-    const outboxCall = typeof call === 'string' ? hashText(`${input.id} ${call}`).slice(0, 24) : undefined
+    const outboxCall = typeof call === 'string' ? defaults.idOfKey(input.id, call).slice(-24) : undefined
     const own =
       outboxCall === undefined ? options.meta : { ...options.meta, [OUTBOX_CALL_META_KEY]: undefined }
     const meta = serializeMeta(inherited, own, input.policyText, field)
