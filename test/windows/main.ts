@@ -82,9 +82,7 @@ try {
   if (names[0] === '--unit') {
     const files = names.slice(1)
     const args =
-      files.length === 0
-        ? ['scripts/test.ts', 'bundle', 'unit']
-        : ['node_modules/vitest/vitest.mjs', 'run', ...files]
+      files.length === 0 ? ['scripts/test.ts', 'unit'] : ['node_modules/vitest/vitest.mjs', 'run', ...files]
     process.exitCode = runNode(checkout, args)
   } else {
     cpSync(await tarball(work), join(app, 'carillon.tgz'))
