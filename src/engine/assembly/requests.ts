@@ -6,7 +6,6 @@ import type { StatusView } from '../../model/task/views.ts'
 import type { Network } from '../../ports/network.ts'
 import { MeshEvents } from '../events/mesh-events.ts'
 import { InternalCalls } from '../mesh/peers/internal-calls.ts'
-import { recoveryPeers } from '../mesh/peers/recovery-peers.ts'
 import { stillLoadingError } from '../requests/busy-owner.ts'
 import { TaskCallSequencer } from '../requests/call-order.ts'
 import type { CallServices, CallsParts } from '../requests/call-services.ts'
@@ -149,8 +148,7 @@ export class Requests {
       lifecycle,
       creator,
       pacer,
-      hasOlderMember: () =>
-        this.#engine.mesh !== undefined && recoveryPeers(this.#engine.mesh).hasOlderMember(),
+      hasOlderMember: () => this.#engine.mesh?.hasOlderMember === true,
       waitedCalls: this.#waitedCalls,
       order: this.#order,
       refusal: () => this.#engine.writeRefusal,

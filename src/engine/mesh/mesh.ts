@@ -410,6 +410,11 @@ export class Mesh implements MeshCalls {
     )
   }
 
+  /** Whether a member is known to run version 0.5.0. */
+  get hasOlderMember(): boolean {
+    return this.membership.view.stores.some(({ node }) => this.versionGate.olderNodes.has(node))
+  }
+
   #viewChanged(view: MemberView): void {
     const { store, freeze, takeover, failed } = this.#host
     const { events } = this.#ports

@@ -46,6 +46,7 @@ import {
 } from './deferred-changes.ts'
 import { Drafts, type DraftsHost } from './drafts.ts'
 import { EvictedEnds } from './evicted-ends.ts'
+import { type FinishedGenerations, isGenerationsPage } from './history/finished-generations.ts'
 import type { RecentResults, RecentResultsOptions } from './history/recent-results.ts'
 import type { PendingRangeDeletions } from './index-flush.ts'
 import type { IndexReader } from './index-reader.ts'
@@ -87,6 +88,8 @@ export interface MeshRecordsHost<R extends Run> extends DraftsHost<R>, RecordRet
   /** Called when a record is dropped because a range copy shows that its task has finished. */
   endedElsewhere?(record: TaskRecord<R>): void
   beforeCopy?(range: number, id: string): void
+  /** Whether a member is known to run version 0.5.0. */
+  hasOlderMember?(): boolean
 }
 
 /** A committed strict change that this node has applied from a proposal. */
@@ -111,6 +114,7 @@ interface MeshRecordsParts<R extends Run> {
   readonly changes: MeshChanges
   readonly requests: MeshRequestLog
   readonly history: RecentResults
+  readonly generations: FinishedGenerations
   readonly unflushed: UnflushedRecords<R>
   readonly clearing: PendingRangeDeletions
   readonly reader: IndexReader<R>
@@ -467,7 +471,8 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   /** Stores the request log entries that arrive with a range copy. Throws CorruptBytes. */
   adoptExtras(range: number, bytes: Uint8Array): void {
-    const { journal, requests, clock } = this.#parts
+    const { journal, requests, generations, clock } = this.#parts
+    if (isGenerationsPage(bytes)) return generations.adoptPage(bytes)
     const extras = decodeCopiedRequests(range, bytes, this.#actors)
     const now = clock.now()
     journal.append(JOURNAL_ENTRY_KIND.extras, range, bytes, requests.storesAge ? Math.ceil(now) : 0)
@@ -747,7 +752,10 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   }
 
   encodeExtras(range: number): Uint8Array[] {
-    return this.#parts.requests.encodeExtras(range, this.#actors)
+    const { generations, requests, host } = this.#parts
+    // Version 0.5.0 would reject the copy.
+    const pages = host.hasOlderMember?.() === true ? [] : generations.encodePages(range)
+    return [...pages, ...requests.encodeExtras(range, this.#actors)]
   }
 
   /**

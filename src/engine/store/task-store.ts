@@ -76,6 +76,7 @@ const NO_RECORDS: ReadonlySet<never> = new Set()
 export class TaskStore<R extends Run> {
   readonly options: TaskStoreOptions
   readonly history: RecentResults
+  readonly copiedGenerations: FinishedGenerations
   readonly requests: Requests
   readonly #ports: Ports
   readonly #host: TaskStoreHost<R>
@@ -134,10 +135,19 @@ export class TaskStore<R extends Run> {
     const past = options.past && new RunHistoryStore(options.past, ports.clock, this.#retryingStore)
     this.history = new RecentResults(options.history, past)
     this.#historyReader = past && new HistoryReader(past, this.#retryingStore)
-    const generations = new FinishedGenerations(this.history, ports.clock, options.history.completedMs)
+    this.copiedGenerations = new FinishedGenerations(options.history, {
+      results: this.history,
+      clock: ports.clock,
+      store: this.#retryingStore,
+    })
     this.historyTransfer =
       past &&
-      new HistoryTransfer(past, this.#historyReader as HistoryReader, this.#retryingStore, generations)
+      new HistoryTransfer(
+        past,
+        this.#historyReader as HistoryReader,
+        this.#retryingStore,
+        this.copiedGenerations,
+      )
   }
 
   /** Starts a new boot on the open store, and replays the journal. */
@@ -216,7 +226,12 @@ export class TaskStore<R extends Run> {
     await this.#idBounds.read(store, withRecords, idTimePrefix(now), concurrency)
     for (const [range] of memory.ranges()) withRecords.add(range)
     // A range without tasks can still have run history.
-    if (replicated) await this.historyTransfer?.open([...withRecords, ...this.#restartData.states.keys()])
+    const heldRanges = [...withRecords, ...this.#restartData.states.keys()]
+    if (replicated)
+      await Promise.all([
+        this.historyTransfer?.open(heldRanges),
+        identity.fresh || this.copiedGenerations.open(),
+      ])
     this.#hasStarted = true
     const { changes: replayedChanges, cut, lack } = replayed
     return {
@@ -246,6 +261,7 @@ export class TaskStore<R extends Run> {
       const changes = new MeshChanges(journal, identity, this.#ports.random)
       this.#changes = changes
       this.#mesh = new MeshRecords<R>(this.options, {
+        generations: this.copiedGenerations,
         ...{ journal, memory, identity, changes, requests: this.requests },
         ...{ history: this.history, unflushed: this.#unflushed, clearing: this.#rangeDeletions },
         ...{ reader: this.#reader, host: this.#host, clock: this.#ports.clock },

@@ -68,7 +68,7 @@ export interface CopiedRuns {
    * older nodes omit them.
    */
   readonly successes?: readonly unknown[]
-  /** The generations of recently finished tasks. Only a replica's first page has them, and older nodes omit them. */
+  /** The generations of recently finished tasks. Only version 0.5.0 sends them, on its first page. */
   readonly generations?: readonly unknown[]
   /** The counts of the latest minutes. Only a replica's first page has them, and older nodes omit them. */
   readonly minutes?: readonly RangeMinute[]

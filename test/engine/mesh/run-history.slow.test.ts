@@ -62,6 +62,7 @@ test('a joining node receives the run history and last successes of its ranges',
 test.each([
   ['at-most-once', 2],
   ['at-least-once', 1],
+  ['at-least-once', 3],
 ] as const)(
   'a recreated %s task gets a new run ID after its range moves (replicas: %i)',
   async (guarantee, replicas) => {
@@ -75,8 +76,11 @@ test.each([
     const joined = bed.add()
     await bed.restart(joined)
     await bed.settled()
-    // Wait until the new owner no longer suspects a partition.
-    await bed.advance(65_000)
+    await bed.advance(3000)
+    joined.crash()
+    await bed.restart(joined)
+    await bed.settled()
+    await bed.advance(3000)
     expect(tasks.some(({ id }) => bed.ownerOf(id) === joined)).toBe(true)
     await bed.call(node => node.schedule(tasks))
     await bed.advance(5000)

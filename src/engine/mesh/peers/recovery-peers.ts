@@ -7,12 +7,13 @@ import type { RecoveryPeers } from '../../runs/crash-recovery.ts'
 
 interface RecoveryPeersParts extends Pick<MeshCalls, 'others'> {
   readonly membership: Pick<Membership, 'view' | 'hasCrashed'>
-  readonly versionGate: { readonly olderNodes: ReadonlySet<string> }
+  readonly hasOlderMember: boolean
 }
 
 const RESPONSE_TIMEOUT_MS = 1000
 
-export function recoveryPeers({ membership, others, versionGate }: RecoveryPeersParts): RecoveryPeers {
+export function recoveryPeers(parts: RecoveryPeersParts): RecoveryPeers {
+  const { membership, others } = parts
   return {
     startIdOf: node => {
       // A node that has replaced its data is listed twice.
@@ -24,7 +25,7 @@ export function recoveryPeers({ membership, others, versionGate }: RecoveryPeers
       const member = membership.view.stores.find(each => each.startId.startsWith(prefix))
       return member === undefined || membership.hasCrashed(member.store)
     },
-    hasOlderMember: () => membership.view.stores.some(({ node }) => versionGate.olderNodes.has(node)),
+    hasOlderMember: () => parts.hasOlderMember,
     hasQuarantineConflict: async (isRemote, isolationMs) => {
       // Members that do not respond are ignored, because one broken link must not prevent every isolation.
       const { responses } = await others.askAll(

@@ -55,7 +55,9 @@ export class TaskCreator {
       lifecycle.actions.recreated(
         record,
         previousGeneration,
-        (before ?? stored)?.definition ?? store.history.definingCallOf(record.id),
+        (before ?? stored)?.definition ??
+          store.history.definingCallOf(record.id) ??
+          store.copiedGenerations.of(record.id)?.call,
       )
     // Do this only after the creation has succeeded. A rejected request must not erase the previous result or
     // generation.
@@ -71,10 +73,13 @@ export class TaskCreator {
   #previousGenerationOf({ id, policy }: Definition): number | undefined {
     const { store, ownership } = this.#parts
     const known = store.lastGenerationOf(id)
-    const copied = store.historyTransfer?.generations.of(id)
+    const copied = store.copiedGenerations.of(id)
     if (known !== undefined || copied === undefined) return known
-    // A replica that lacks changes cannot recognize a retried creation, which must still inherit a cancellation.
-    return isStrict(policy) || !ownership().mayLackChanges(store.rangeOf(id)) ? copied : undefined
+    // Version 0.5.0 sends generations without their requests. A replica that lacks changes then cannot recognize a
+    // retried creation, which must still inherit a cancellation.
+    const isReliable =
+      copied.call !== undefined || isStrict(policy) || !ownership().mayLackChanges(store.rangeOf(id))
+    return isReliable ? copied.life : undefined
   }
 
   /** `stamp` is the timestamp of the version. The first occurrence follows the time `since`. */

@@ -19,7 +19,6 @@ import {
   decodeHistoryRun,
   decodePosition,
   encodePosition,
-  FINISHED_GENERATIONS_KEY,
   HISTORY_KEY_PREFIX_BYTES,
   historyKeysOlderThan,
   historyPositionOf,
@@ -48,7 +47,7 @@ export class HistoryTransfer {
   readonly #history: RunHistoryStore
   readonly #reader: HistoryReader
   readonly #store: RetryingStore
-  readonly generations: FinishedGenerations
+  readonly #generations: FinishedGenerations
   /** For each range with missing history, the time from which it must be fetched. */
   readonly missingSince = new Map<number, number>()
   /** The ranges that this store has held continuously since it was opened. */
@@ -72,13 +71,12 @@ export class HistoryTransfer {
     store: RetryingStore,
     generations: FinishedGenerations,
   ) {
-    this.generations = generations
+    this.#generations = generations
     this.#history = past
     this.#reader = reader
     this.#store = store
     past.onIncomplete = range => this.#markMissing(range)
     past.onRangeDeleted = range => {
-      generations.retainRange(range)
       this.#heldRanges.delete(range)
       this.arrivedRanges.delete(range)
       if (this.missingSince.delete(range)) this.saveBeforeCommit(this.#save)
@@ -88,11 +86,7 @@ export class HistoryTransfer {
   /** Loads the list of ranges to fetch. `heldRanges` are the ranges that this store replicates. */
   async open(heldRanges: Iterable<number>): Promise<void> {
     for (const range of heldRanges) this.#heldRanges.add(range)
-    const [value, generations] = await this.#store.getMany([UNFETCHED_RANGES_KEY, FINISHED_GENERATIONS_KEY])
-    if (generations !== undefined)
-      this.generations.merge(
-        parseChecksummedJson(generations, 'the generations of finished tasks', parseGenerations),
-      )
+    const [value] = await this.#store.getMany([UNFETCHED_RANGES_KEY])
     const missingSince =
       value === undefined ? {} : parseChecksummedJson(value, 'the copied ranges', read => read as object)
     for (const [range, since] of Object.entries(missingSince)) {
@@ -164,9 +158,8 @@ export class HistoryTransfer {
     const page = await this.page(ranges, since, after)
     this.pagesServed++
     if (page.after === undefined) for (const range of ranges) this.servedRanges.add(range)
-    const generations = after === undefined ? this.generations.exportRanges(ranges) : []
     const minutes = after === undefined ? this.#history.counts.minutes.export(since, ranges) : []
-    return { ...page, ...(generations.length > 0 && { generations }), ...(minutes.length > 0 && { minutes }) }
+    return { ...page, ...(minutes.length > 0 && { minutes }) }
   }
 
   /**
@@ -223,8 +216,7 @@ export class HistoryTransfer {
     for (const [start, node] of starts) this.#history.nodesByStartId.learn(Buffer.from(start, 'hex'), node)
     const ops = [...notes, ...this.#history.nodesByStartId.takeOps()]
     for (const [hour, range, all] of counts) ops.push(await this.#history.counts.merge({ hour, range }, all))
-    if (this.generations.merge(generations))
-      ops.push({ type: 'put', key: FINISHED_GENERATIONS_KEY, value: toChecksummedJson(this.generations.all) })
+    this.#generations.adopt(generations)
     await this.#history.adopt(runs, ops)
     return after
   }

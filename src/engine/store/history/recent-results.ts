@@ -52,6 +52,8 @@ export interface FinishedGeneration {
   readonly id: string
   readonly life: number
   readonly endedAt: number
+  /** Version 0.5.0 omits the call. That version sends the generations with the run history instead of the range copy. */
+  readonly call?: DefiningCall | undefined
 }
 
 /** Identifies the call that wrote a definition. */
@@ -285,9 +287,11 @@ export class RecentResults {
   }
 
   /** Yields the finished tasks whose IDs can be reused. Dead tasks are omitted, because they still have records. */
-  *generationsIn(ranges: ReadonlySet<number>): Generator<FinishedGeneration> {
-    for (const { range, taskId: id, life, endedAt, dead, hasGeneratedId } of this.#entries.values())
-      if (ranges.has(range) && !dead && !hasGeneratedId) yield { range, id, life, endedAt }
+  *generationsIn(range: number): Generator<FinishedGeneration> {
+    for (const entry of this.#entries.values()) {
+      if (entry.range !== range || entry.dead || entry.hasGeneratedId) continue
+      yield { range, id: entry.taskId, life: entry.life, endedAt: entry.endedAt, call: entry.definingCall }
+    }
   }
 
   /** Removes a finished task because it was retried, deleted or recreated. */
