@@ -1,7 +1,7 @@
 /** Checks that each thread loads only the modules that it needs, because loaded modules stay in memory. */
 
 import { readFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { join, posix } from 'node:path'
 import { expect, test } from 'vitest'
 
 const SRC = join(import.meta.dirname, '../../src')
@@ -18,7 +18,7 @@ function loadedBy(entry: string): Set<string> {
     for (const [, kind = '', from = ''] of text.matchAll(
       /^(?:import|export)\s(type\s)?(?:[^'";]*?from\s)?'([^']+)'/gm,
     )) {
-      if (kind === '') waiting.push(from.startsWith('.') ? join(dirname(path), from) : from)
+      if (kind === '') waiting.push(from.startsWith('.') ? posix.join(path, '..', from) : from)
     }
   }
   return seen

@@ -1,7 +1,7 @@
 /** Crash-safe, atomic writes of files that only their owner can read. */
 
 import { randomUUID } from 'node:crypto'
-import { statfsSync } from 'node:fs'
+import { existsSync, readFileSync, statfsSync } from 'node:fs'
 import { link, open, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { CarillonError } from '../../errors.ts'
@@ -126,6 +126,18 @@ function isFullWindowsDisk(directory: string | undefined): boolean {
   }
 }
 
+function isManifestMissing(message: string, directory: string | undefined): boolean {
+  if (/MANIFEST-\d+: No such file/.test(message)) return true
+  if (process.platform !== 'win32' || directory === undefined) return false
+  try {
+    // LevelDB also deletes a new manifest that it could not write, so only the current manifest counts.
+    const current = readFileSync(join(directory, 'CURRENT'), 'utf8').trim()
+    return message.includes(current) && !existsSync(join(directory, current))
+  } catch {
+    return false
+  }
+}
+
 /**
  * Converts a LevelDB or file system error to a CarillonError, based on the code or message of its innermost cause.
  * `directory` is the location of the LevelDB database.
@@ -149,7 +161,7 @@ export function storeError(error: unknown, what: string, directory?: string): Ca
     return new CarillonError('STORE_FULL', why, { cause: error })
   }
   if (code === 'LEVEL_LOCKED') return new CarillonError('STORE_LOCKED', text, { cause: error })
-  if (code === 'LEVEL_CORRUPTION' || /MANIFEST-\d+: No such file/.test(message)) {
+  if (code === 'LEVEL_CORRUPTION' || isManifestMissing(message, directory)) {
     return new CarillonError('STORE_CORRUPT', text, { cause: error })
   }
   if (code === 'LEVEL_DATABASE_NOT_OPEN' || code === 'LEVEL_ITERATOR_NOT_OPEN') {

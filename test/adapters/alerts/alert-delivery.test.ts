@@ -7,6 +7,7 @@ import { text as textOf } from 'node:stream/consumers'
 import { expect, onTestFinished, test } from 'vitest'
 import { deliverAlert } from '../../../src/adapters/alerts/alert-delivery.ts'
 import type { AlertMessage } from '../../../src/model/task/alert.ts'
+import { isPosix } from '../../support/platform.ts'
 
 const message = (text: string): AlertMessage => ({
   alert: 'ops',
@@ -54,17 +55,20 @@ test('error responses and redirects fail without revealing the webhook path', as
   }
 })
 
-test('an alert command receives user text in its environment, without shell expansion', async () => {
-  const dir = mkdtempSync(join(tmpdir(), 'carillon-alert-'))
-  onTestFinished(() => rmSync(dir, { recursive: true, force: true }))
-  const command = `printf %s "$CARILLON_ALERT_TEXT" > '${dir}/out'`
-  const text = `'; touch ${dir}/a; $(touch ${dir}/b) \`touch ${dir}/c\` "\0`
-  await deliverAlert({ command }, message(text), [command])
-  expect(readFileSync(join(dir, 'out'), 'utf8')).toBe(text.replace('\0', ''))
-  expect(['a', 'b', 'c'].filter(name => existsSync(join(dir, name)))).toEqual([])
-})
+test.runIf(isPosix)(
+  'an alert command receives user text in its environment, without shell expansion',
+  async () => {
+    const dir = mkdtempSync(join(tmpdir(), 'carillon-alert-'))
+    onTestFinished(() => rmSync(dir, { recursive: true, force: true }))
+    const command = `printf %s "$CARILLON_ALERT_TEXT" > '${dir}/out'`
+    const text = `'; touch ${dir}/a; $(touch ${dir}/b) \`touch ${dir}/c\` "\0`
+    await deliverAlert({ command }, message(text), [command])
+    expect(readFileSync(join(dir, 'out'), 'utf8')).toBe(text.replace('\0', ''))
+    expect(['a', 'b', 'c'].filter(name => existsSync(join(dir, name)))).toEqual([])
+  },
+)
 
-test('a command that the node does not allow is not run', async () => {
+test.runIf(isPosix)('a command that the node does not allow is not run', async () => {
   await expect(deliverAlert({ command: 'true' }, message('x'), false)).rejects.toThrow('not allowed')
   await expect(deliverAlert({ command: 'true' }, message('x'), ['false'])).rejects.toThrow('not allowed')
   await expect(deliverAlert({ command: 'exit 3' }, message('x'), true)).rejects.toThrow('exit code 3')

@@ -5,6 +5,7 @@ import { Failover, isSlotAbandoned, takeoverRankOf } from '../../../src/adapters
 import type { HeldSlot, KnownSlot } from '../../../src/adapters/stores/databases/slots.ts'
 import { type SlotHolder, thisProcess } from '../../../src/adapters/system/process-identity.ts'
 import type { MemberView } from '../../../src/protocols/membership/view.ts'
+import { isLinux } from '../../support/platform.ts'
 
 const ELSEWHERE: SlotHolder = { ...thisProcess(), machine: 'another machine' }
 
@@ -16,7 +17,7 @@ function held(changes: Partial<HeldSlot> = {}): HeldSlot {
 const STEADY = { isSteady: true, isAway: true, wasSeenLive: true }
 const LIVE = { ...STEADY, isAway: false }
 
-test('a slot is abandoned if it was released or its local process has exited', () => {
+test.runIf(isLinux)('a slot is abandoned if it was released or its local process has exited', () => {
   const unsure = { isSteady: false, isAway: false, wasSeenLive: false }
   expect(isSlotAbandoned(undefined, unsure)).toBe(true)
   expect(isSlotAbandoned(held(), STEADY)).toBe(false)

@@ -2,11 +2,12 @@ import { spawnSync } from 'node:child_process'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { DatabaseProcessProbe } from '../../../src/adapters/instance/process-probe.ts'
+import { isLinux } from '../../support/platform.ts'
 
 const REMOTE = '7 42 another machine'
 const ignore = (): void => undefined
 
-test('finds an exited process on this machine, but not a live one', async () => {
+test.runIf(isLinux)('finds an exited process on this machine, but not a live one', async () => {
   const probe = new DatabaseProcessProbe({}, ignore)
   const exited = probe.self.replace(/^\d+/, `${spawnSync(process.execPath, ['-v']).pid}`)
   expect(await probe.findEnded([probe.self, exited, REMOTE], false)).toEqual([exited])

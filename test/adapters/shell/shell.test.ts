@@ -10,6 +10,7 @@ import {
   type ShellCommand,
   shellHandler,
 } from '../../../src/adapters/shell/shell.ts'
+import { isPosix } from '../../support/platform.ts'
 
 const never = new AbortController().signal
 
@@ -60,7 +61,7 @@ function inProcess(module: string, before = ''): Promise<string> {
   })
 }
 
-describe('a command', () => {
+describe.runIf(isPosix)('a command', () => {
   test('gives its output, its exit code and how long it took', async () => {
     const from = performance.now()
     const result = await run({ command: 'echo out; echo err >&2' })
@@ -118,7 +119,7 @@ describe('a command', () => {
   })
 })
 
-describe('the start of a command', () => {
+describe.runIf(isPosix)('the start of a command', () => {
   test('passes on no file descriptors except the standard streams', async () => {
     // Like the database, Bash opens files without O_CLOEXEC. Node passes such descriptors on to its children.
     const files = await inProcess(
@@ -170,7 +171,7 @@ describe('the start of a command', () => {
   })
 })
 
-describe('process exit', () => {
+describe.runIf(isPosix)('process exit', () => {
   test('kills running commands, even if they ignore SIGTERM', async () => {
     const folder = mkdtempSync(join(tmpdir(), 'carillon-shell-'))
     const file = join(folder, 'pid')
@@ -185,7 +186,7 @@ describe('process exit', () => {
   })
 })
 
-describe('output', () => {
+describe.runIf(isPosix)('output', () => {
   test('above the limit keeps its head and tail, separately for each stream', async () => {
     const command = 'printf "begin"; head -c 300000 /dev/zero | tr "\\0" x; printf "end"; echo short >&2'
     const result = await run({ command, outputMaxBytes: 100 })
@@ -221,7 +222,7 @@ describe('output', () => {
   })
 })
 
-describe('an abort', () => {
+describe.runIf(isPosix)('an abort', () => {
   test('ends the whole process group', async () => {
     // A child that lived on would keep the output open, and the end would wait for it.
     const command = `sh -c "trap : INT; sleep 600" & sleep 600 & ${READY}; wait`
@@ -265,7 +266,7 @@ describe('an abort', () => {
   })
 })
 
-describe('the handler', () => {
+describe.runIf(isPosix)('the handler', () => {
   test('gives the result of a command that succeeds', async () => {
     expect(await handle(true, { command: 'echo hi', env: { A: 'b' } })).toMatchObject({
       exitCode: 0,

@@ -18,6 +18,7 @@ import { openDataDir, openSlot } from '../../../src/adapters/stores/data-dir.ts'
 import { ValueLog } from '../../../src/adapters/stores/value-log.ts'
 import { SystemClock } from '../../../src/adapters/system/system-clock.ts'
 import { journalKey, keysWithPrefix } from '../../../src/engine/store/keys.ts'
+import { isPosix } from '../../support/platform.ts'
 import { runs } from '../../support/tasks.ts'
 
 const MIB = 1024 * 1024
@@ -55,20 +56,23 @@ test('small commits, unsynced commits and other keys leave the directory in form
   expect([formatOf(dir), filesOf(dir)]).toEqual([1, []])
 })
 
-test('large commits survive repeated crashes, and a graceful shutdown restores format 1', async () => {
-  let dir = await open()
-  for (const seq of [1, 2, 3]) {
-    await commit(dir, seq)
-    dir = await open(crashed(dir))
-    expect([formatOf(dir), filesOf(dir).length]).toEqual([3, seq])
-  }
-  await dir.close()
-  expect([formatOf(dir), filesOf(dir)]).toEqual([1, []])
-  dir = await open(dir.path)
-  for (const seq of [1, 2, 3]) expect(await isIntact(dir, seq)).toBe(true)
-})
+test.runIf(isPosix)(
+  'large commits survive repeated crashes, and a graceful shutdown restores format 1',
+  async () => {
+    let dir = await open()
+    for (const seq of [1, 2, 3]) {
+      await commit(dir, seq)
+      dir = await open(crashed(dir))
+      expect([formatOf(dir), filesOf(dir).length]).toEqual([3, seq])
+    }
+    await dir.close()
+    expect([formatOf(dir), filesOf(dir)]).toEqual([1, []])
+    dir = await open(dir.path)
+    for (const seq of [1, 2, 3]) expect(await isIntact(dir, seq)).toBe(true)
+  },
+)
 
-test('a file is deleted with its last commit', async () => {
+test.runIf(isPosix)('a file is deleted with its last commit', async () => {
   const dir = await open()
   for (let seq = 1; seq <= 17; seq++) await commit(dir, seq)
   expect(await dir.store.bytes()).toBeGreaterThan(17 * MIB)
@@ -92,7 +96,7 @@ test('an open cursor can still read a deleted commit', async () => {
   await cursor.close()
 })
 
-test('a file that a crash left without a pointer is deleted', async () => {
+test.runIf(isPosix)('a file that a crash left without a pointer is deleted', async () => {
   const path = crashed(await open())
   writeFileSync(join(path, 'db/000001.vlog'), 'torn')
   const dir = await open(path)
@@ -112,7 +116,7 @@ test('compaction removes an overwritten commit from the disk, as key rotation re
   expect(await isIntact(dir, 2)).toBe(true)
 })
 
-test.each([
+test.runIf(isPosix).each([
   ['truncated', file => truncateSync(file, 100), 100],
   ['missing', rmSync, 0],
 ])('a %s file is reported as corrupt, and can be restored or repaired', async (_, damage, length) => {

@@ -4,6 +4,7 @@
 
 import { describe, expect, test } from 'vitest'
 import type { RunView, StepView, TaskView } from '../../../src/model/task/views.ts'
+import { isPosix } from '../../support/platform.ts'
 import { carillon, FakeNode, NOW, run } from '../fake-node.ts'
 
 const HOUR = 3_600_000
@@ -80,18 +81,21 @@ describe('a run that waits for a message', () => {
     ])
   })
 
-  test('gets hints with the exact run id, a shell-quoted message name and resume if paused', async () => {
-    const odd = waiting([{ name: "it's\x1b[2J fine#2" }])
-    const node = await nodeWith(odd, {
-      state: 'paused',
-      open: [odd, run({ state: 'running', endedAt: null })],
-    })
-    const { out } = await carillon(['show', 'order-17'], { node })
-    expect(out).toContain('carillon resume order-17 ')
-    expect(out).toContain(`carillon send order-17@${NOW - HOUR} 'it'\\''s`)
-    expect(out).not.toContain('\x1b')
-    expect(out).not.toContain('automatically')
-  })
+  test.runIf(isPosix)(
+    'gets hints with the exact run id, a shell-quoted message name and resume if paused',
+    async () => {
+      const odd = waiting([{ name: "it's\x1b[2J fine#2" }])
+      const node = await nodeWith(odd, {
+        state: 'paused',
+        open: [odd, run({ state: 'running', endedAt: null })],
+      })
+      const { out } = await carillon(['show', 'order-17'], { node })
+      expect(out).toContain('carillon resume order-17 ')
+      expect(out).toContain(`carillon send order-17@${NOW - HOUR} 'it'\\''s`)
+      expect(out).not.toContain('\x1b')
+      expect(out).not.toContain('automatically')
+    },
+  )
 })
 
 test.each([

@@ -119,7 +119,7 @@ describe('import crontab', () => {
 
   test.each([
     [['/nowhere/crontab'], /Cannot find the crontab \/nowhere\/crontab/],
-    [['/tmp'], /is a directory/],
+    [[import.meta.dirname], /is a directory/],
     [['-', '--tz', 'Nowhere'], /Nowhere/],
     [['-', '--name', 'a b'], /--name is 'a b'/],
     [[], /missing required argument 'file'/],

@@ -1,4 +1,5 @@
 import { describe, expect, test } from 'vitest'
+import { isPosix } from '../../support/platform.ts'
 import { NOW } from '../fake-node.ts'
 import { commandOf, dryRun, filesOf, minutesOf, remarked, shell } from './dry-run.ts'
 
@@ -53,24 +54,27 @@ spec:
     ])
   })
 
-  test('preserves arguments, expands variables as Kubernetes does and copies no secrets', async () => {
-    const env = `[{ name: A, value: "it's; *" }, { name: KEY, valueFrom: { secretKeyRef: { name: keys, key: k } } }, { name: M, valueFrom: { configMapKeyRef: { name: map, key: m } } }]`
-    const { tasks } = await dryRun('kubernetes', {
-      'a.yaml': cronJob(
-        'a',
-        'schedule: "@daily"',
-        `containers: [{ image: tool, env: ${env}, command: [sh, -c], args: ["$(A)-$(KEY)", "$$(A) $(date) $HOME", ""] }]`,
-      ),
-      'b.yaml':
-        'kind: ConfigMap\nmetadata: { name: map }\ndata: { m: "1" }\n---\nkind: Secret\nmetadata: { name: keys }\nstringData: { k: hush }',
-    })
-    expect(JSON.stringify(tasks)).not.toContain('hush')
-    expect(shell(commandOf(tasks[0]), { KEY: 'a b' }).lines).toEqual([
-      "[run][--rm][--init][--pull][always][-e][A=it's; *][-e][KEY][-e][M=1][--entrypoint][sh][tool][-c][it's; *-a b][$(A) $(date) $HOME][]",
-    ])
-  })
+  test.runIf(isPosix)(
+    'preserves arguments, expands variables as Kubernetes does and copies no secrets',
+    async () => {
+      const env = `[{ name: A, value: "it's; *" }, { name: KEY, valueFrom: { secretKeyRef: { name: keys, key: k } } }, { name: M, valueFrom: { configMapKeyRef: { name: map, key: m } } }]`
+      const { tasks } = await dryRun('kubernetes', {
+        'a.yaml': cronJob(
+          'a',
+          'schedule: "@daily"',
+          `containers: [{ image: tool, env: ${env}, command: [sh, -c], args: ["$(A)-$(KEY)", "$$(A) $(date) $HOME", ""] }]`,
+        ),
+        'b.yaml':
+          'kind: ConfigMap\nmetadata: { name: map }\ndata: { m: "1" }\n---\nkind: Secret\nmetadata: { name: keys }\nstringData: { k: hush }',
+      })
+      expect(JSON.stringify(tasks)).not.toContain('hush')
+      expect(shell(commandOf(tasks[0]), { KEY: 'a b' }).lines).toEqual([
+        "[run][--rm][--init][--pull][always][-e][A=it's; *][-e][KEY][-e][M=1][--entrypoint][sh][tool][-c][it's; *-a b][$(A) $(date) $HOME][]",
+      ])
+    },
+  )
 
-  test('runs init containers first, and fails if one of several containers does', async () => {
+  test.runIf(isPosix)('runs init containers first, and fails if one of several containers does', async () => {
     const pod = 'initContainers: [{ image: first }], containers: [{ image: fail }, { image: other }]'
     const { tasks } = await dryRun('kubernetes', { 'a.yaml': cronJob('a', 'schedule: "@hourly"', pod) })
     const { status, lines } = shell(commandOf(tasks[0]))
@@ -260,7 +264,7 @@ test('import eventbridge detects Terraform by content if the file extension is u
 })
 
 describe('import systemd', () => {
-  test('reads a timer with its drop-ins and runs its service as systemd would', async () => {
+  test.runIf(isPosix)('reads a timer with its drop-ins and runs its service as systemd would', async () => {
     const { tasks } = await dryRun(
       'systemd',
       {
@@ -322,7 +326,7 @@ ExecStart=show $TWO \${TWO} "x \\"y\\"" \\
     expect(notTaken).toMatchObject([{ name: 'c' }])
   })
 
-  test('treats a failed condition as success and reads environment files', async () => {
+  test.runIf(isPosix)('treats a failed condition as success and reads environment files', async () => {
     const [path] = filesOf({ 'a b.env': 'WORD=fail' })
     const service = `[Service]\nEnvironmentFile=${path}\nEnvironmentFile=-${path}.not\nExecCondition=show $WORD\nExecStart=show more`
     const files = { 'a.timer': '[Timer]\nOnCalendar=daily', 'a.service': service }

@@ -2,6 +2,7 @@ import { dirname } from 'node:path'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { addShellFunctions, appendWords, loadEnvironment } from '../../../src/cli/imports/unit-environment.ts'
+import { isPosix } from '../../support/platform.ts'
 import { carillon } from '../fake-node.ts'
 import { commandOf, dryRun, filesOf, shell, strictRun } from './dry-run.ts'
 
@@ -9,19 +10,22 @@ const TIMER = '[Timer]\nOnCalendar=daily\n'
 const unit = (service: string) => ({ 'a.timer': TIMER, 'a.service': `[Service]\nType=oneshot\n${service}` })
 const run = async (service: string) => shell(commandOf((await dryRun('systemd', unit(service))).tasks[0]))
 
-test('parses environment files at each run, and neither executes nor copies them', async () => {
-  const [path = ''] = filesOf({
-    '1.env': `A=Tr0ub$dor&x; $(show no)\r\n; B=no\n B = it's "so" \nshow no\nexport C=no\nD="x\\"\\n" 'y'\nE=old`,
-    '2.env': `E=a\\\nb\nWORDS=-x '* y' "" *`,
-  })
-  const service = `Environment=E=unit\nEnvironmentFile=${dirname(path)}/*.env\nExecStart=show \${A} \${B} $C \${D} $WORDS $E`
-  expect(JSON.stringify(await dryRun('systemd', unit(service)))).not.toContain('Tr0ub')
-  expect((await run(service)).lines).toEqual([
-    `[Tr0ub$dor&x; $(show no)][it's "so"][x"\\ny][-x][* y][][*][ab]`,
-  ])
-})
+test.runIf(isPosix)(
+  'parses environment files at each run, and neither executes nor copies them',
+  async () => {
+    const [path = ''] = filesOf({
+      '1.env': `A=Tr0ub$dor&x; $(show no)\r\n; B=no\n B = it's "so" \nshow no\nexport C=no\nD="x\\"\\n" 'y'\nE=old`,
+      '2.env': `E=a\\\nb\nWORDS=-x '* y' "" *`,
+    })
+    const service = `Environment=E=unit\nEnvironmentFile=${dirname(path)}/*.env\nExecStart=show \${A} \${B} $C \${D} $WORDS $E`
+    expect(JSON.stringify(await dryRun('systemd', unit(service)))).not.toContain('Tr0ub')
+    expect((await run(service)).lines).toEqual([
+      `[Tr0ub$dor&x; $(show no)][it's "so"][x"\\ny][-x][* y][][*][ab]`,
+    ])
+  },
+)
 
-test('any list of words survives quoting in an environment file', () => {
+test.runIf(isPosix)('any list of words survives quoting in an environment file', () => {
   const word = fc.string({ unit: fc.constantFrom(...'aé \t\n"\'\\$`;#=*()') })
   const quote = (text: string): string => `"${text.replace(/["\\]/g, '\\$&')}"`
   const command = addShellFunctions(
@@ -36,7 +40,7 @@ test('any list of words survives quoting in an environment file', () => {
   )
 })
 
-test.each([
+test.runIf(isPosix).each([
   ['ExecStart=eval show no', 127, ['']],
   ['ExecStart=A=b show no', 127, ['']],
   [
@@ -65,7 +69,7 @@ test.each([
   expect(await strictRun('systemd', unit(service))).toEqual([1, expect.stringContaining(cause)])
 })
 
-test('applies the overrides, masks and enablement in /etc to packaged units', async () => {
+test.runIf(isPosix)('applies the overrides, masks and enablement in /etc to packaged units', async () => {
   const paths = filesOf({
     'usr/lib/systemd/system/db-on.timer': TIMER,
     'usr/lib/systemd/system/off.timer': TIMER,
