@@ -145,7 +145,16 @@ function withShortLocalNames({ fileName, code }: OutputChunk): string {
   const codegen = { ...SHORT_LOCAL_NAMES.codegen, legalComments: 'inline' } as const
   const minified = minifySync(fileName, code, { ...SHORT_LOCAL_NAMES, codegen })
   if (minified.errors.length > 0) throw new Error(`Cannot minify ${fileName}: ${minified.errors[0]?.message}`)
-  return minified.code
+  return withoutIndentation(fileName, minified.code)
+}
+
+/** Line breaks stay, because Node.js prints the whole line of an uncaught error. */
+function withoutIndentation(fileName: string, code: string): string {
+  const flat = code.replace(/^\t+/gm, '')
+  const tokensOf = (text: string): string =>
+    minifySync(fileName, text, { compress: false, mangle: false }).code
+  // A line of a template literal could begin with a tab.
+  return tokensOf(flat) === tokensOf(code) ? flat : code
 }
 
 /** Stops Turbopack and webpack from looking for a handler's file in the bundle. Rolldown would strip the comment. */
