@@ -103,7 +103,6 @@ function storeHost(engine: StorageHost, space: DiskSpaceMonitor): TaskStoreHost<
     keepsEnds: () => engine.mesh?.ranges.contact.mayHaveSecondQuorum === true,
     hasSpares: () => engine.mesh?.ranges.contact.hasSpares === true,
     latestAbsenceAt: graceMs => engine.mesh?.ranges.absences.latestAt(graceMs) ?? Number.NEGATIVE_INFINITY,
-    hasOlderMember: () => engine.mesh?.hasOlderMember === true,
     isInboxBehind: () => engine.execution.lifecycle.context.host.isInboxBehind,
     unreadable: (range, actor, n) =>
       engine.mesh?.ranges.replica(range)?.remoteChanges.markUnreadable(actor, n),

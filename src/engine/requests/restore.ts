@@ -140,7 +140,7 @@ function create(
   const isSame = original !== undefined && isSameTask(original, given)
   const definition = isSame ? original : before === undefined ? given : withSkipsOf(before, given)
   checkNewSchedule(lifecycle.exceptions, given)
-  const previousGeneration = store.lastGenerationOf(id)
+  const previousGeneration = store.lastGenerationOf(id) ?? store.copiedGenerations.of(id)?.life
   const isSingleUseId = definition.isGenerated || isFollowUpId(id)
   const life = Math.max(
     before?.life ?? Math.floor(definition.madeAt),

@@ -88,8 +88,6 @@ export interface MeshRecordsHost<R extends Run> extends DraftsHost<R>, RecordRet
   /** Called when a record is dropped because a range copy shows that its task has finished. */
   endedElsewhere?(record: TaskRecord<R>): void
   beforeCopy?(range: number, id: string): void
-  /** Whether a member is known to run version 0.5.0. */
-  hasOlderMember?(): boolean
 }
 
 /** A committed strict change that this node has applied from a proposal. */
@@ -752,10 +750,9 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   }
 
   encodeExtras(range: number): Uint8Array[] {
-    const { generations, requests, host } = this.#parts
-    // Version 0.5.0 would reject the copy.
-    const pages = host.hasOlderMember?.() === true ? [] : generations.encodePages(range)
-    return [...pages, ...requests.encodeExtras(range, this.#actors)]
+    const { generations, requests } = this.#parts
+    // Version 0.5.0 reads only the last page.
+    return [...generations.encodePages(range), ...requests.encodeExtras(range, this.#actors)]
   }
 
   /**

@@ -226,7 +226,7 @@ export class MeshWorld {
   }
 
   copyRequests(range: number): void {
-    const bytes = this.peer.tasks.mesh.encodeExtras(range)[0]!
+    const bytes = this.peer.tasks.mesh.encodeExtras(range).at(-1)!
     this.bed.tasks.mesh.adoptExtras(range, bytes)
     this.#entries.push({ kind: 'extras', range, bytes })
   }

@@ -70,15 +70,19 @@ export class TaskCreator {
     return undefined
   }
 
-  #previousGenerationOf({ id, policy }: Definition): number | undefined {
-    const { store, ownership } = this.#parts
+  #previousGenerationOf({ id, policy, caller, requestNumber }: Definition): number | undefined {
+    const { store, ownership, now } = this.#parts
     const known = store.lastGenerationOf(id)
     const copied = store.copiedGenerations.of(id)
     if (known !== undefined || copied === undefined) return known
-    // Version 0.5.0 sends generations without their requests. A replica that lacks changes then cannot recognize a
-    // retried creation, which must still inherit a cancellation.
-    const isReliable =
-      copied.call !== undefined || isStrict(policy) || !ownership().mayLackChanges(store.rangeOf(id))
+    const { call } = copied
+    const mayBeRetry =
+      call === undefined ||
+      (call.caller === caller &&
+        call.requestNumber === requestNumber &&
+        now() - call.madeAt < store.options.requestWindowMs)
+    // A replica that lacks changes may not know the request of a retried creation, which must keep its run ID.
+    const isReliable = !mayBeRetry || isStrict(policy) || !ownership().mayLackChanges(store.rangeOf(id))
     return isReliable ? copied.life : undefined
   }
 

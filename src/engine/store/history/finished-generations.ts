@@ -47,6 +47,7 @@ export class FinishedGenerations {
     for await (const entries of pagesOf(this.#parts.store, keys))
       for (const [key, value] of entries)
         this.#addPage(key, parseChecksummedJson(value, 'the generations of finished tasks', parseGenerations))
+    this.#writeAndPrune([])
   }
 
   of(id: string): FinishedGeneration | undefined {
@@ -82,15 +83,15 @@ export class FinishedGenerations {
     const added = entries.filter(entry => this.#isNew(entry))
     if (added.length === 0) return
     const key = keyAfter(this.#pages.at(-1)?.key)
-    const ops = this.#pages.flatMap((page): StoreOp[] =>
-      this.#isRetained(page) ? [] : [{ type: 'del', key: page.key }],
-    )
-    this.#pages = this.#pages.filter(page => this.#isRetained(page))
     this.#addPage(key, added)
+    this.#writeAndPrune([{ type: 'put', key, value: toChecksummedJson(added) }])
+  }
+
+  #writeAndPrune(ops: StoreOp[]): void {
+    for (const page of this.#pages) if (!this.#isRetained(page)) ops.push({ type: 'del', key: page.key })
+    this.#pages = this.#pages.filter(page => this.#isRetained(page))
     // The error can be ignored here, because a store failure stops the engine.
-    this.#parts.store
-      .write([...ops, { type: 'put', key, value: toChecksummedJson(added) }], false)
-      .catch(() => undefined)
+    if (ops.length > 0) this.#parts.store.write(ops, false).catch(() => undefined)
   }
 
   #addPage(key: Uint8Array, entries: readonly FinishedGeneration[]): void {

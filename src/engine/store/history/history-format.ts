@@ -13,7 +13,7 @@
  * - `h l <range> <id>`: the last success of a recurring task (last-successes.ts).
  * - `h v`, `h s`: the ownership history (ownership-history.ts).
  * - `h w`: copied ranges whose history has not been fetched yet (history-transfer.ts).
- * - `h g`: the generations of finished tasks in copied ranges (finished-generations.ts).
+ * - `h g <page>`: the generations of finished tasks in copied ranges (finished-generations.ts).
  * - `h m`: the size of each class, and the last journal blob that was counted.
  * - `h m n`: the size of the attempt notes (history-size.ts).
  *
