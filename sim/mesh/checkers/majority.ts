@@ -4,7 +4,6 @@
  */
 
 import { TIMINGS } from '../../../src/protocols/membership/timings.ts'
-import { IDLE_TIMEOUT_MS } from '../../network/link.ts'
 import type { InjectedFault, MeshHistory } from '../history.ts'
 import { MISSING_LINK_MIX } from '../mixes.ts'
 import type { MeshPlan } from '../planner.ts'
@@ -27,8 +26,8 @@ const SPLITS: readonly string[] = ['halves', 'isolate']
 const NOTICE_PROBES = 3
 /** The majority serves all ranges within this many probe intervals. */
 const TAKEOVER_PROBES = 15
-/** Two nodes find a relay within this time after their direct connection has timed out. */
-const RELAY_SEARCH_MS_MAX = 3000
+/** A relay replaces a broken link that is in use within this time. */
+const RELAY_TAKEOVER_MS_MAX = 5000
 /** A new mesh has all its voters after this many probe intervals. */
 const ELECTION_PROBES = 5
 /** Time for the majority to acknowledge a task and start its run. */
@@ -96,7 +95,7 @@ function expectedProgress(
   fault: InjectedFault,
 ): { readonly minority: readonly number[]; readonly since: number } | undefined {
   if (plan.mix === MISSING_LINK_MIX || fault.fault === 'bridge')
-    return { minority: [], since: fault.from + IDLE_TIMEOUT_MS + RELAY_SEARCH_MS_MAX }
+    return { minority: [], since: fault.from + RELAY_TAKEOVER_MS_MAX }
   if (!['halves', 'crash', 'power-cut'].includes(fault.fault)) return undefined
   const minority = fault.fault === 'halves' ? minorityOf(history, plan, fault) : fault.nodes
   if (minority === undefined || !hadAllVoters(history, plan, fault)) return undefined

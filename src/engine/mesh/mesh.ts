@@ -291,6 +291,7 @@ export class Mesh implements MeshCalls {
         ...peers,
         open: node => this.channels.open(node, 'node'),
         workerFor: node => host.forwardedRuns.link(node),
+        overdue: node => network.checkPath(node),
         opened: link => {
           this.#peerStatus.opened(link)
           this.forwarder.retryNow()

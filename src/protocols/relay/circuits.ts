@@ -93,7 +93,7 @@ export class Circuits {
     }
   }
 
-  /** Offers to continue the peer's circuit on its new direct connection. Returns false if there is no open circuit. */
+  /** Makes the peer's new direct connection the successor of its circuit. Returns false if there is no open circuit. */
   directConnected(peer: string): boolean {
     const circuit = this.#byPeer.get(peer)
     if (circuit === undefined) return false
@@ -101,11 +101,17 @@ export class Circuits {
       this.close(circuit)
       return false
     }
-    const { clock, network, neighbours } = this.#parts
     circuit.hasSuccessor = true
+    return true
+  }
+
+  /** Offers to continue the peer's circuit on its successor. */
+  offerMove(peer: string): void {
+    const circuit = this.#byPeer.get(peer)
+    if (circuit?.hasSuccessor !== true || circuit.state !== 'open') return
+    const { clock, network, neighbours } = this.#parts
     circuit.deadline = clock.setTimer(HANDSHAKE_MS_MAX, () => network.disconnect(peer))
     neighbours.send(peer, { type: 'resume', id: circuit.id })
-    return true
   }
 
   /** Returns true if the peer's circuit stays open, because no frame has depended on the direct connection yet. */

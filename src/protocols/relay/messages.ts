@@ -1,5 +1,5 @@
 /**
- * Messages of the relay protocol. Probes use the `liveness` channel, and all other messages use the `calls` channel.
+ * Messages of the relay protocol. Probes and link checks use the `liveness` channel, and all other messages use the `calls` channel.
  * Every message begins with `RELAY_MARKER`, which no other frame on those channels does.
  *
  * Earlier versions ignore a probe, as they ignore any unknown liveness frame. They therefore never receive another
@@ -49,6 +49,14 @@ const MESSAGE = struct(
     move: { id },
     /** Sent on the direct connection. It offers to continue the circuit on that connection. */
     resume: { id },
+    /** Measures a round trip, directly or through a relay. `sentAt` is the sender's monotonic time in ms. */
+    ping: { from: ascii, to: ascii, round: varuint, sentAt: varuint },
+    /** Echoes a ping. `receivedBytes` counts the bytes from the ping's sender on the direct connection. */
+    pong: { from: ascii, to: ascii, round: varuint, sentAt: varuint, receivedBytes: varuint },
+    /** Asks a circuit's relay to check its own link to the other end. */
+    check: { to: ascii },
+    /** Reports that the sender has closed the direct connection. It follows the path of a pong, so version 0.5.0 never receives it. */
+    abandon: { from: ascii, to: ascii },
   }),
 )
 

@@ -10,7 +10,7 @@ import type { Clock } from '../../ports/clock.ts'
 export const DIAL_WAIT_MS = 2000
 const ROUND_MS = 500
 /** The neighbours that are tried per round for each member. Later rounds try the other neighbours. */
-const RELAYS_PER_ROUND = 3
+export const RELAYS_PER_ROUND = 3
 /** A link counts as missing once the search has failed for this long. */
 const MISSING_AFTER_MS = 3000
 

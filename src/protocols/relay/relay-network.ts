@@ -12,6 +12,7 @@ import type { Random } from '../../ports/random.ts'
 import type { MemberState } from '../membership/view.ts'
 import { Circuits } from './circuits.ts'
 import { CircuitForwarder, type ForwarderLimits } from './forwarder.ts'
+import { LinkMonitor } from './link-monitor.ts'
 import {
   decodeRelayMessage,
   encodeRelayMessage,
@@ -26,6 +27,8 @@ import { RelayedTopics } from './topics.ts'
 export const RELAY_LIMITS: ForwarderLimits = { circuitsMax: 4096, queueBytesMax: 32 * 1024 * 1024 }
 /** When a neighbour's `calls` channel has credit again, relayed data may use this much before this node's own calls. */
 const RELAYED_SHARE_BYTES = 1024 * 1024
+/** After a link is abandoned, its circuit gets this long to open before a new direct connection is used instead. */
+const CIRCUIT_WAIT_MS = 3000
 
 export interface RelayPorts {
   readonly clock: Clock
@@ -56,6 +59,10 @@ export class RelayNetwork implements Network {
   readonly #circuits: Circuits
   readonly #forwarder: CircuitForwarder
   readonly #pathFinder: PathFinder
+  readonly #monitor: LinkMonitor
+  readonly #clock: Clock
+  /** When the link to each member was abandoned, in monotonic ms. An entry lasts until the link is used again. */
+  readonly #abandonedAt = new Map<string, number>()
   /** The state of each other member's node. */
   #members: ReadonlyMap<string, MemberState> = new Map()
   #isSuspect: RelayMembers['isSuspect'] = () => false
@@ -63,6 +70,7 @@ export class RelayNetwork implements Network {
 
   constructor({ clock, random, network }: RelayPorts, limits = RELAY_LIMITS) {
     this.#direct = network
+    this.#clock = clock
     this.self = network.self
     this.frameBytesMax = network.frameBytesMax
     this.topics = network.topics && new RelayedTopics(network.topics)
@@ -80,9 +88,19 @@ export class RelayNetwork implements Network {
       },
     })
     this.#pathFinder = new PathFinder(clock, {
-      relays: () => [...neighbours.all].filter(node => this.#mayRelay(node)),
+      relays: () => this.#relays,
       isSuspect: node => this.#isSuspect(node),
       probe: (via, node) => this.#probe(via, node),
+    })
+    this.#monitor = new LinkMonitor(clock, {
+      relaysTo: node => (this.#members.get(node) === 'live' ? this.#relays.filter(via => via !== node) : []),
+      ping: (via, to, round, sentAt) =>
+        this.#sendLiveness(via, { type: 'ping', from: this.self, to, round, sentAt }),
+      failed: (to, via) => {
+        neighbours.send(via, { type: 'abandon', from: this.self, to })
+        this.#abandon(to)
+      },
+      recovered: node => this.#endTrial(node),
     })
   }
 
@@ -93,10 +111,7 @@ export class RelayNetwork implements Network {
   start(events: NetworkEvents): Promise<void> {
     this.#events = events
     return this.#direct.start({
-      connected: (peer, address) => {
-        this.#neighbours.add(peer)
-        if (!this.#circuits.directConnected(peer)) this.#reportConnected(peer, address)
-      },
+      connected: (peer, address) => this.#onDirectConnected(peer, address),
       disconnected: (peer, why) => this.#onNeighbourLost(peer, why),
       dialFailed: (address, why) => this.#events?.dialFailed(address, why),
       frame: (peer, channel, frame) => this.#onDirectFrame(peer, channel, frame),
@@ -124,6 +139,13 @@ export class RelayNetwork implements Network {
     return this.#circuits.get(peer)?.state === 'open'
   }
 
+  /** Checks each link on the path to a peer whose response is overdue. */
+  checkPath(peer: string): void {
+    const via = this.#circuits.get(peer)?.via
+    this.#monitor.begin('check', via ?? peer)
+    if (via !== undefined) this.#sendLiveness(via, { type: 'check', to: peer })
+  }
+
   disconnect(peer: string): void {
     const circuit = this.#circuits.get(peer)
     if (circuit === undefined) this.#direct.disconnect(peer)
@@ -132,6 +154,7 @@ export class RelayNetwork implements Network {
 
   send(peer: string, channel: NetworkChannel, frame: Uint8Array): boolean {
     const circuit = this.#circuits.get(peer)
+    if (channel === 'replication') this.#monitor.sentReplicationFrame(circuit?.via ?? peer)
     // Liveness frames have no order, so they need not wait for a move.
     const isDirect = circuit === undefined || (circuit.state === 'moving' && channel === 'liveness')
     return isDirect ? this.#direct.send(peer, channel, frame) : circuit.send(channel, frame)
@@ -140,6 +163,7 @@ export class RelayNetwork implements Network {
   stop(): Promise<void> {
     this.#events = undefined
     this.#pathFinder.stop()
+    this.#monitor.stop()
     this.#circuits.stop()
     return this.#direct.stop()
   }
@@ -154,6 +178,7 @@ export class RelayNetwork implements Network {
       if (node !== this.self && states.get(node) !== 'live') states.set(node, state)
     this.#members = states
     this.#isSuspect = isSuspect
+    for (const node of this.#abandonedAt.keys()) if (!states.has(node)) this.#abandonedAt.delete(node)
     this.#forwarder.closeWhere(node => !states.has(node))
     for (const circuit of this.#circuits.all)
       if (!states.has(circuit.peer) || !this.#mayRelay(circuit.via)) this.#circuits.closeLater(circuit)
@@ -167,6 +192,10 @@ export class RelayNetwork implements Network {
       ...relayed.map(({ peer, via }) => ({ node: peer, via })),
       ...this.#pathFinder.unreached.map(node => ({ node, via: undefined })),
     ]
+  }
+
+  get #relays(): string[] {
+    return [...this.#neighbours.all].filter(node => this.#mayRelay(node) && !this.#abandonedAt.has(node))
   }
 
   /** A `gone` member that is still connected is draining, and may be the only relay. */
@@ -189,16 +218,47 @@ export class RelayNetwork implements Network {
     this.#events?.disconnected(peer, why)
   }
 
+  #onDirectConnected(peer: string, address: string | undefined): void {
+    const abandonedAt = this.#abandonedAt.get(peer)
+    // A dial can succeed on a lossy link before the circuit has opened.
+    const awaitsCircuit = abandonedAt !== undefined && this.#clock.monotonic() - abandonedAt < CIRCUIT_WAIT_MS
+    if (awaitsCircuit && !this.isRelayed(peer)) return this.#direct.disconnect(peer)
+    this.#neighbours.add(peer)
+    this.#monitor.add(peer)
+    if (!this.#circuits.directConnected(peer)) {
+      this.#abandonedAt.delete(peer)
+      this.#reportConnected(peer, address)
+    } else if (abandonedAt === undefined) this.#circuits.offerMove(peer)
+    else this.#monitor.begin('trial', peer)
+  }
+
+  #abandon(peer: string): void {
+    this.#abandonedAt.set(peer, this.#clock.monotonic())
+    this.#monitor.delete(peer)
+    this.#direct.disconnect(peer)
+    // One fault often breaks several links, and a call may need more than one of them.
+    for (const node of this.#relays) this.#monitor.begin('check', node)
+  }
+
+  #endTrial(peer: string): void {
+    this.#monitor.end(peer)
+    if (this.#abandonedAt.delete(peer)) this.#circuits.offerMove(peer)
+  }
+
   #onNeighbourLost(node: string, why: DisconnectReason): void {
+    if (!this.#neighbours.has(node)) return
+    this.#monitor.delete(node)
     this.#neighbours.delete(node)
     this.#forwarder.closeWhere(end => end === node)
     for (const circuit of this.#circuits.all) if (circuit.via === node) this.#circuits.close(circuit)
     if (this.#circuits.directLost(node)) return
     // After a timeout, a new dial is unlikely to succeed.
-    this.#reportDisconnected(node, why, why === 'timeout' ? 0 : DIAL_WAIT_MS)
+    this.#reportDisconnected(node, why, why === 'timeout' || this.#abandonedAt.has(node) ? 0 : DIAL_WAIT_MS)
   }
 
   #onDirectFrame(node: string, channel: NetworkChannel, frame: Uint8Array): void {
+    if (!this.#neighbours.has(node)) return
+    this.#monitor.received(node, frame.length)
     if (isRelayFrame(channel, frame)) return this.#onRelayFrame(node, channel, frame)
     const circuit = this.#circuits.get(node)
     if (circuit === undefined) this.#events?.frame(node, channel, frame)
@@ -215,19 +275,49 @@ export class RelayNetwork implements Network {
       return
     }
     if (message.type === 'probe') return this.#onProbe(sender, message, frame)
+    if (message.type === 'ping' || message.type === 'pong' || message.type === 'abandon')
+      return this.#onLinkMessage(sender, message, frame)
+    if (message.type === 'check') {
+      if (this.#members.has(sender)) this.#monitor.begin('check', message.to)
+      return
+    }
     if (channel !== 'calls') return
     if (message.type === 'open') return this.#onOpen(sender, message, frame)
     const circuit = this.#circuits.withId(message.id)
     if (message.type === 'resume') {
       // Without the circuit, this node treats the connection as a new one. The peer does not, so the connection must end.
-      if (circuit?.peer === sender) this.#circuits.receive(circuit, message)
-      else this.#direct.disconnect(sender)
+      if (circuit?.peer !== sender) return this.#direct.disconnect(sender)
+      // The peer's trial has tested both directions.
+      this.#endTrial(sender)
+      this.#circuits.receive(circuit, message)
     } else if (circuit?.via === sender) this.#circuits.receive(circuit, message)
     else this.#forwarder.forward(sender, message, frame)
   }
 
+  #onLinkMessage(
+    sender: string,
+    message: MessageOfType<'ping' | 'pong' | 'abandon'>,
+    frame: Uint8Array,
+  ): void {
+    const { from, to } = message
+    if (this.#mayForward(sender, message)) {
+      if (message.type === 'abandon') this.#neighbours.sendFrame(to, frame)
+      else this.#direct.send(to, 'liveness', frame)
+    } else if (to !== this.self || !this.#members.has(sender) || !this.#members.has(from)) return
+    else if (message.type === 'pong') this.#monitor.onPong(sender, message)
+    else if (message.type === 'abandon') this.#abandon(from)
+    else {
+      const receivedBytes = this.#monitor.receivedBytes(from)
+      this.#sendLiveness(sender, { ...message, type: 'pong', from: to, to: from, receivedBytes })
+    }
+  }
+
+  #sendLiveness(node: string, message: RelayMessage): void {
+    this.#direct.send(node, 'liveness', encodeRelayMessage(message))
+  }
+
   #probe(via: string, node: string): void {
-    this.#direct.send(via, 'liveness', encodeRelayMessage({ type: 'probe', from: this.self, to: node }))
+    this.#sendLiveness(via, { type: 'probe', from: this.self, to: node })
   }
 
   /** The node with the lower ID opens the circuit. The other node answers a probe with its own probe. */
@@ -247,7 +337,8 @@ export class RelayNetwork implements Network {
 
   #mayForward(sender: string, { from, to }: { readonly from: string; readonly to: string }): boolean {
     const areMembers = this.#members.has(from) && this.#members.has(to)
-    return sender === from && from !== to && areMembers && this.#forwarder.canReach(to)
+    const usesBadLink = this.#abandonedAt.has(from) || this.#abandonedAt.has(to)
+    return sender === from && from !== to && areMembers && !usesBadLink && this.#forwarder.canReach(to)
   }
 
   #mayAccept(sender: string, { from, to }: { readonly from: string; readonly to: string }): boolean {

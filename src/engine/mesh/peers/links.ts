@@ -8,9 +8,10 @@
 
 import type { CarillonError } from '../../../errors.ts'
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
+import { EarliestTimer } from '../../../lib/earliest-timer.ts'
 import { encodeCall } from '../../../model/task/compatibility-codec.ts'
 import type { Definition } from '../../../model/task/definition.ts'
-import type { CallRequest } from '../../../model/wire/calls.ts'
+import { type CallRequest, callDefinitionOf } from '../../../model/wire/calls.ts'
 import { JSON_BYTES_MAX, MESSAGE, parseJson, readError, readScheduled } from '../../../model/wire/frame.ts'
 import { typeText } from '../../../model/wire/shapes.ts'
 import type { Clock, Timer } from '../../../ports/clock.ts'
@@ -44,6 +45,8 @@ interface LinkHost {
   /** Schedules the end-of-turn flush after a message was received or buffered. */
   requestTurnEnd(): void
   closed(link: PeerLink): void
+  /** Called when the link begins to watch a call. Returns when the response is due, in monotonic ms. */
+  watchCall?(): number
   failed(error: unknown): void
 }
 
@@ -69,6 +72,10 @@ export class PeerLink {
   #nextCall = 1
   #round: number | undefined
   #isOpen = true
+  /** One pending call at a time serves as a sample of the link's response time. */
+  #watchedCall: number | undefined
+  /** When the watched call is overdue, in monotonic ms. */
+  responseDueAt: number | undefined
 
   constructor(
     node: string,
@@ -122,6 +129,7 @@ export class PeerLink {
     const bytes = out.position - from
     this.#pending.set(call, { responder, count: definitions.length, bytes })
     this.#pendingBytes += bytes
+    this.#watch(call)
     this.#afterWrite()
   }
 
@@ -130,6 +138,7 @@ export class PeerLink {
     this.#writeRound(round)
     const call = this.#nextCall++
     this.#pending.set(call, { responder, count: 0, bytes: 0 })
+    if (callDefinitionOf(request.method)?.waits === undefined) this.#watch(call)
     this.#write(call, request)
     return call
   }
@@ -161,6 +170,12 @@ export class PeerLink {
     )
   }
 
+  #watch(call: number): void {
+    if (this.#watchedCall !== undefined) return
+    this.#watchedCall = call
+    this.responseDueAt = this.#host.watchCall?.()
+  }
+
   #writeRound(round: number | undefined): void {
     if (round === undefined || round === this.#round) return
     this.#round = round
@@ -190,6 +205,7 @@ export class PeerLink {
     const pending = this.#pending.get(call)
     if (pending === undefined) return undefined
     this.#pending.delete(call)
+    if (call === this.#watchedCall) this.#watchedCall = this.responseDueAt = undefined
     this.#pendingBytes -= pending.bytes
     return pending
   }
@@ -285,12 +301,16 @@ interface PeerLinksParts {
   readonly workerFor?: ((node: string) => LinkWorker) | undefined
   /** Called when a new link opens. */
   readonly opened: (link: PeerLink) => void
+  /** Called repeatedly while a response from the node is overdue. */
+  readonly overdue: (node: string) => void
   readonly requestTurnEnd: () => void
   readonly failed: (error: unknown) => void
 }
 
 /** The delay before a closed link is reopened. */
 const REOPEN_MS = 200
+/** A call without a response is overdue after this time. */
+const RESPONSE_MS = 1000
 
 export class PeerLinks {
   readonly #parts: PeerLinksParts
@@ -299,10 +319,12 @@ export class PeerLinks {
   readonly #links = new Map<string, PeerLink>()
   #members: ReadonlySet<string> = new Set()
   #timer: Timer | undefined
+  readonly #responseTimer: EarliestTimer
   #isStopped = false
 
   constructor(parts: PeerLinksParts, limits: LinkLimits) {
     this.#parts = parts
+    this.#responseTimer = new EarliestTimer(parts.clock, () => this.#reportOverdueLinks())
     this.#limits = limits
   }
 
@@ -338,6 +360,7 @@ export class PeerLinks {
 
   stop(): void {
     this.#isStopped = true
+    this.#responseTimer.stop()
     this.#timer?.cancel()
     for (const link of [...this.#links.values()]) link.close()
   }
@@ -347,11 +370,34 @@ export class PeerLinks {
     const channel = this.#parts.open(node)
     if (channel === undefined) return
     const { workerFor, opened, requestTurnEnd, failed } = this.#parts
-    const host = { requestTurnEnd, failed, closed: (link: PeerLink) => this.#onClosed(link) }
+    const host = {
+      requestTurnEnd,
+      failed,
+      closed: (link: PeerLink) => this.#onClosed(link),
+      watchCall: () => this.#watchCall(),
+    }
     const link = new PeerLink(node, channel, this.#limits, host, workerFor?.(node))
     this.#links.set(node, link)
     link.start()
     opened(link)
+  }
+
+  #watchCall(): number {
+    const dueAt = this.#parts.clock.monotonic() + RESPONSE_MS
+    this.#responseTimer.fireBy(dueAt)
+    return dueAt
+  }
+
+  #reportOverdueLinks(): void {
+    const { clock, overdue } = this.#parts
+    for (const link of this.#links.values()) {
+      if (link.responseDueAt === undefined) continue
+      if (link.responseDueAt > clock.monotonic()) this.#responseTimer.fireBy(link.responseDueAt)
+      else {
+        link.responseDueAt = this.#watchCall()
+        overdue(link.node)
+      }
+    }
   }
 
   #onClosed({ node }: PeerLink): void {
