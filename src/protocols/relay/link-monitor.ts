@@ -16,8 +16,8 @@ const ROUND_TRIP_MS_MAX = 1000
 const FAILURE_ROUNDS = 8
 /** A check ends without a result after this many rounds. */
 const CHECK_ROUNDS_MAX = 40
-/** A link that delivers this much during a check is only busy. */
-const BUSY_BYTES = 256 * 1024
+/** A link that delivers this much during a check is only busy. Only whole frames count. */
+const BUSY_BYTES = 16 * 1024
 /** A trial succeeds after this many consecutive pongs. */
 const RECOVERY_ROUNDS = 40
 /** TCP turns a lost packet into a delay of at least this length. */
@@ -31,6 +31,7 @@ interface LinkMonitorHost {
   /** `via` is the node itself for a direct ping. */
   ping(via: string, node: string, round: number, sentAt: number): void
   failed(node: string, via: string): void
+  /** Called for each further pong until the host ends the trial. */
   recovered(node: string): void
 }
 

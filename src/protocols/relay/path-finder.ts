@@ -15,8 +15,8 @@ export const RELAYS_PER_ROUND = 3
 const MISSING_AFTER_MS = 3000
 
 interface PathFinderHost {
-  /** Returns the neighbours that may act as relays. */
-  relays(): readonly string[]
+  /** Returns the neighbours that may act as relays. `isLastResort` includes those with a bad link. */
+  relays(isLastResort: boolean): readonly string[]
   /** Whether the failure detector suspects the node, which means that no member has reached it. */
   isSuspect(node: string): boolean
   probe(via: string, node: string): void
@@ -70,10 +70,10 @@ export class PathFinder {
 
   #sendProbes(): void {
     const now = this.#clock.monotonic()
-    const relays = this.#host.relays()
     for (const [node, search] of this.#searches) {
       this.#timer.fireBy(search.beginsAt > now ? search.beginsAt : now + ROUND_MS)
       if (search.beginsAt > now || this.#host.isSuspect(node)) continue
+      const relays = this.#host.relays(now - search.beginsAt >= MISSING_AFTER_MS)
       for (let left = Math.min(RELAYS_PER_ROUND, relays.length); left > 0; left--)
         this.#host.probe(relays[search.probeCount++ % relays.length] as string, node)
     }

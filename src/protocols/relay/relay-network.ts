@@ -29,6 +29,9 @@ export const RELAY_LIMITS: ForwarderLimits = { circuitsMax: 4096, queueBytesMax:
 const RELAYED_SHARE_BYTES = 1024 * 1024
 /** After a link is abandoned, its circuit gets this long to open before a new direct connection is used instead. */
 const CIRCUIT_WAIT_MS = 3000
+/** An abandoned link stays relayed for at least this long. The time doubles with each repeated failure. */
+const BACKOFF_MS_MIN = 10_000
+const BACKOFF_MS_MAX = 600_000
 
 export interface RelayPorts {
   readonly clock: Clock
@@ -63,6 +66,8 @@ export class RelayNetwork implements Network {
   readonly #clock: Clock
   /** When the link to each member was abandoned, in monotonic ms. An entry lasts until the link is used again. */
   readonly #abandonedAt = new Map<string, number>()
+  /** The latest backoff of each member's link. `until` is in monotonic ms. */
+  readonly #backoffs = new Map<string, { readonly ms: number; readonly until: number }>()
   /** The state of each other member's node. */
   #members: ReadonlyMap<string, MemberState> = new Map()
   #isSuspect: RelayMembers['isSuspect'] = () => false
@@ -88,7 +93,8 @@ export class RelayNetwork implements Network {
       },
     })
     this.#pathFinder = new PathFinder(clock, {
-      relays: () => this.#relays,
+      relays: isLastResort =>
+        isLastResort ? [...neighbours.all].filter(node => this.#mayRelay(node)) : this.#relays,
       isSuspect: node => this.#isSuspect(node),
       probe: (via, node) => this.#probe(via, node),
     })
@@ -100,7 +106,9 @@ export class RelayNetwork implements Network {
         neighbours.send(via, { type: 'abandon', from: this.self, to })
         this.#abandon(to)
       },
-      recovered: node => this.#endTrial(node),
+      recovered: node => {
+        if (clock.monotonic() >= (this.#backoffs.get(node)?.until ?? 0)) this.#endTrial(node)
+      },
     })
   }
 
@@ -179,6 +187,7 @@ export class RelayNetwork implements Network {
     this.#members = states
     this.#isSuspect = isSuspect
     for (const node of this.#abandonedAt.keys()) if (!states.has(node)) this.#abandonedAt.delete(node)
+    for (const node of this.#backoffs.keys()) if (!states.has(node)) this.#backoffs.delete(node)
     this.#forwarder.closeWhere(node => !states.has(node))
     for (const circuit of this.#circuits.all)
       if (!states.has(circuit.peer) || !this.#mayRelay(circuit.via)) this.#circuits.closeLater(circuit)
@@ -233,11 +242,21 @@ export class RelayNetwork implements Network {
   }
 
   #abandon(peer: string): void {
+    // Both ends may report the same failure.
+    if (!this.#abandonedAt.has(peer)) this.#backOff(peer)
     this.#abandonedAt.set(peer, this.#clock.monotonic())
     this.#monitor.delete(peer)
     this.#direct.disconnect(peer)
     // One fault often breaks several links, and a call may need more than one of them.
     for (const node of this.#relays) this.#monitor.begin('check', node)
+  }
+
+  #backOff(peer: string): void {
+    const now = this.#clock.monotonic()
+    const last = this.#backoffs.get(peer)
+    const isRepeated = last !== undefined && now - last.until < BACKOFF_MS_MAX
+    const ms = isRepeated ? Math.min(2 * last.ms, BACKOFF_MS_MAX) : BACKOFF_MS_MIN
+    this.#backoffs.set(peer, { ms, until: now + ms })
   }
 
   #endTrial(peer: string): void {
@@ -302,7 +321,9 @@ export class RelayNetwork implements Network {
     const { from, to } = message
     if (this.#mayForward(sender, message)) {
       if (message.type === 'abandon') this.#neighbours.sendFrame(to, frame)
-      else this.#direct.send(to, 'liveness', frame)
+      // A path over an abandoned link is no reason to abandon another link.
+      else if (!this.#abandonedAt.has(from) && !this.#abandonedAt.has(to))
+        this.#direct.send(to, 'liveness', frame)
     } else if (to !== this.self || !this.#members.has(sender) || !this.#members.has(from)) return
     else if (message.type === 'pong') this.#monitor.onPong(sender, message)
     else if (message.type === 'abandon') this.#abandon(from)
@@ -337,11 +358,12 @@ export class RelayNetwork implements Network {
 
   #mayForward(sender: string, { from, to }: { readonly from: string; readonly to: string }): boolean {
     const areMembers = this.#members.has(from) && this.#members.has(to)
-    const usesBadLink = this.#abandonedAt.has(from) || this.#abandonedAt.has(to)
-    return sender === from && from !== to && areMembers && !usesBadLink && this.#forwarder.canReach(to)
+    return sender === from && from !== to && areMembers && this.#forwarder.canReach(to)
   }
 
   #mayAccept(sender: string, { from, to }: { readonly from: string; readonly to: string }): boolean {
+    // A bad link is used only if the search has found no other path.
+    if (this.#abandonedAt.has(sender) && !this.#pathFinder.unreached.includes(from)) return false
     return (
       to === this.self && this.#mayRelay(sender) && this.#members.has(from) && !this.#neighbours.has(from)
     )

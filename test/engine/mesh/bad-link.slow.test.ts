@@ -71,3 +71,21 @@ test('a node that stalls repeatedly keeps its connections', async () => {
   }
   expect(disconnect).not.toHaveBeenCalled()
 })
+
+test.each([4, 12])('running forwarded attempts survive a stall of %d seconds', async seconds => {
+  const { mesh, a, b, callFor } = await connectedMesh()
+  using disconnected = vi.spyOn(a.engine.mesh.links, 'disconnected')
+  const handler = vi.fn(() => b.sleep(10_000))
+  b.api.handle('once', handler)
+  const id = [...'abcdefghijklmnop'].find(each => mesh.ownerOf(each) === a)
+  await mesh.done(a.api.schedule({ id, name: 'once', guarantee: 'at-most-once' }))
+  await mesh.clock.runUntil(() => handler.mock.calls.length > 0, 30_000)
+  await mesh.advance(1000)
+  mesh.switch.partition([a.host], [b.host])
+  await callFor(seconds)
+  mesh.switch.heal()
+  await mesh.advance(15_000)
+  expect(disconnected).toHaveBeenCalled()
+  expect(await mesh.call(api => api.runs(id))).toMatchObject([{ state: 'completed' }])
+  expect(handler).toHaveBeenCalledOnce()
+})

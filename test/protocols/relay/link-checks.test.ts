@@ -58,3 +58,29 @@ test('a node ignores `abandon` from a removed member', async () => {
   await checkFor(1)
   expect(disconnections()).toBe(0)
 })
+
+test.each([0, 1])('an abandoned link carries the circuit of node %d if no other path exists', async end => {
+  const { a, links, hosts, nodes, block, checkFor } = await connectedMesh(4, [
+    [end, 3],
+    [2, 3],
+  ])
+  const unblock = block(0, 1)
+  await checkFor(4)
+  links.disturb([hosts[0]], [hosts[1]], { loss: 0.2 })
+  unblock()
+  await checkFor(40)
+  expect([a.network.isRelayed('n1'), nodes[end].log.isConnected('n3')]).toEqual([true, true])
+})
+
+test.each([
+  { bytesPerMs: 50, disconnectionsMax: 0 },
+  { bytesPerMs: 10, disconnectionsMax: 5 },
+])('a busy link with $bytesPerMs KB/s does not flap', async ({ bytesPerMs, disconnectionsMax }) => {
+  const { a, links, hosts, checkFor, disconnections } = await connectedMesh()
+  links.disturb([hosts[0]], [hosts[1]], { bytesPerMs })
+  for (let round = 0; round < 30; round++) {
+    for (let i = 0; i < 5; i++) a.log.send('n1', 'bulk', numbered(0, 65_536))
+    await checkFor(10)
+  }
+  expect(disconnections()).toBeLessThanOrEqual(disconnectionsMax)
+})
