@@ -310,7 +310,6 @@ export class Execution implements LifecycleHost {
       ...context,
       lifecycle: this.lifecycle,
       peers: () => this.#engine.mesh && recoveryPeers(this.#engine.mesh),
-      hasRateLimit: handler => this.limits.table.hasRateLimit(handler),
       workerOf: run => this.dispatcher.workers.holderOf(run.handle),
       ownedBy: store => this.#engine.mesh?.ranges.replication?.ownedBy(store) ?? [],
     })

@@ -113,13 +113,6 @@ export class LimitTable {
     )
   }
 
-  hasRateLimit(handler: string): boolean {
-    return this.usesOf(handler).some(({ name }) => {
-      const limit = this.limits.get(name)
-      return (limit?.all?.rate ?? limit?.tenant?.rate) !== undefined
-    })
-  }
-
   /** Repeats each item for the further rates of its limit. */
   withOtherRates<Item extends { readonly name: string }>(items: readonly Item[]): readonly Item[] {
     if (this.#partsOf.size === 0) return items

@@ -21,13 +21,11 @@ export const SUSPICION_MS = 60_000
 
 /**
  * - `cleared`: the next loss counts as a first crash.
- * - `delayed`: the run was due during a crash, and has started over a minute later. It is not a suspect, so it does not
- *   disturb an isolation. A loss in its first second counts as its second crash, also in version 0.5.0.
  * - `suspect`: the run restarts together with other runs. The next loss quarantines it.
  * - `quarantined`: the run waits for isolation. If it has started without isolation, a loss is not counted.
  * - `isolated`: the run is the only suspect that is executing, so it is blamed if its process dies.
  */
-export type CrashStage = 'cleared' | 'delayed' | 'suspect' | 'quarantined' | 'isolated'
+export type CrashStage = 'cleared' | 'suspect' | 'quarantined' | 'isolated'
 
 export interface CrashMark {
   readonly stage: CrashStage

@@ -13,7 +13,6 @@
 import { SharedTimer } from '../../lib/shared-timer.ts'
 import { wasLatestRunPoison } from '../../model/task/automatic-pause.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
-import { NEVER } from '../../model/task/record.ts'
 import { NOTE, noteEntry } from '../../model/task/steps/notes.ts'
 import { Steps } from '../../model/task/steps.ts'
 import { startAttempt } from '../../model/task/transitions.ts'
@@ -47,7 +46,6 @@ export interface RecoveryParts extends EngineContext {
   /** Returns the ranges that a member owns. During a `member` event, the result still reflects the previous view. */
   readonly ownedBy: (store: string) => readonly number[]
   readonly workerOf: (run: LiveRun) => { wasAliveAt(at: number): boolean } | undefined
-  readonly hasRateLimit: (handler: string) => boolean
   /** Undefined on a standalone node. */
   readonly peers: () => RecoveryPeers | undefined
 }
@@ -126,7 +124,7 @@ export class Recovery implements RunGate<LiveRun> {
       return false
     }
     if (isQuarantined(run) || followsPoisonRun(run)) run.precaution = 'alone'
-    else if (crashMarkOf(run).stage !== 'cleared' || this.#mayHaveBegun(run)) run.precaution = 'written'
+    else if (crashMarkOf(run).stage === 'suspect' || this.#mayHaveBegun(run)) run.precaution = 'written'
     return !isHeldByCrashes(run)
   }
 
@@ -207,10 +205,7 @@ export class Recovery implements RunGate<LiveRun> {
       if (run.handle !== handle || handlerOf(run.name) !== handler) continue
       attempt.timer?.cancel()
       attempt.timer = undefined
-      this.#writeStage(
-        run,
-        attempt.stage === 'suspect' || attempt.stage === 'delayed' ? 'cleared' : 'quarantined',
-      )
+      this.#writeStage(run, attempt.stage === 'suspect' ? 'cleared' : 'quarantined')
       return start => {
         if (this.#watched.get(run) !== attempt) return start()
         this.#writeStage(run, attempt.stage)
@@ -236,17 +231,10 @@ export class Recovery implements RunGate<LiveRun> {
 
   #mayHaveBegun(run: LiveRun): boolean {
     const { possibleStarts } = this
-    if (possibleStarts.isEmpty) return false
-    const { lifecycle, hasRateLimit, now } = this.#parts
-    const { record, retryAt, steps } = run
-    const dueAt = lifecycle.when.earliestStartOf(run)
-    if (!possibleStarts.isStable) return possibleStarts.mayHaveBegun(run, dueAt)
-    // A run that has caused the crash was at the front of its queue, so the rest of a backlog needs no committed starts.
-    // A rate limit, however, can let any number of other tenants' runs go first.
-    const wokenAt = Math.min(retryAt <= now() ? retryAt : NEVER, steps?.readyAt ?? NEVER)
     return (
-      possibleStarts.mayHaveBegun(run, dueAt, Math.max(record.life, wokenAt)) &&
-      hasRateLimit(record.definition.name)
+      !possibleStarts.isEmpty &&
+      !possibleStarts.isStable &&
+      possibleStarts.mayHaveBegun(run, this.#parts.lifecycle.when.earliestStartOf(run))
     )
   }
 
@@ -280,7 +268,7 @@ export class Recovery implements RunGate<LiveRun> {
     // An attempt that has outlasted its isolation may still crash, because it no longer shares the memory with other runs.
     const isSpared = isIsolated && this.#outlasting.size > 0 && isSlowSuspect(mark) && mark.wasSpared !== true
     const stage = this.#stageAtStart(run, isIsolated && !isSpared)
-    this.#watched.set(run, { stage, ms: survivalMsOf(run, stage) })
+    if (stage !== 'cleared') this.#watched.set(run, { stage, ms: survivalMsOf(run, stage) })
     this.#windows.add(run)
     updateCrashMark(run, { stage, lostIn: undefined, ...(isSpared && { wasSpared: true }) })
     if (run.isFenced) {
@@ -306,7 +294,7 @@ export class Recovery implements RunGate<LiveRun> {
   #stageAtStart(run: LiveRun, isIsolated: boolean): CrashStage {
     if (isQuarantined(run)) return isIsolated ? 'isolated' : 'quarantined'
     // A backlog from before a crash can take hours. Its runs are suspects only while the crash is recent.
-    return wasOnlyDue(run) && this.possibleStarts.isStable ? 'delayed' : 'suspect'
+    return wasOnlyDue(run) && this.possibleStarts.isStable ? 'cleared' : 'suspect'
   }
 
   #startAfterCommit(run: LiveRun, start: () => void): void {
@@ -320,7 +308,7 @@ export class Recovery implements RunGate<LiveRun> {
   /** Returns a function that begins the time for which the attempt must survive. */
   #prepareStart(run: LiveRun): () => void {
     const attempt = this.#watched.get(run)
-    if (attempt !== undefined && attempt.stage !== 'delayed' && run !== this.quarantine.isolatedRun) {
+    if (attempt !== undefined && run !== this.quarantine.isolatedRun) {
       // This attempt may cause the next crash, so no other run can be blamed for that crash.
       this.#withdrawBlame()
       if (crashMarkOf(run).losses > 0) this.possibleStarts.restartStablePeriod()

@@ -114,14 +114,14 @@ export class CrashSuspectTracker implements EventReader {
 
   /**
    * Returns true if the run was due before the crash was detected. A run that became due during the takeover cannot
-   * have caused the crash. `notBefore` is a further lower bound for the run's start, in epoch ms.
+   * have caused the crash.
    */
-  mayHaveBegun(run: LiveRun, dueAt: number = run.instant, notBefore: number = BEFORE_ALL_TIMES): boolean {
+  mayHaveBegun(run: LiveRun, dueAt: number = run.instant): boolean {
     // The start of a strict run is committed before its handler is invoked, so every such start leaves a trace.
     if (run.isFenced) return false
     const until = Math.max(this.#crashRestartAt, this.#previousOwnerLostAt(run.record.range))
     if (until === BEFORE_ALL_TIMES) return false
-    const from = Math.max(notBefore, earliestAttemptAt(run, dueAt, this.#now()))
+    const from = earliestAttemptAt(run, dueAt, this.#now())
     return from <= until && from <= this.#crashTimeByCurrentClock(run.record.range) + CLOCK_SET_BACK_MS_MIN
   }
 
