@@ -87,6 +87,7 @@ export type RunDispatcher<R extends DueRun> = Pick<
   | 'isServing'
   | 'defaults'
   | 'isTenantPaused'
+  | 'reclaimsPlace'
   | 'waiting'
   | 'attachTail'
   | 'detachTail'
@@ -241,6 +242,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#loadVersion++
     this.#queues.add(run, run === this.#attempts.returned)
     if (this.#needsCosts(run)) this.#costs.add(run)
+  }
+
+  /** True while a worker returns the run unstarted to a queue that is being served. The run then needs no room. */
+  reclaimsPlace(run: R): boolean {
+    return run === this.#attempts.returned && this.isServing(run.name) && !this.isRunPaused(run)
   }
 
   /** Removes a run that has not been sent yet. Returns false if the run is neither queued nor at a gate. */

@@ -280,6 +280,8 @@ export class RecordCache {
       this.backlog.laneOf(definition) !== undefined && (!recurring || dispatcher.hasWorker(queue))
     if (!isBehindLane && dispatcher.roomFor(queue, tenant) > 0) return true
     if (this.backlog.isTurnOf(record) && !dispatcher.isTenantPaused(queue, tenant)) return true
+    // In its lane, a returned run would follow the tasks that have been read ahead.
+    if (record.runs.some(run => dispatcher.reclaimsPlace(run))) return true
     // A task whose runs are all queued or running needs no room.
     return nextAttemptAt(record) > dueBy && !hasRunAwaitingQueue(record)
   }

@@ -122,7 +122,9 @@ export class TaskUpsert {
         ? this.#parts.creator.create(definition, position)
         : undefined
     if (known === undefined) {
-      const isLimited = definition.at <= this.#parts.now() && !this.#parts.waitedCalls.isDeferred(given)
+      // The caller's clock may be ahead.
+      const isDue = definition.at <= Math.max(this.#parts.now(), definition.madeAt)
+      const isLimited = isDue && !this.#parts.waitedCalls.isDeferred(given)
       const refusal = isLimited ? this.#parts.queueRefusal(definition) : undefined
       if (refusal !== undefined) throw refusal
       return this.#parts.creator.create(definition, position)
