@@ -148,3 +148,19 @@ test("the waiting limit rejects an immediate task although its caller's clock is
   await expect(bed.done(call)).rejects.toMatchObject({ code: 'QUEUE_FULL' })
   await bed.stop()
 })
+
+test('an evicted task wakes although a call has read it in the last minute of its sleep', async () => {
+  const bed = new NodeFixture(SHORT_SEGMENTS)
+  bed.handle('sync', run => run.sleep('5m'))
+  await bed.start()
+  const { id } = await bed.done(bed.node.schedule(TASK))
+  for (let i = 0; i < 20; i++) {
+    await bed.done(bed.node.schedule({ ...TASK, tenant: 'other', after: '1d' }))
+    await bed.clock.advanceBy(1000)
+  }
+  await bed.until(270_000)
+  await bed.done(bed.node.task(id))
+  await bed.until(310_000)
+  expect(bed.startsOf(id)).toHaveLength(2)
+  await bed.stop()
+})

@@ -403,7 +403,7 @@ export class OrderedTasks {
       this.#sleepers.pop()
       const { id, sequence } = next
       const isKnown = this.#sequences.get(sequence.key) === sequence && sequence.active.includes(id)
-      if (isKnown && this.#parts.store.peek(id) === undefined) awake.set(id, sequence)
+      if (isKnown && needsWaking(this.#parts.store.peek(id))) awake.set(id, sequence)
     }
     this.#scheduleWakeTimer()
     if (awake.size > 0) this.#loadAndAdopt(awake).catch(this.#parts.failed)
@@ -492,4 +492,13 @@ function canBeUnsequenced(record: LiveRecord): boolean {
   )
     return false
   return isDue(record, definition.at) && sortTimeOf(record) > 0
+}
+
+/** Returns true if a sleeping task has no timer. Its record is evicted, or a call has loaded it only to read it. */
+function needsWaking(record: LiveRecord | 'absent' | undefined): boolean {
+  if (typeof record !== 'object') return record === undefined
+  return (
+    record.timer < 0 &&
+    record.runs.some(({ state, place }) => place === 'idle' && (state === 'waiting' || state === 'retrying'))
+  )
 }
