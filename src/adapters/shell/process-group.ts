@@ -134,16 +134,20 @@ unset carillon_file
 }
 
 /**
- * Calls `listener` once the child has exited and `output` has been read. Bun emits the child's 'close' event without
- * waiting for descriptors above 2.
+ * Calls `listener` once the child has exited and `outputs` have been read. The child's 'close' event does not wait for
+ * pipes that the caller opened or, in Bun, for descriptors above 2.
  */
 export function onClosed(
   child: ChildProcess,
-  output: Readable,
+  outputs: readonly Readable[],
   listener: (code: number | null, signal: NodeJS.Signals | null) => void,
 ): void {
   child.once('close', (code, signal) => {
-    if (output.destroyed) listener(code, signal)
-    else output.once('close', () => listener(code, signal))
+    const check = (): void => {
+      const open = outputs.find(output => !output.destroyed)
+      if (open === undefined) listener(code, signal)
+      else open.once('close', check)
+    }
+    check()
   })
 }

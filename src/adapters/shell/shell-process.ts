@@ -4,12 +4,13 @@
  */
 
 import { type ChildProcess, spawn } from 'node:child_process'
-import { accessSync, constants, statSync } from 'node:fs'
+import { accessSync, closeSync, constants, statSync } from 'node:fs'
 import { homedir, userInfo } from 'node:os'
 import { resolve } from 'node:path'
 import type { Readable, Writable } from 'node:stream'
 import { tryAgain } from '../../lib/try-again.ts'
 import { NATIVE_TIME } from '../system/native-time.ts'
+import { openPipes } from './pipes.ts'
 import { shellWithoutInheritedFiles } from './process-group.ts'
 
 interface StartedShell {
@@ -38,8 +39,7 @@ export async function startShell(
     checkPaths(shell, cwd)
     return start(shell, command, { env, cwd }, options.hasInput)
   }
-  const isTransient = (error: unknown): boolean =>
-    RESOURCE_ERROR_CODES.includes((error as NodeJS.ErrnoException).code ?? '') && !options.signal.aborted
+  const isTransient = (error: unknown): boolean => isResourceError(error) && !options.signal.aborted
   try {
     return await tryAgain(NATIVE_TIME, begin, {
       pauseMs: SPAWN_RETRY_DELAY_MS,
@@ -54,13 +54,17 @@ export async function startShell(
   }
 }
 
+function isResourceError(error: unknown): boolean {
+  return RESOURCE_ERROR_CODES.includes((error as NodeJS.ErrnoException).code ?? '')
+}
+
 /** Checks the paths before spawning, because a spawn error would name the wrapper shell instead of the missing path. */
 function checkPaths(shell: string, cwd: string | undefined): void {
   if (cwd !== undefined) statSync(cwd)
   if (shell.includes('/')) accessSync(resolve(cwd ?? '', shell), constants.X_OK)
 }
 
-function start(
+async function start(
   shell: string,
   command: string,
   { env, cwd }: CommandEnvironment,
@@ -80,15 +84,42 @@ function start(
     isLong ? [0, 1, 2, 3, 4] : [0, 1, 2, 3],
   )
   const text = isLong ? 'eval "$(cat <&4)" 4<&-' : command
-  const child = spawn(file, [...args, file, shell, '-c', text], {
-    ...options,
-    // Set SHLVL to mark a nested shell. Otherwise bash reads the user's startup files when stdin is a socket, as Node's
-    // pipes are.
-    env: { SHLVL: '1', ...env },
-    stdio: [input, 'pipe', 'ignore', 'pipe', ...(isLong ? ['pipe' as const] : [])],
+  const pipes = await openPipes(hasInput).catch((error: unknown) => {
+    if (isResourceError(error)) throw error
+    // Without access to /proc, the command still runs, with sockets as its streams.
+    return undefined
   })
-  if (isLong) (child.stdio?.[4] as Writable | undefined)?.on('error', () => undefined).end(command)
-  return awaitSpawn(child, 3)
+  const { stdin, stdout, stderr } = pipes ?? {}
+  try {
+    const child = spawn(file, [...args, file, shell, '-c', text], {
+      ...options,
+      // Set SHLVL to mark a nested shell. Otherwise bash reads the user's startup files when stdin is a socket.
+      env: { SHLVL: '1', ...env },
+      stdio: [
+        stdin?.childFd ?? input,
+        stdout?.childFd ?? 'pipe',
+        'ignore',
+        stderr?.childFd ?? 'pipe',
+        ...(isLong ? ['pipe' as const] : []),
+      ],
+    })
+    if (isLong) (child.stdio?.[4] as Writable | undefined)?.on('error', () => undefined).end(command)
+    const started = await awaitSpawn(child, 3)
+    if (pipes === undefined) return started
+    // A background process may hold the input open without reading it.
+    child.once('exit', () => stdin?.stream.destroy())
+    return {
+      ...started,
+      stdin: stdin?.stream ?? null,
+      stdout: pipes.stdout.stream,
+      stderr: pipes.stderr.stream,
+    }
+  } catch (error) {
+    for (const pipe of [stdin, stdout, stderr]) pipe?.stream.destroy()
+    throw error
+  } finally {
+    for (const pipe of [stdin, stdout, stderr]) if (pipe !== undefined) closeSync(pipe.childFd)
+  }
 }
 
 /**

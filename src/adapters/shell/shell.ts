@@ -94,7 +94,7 @@ export async function runCommand(spec: ShellCommand, signal: AbortSignal): Promi
         output.stderr.destroy()
       })
     }
-    onClosed(child, output.stderr, (exitCode, ended) => {
+    onClosed(child, [output.stdout, output.stderr], (exitCode, ended) => {
       signal.removeEventListener('abort', abort)
       drainTimer?.cancel()
       group.release()

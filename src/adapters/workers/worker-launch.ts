@@ -133,7 +133,7 @@ export function startWorkerProcess(spec: WorkerSpec): WorkerHandle {
         endGuard?.()
       })
       // Wait for 'close' instead of 'exit', so that all of the worker's frames have been read.
-      onClosed(child, child.stdio[4] as Readable, () => closed(exitReason as string))
+      onClosed(child, [child.stdio[4] as Readable], () => closed(exitReason as string))
     },
     send: bytes => channel.send(bytes),
     kill,
