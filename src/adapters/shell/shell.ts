@@ -6,6 +6,7 @@
  * run and do not die of SIGPIPE. Aborting the run terminates them too.
  */
 
+import { RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
 import type { Timer } from '../../ports/clock.ts'
 import { monotonicNow, setTimer } from '../system/native-time.ts'
 import { assertPosix } from '../system/platform.ts'
@@ -63,6 +64,8 @@ function lastLine(text: string): string {
 }
 
 const OUTPUT_MAX_BYTES = 64 * 1024
+/** JSON needs six bytes for a control character. Two streams of this size fit in a result, whatever they contain. */
+const BINARY_OUTPUT_MAX_BYTES = 16 * 1024
 const KILL_AFTER_MS = 5000
 /** How long to wait for the output to close after SIGKILL. A process outside the group may be holding it open. */
 const OUTPUT_CLOSE_TIMEOUT_MS = 1000
@@ -141,8 +144,21 @@ export function shellHandler(options: ShellHandlerOptions): (run: ShellRun) => P
       run.signal,
     )
     if (result.exitCode !== 0) throw new CommandFailed(result)
-    return result
+    return fitResultLimit(result)
   }
+}
+
+/** Truncates the output further if necessary, because an oversized result would fail a command that succeeded. */
+function fitResultLimit(result: CommandResult): CommandResult {
+  if (Buffer.byteLength(JSON.stringify(result)) <= RESULT_BYTES_MAX) return result
+  const fitted = { ...result }
+  for (const stream of ['stdout', 'stderr'] as const) {
+    const output = new HeadTailBuffer(BINARY_OUTPUT_MAX_BYTES)
+    output.add(Buffer.from(result[stream]))
+    fitted[stream] = output.text()
+    fitted[`${stream}Truncated`] ||= output.truncated
+  }
+  return fitted
 }
 
 /**
