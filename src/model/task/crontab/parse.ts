@@ -275,11 +275,7 @@ class CrontabReader {
     }
     this.variables.push({ line, name, value })
     if (name === 'LOGNAME' || name === 'USER') {
-      this.#warn(
-        line,
-        text,
-        'is ignored. As in cron, this variable always names the user that runs the command',
-      )
+      this.#warn(line, text, 'is ignored. This variable always names the user that runs the command')
       return
     }
     this.#env.set(name, value)
