@@ -23,6 +23,7 @@ import { auditOwnCalls } from './audit-own-calls.ts'
 import type { TlsFiles } from './contracts/server.ts'
 import { unusedTokenWarning, withEnvironment } from './environment.ts'
 import { setExitCodeOnFailure } from './exit-code.ts'
+import { withAnnouncedCommands } from './handlers/announced-commands.ts'
 import { getHandlerPlacement } from './handlers/handler-at.ts'
 import { tracingLoaded } from './handlers/tracing.ts'
 import { loadHttp } from './load-http.ts'
@@ -93,7 +94,6 @@ export async function createNode<
 }
 
 async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNode> {
-  const builtInHandlers = commandHandler(options)
   const store = storeUrl(options)
   const storePassword = checkedStorePassword(options)
   const sql = checkedSql(options.sql, store)
@@ -102,6 +102,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
   const monitor = monitorSettings(options)
   const log = createLogger(options)
   const mesh = meshSettings(options)
+  const builtInHandlers = commandHandler(options, mesh !== undefined)
   const isInstance = mesh?.schedulers !== undefined
   checkDefer(options.defer, isInstance)
   const watchdog = watchdogSettings(options)
@@ -288,8 +289,10 @@ function spawnsProcesses({ commands = false, handlers = {} }: CreateNodeOptions<
   )
 }
 
-function commandHandler(options: CreateNodeOptions<Handlers>): Handlers {
+/** A standalone node fails a command that it does not allow, because no other node could run that command. */
+function commandHandler(options: CreateNodeOptions<Handlers>, isInMesh: boolean): Handlers {
   const { commands } = options
   if (commands === undefined || commands === false) return {}
-  return { command: shellHandler({ allow: commands }) as Handlers[string] }
+  const handler = shellHandler({ allow: commands }) as Handlers[string]
+  return { command: isInMesh && commands !== true ? withAnnouncedCommands(handler, [...commands]) : handler }
 }

@@ -9,6 +9,7 @@ import type { DefinitionInput } from '../../model/task/definition.ts'
 import { type HandlerLimit, LIMITS_WITHOUT_HANDLER } from '../../model/task/limits.ts'
 import { parseHandlerDefaults } from '../../model/task/options/options.ts'
 import type { Profile } from '../../model/task/policy.ts'
+import { COMMAND_HANDLER } from '../../model/wire/command-allowlist.ts'
 import type { CostAnswer, CostQuery } from '../../model/wire/limits.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { EngineCalls } from '../calls.ts'
@@ -18,6 +19,7 @@ import type { Permits } from '../limits/permits.ts'
 import { decodeStepError } from '../steps/step-values.ts'
 import { HandlerWorkers } from '../thread.ts'
 import type { Worker } from '../workers/worker.ts'
+import { followAllowlist } from './announced-commands.ts'
 import { localBackoff } from './backoff.ts'
 import { BatchExecutor } from './batches.ts'
 import { getHandlerMetadata, type HandlerOptions, sourceOf } from './define-handler.ts'
@@ -83,6 +85,8 @@ export class HandlerRegistry {
   set(name: string, handler: AnyHandler, options: HandlerOptions = {}): Promise<void> | undefined {
     const place = getHandlerPlacement(handler)
     this.#payloadSchemas.delete(name)
+    if (name === COMMAND_HANDLER)
+      followAllowlist(handler, allowed => this.#parts.worker.allowCommands(allowed))
     if (place === undefined) return this.#registerInline(name, handler, options)
     const all = { ...place.options, ...omitUndefined(options) }
     if (place.workers !== undefined) {

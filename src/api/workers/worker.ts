@@ -19,6 +19,12 @@ import { isHostQueue } from '../../model/task/hosts.ts'
 import { type HandlerLimit, LIMITS_WITHOUT_HANDLER } from '../../model/task/limits.ts'
 import { processLabel, queueNameOf } from '../../model/task/policy-text.ts'
 import { STEP_BYTES_MAX } from '../../model/task/steps/entries.ts'
+import {
+  type AnnouncedAllowlists,
+  announceAllowlists,
+  COMMAND_HANDLER,
+  encodeAllowlist,
+} from '../../model/wire/command-allowlist.ts'
 import { MESSAGE } from '../../model/wire/frame.ts'
 import type { LimitCosts } from '../../model/wire/limits.ts'
 import { RunAnnotations } from '../../model/wire/run-annotations.ts'
@@ -117,6 +123,7 @@ export class Worker implements LinkUser, ExecutorHost {
   #outcomeCount = 0
   readonly #messages = new ByteWriter(1024)
   #helloDue = false
+  #commands: AnnouncedAllowlists | undefined
   #wantsEvents = false
   /** While draining, incoming runs are returned immediately. */
   #draining = false
@@ -245,6 +252,12 @@ export class Worker implements LinkUser, ExecutorHost {
     if (limit === undefined) this.#limits.delete(name)
     else this.#limits.set(name, limit)
     if (name === LIMITS_WITHOUT_HANDLER && limit !== undefined) this.release(name)
+  }
+
+  /** Announces the shell commands that this worker allows. Undefined means all commands. */
+  allowCommands(allowed: readonly string[] | undefined): void {
+    this.#commands = allowed && announceAllowlists(new Map([[COMMAND_HANDLER, [encodeAllowlist(allowed)]]]))
+    this.announce()
   }
 
   /** Sets a fixed capacity for this executor's handler, including runs in flight, and disables prefetching. */
@@ -487,6 +500,7 @@ export class Worker implements LinkUser, ExecutorHost {
       rounds: true,
       ...(this.costsOf !== undefined && { costs: true }),
       handsOver: true,
+      commands: this.#commands,
     }
   }
 

@@ -36,7 +36,7 @@ import {
   type HandlerCredit,
   WorkerConnection,
 } from './worker-connection.ts'
-import { Workers } from './workers.ts'
+import { isCommandQueue, Workers } from './workers.ts'
 
 export interface DispatcherOptions {
   /**
@@ -92,6 +92,7 @@ export type RunDispatcher<R extends DueRun> = Pick<
   | 'attachTail'
   | 'detachTail'
   | 'hasWorker'
+  | 'isForbidden'
   | 'hold'
   | 'release'
   | 'offer'
@@ -217,6 +218,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   /** True if a worker runs this handler, here or at another node. */
   hasWorker(name: string): boolean {
     return this.workers.hasHandler(name)
+  }
+
+  /** True if workers have the run's handler, but none of them allows its shell command. */
+  isForbidden(run: R): boolean {
+    return this.workers.allowing(run)?.length === 0
   }
 
   /**
@@ -459,7 +465,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return this.#queues.ownWaitingByHandler()
   }
 
-  /** Counts a handler's queued runs. */
+  /** Counts a handler's queued runs, except parked runs. */
   waiting(name: string): number {
     return this.#queues.waiting(name)
   }
@@ -542,10 +548,16 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   handlerChanged(name: string): void {
     this.#costs.invalidate(name)
+    if (isCommandQueue(name)) this.allowlistChanged()
     this.#parts.handlerChanged?.(name)
   }
 
+  allowlistChanged(): void {
+    this.#queues.unparkAll()
+  }
+
   workersChanged(name: string): void {
+    if (isCommandQueue(name)) this.allowlistChanged()
     if (this.workers.hasHandler(name)) this.#parts.handlerChanged?.(name)
   }
 
@@ -611,7 +623,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
       this.#parts.defaultsChanged?.(name)
   }
 
-  /** Dispatches at most `turn` runs of the queue, and returns how many. */
+  /** Dispatches or parks at most `turn` runs of the queue, and returns how many. */
   readonly #dispatchFrom = (queue: RunQueue<R>, turn: number): number => {
     const { name } = queue
     if (this.#isFrozenFor(name) || this.#parts.isHeldBack?.(name) === true) return 0
@@ -621,20 +633,55 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
         ? (tenant: string, next: DueRun | undefined, missedTurn: number) =>
             this.#admit(limits, queue, tenant, next, missedTurn)
         : undefined
+    const hasCommands = isCommandQueue(name)
     for (let count = 0; count < turn; count++) {
       if (!queue.hasRuns) return count
+      if (hasCommands) this.#unparkNext(queue)
       const local = this.#isLeaving ? undefined : this.workers.localCredit(name)
       const credit = local ?? (queue.ownStartable > 0 ? this.workers.remoteCredit(name) : undefined)
       if (credit === undefined) return count
       const run = local === undefined ? queue.shiftOwn(admit) : queue.shift(admit)
       if (run === undefined) return count
+      const chosen = hasCommands ? this.#creditForCommand(run, credit) : this.#creditForVersion(run, credit)
+      if (chosen === undefined) {
+        this.#park(queue, run)
+        continue
+      }
       if (admit !== undefined && limits !== undefined && !run.isForwarded && !isFanOutQueue(name))
         this.#attempts.holdPermit(run.handle, limits.take())
-      const version = run.handlerVersion ?? 0
-      const isNewer = version > credit.version && !this.#isLeaving
-      this.#send((isNewer && this.workers.creditOfVersion(name, version)) || credit, run)
+      this.#send(chosen, run)
     }
     return turn
+  }
+
+  /** Prefers a worker that has at least the handler version that started the run. */
+  #creditForVersion(run: R, next: HandlerCredit<R>): HandlerCredit<R> {
+    const version = run.handlerVersion ?? 0
+    const isNewer = version > next.version && !this.#isLeaving
+    return (isNewer && this.workers.creditOfVersion(run.name, version)) || next
+  }
+
+  /** Returns the credit of a free worker that allows the run's shell command. `next` is the round-robin choice. */
+  #creditForCommand(run: R, next?: HandlerCredit<R>): HandlerCredit<R> | undefined {
+    const allowing = this.workers.allowing(run)
+    if (allowing === undefined) return next && this.#creditForVersion(run, next)
+    if (next !== undefined && allowing.includes(next.worker)) return next
+    return this.workers.creditAmong(
+      allowing.filter(({ isRemote }) => isRemote || !this.#isLeaving),
+      run.name,
+    )
+  }
+
+  /** The workers' positions stay valid, because every change among the queue's workers unparks all runs. */
+  #park(queue: RunQueue<R>, run: R): void {
+    const serving = [...this.workers].filter(worker => worker.hasHandler(queue.name))
+    queue.park(run, this.workers.allowing(run)?.map(worker => serving.indexOf(worker)) ?? [])
+    this.#loadVersion++
+  }
+
+  #unparkNext(queue: RunQueue<R>): void {
+    const run = queue.parked?.next(each => this.#creditForCommand(each) !== undefined)
+    if (run !== undefined) queue.unpark(run)
   }
 
   /** The limits of a handler count the runs on the hosts, and not the workflow that starts them. */

@@ -151,6 +151,10 @@ export class ForwardedRun implements DueRun {
     return 0
   }
 
+  get input(): NonNullable<DueRun['input']> {
+    return { payload: this.#payload }
+  }
+
   get payloadBytes(): number {
     return this.#payload.length + (this.#message.steps?.length ?? 0) + (this.meta?.length ?? 0)
   }

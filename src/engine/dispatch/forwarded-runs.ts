@@ -64,6 +64,7 @@ export type LocalDispatcher = RunDispatcher<ForwardedRun> &
       | 'localFreeCapacity'
       | 'localLoads'
       | 'localLimits'
+      | 'localAllowlists'
       | 'hasHandlerOn'
       | 'hasLocalHandler'
       | 'hasOwnHandler'
@@ -413,6 +414,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     const { windowMax } = this.#options
     const loads = dispatcher.workers.localLoads()
     const limits = dispatcher.workers.localLimits()
+    const commands = dispatcher.workers.localAllowlists()
     const room = this.isClosing ? 0 : dispatcher.workers.localFreeCapacity
     const { registration: own } = this.detached
     const registrations = [...dispatcher.workers.localRegistrations(), ...(own ? [own] : [])].map(
@@ -441,7 +443,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
         windows.set(name, this.isClosing ? 0 : window)
       }
       if (isPressing || link.needsUpdate(windows, room))
-        link.announce(this.#parts.worker(), windows, room, limits, loads, registrations)
+        link.announce(this.#parts.worker(), windows, room, limits, loads, registrations, commands)
     }
   }
 }

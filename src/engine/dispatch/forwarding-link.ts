@@ -250,6 +250,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     limits: ReadonlyMap<string, HandlerLimit> = NO_LIMITS,
     loads?: ReadonlyMap<string, Pick<HelloHandler, 'version' | 'number' | 'defaults'>>,
     seats: readonly ClientRegistration[] = [],
+    commands?: Hello['commands'],
   ): void {
     this.#announcedWindows = windows
     this.#announcedRoom = room
@@ -277,6 +278,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
       tenants: true,
       meta: true,
       rounds: true,
+      commands,
       costs: [...limits.values()].some(hasComputedCost) || undefined,
       ...(seats.length > 0 && { seats }),
     } as const

@@ -119,6 +119,12 @@ export class HandlerQueues<R extends DueRun> {
     for (const queue of this.#queues.values()) if (handlerOf(queue.name) === name) queue.unthrottle(tenant)
   }
 
+  /** Returns all parked runs to their queues, because other workers may allow their commands now. */
+  unparkAll(): void {
+    for (const queue of this.#queues.values())
+      for (const run of queue.parked?.runs().reverse() ?? []) queue.unpark(run)
+  }
+
   /** Serves the queues until none makes progress. `dispatch` takes at most `max` runs from a queue, and returns how many it took. */
   serve(dispatch: (queue: RunQueue<R>, max: number) => number): void {
     if (this.#rotation.length === 0) return
@@ -155,8 +161,11 @@ export class HandlerQueues<R extends DueRun> {
 
   withoutWorker(): Array<{ name: string; waiting: number }> {
     return [...this.#queues.values()]
-      .filter(({ name, due }) => due > 0 && !this.#workers.hasHandler(name))
-      .map(({ name, due }) => ({ name, waiting: due }))
+      .map(({ name, due, parked }) => ({
+        name,
+        waiting: this.#workers.hasHandler(name) ? (parked?.withoutWorkerCount ?? 0) : due,
+      }))
+      .filter(({ waiting }) => waiting > 0)
   }
 
   waitingRuns(): ReadonlyMap<string, number> {
@@ -189,7 +198,8 @@ export class HandlerQueues<R extends DueRun> {
   }
 
   waiting(name: string): number {
-    return this.#queues.get(name)?.waiting ?? 0
+    const queue = this.#queues.get(name)
+    return queue === undefined ? 0 : queue.waiting - (queue.parked?.size ?? 0)
   }
 
   #queueOf(name: string): RunQueue<R> {

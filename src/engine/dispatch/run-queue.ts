@@ -11,6 +11,7 @@
  */
 
 import type { DueRun, HandlerQueue, QueueTail } from './due-run.ts'
+import { ParkedRuns } from './parked-runs.ts'
 import { type AdmissionCheck, type StaleEntryCounter, TenantQueues } from './tenant-queues.ts'
 
 /** The queue is compacted when stale entries outnumber live entries by more than this. */
@@ -50,6 +51,8 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
   inRotation = false
   /** True if the user has been warned that no worker has this handler. */
   reportedNoWorker = false
+  /** Parked runs still count as waiting, and use the queue's capacity. */
+  parked: ParkedRuns<R> | undefined = undefined
 
   constructor(name: string) {
     this.name = name
@@ -66,7 +69,7 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
 
   /** The number of this engine's runs that could start next. Each tail counts as one run. */
   get ownStartable(): number {
-    return this.ownWaiting + this.#tailCount
+    return this.ownWaiting + this.#tailCount - (this.parked?.ownCount ?? 0)
   }
 
   /** The number of runs that need a worker, whether queued or held outside the queue. */
@@ -125,9 +128,11 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     return this.#withTenantCount > 0
   }
 
-  /** Lists the queued runs that this engine owns, with one list for each priority and tenant. */
+  /** Lists the queued runs that this engine owns, with one list for each priority and tenant. Parked runs have separate lists. */
   ownRuns(): R[][] {
-    return this.#priorities.flatMap(({ own }) => own.runs())
+    const parked = this.parked?.runs().filter(run => !run.isForwarded) ?? []
+    const parkedLists = Map.groupBy(parked, ({ priority, tenant = NO_TENANT }) => `${priority} ${tenant}`)
+    return [...this.#priorities.flatMap(({ own }) => own.runs()), ...parkedLists.values()]
   }
 
   push(run: R): void {
@@ -139,6 +144,20 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
   unshift(run: R): void {
     this.#tenantQueuesOf(run).unshift(run, run.tenant ?? NO_TENANT)
     this.#incrementCounts(run)
+  }
+
+  /** Takes back a run that was just shifted, and keeps it out of the order until `unpark`. */
+  park(run: R, workers: readonly number[]): void {
+    this.parked ??= new ParkedRuns()
+    this.parked.add(run, workers)
+    this.#incrementCounts(run)
+  }
+
+  /** Puts a parked run before the others of its priority. */
+  unpark(run: R): void {
+    this.parked?.delete(run)
+    this.#decrementCounts(run)
+    this.unshift(run)
   }
 
   /** Resumes serving a tenant that a limit had throttled. An undefined `tenant` means the runs without a tenant. */
@@ -190,7 +209,7 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
   /** Records that a queued run was withdrawn. The caller must already have changed the run's handle. */
   withdraw(run: R): void {
     this.#decrementCounts(run)
-    this.#staleEntries.count++
+    if (this.parked?.delete(run) !== true) this.#staleEntries.count++
     if (!this.hasRuns) {
       this.#priorities = []
       this.#staleEntries.count = 0

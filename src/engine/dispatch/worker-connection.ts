@@ -24,6 +24,12 @@ import {
   writeReconciliation,
   writeResume,
 } from '../../model/wire/attempt-reconciliation.ts'
+import {
+  type AnnouncedAllowlists,
+  areAllowlists,
+  COMMAND_HANDLER,
+  CommandAllowlist,
+} from '../../model/wire/command-allowlist.ts'
 import { ITEMS_PER_MESSAGE_MAX, isCount, MESSAGE } from '../../model/wire/frame.ts'
 import { writeAnnotation } from '../../model/wire/run-annotations.ts'
 import {
@@ -151,6 +157,8 @@ export interface ConnectionHost<R extends DueRun>
   handlerChanged(name: string): void
   /** Called when the worker gives up the named handler, or when the clients that serve it on a peer engine change. */
   workersChanged(name: string): void
+  /** Called when the worker allows different shell commands. */
+  allowlistChanged(): void
   /** Called when a client responds to a query for its attempts. */
   onAttemptList(connection: WorkerConnection<R>, query: AttemptQuery, attempts: string): void
   started(attempt: Attempt<R>, at: number): void
@@ -166,6 +174,7 @@ export class WorkerConnection<R extends DueRun> {
   #name: WorkerName
   readonly #attempts = new HandleMap<Attempt<R>>()
   readonly #credits = new LastLookupCachingMap<string, HandlerCredit<R>>()
+  #allowlists: ReadonlyMap<string, CommandAllowlist> | undefined
   #window = 0
   #wantsEvents = false
   #wantsTraces = false
@@ -292,6 +301,11 @@ export class WorkerConnection<R extends DueRun> {
   hasHandler(name: string): boolean {
     const credit = this.#credits.get(name)
     return this.#open && credit !== undefined && !credit.isGone
+  }
+
+  /** Returns the shell commands that the worker allows in a queue of the command handler. Undefined means all. */
+  allowlistOf(queue: string): CommandAllowlist | undefined {
+    return this.#allowlists?.get(queue) ?? this.#allowlists?.get(COMMAND_HANDLER)
   }
 
   /**
@@ -576,8 +590,18 @@ export class WorkerConnection<R extends DueRun> {
     this.#graceMs = hello.graceMs
     this.#registrations = hello.seats ?? []
     this.wasClient ||= this.isClient
+    if (hello.commands !== undefined || this.#allowlists !== undefined) this.#setAllowlists(hello.commands)
     this.#host.onHello(this)
     for (const name of changedHandlers) this.#host.workersChanged(name)
+  }
+
+  #setAllowlists(announced: AnnouncedAllowlists = {}): void {
+    const lists = Object.entries(announced)
+    const known = this.#allowlists
+    if (known?.size === lists.length && lists.every(([queue, list]) => known.get(queue)?.encoded === list))
+      return
+    this.#allowlists = new Map(lists.map(([queue, list]) => [queue, new CommandAllowlist(list)]))
+    this.#host.allowlistChanged()
   }
 
   /**
@@ -665,6 +689,8 @@ function parseHello(text: string): Hello {
   if (graceMs !== undefined && !isCount(graceMs))
     throw new CorruptBytes(`a worker's hello message has the invalid grace period ${graceMs}`)
   if (!areRegistrations(seats)) throw new CorruptBytes('a hello message has invalid client registrations')
+  if (hello?.commands !== undefined && !areAllowlists(hello.commands))
+    throw new CorruptBytes('a hello message has invalid command allowlists')
   return hello as Hello
 }
 

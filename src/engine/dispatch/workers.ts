@@ -9,8 +9,14 @@ import { hostLabel, isHostQueue, matchingHost } from '../../model/task/hosts.ts'
 import { type HandlerLimit, strictestLimit } from '../../model/task/limits.ts'
 import { handlerOf, labelIn, processLabelIn, queueNameOf } from '../../model/task/policy-text.ts'
 import { isBroadcastCallHandler, isBulkHandler } from '../../model/task/record-kind.ts'
+import { commandOf, parsedPayload } from '../../model/task/task-label.ts'
 import type { ProcessView } from '../../model/task/views.ts'
 import type { ClientRegistration } from '../../model/wire/attempt-reconciliation.ts'
+import {
+  type AnnouncedAllowlists,
+  announceAllowlists,
+  COMMAND_HANDLER,
+} from '../../model/wire/command-allowlist.ts'
 import type { RunCostAnswer, RunCostQuery } from '../../model/wire/run-costs.ts'
 import type { DueRun } from './due-run.ts'
 import type { HandlerCredit, WorkerConnection } from './worker-connection.ts'
@@ -139,7 +145,36 @@ export class Workers<R extends DueRun> {
   /** Returns the credit of a free worker with at least this handler version. Prefers local workers. */
   creditOfVersion(name: string, version: number): HandlerCredit<R> | undefined {
     const workers = [...this].filter(({ credits }) => (credits.get(name)?.version ?? 0) >= version)
+    return this.creditAmong(workers, name)
+  }
+
+  /** Returns the workers that allow the run's shell command, local workers first. Undefined means that any worker will do. */
+  allowing({ name, input, isForwarded }: R): Array<WorkerConnection<R>> | undefined {
+    if (!isCommandQueue(name)) return undefined
+    const serving = (isForwarded ? this.#local : [...this]).filter(worker => worker.hasHandler(name))
+    if (serving.every(worker => worker.allowlistOf(name) === undefined)) return undefined
+    const command = commandOf(input?.payload && parsedPayload(input.payload))
+    // The handler reports an invalid payload.
+    if (command === '') return undefined
+    const allowing = serving.filter(worker => worker.allowlistOf(name)?.allows(command) !== false)
+    // A run for one host fails there. Waiting would block the report of a task that runs on all hosts.
+    return allowing.length === 0 && isHostQueue(name) ? undefined : allowing
+  }
+
+  /** Returns the credit of the first of these workers that can accept a run of this handler. */
+  creditAmong(workers: ReadonlyArray<WorkerConnection<R>>, name: string): HandlerCredit<R> | undefined {
     return workers[this.#findAvailable(workers, 0, name) ?? -1]?.credits.get(name)
+  }
+
+  /** Returns the shell commands that the local workers allow, or undefined if none of those workers has an allowlist. */
+  localAllowlists(): AnnouncedAllowlists | undefined {
+    if (this.#local.every(worker => worker.allowlistOf(COMMAND_HANDLER) === undefined)) return undefined
+    const byQueue = new Map<string, Array<string | undefined>>()
+    for (const worker of this.#local)
+      for (const queue of worker.credits.keys())
+        if (isCommandQueue(queue) && worker.hasHandler(queue))
+          byQueue.set(queue, [...(byQueue.get(queue) ?? []), worker.allowlistOf(queue)?.encoded])
+    return announceAllowlists(byQueue)
   }
 
   /** How many more attempts the workers can accept in total. */
@@ -273,6 +308,11 @@ export class Workers<R extends DueRun> {
     }
     return undefined
   }
+}
+
+/** True if the queue's runs execute shell commands. */
+export function isCommandQueue(queue: string): boolean {
+  return handlerOf(queue) === COMMAND_HANDLER && !isFanOutQueue(queue)
 }
 
 /** True for a queue that the worker serves without the user having declared it. */

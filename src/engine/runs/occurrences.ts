@@ -37,6 +37,8 @@ interface OccurrenceParts {
   readonly exceptions: TaskCalendarRules
   /** Returns true if any worker has this handler. */
   readonly hasWorker: (name: string) => boolean
+  /** Returns true if no worker allows the run's shell command. */
+  readonly isForbidden: (run: LiveRun) => boolean
   /** Returns true if the occurrence has waited for a graceful change of members or schedulers. */
   readonly wasDelayedByHandover: (range: number, instant: number) => boolean
   /** Returns true while the previous scheduler's workers may still be connecting. A handler is then not missing yet. */
@@ -247,7 +249,24 @@ export class Occurrences {
     else if (!openRun(record, run, next)) return passed(record)
     const { recurring, queue } = record.definition
     if (recurring && !hasWorker(queue)) this.#openedWithoutWorker.add(run)
-    if (record.runs.length > 1) this.#applyOverlapPolicy(record, run)
+    if (record.runs.length <= 1) return
+    if (this.#followsForbiddenRun(record, run))
+      this.#parts.end(
+        run,
+        'skipped',
+        this.#parts.now(),
+        'an earlier run was waiting for a process that allows the command',
+      )
+    else this.#applyOverlapPolicy(record, run)
+  }
+
+  /** Only one run waits for a process that allows its command. Otherwise, a returning host would start them all together. */
+  #followsForbiddenRun({ definition, runs }: LiveRecord, run: LiveRun): boolean {
+    return (
+      definition.policy.misfire.kind !== 'all' &&
+      this.#parts.isForbidden(run) &&
+      runs.some(other => other !== run && other.state === 'queued')
+    )
   }
 
   /** Applies the overlap policy to a run that opened while the task had other runs. */

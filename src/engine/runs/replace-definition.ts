@@ -27,6 +27,7 @@ import {
   replaceDefinition,
 } from '../../model/task/transitions.ts'
 import { dependencyIdsOf } from '../../model/task/when.ts'
+import { COMMAND_HANDLER } from '../../model/wire/command-allowlist.ts'
 import { outcomeWithoutResult } from '../../model/wire/worker-protocol.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { isCoalesced, outlivesNewCall } from './coalescing.ts'
@@ -95,6 +96,8 @@ export function replaceTask(
   if (requestHlc === undefined) lifecycle.actions.replaced(record, before)
   const isSameQueue =
     before.queue === definition.queue &&
+    // Other workers may allow the new command.
+    (definition.name !== COMMAND_HANDLER || Buffer.compare(before.payload, definition.payload) === 0) &&
     before.tenant === definition.tenant &&
     before.policy.priority === definition.policy.priority
   for (const run of [...record.runs]) {

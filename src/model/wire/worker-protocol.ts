@@ -15,6 +15,7 @@ import { PAYLOAD_BYTES_MAX } from '../task/json-value.ts'
 import type { HandlerLimit } from '../task/limits.ts'
 import { STEPS_RECORD_BYTES_MAX } from '../task/steps/entries.ts'
 import type { ClientRegistration } from './attempt-reconciliation.ts'
+import type { AnnouncedAllowlists } from './command-allowlist.ts'
 import { MESSAGE, type WireError } from './frame.ts'
 
 export interface Hello {
@@ -30,6 +31,8 @@ export interface Hello {
    * the clients that connect through it. A node that executes forwarded runs also lists itself.
    */
   readonly seats?: readonly ClientRegistration[] | undefined
+  /** The shell commands that the worker allows. Without this field, the worker receives every command. */
+  readonly commands?: AnnouncedAllowlists | undefined
   /** The worker wants `run` and `retry` events. */
   readonly events: boolean
   /** Requests trace contexts, because the worker creates spans or forwards runs to workers that may. */

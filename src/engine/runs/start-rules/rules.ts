@@ -131,12 +131,19 @@ function calendars(lifecycle: FeatureLifecycle, quietHours: QuietHours): StartRu
 
 function missingWorker({ host }: RunContext): StartRule {
   return {
-    reason: ({ name }) =>
-      host.dispatcher.hasWorker(name)
-        ? undefined
-        : { code: 'no-worker', text: `No process has a handler "${name}".` },
-    cause: ({ name }) =>
-      host.dispatcher.hasWorker(name) ? undefined : `no process with a handler "${name}" was up`,
+    reason(run) {
+      if (!host.dispatcher.hasWorker(run.name))
+        return { code: 'no-worker', text: `No process has a handler "${run.name}".` }
+      if (!host.dispatcher.isForbidden(run)) return undefined
+      return {
+        code: 'no-worker',
+        text: 'No connected process allows this shell command. Start or reload a host whose crontab has the command, or add the command to `commands` (`carillon up --commands`).',
+      }
+    },
+    cause(run) {
+      if (!host.dispatcher.hasWorker(run.name)) return `no process with a handler "${run.name}" was up`
+      return host.dispatcher.isForbidden(run) ? 'no process that allows the command was up' : undefined
+    },
   }
 }
 

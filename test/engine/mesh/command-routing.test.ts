@@ -1,0 +1,81 @@
+/** Tests that a mesh sends a shell command only to the workers that allow it. */
+
+import { expect, test } from 'vitest'
+import { addToAllowlist, withAnnouncedCommands } from '../../../src/api/handlers/announced-commands.ts'
+import { MeshFixture } from './fixture.ts'
+
+/** Each node runs one command at a time. */
+async function hosts(allowlists: string[][], options = {}) {
+  const mesh = new MeshFixture(3, { routed: true })
+  await mesh.found()
+  const ran: string[] = []
+  for (const [i, allowed] of allowlists.entries()) {
+    const node = mesh.nodes[i]
+    const handler = async ({ payload: { command } }) => {
+      ran.push(`${command} on ${i}`)
+      await node.sleep(command.includes('slow') ? 10_000 : 1)
+    }
+    node.api.handle('command', withAnnouncedCommands(handler, allowed), { concurrency: 1, ...options })
+  }
+  await mesh.clock.advanceBy(1000)
+  const { api } = mesh.nodes[0]
+  const schedule = (count: number, task: object) => mesh.done(api.schedule(Array(count).fill(task)), 20_000)
+  return { mesh, api, ran, schedule }
+}
+
+test.each([
+  ['at-least-once', {}],
+  ['exactly-once', {}],
+  ['at-most-once', { limit: { concurrency: 1 } }],
+])('%s commands run where they are allowed, and pass forbidden commands (%j)', async (guarantee, options) => {
+  const { mesh, ran, schedule } = await hosts([['web'], ['db *'], []], options)
+  for (const command of ['web2', 'web', 'db dump']) await schedule(12, { command, guarantee })
+  await mesh.clock.advanceBy(20_000)
+  expect(ran.sort()).toEqual([...Array(12).fill('db dump on 1'), ...Array(12).fill('web on 0')])
+  expect(mesh.failures).toEqual([])
+})
+
+test('commands that wait for a busy host do not delay other hosts', async () => {
+  const { mesh, ran, schedule } = await hosts([['slow'], ['fast']])
+  await schedule(6, { command: 'slow' })
+  await schedule(12, { command: 'fast' })
+  await mesh.clock.advanceBy(5000)
+  expect(ran.filter(each => each === 'fast on 1')).toHaveLength(12)
+  await mesh.clock.advanceBy(60_000)
+  expect(ran.filter(each => each === 'slow on 0')).toHaveLength(6)
+})
+
+test('a forbidden schedule waits with one run, which starts when a host allows the command', async () => {
+  const allowed = ['db']
+  const { mesh, api, ran, schedule } = await hosts([['web'], allowed])
+  await schedule(1, { id: 'new', command: 'new', every: '10s', overlap: 'allow' })
+  await mesh.clock.advanceBy(45_000)
+  expect((await mesh.done(api.explain('new'))).reasons[0].text).toContain('No connected process allows')
+  expect((await mesh.done(mesh.ownerOf('new').api.status())).withoutWorker).toEqual([
+    { name: 'command', waiting: 1 },
+  ])
+  addToAllowlist(allowed, ['new'])
+  await mesh.clock.advanceBy(500)
+  expect(ran).toEqual(['new on 1'])
+})
+
+test('a waiting command can be corrected or cancelled', async () => {
+  const { mesh, api, ran, schedule } = await hosts([['web']])
+  const at = mesh.clock.now()
+  for (const id of ['corrected', 'cancelled']) await schedule(1, { id, at, command: 'wbe' })
+  await mesh.clock.advanceBy(1000)
+  await schedule(1, { id: 'corrected', at, command: 'web' })
+  await mesh.done(api.cancel('cancelled'))
+  await mesh.clock.advanceBy(1000)
+  expect(ran).toEqual(['web on 0'])
+  expect((await mesh.done(api.status())).runs.queued).toBe(0)
+})
+
+test('a worker without an allowlist gets the commands that the other worker of its node forbids', async () => {
+  const { mesh, ran, schedule } = await hosts([['web'], ['db']])
+  await schedule(12, { command: 'other' })
+  await mesh.clock.advanceBy(1000)
+  mesh.nodes[1].addWorker('any', { command: () => void ran.push('any') })
+  await mesh.clock.advanceBy(2000)
+  expect(ran).toEqual(Array(12).fill('any'))
+})
