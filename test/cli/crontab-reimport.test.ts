@@ -7,9 +7,15 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { firstShiftedOccurrence } from '../../src/cli/crontab/import-plan.ts'
+import {
+  firstShiftedOccurrence,
+  planImport,
+  tasksFromEntries,
+  tasksNewerThan,
+} from '../../src/cli/crontab/import-plan.ts'
 import { machineZone } from '../../src/cli/machine.ts'
 import { CarillonError } from '../../src/errors.ts'
+import { parseCrontab } from '../../src/model/task/crontab/parse.ts'
 import type { CronSchedule } from '../../src/model/task/schedule/schedule.ts'
 import { carillon, FakeNode, NOW } from './fake-node.ts'
 
@@ -237,3 +243,41 @@ function fileAt(place: string, content: string | Buffer): string {
   writeFileSync(path, content)
   return path
 }
+
+const linesOf = (text: string, label?: string, tz = 'UTC') =>
+  tasksFromEntries(parseCrontab(text, { form: 'user', tz }).entries, 'crontab.web', NOW, label).lines
+
+async function nodeWith(text: string, label?: string): Promise<FakeNode> {
+  const node = new FakeNode()
+  await node.schedule(linesOf(text, label).map(({ options }) => options))
+  return node
+}
+
+test("an import into a machine's own crontab keeps the jobs on that machine", async () => {
+  const node = await nodeWith('0 1 * * * a\n', 'machine-web')
+  await carillon(['import', 'crontab', '-', '--name', 'crontab.web'], {
+    node,
+    stdin: '0 2 * * * a\n0 3 * * * b\n',
+  })
+  expect([...node.tasksById.values()].map(({ policy }) => policy.label)).toEqual([
+    'machine-web',
+    'machine-web',
+  ])
+})
+
+test("a reload restores a task's machine label", async () => {
+  const existing = [...(await nodeWith('0 1 * * * a\n')).tasksById.values()]
+  expect(planImport(linesOf('0 1 * * * a\n', 'machine-web'), existing, NOW).lines[0].verdict).toBe('changed')
+})
+
+test.each([
+  ['0 1 * * * b\n', 1],
+  ['0 2 * * * a\n', 1],
+  ['X=1\n0 1 * * * a\n', 1],
+  ['0 1 * * * a\n0 1 * * * b\n', 0],
+])('an older copy %j in another time zone would undo %i newer tasks', async (text, count) => {
+  const [task] = (await nodeWith('0 1 * * * a\n')).tasksById.values()
+  const plan = planImport(linesOf(text, undefined, 'Asia/Tokyo'), [task], NOW)
+  expect(tasksNewerThan(task.createdAt - 1, plan, [task])).toHaveLength(count)
+  expect(tasksNewerThan(task.createdAt + 1, plan, [task])).toEqual([])
+})

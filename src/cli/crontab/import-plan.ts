@@ -219,6 +219,29 @@ function equalsIgnoringDst(one: Schedule, other: Schedule): boolean {
   return isDeepStrictEqual(bare(one), bare(other))
 }
 
+/**
+ * Returns the tasks that were defined after `writtenAt`, and whose line the plan would remove or edit. A different time zone
+ * is no edit, because it may come from `--tz`.
+ */
+export function tasksNewerThan(
+  writtenAt: number,
+  { lines, gone }: ImportPlan,
+  existing: readonly TaskView[],
+): TaskView[] {
+  const goneIds = new Set(gone.map(({ id }) => id))
+  const changed = new Map(lines.filter(({ verdict }) => verdict === 'changed').map(line => [line.id, line]))
+  const envOf = (payload: unknown): string => JSON.stringify((payload as { env?: unknown } | null)?.env ?? {})
+  return existing.filter(task => {
+    if (task.createdAt <= writtenAt) return false
+    const line = changed.get(task.id)
+    if (line === undefined) return goneIds.has(task.id)
+    return (
+      matchKeyOf(['time'], line, envOf(line.options.payload)) !==
+      matchKeyOf(['time'], task, envOf(task.payload))
+    )
+  })
+}
+
 /** Evidence that the file was damaged, for example by a failed deployment. */
 export interface SuspectedDamage {
   readonly why: string
@@ -273,6 +296,7 @@ function hasSameOptions(line: TaskEntry, task: TaskView): boolean {
     overlap: options.overlap ?? DEFAULT_POLICY.overlap,
     retry: { ...DEFAULT_POLICY.retry, max: 1 },
     tags: options.tags ?? [],
+    ...(options.label !== undefined && { label: options.label }),
   }
   return (
     task.name === options.name &&

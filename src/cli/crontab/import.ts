@@ -23,7 +23,7 @@ import {
   planImport,
   type SuspectedDamage,
 } from './import-plan.ts'
-import { type CrontabReadOptions, type LoadedCrontab, readCrontab } from './read-crontab.ts'
+import { type CrontabReadOptions, isMachineLabelOf, type LoadedCrontab, readCrontab } from './read-crontab.ts'
 
 const BATCH_SIZE = 200
 
@@ -48,7 +48,15 @@ export async function planCrontabImport(
   const existing: TaskView[] = []
   const tasks = target?.tasks({ tag: importTag(crontab.name) }) ?? []
   for await (const task of tasks) existing.push(task)
-  const plan = planImport(crontab.lines, existing, now, crontab.refusedTexts)
+  // `carillon import` has no --crontab-here. An import into a machine's own crontab keeps the jobs on that machine.
+  const label =
+    crontab.label ??
+    existing.map(({ policy }) => policy.label).find(each => isMachineLabelOf(crontab.name, each))
+  const lines =
+    label === undefined
+      ? crontab.lines
+      : crontab.lines.map(line => ({ ...line, options: { ...line.options, label } }))
+  const plan = planImport(lines, existing, now, crontab.refusedTexts)
   const doubt = detectDamage(crontab, existing, plan)
   return { ...plan, existing, ...(doubt === undefined ? {} : { doubt }) }
 }

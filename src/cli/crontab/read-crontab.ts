@@ -191,8 +191,18 @@ export function machineOf(flags: Flags): string | undefined {
   )
 }
 
+const MACHINE_LABEL_PREFIX = 'machine-'
+
 function machineLabel(machine: string): string {
-  return `machine-${machine}`
+  return `${MACHINE_LABEL_PREFIX}${machine}`
+}
+
+/** True if `--crontab-here` gives this label to the tasks of the import with this name. */
+export function isMachineLabelOf(name: string, label: string | undefined): boolean {
+  return (
+    label?.startsWith(MACHINE_LABEL_PREFIX) === true &&
+    name.endsWith(`.${label.slice(MACHINE_LABEL_PREFIX.length)}`)
+  )
 }
 
 /** Builds the `labels` option of `createNode()`. */

@@ -4,12 +4,14 @@
  * log shows the command that forces the change.
  */
 
-import { closeSync, openSync } from 'node:fs'
+import { closeSync, openSync, statSync } from 'node:fs'
 import { basename } from 'node:path'
+import { addToAllowlist } from '../../api/handlers/announced-commands.ts'
+import { redact } from '../../lib/redact.ts'
 import { printable } from '../../lib/text.ts'
 import { commandOf } from '../../model/task/task-label.ts'
 import type { TaskView } from '../../model/task/views.ts'
-import { usageError } from '../arguments.ts'
+import { pluralize, usageError } from '../arguments.ts'
 import { type CommandContext, shellQuote, toCliFailure } from '../context.ts'
 import {
   executeImport,
@@ -19,7 +21,7 @@ import {
   summary,
   workingDirectoryWarning,
 } from '../crontab/import.ts'
-import { importName, importTag } from '../crontab/import-plan.ts'
+import { importName, importTag, tasksNewerThan } from '../crontab/import-plan.ts'
 import {
   CrontabDamaged,
   type CrontabReadOptions,
@@ -42,6 +44,8 @@ export interface CrontabSettings {
   /** The command allowlist, which grows when a crontab is reloaded. Undefined if all commands or none are allowed. */
   readonly allowed: string[] | undefined
   readonly dataDir: string | undefined
+  /** True if other hosts may load the same crontabs and run their commands. */
+  readonly isInMesh: boolean
 }
 
 /** A crontab as read at startup. */
@@ -126,7 +130,7 @@ function keepExistingTasks(
   report.printJson('crontab', { file, held: why, kept: tasks.map(({ id }) => id) })
 }
 
-/** Returns false if the file looks damaged, in which case its tasks stay unchanged. */
+/** Returns false if the file looks damaged or outdated, in which case its tasks stay unchanged. */
 async function applyCrontab(
   context: CommandContext,
   node: TaskCalls,
@@ -137,6 +141,17 @@ async function applyCrontab(
   const target = localImportTarget(node)
   const plan = await planCrontabImport(target, crontab, context.now)
   const { file, refused, warnings } = crontab
+  const isShared = settings.isInMesh && crontab.label === undefined
+  const newer = isShared ? tasksNewerThan(changeTimeOf(file), plan, plan.existing) : []
+  if (newer.length > 0) {
+    const why = `this copy of the shared crontab is older than ${pluralize(newer.length, 'task')} that it would cancel or change, such as ${newer[0]?.id}`
+    report.warn(
+      `The tasks from ${file} were not updated, because ${why}. Install the current file and reload. To apply this copy instead, touch it and reload. If each host has its own crontab, use --crontab-here.`,
+    )
+    report.printJson('crontab', { file, held: why, kept: plan.existing.map(({ id }) => id) })
+    if (plan.doubt?.isCut !== true) addToAllowlist(allowed, crontab.commands)
+    return false
+  }
   if (plan.doubt !== undefined) {
     keepExistingTasks(
       file,
@@ -151,6 +166,10 @@ async function applyCrontab(
   addToAllowlist(allowed, [...crontab.commands, ...plan.held.map(({ command }) => command)])
   report.name([...plan.lines, ...plan.held, ...crontab.reboots])
   const done = await executeImport(target, plan, { prune: true })
+  for (const { id, command } of isShared ? plan.gone : [])
+    report.warn(
+      `Cancelled ${id} for all hosts, because ${file} has no line for \`${printable(redact(command))}\`.`,
+    )
   for (const { line, reason } of refused)
     report.print(context.paint('yellow', `  ${file}:${line} is not taken: ${printable(reason)}`))
   for (const { line, reason } of warnings) report.printUnlessQuiet(`  ${file}:${line} ${printable(reason)}`)
@@ -186,23 +205,10 @@ function forceImportCommand({ file, name }: LoadedCrontab, { tz, form }: Crontab
   return ['carillon import crontab', shellQuote(file), '--prune --force', ...flags].join(' ')
 }
 
-/**
- * Adds shell commands to the allowlist. The node holds a reference to the same array, so additions take effect
- * immediately.
- */
-function addToAllowlist(allowed: string[] | undefined, commands: readonly string[]): void {
-  const known = new Set(allowed)
-  for (const command of commands) if (!known.has(command)) allowed?.push(command)
-}
-
-/** Runs the `@reboot` lines. Their IDs are stable, so a run left over from an interrupted start is not duplicated. */
-export async function runRebootLines(node: TaskCalls, crontab: LoadedCrontab): Promise<void> {
-  for (const { id, idAsWritten, payload } of crontab.reboots) {
-    // Reuse the old ID format if an earlier version left a task for this line.
-    const hasLegacyTask = idAsWritten !== id && (await node.task(idAsWritten)) !== null
-    const task = { id: hasLegacyTask ? idAsWritten : id, name: 'command', payload, retry: false } as const
-    await node.schedule(crontab.label === undefined ? task : { ...task, label: crontab.label })
-  }
+/** Returns when this host's copy was written. Deployment tools preserve or reset the modification time, but cannot set ctime. */
+function changeTimeOf(file: string): number {
+  const stats = file === '-' ? undefined : statSync(file, { throwIfNoEntry: false })
+  return stats?.isFile() === true ? stats.ctimeMs : Number.POSITIVE_INFINITY
 }
 
 export function printUpcoming(

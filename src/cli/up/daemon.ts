@@ -10,6 +10,8 @@ export interface Daemon extends Pick<Node, 'closed' | 'close'> {
   start(): Promise<TaskCalls | undefined>
   /** Returns the number of runs in flight in this process. Never rejects. */
   runningCount(): Promise<number>
+  /** Returns true if this process knows of a freeze, or has stopped. Never rejects. */
+  isFrozen(): Promise<boolean>
   /** Describes what happens to the tasks, once the daemon has closed. */
   closedText(): string
 }

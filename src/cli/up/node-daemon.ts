@@ -60,6 +60,11 @@ export async function openNodeDaemon(settings: Settings, handlers: Handlers): Pr
         status => status.runningHere ?? status.runs.running,
         () => 0,
       ),
+    isFrozen: () =>
+      node.status().then(
+        ({ freeze }) => freeze !== undefined,
+        () => true,
+      ),
     closedText: () => {
       if (isDrained) return "the other nodes have taken over this node's tasks"
       return dataDir === undefined && store === undefined

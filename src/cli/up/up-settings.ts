@@ -143,6 +143,7 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
     isApiOpen: dataDir !== undefined || (typeof node.http === 'object' && node.http.token !== undefined),
     forMs,
     allowed: allowedList,
+    isInMesh: isWorker || node.listen !== undefined || node.join !== undefined,
   }
 }
 

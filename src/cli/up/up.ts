@@ -6,6 +6,8 @@
 
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
 import { widenThreadPool } from '../../adapters/threads/thread-pool.ts'
+import { withAnnouncedCommands } from '../../api/handlers/announced-commands.ts'
+import type { Run } from '../../api/handlers/run.ts'
 import { closeOnSignals } from '../../api/process-signals.ts'
 import type { Handlers } from '../../api/types.ts'
 import { isCarillonError, isTransientError } from '../../errors.ts'
@@ -13,8 +15,9 @@ import { tryAgain } from '../../lib/try-again.ts'
 import { formatExactDuration } from '../../model/task/schedule/duration.ts'
 import { EXIT, usageError } from '../arguments.ts'
 import { type CommandContext, toCliFailure } from '../context.ts'
-import { applyCrontabsAtStart, installSighupHandler, printUpcoming, runRebootLines } from './crontabs.ts'
+import { applyCrontabsAtStart, installSighupHandler, printUpcoming } from './crontabs.ts'
 import type { Daemon, TaskCalls } from './daemon.ts'
+import { RebootLines } from './reboot-lines.ts'
 import type { UpReport } from './up-report.ts'
 import { loadSettings, type Settings } from './up-settings.ts'
 
@@ -34,9 +37,11 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
   // Resolves when the allowlist of shell commands is complete. Until then, a command must not be rejected: if a crontab
   // is damaged, the commands of its stored tasks are added only after the node has started.
   const allowed = Promise.withResolvers<void>()
-  const command = await commandHandler(settings, allowed.promise)
+  const rebootLines = new RebootLines(settings)
+  const command = await commandHandler(settings, allowed.promise, rebootLines)
   const handlers = { ...(command === undefined ? {} : { command }), ...settings.node.handlers } as Handlers
   const daemon = await openDaemon(settings, handlers, notifyReady)
+  rebootLines.waitForMesh(daemon)
   let isCloseReported = false
   const reportClosed = (): void => {
     if (isCloseReported) return
@@ -46,7 +51,10 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
   }
   const stop = closeOnSignals(daemon, {
     graceMs,
-    onStop: signal => void reportStopping(daemon, report, graceMs, signal),
+    onStop: signal => {
+      void rebootLines.stop()
+      void reportStopping(daemon, report, graceMs, signal)
+    },
     onClosed: error => {
       if (error !== undefined) return report.fail(error)
       reportClosed()
@@ -73,7 +81,7 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
     allowed.resolve()
     for (const { path, tasks } of settings.tasks)
       await retryStartupStep(report, () => scheduleAtStart(node, path, tasks))
-    for (const crontab of applied) await retryStartupStep(report, () => runRebootLines(node, crontab))
+    for (const crontab of applied) await retryStartupStep(report, () => rebootLines.schedule(node, crontab))
     printUpcoming(context, applied, report)
     report.printUnlessQuiet('\n  fired                late     what')
     report.flush()
@@ -88,6 +96,7 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
     allowed.resolve()
     clearTimeout(timer)
     rereading.stop()
+    await rebootLines.stop()
   }
   reportClosed()
   return EXIT.done
@@ -114,17 +123,20 @@ async function openDaemon(settings: Settings, handlers: Handlers, notifyReady?: 
  * the allowlist.
  */
 async function commandHandler(
-  { allowed, node: { commands, listen, join } }: Settings,
+  { allowed, isInMesh, node: { commands } }: Settings,
   complete: Promise<void>,
+  rebootLines: RebootLines,
 ): Promise<Handlers[string] | undefined> {
   if (commands === undefined) return undefined
   const [{ defineHandler }, { isAllowed, commandNotAllowedMessage, shellHandler }] = await Promise.all([
     import('../../api/handlers/define-handler.ts'),
     import('../../adapters/shell/shell.ts'),
   ])
-  const handler = shellHandler({ allow: allowed ?? true, complete })
+  const shell = shellHandler({ allow: allowed ?? true, complete })
+  const handler = (run: Run<unknown>): unknown => (rebootLines.admit(run) ? shell(run) : undefined)
+  if (allowed === undefined) return handler
   // In a mesh, do not reject commands at scheduling time, because another node may allow them.
-  if (allowed === undefined || listen !== undefined || join !== undefined) return handler
+  if (isInMesh) return withAnnouncedCommands(handler, allowed)
   let isComplete = false
   void complete.then(() => {
     isComplete = true

@@ -71,6 +71,10 @@ export class WorkerDaemon implements Daemon {
     return this.#attempts.running
   }
 
+  async isFrozen(): Promise<boolean> {
+    return this.#closing.signal.aborted
+  }
+
   closedText(): string {
     return 'the tasks stay in the mesh'
   }

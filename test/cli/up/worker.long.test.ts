@@ -72,7 +72,12 @@ test('a worker runs its own tasks, and restarts with a spent token during a secr
   const first = startWorker([...flags, '--commands', 'echo *'])
   expect(await resultOf({ name: 'greet', payload: 'Ada', label: 'gpu' })).toBe('hello, Ada')
   expect(await resultOf({ command: 'echo hi', label: 'laptop' })).toMatchObject({ stdout: 'hi\n' })
-  await expect(resultOf({ command: 'date' })).rejects.toThrow('not allowed')
+  await expect(resultOf({ command: 'date', label: 'node:laptop' })).rejects.toThrow('not allowed')
+  const forbidden = await node.schedule({ command: 'date' })
+  await expect
+    .poll(async () => (await node.explain(forbidden.id)).reasons[0]?.text, { timeout: 30_000 })
+    .toContain('No connected process allows')
+  await node.cancel(forbidden.id)
   await expect(resultOf({ name: 'fail', retry: { max: 1 } })).rejects.toThrow('no luck')
   await first.printed('greet completed "hello, Ada"')
   await first.printed('(attempt 1): no luck')
