@@ -11,11 +11,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
 import { createNode, type Run } from '../../src/index.ts'
+import { isPosix } from '../support/platform.ts'
 
 const scratch = mkdtempSync(join(tmpdir(), 'carillon-formats-'))
 afterEach(() => rmSync(scratch, { recursive: true, force: true }))
 
-test('workflow runs stored in format 2 resume without repeating steps', async () => {
+test.runIf(isPosix)('workflow runs stored in format 2 resume without repeating steps', async () => {
   execFileSync('tar', ['-xzf', join(import.meta.dirname, 'formats', 'format-2.tgz'), '-C', scratch])
   const again: string[] = []
   const once = (name: string) => (): void => void again.push(name)

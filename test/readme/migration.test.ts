@@ -35,7 +35,7 @@ test.each(['kubernetes', 'eventbridge', 'systemd'])(
     const paths = filesOf(Object.fromEntries(files.map(([, content, name]) => [name, content])))
     const words = /^carillon (.+)$/m.exec(page)?.[1]?.split(' ') ?? []
     const { out, code } = await carillon(
-      words.map(word => paths.find(path => path.endsWith(`/${word}`)) ?? word),
+      words.map(word => paths.find(path => path.replaceAll('\\', '/').endsWith(`/${word}`)) ?? word),
     )
     const options: unknown = JSON.parse(/^```json\n([^`]+)```$/m.exec(page)?.[1] ?? '')
     expect(code).toBe(0)

@@ -3,6 +3,7 @@ import { afterEach, expect, test } from 'vitest'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
 import { isInSubnet, Multicast } from '../../../src/adapters/network/multicast.ts'
 import { eventually } from '../../support/loopback-nodes.ts'
+import { isPosix } from '../../support/platform.ts'
 
 const LOOPBACK = { address: '127.0.0.1', netmask: '255.0.0.0' }
 const GROUP = '224.0.0.251'
@@ -104,7 +105,7 @@ test('an unusable interface is reported once and the others keep working', async
   expect(a.failures.every(line => line.startsWith('192.0.2.1 '))).toBe(true)
 })
 
-test('a port conflict is reported once and the bind is retried', async () => {
+test.runIf(isPosix)('a port conflict is reported once and the bind is retried', async () => {
   const port = await freeUdpPort()
   const holder = createSocket('udp4')
   await new Promise<void>(resolve => holder.bind(port, '0.0.0.0', resolve))

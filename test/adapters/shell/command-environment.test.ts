@@ -3,6 +3,7 @@ import { homedir, tmpdir, userInfo } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { runCommand } from '../../../src/adapters/shell/shell.ts'
+import { isPosix } from '../../support/platform.ts'
 
 const never = new AbortController().signal
 const folder = realpathSync(mkdtempSync(join(tmpdir(), 'carillon-home-')))
@@ -28,7 +29,7 @@ async function around(spec: object): Promise<{ cwd: string | undefined; env: Rec
   return { cwd, env }
 }
 
-describe('a command scheduled through the API', () => {
+describe.runIf(isPosix)('a command scheduled through the API', () => {
   test("inherits the node's environment and working directory, but not its secrets", async () => {
     // The test runner sets this variable, which is not a secret.
     const watchdog = process.env.CARILLON_WATCHDOG
@@ -58,7 +59,7 @@ describe('a command scheduled through the API', () => {
   })
 })
 
-describe('a command as cron runs it', () => {
+describe.runIf(isPosix)('a command as cron runs it', () => {
   test("starts in HOME with only cron's environment variables", async () => {
     const { cwd, env } = await around({ as: 'cron', env: { MAILTO: 'ann' } })
     const { username } = userInfo()

@@ -5,6 +5,7 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { announceApi, apiToken, findApi, withdrawApi } from '../../../src/adapters/system/api-files.ts'
 import { processStart } from '../../../src/adapters/system/process-identity.ts'
 import { createNode } from '../../../src/index.ts'
+import { isPosix } from '../../support/platform.ts'
 
 let dir: string
 
@@ -16,7 +17,7 @@ afterEach(() => rm(dir, { recursive: true, force: true }))
 const modeOf = async (name: string): Promise<number> => (await stat(join(dir, name))).mode & 0o777
 
 describe('the token of a data directory', () => {
-  test('is created once with owner-only permissions', async () => {
+  test.runIf(isPosix)('is created once with owner-only permissions', async () => {
     const token = await apiToken(dir)
     expect(token).toMatch(/^[\w-]{43}$/)
     expect(await modeOf('TOKEN')).toBe(0o600)
@@ -28,7 +29,7 @@ describe('the token of a data directory', () => {
     expect(await apiToken(dir)).toBe('a-token-of-my-own-choice')
   })
 
-  test('is rejected with a remedy if other users can read it', async () => {
+  test.runIf(isPosix)('is rejected with a remedy if other users can read it', async () => {
     await apiToken(dir)
     await chmod(join(dir, 'TOKEN'), 0o644)
     await expect(apiToken(dir)).rejects.toThrow(
@@ -46,7 +47,7 @@ describe('the token of a data directory', () => {
 
   test('reports I/O errors with the file path', async () => {
     await expect(apiToken(join(dir, 'nowhere'))).rejects.toThrow(
-      /Cannot read or write .*nowhere\/TOKEN: ENOENT/,
+      /Cannot read or write .*nowhere[\\/]TOKEN: ENOENT/,
     )
   })
 })
@@ -54,7 +55,7 @@ describe('the token of a data directory', () => {
 describe('the API address file', () => {
   const api = { url: 'http://127.0.0.1:7410', pid: process.pid, token: 'a-token-of-someone' }
 
-  test('is written with owner-only permissions and can be removed', async () => {
+  test.runIf(isPosix)('is written with owner-only permissions and can be removed', async () => {
     expect(await findApi(dir)).toBeUndefined()
     await announceApi(dir, api)
     expect(await modeOf('HTTP')).toBe(0o600)

@@ -2,8 +2,9 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { expect, test } from 'vitest'
 import { isProcessAlive, processStart } from '../../../src/adapters/system/process-identity.ts'
+import { isPosix } from '../../support/platform.ts'
 
-test("a process's start time is stable, and undefined after it exits", async () => {
+test.runIf(isPosix)("a process's start time is stable, and undefined after it exits", async () => {
   const child = spawn(process.execPath, ['-e', 'process.title = "a) b ("; setTimeout(() => {}, 60_000)'])
   await once(child, 'spawn')
   const pid = child.pid!
@@ -23,7 +24,7 @@ test("a process's start time is stable, and undefined after it exits", async () 
   ])
 })
 
-test('a reused pid is detected by its start time', () => {
+test.runIf(isPosix)('a reused pid is detected by its start time', () => {
   expect(isProcessAlive(process.pid, processStart(process.ppid))).toBe(false)
   expect(isProcessAlive(process.pid, processStart(process.pid))).toBe(true)
 })

@@ -13,6 +13,7 @@ import {
 import { tmpdir } from 'node:os'
 import { join, relative } from 'node:path'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
+import { isPosix } from '../../support/platform.ts'
 import { carillon } from '../fake-node.ts'
 
 let folder: string
@@ -29,28 +30,31 @@ describe('init', () => {
   const init = (name: string, ...more: string[]) =>
     carillon(['init', join(folder, name), '--package', '0.1.0', '--skip-install', ...more])
 
-  test('creates a project with a unique secret that is excluded from git and the image', async () => {
-    const { code, out } = await init('My Jobs')
-    expect(code).toBe(0)
-    expect(out).toMatch(/cd '.*My Jobs'\n {2}npm install\n {2}npm start/)
-    expect(readdirSync(join(folder, 'My Jobs')).sort().join(' ')).toBe(
-      '.dockerignore .env .gitignore Dockerfile README.md compose.yaml handlers.test.ts handlers.ts package.json tsconfig.json vendor',
-    )
-    expect(JSON.parse(read('My Jobs', 'package.json'))).toMatchObject({
-      name: 'my-jobs',
-      dependencies: { carillon: '0.1.0' },
-    })
-    expect(statSync(join(folder, 'My Jobs', '.env')).mode & 0o777).toBe(0o600)
-    const secrets = ['.env', '*.keys', '*.carillon']
-    expect(read('My Jobs', '.gitignore').split('\n')).toEqual(expect.arrayContaining(secrets))
-    expect(read('My Jobs', '.dockerignore').split('\n')).toEqual(
-      expect.arrayContaining(secrets.map(pattern => `**/${pattern}`)),
-    )
-    await init('other', '--helm')
-    expect(read('other', '.env')).toMatch(/^CARILLON_SECRET=[\w-]{32}\n$/)
-    expect(read('other', '.env')).not.toBe(read('My Jobs', '.env'))
-    expect(read('other', 'chart', 'Chart.yaml')).toContain('name: carillon')
-  })
+  test.runIf(isPosix)(
+    'creates a project with a unique secret that is excluded from git and the image',
+    async () => {
+      const { code, out } = await init('My Jobs')
+      expect(code).toBe(0)
+      expect(out).toMatch(/cd '.*My Jobs'\n {2}npm install\n {2}npm start/)
+      expect(readdirSync(join(folder, 'My Jobs')).sort().join(' ')).toBe(
+        '.dockerignore .env .gitignore Dockerfile README.md compose.yaml handlers.test.ts handlers.ts package.json tsconfig.json vendor',
+      )
+      expect(JSON.parse(read('My Jobs', 'package.json'))).toMatchObject({
+        name: 'my-jobs',
+        dependencies: { carillon: '0.1.0' },
+      })
+      expect(statSync(join(folder, 'My Jobs', '.env')).mode & 0o777).toBe(0o600)
+      const secrets = ['.env', '*.keys', '*.carillon']
+      expect(read('My Jobs', '.gitignore').split('\n')).toEqual(expect.arrayContaining(secrets))
+      expect(read('My Jobs', '.dockerignore').split('\n')).toEqual(
+        expect.arrayContaining(secrets.map(pattern => `**/${pattern}`)),
+      )
+      await init('other', '--helm')
+      expect(read('other', '.env')).toMatch(/^CARILLON_SECRET=[\w-]{32}\n$/)
+      expect(read('other', '.env')).not.toBe(read('My Jobs', '.env'))
+      expect(read('other', 'chart', 'Chart.yaml')).toContain('name: carillon')
+    },
+  )
 
   test('copies a --package tarball into the project for image builds', async () => {
     const tarball = join(folder, 'mine.tgz')
@@ -75,7 +79,7 @@ describe('init', () => {
   })
 })
 
-describe('install-service', () => {
+describe.runIf(isPosix)('install-service', () => {
   const install = (...more: string[]) => carillon(['install-service', '--to', folder, ...more])
 
   test('passes flags to `up` with systemd quoting', async () => {
