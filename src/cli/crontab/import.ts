@@ -8,7 +8,7 @@ import { isCarillonError } from '../../errors.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import type { Schedule } from '../../model/task/schedule/schedule.ts'
 import type { TaskView } from '../../model/task/views.ts'
-import { CliError, EXIT } from '../arguments.ts'
+import { CliError, EXIT, pluralize } from '../arguments.ts'
 import { type CommandContext, toCliFailure } from '../context.ts'
 import { findNode, storeOf } from '../find-node.ts'
 import { ProgressBar } from '../progress.ts'
@@ -275,7 +275,14 @@ async function report(
   await context.print(summary(plan, done, refused.length, isDryRun))
 }
 
-export function summary(plan: ImportPlan, done: ImportOutcome, refused: number, isDryRun: boolean): string {
+/** `reboots` is the number of `@reboot` lines that the caller runs. */
+export function summary(
+  plan: ImportPlan,
+  done: ImportOutcome,
+  refused: number,
+  isDryRun: boolean,
+  reboots = 0,
+): string {
   const count = (verdict: LineChangeKind): number =>
     plan.lines.filter(line => line.verdict === verdict && !done.failed.has(line.id)).length
   const kept = plan.gone.length - done.removed.size
@@ -283,8 +290,9 @@ export function summary(plan: ImportPlan, done: ImportOutcome, refused: number, 
   if (done.removed.size > 0) parts.push(`${done.removed.size} removed`)
   if (kept > 0) parts.push(`${kept} kept but no longer in the file (remove with --prune)`)
   if (plan.held.length > 0) parts.push(`${plan.held.length} kept unchanged because of an invalid line`)
+  if (reboots > 0) parts.push(pluralize(reboots, '@reboot line'))
   const no = refused + done.failed.size
-  if (plan.lines.length + plan.gone.length + plan.held.length + no === 0)
+  if (plan.lines.length + plan.gone.length + plan.held.length + reboots + no === 0)
     return 'Nothing to import: no line has both a schedule and a command.'
   if (no > 0) parts.push(`${no} not imported`)
   return `${isDryRun ? 'Dry run, nothing was changed: ' : ''}${parts.join(', ')}`

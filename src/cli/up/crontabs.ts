@@ -7,6 +7,7 @@
 import { closeSync, openSync, statSync } from 'node:fs'
 import { basename } from 'node:path'
 import { addToAllowlist } from '../../api/handlers/announced-commands.ts'
+import { isCarillonError } from '../../errors.ts'
 import { redact } from '../../lib/redact.ts'
 import { printable } from '../../lib/text.ts'
 import { commandOf } from '../../model/task/task-label.ts'
@@ -21,7 +22,7 @@ import {
   summary,
   workingDirectoryWarning,
 } from '../crontab/import.ts'
-import { importName, importTag, tasksNewerThan } from '../crontab/import-plan.ts'
+import { type ImportPlan, importName, importTag, tasksNewerThan } from '../crontab/import-plan.ts'
 import {
   CrontabDamaged,
   type CrontabReadOptions,
@@ -142,9 +143,9 @@ async function applyCrontab(
   const plan = await planCrontabImport(target, crontab, context.now)
   const { file, refused, warnings } = crontab
   const isShared = settings.isInMesh && crontab.label === undefined
-  const newer = isShared ? tasksNewerThan(changeTimeOf(file), plan, plan.existing) : []
-  if (newer.length > 0) {
-    const why = `this copy of the shared crontab is older than ${pluralize(newer.length, 'task')} that it would cancel or change, such as ${newer[0]?.id}`
+  const newer = isShared ? await findNewerChange(node, changeTimeOf(file), plan, plan.existing) : undefined
+  if (newer !== undefined) {
+    const why = `this copy of the shared crontab is older than ${newer}`
     report.warn(
       `The tasks from ${file} were not updated, because ${why}. Install the current file and reload. To apply this copy instead, touch it and reload. If each host has its own crontab, use --crontab-here.`,
     )
@@ -170,6 +171,10 @@ async function applyCrontab(
     report.warn(
       `Cancelled ${id} for all hosts, because ${file} has no line for \`${printable(redact(command))}\`.`,
     )
+  // The record of a cancellation expires, so an added line may still come from an older copy.
+  for (const { id, line, verdict } of isShared && plan.existing.length > 0 ? plan.lines : [])
+    if (verdict === 'added' && !done.failed.has(id))
+      report.warn(`Added ${id} for all hosts, from ${file}:${line}.`)
   for (const { line, reason } of refused)
     report.print(context.paint('yellow', `  ${file}:${line} is not taken: ${printable(reason)}`))
   for (const { line, reason } of warnings) report.printUnlessQuiet(`  ${file}:${line} ${printable(reason)}`)
@@ -182,7 +187,7 @@ async function applyCrontab(
     if (why !== undefined)
       report.print(context.paint('yellow', `  ${file}:${line} is not taken: ${printable(why)}`))
   }
-  report.printUnlessQuiet(`  ${file}: ${summary(plan, done, refused.length, false)}`)
+  report.printUnlessQuiet(`  ${file}: ${summary(plan, done, refused.length, false, crontab.reboots.length)}`)
   report.printJson('crontab', {
     file,
     notTaken: refused.map(({ line, reason }) => ({ line, reason })),
@@ -193,6 +198,28 @@ async function applyCrontab(
     kept: plan.held.map(({ id }) => id),
   })
   return true
+}
+
+/** Describes a change after `writtenAt` that the plan would undo, if there is one. */
+async function findNewerChange(
+  node: TaskCalls,
+  writtenAt: number,
+  plan: ImportPlan,
+  existing: readonly TaskView[],
+): Promise<string | undefined> {
+  const newer = tasksNewerThan(writtenAt, plan, existing)
+  if (newer.length > 0)
+    return `${pluralize(newer.length, 'task')} that it would cancel or change, such as ${newer[0]?.id}`
+  for (const { id, verdict } of plan.lines) {
+    if (verdict !== 'added') continue
+    const runs = await node.runs(id).catch((error: unknown) => {
+      if (isCarillonError(error, 'NOT_FOUND')) return []
+      throw error
+    })
+    if (runs.some(({ state, endedAt }) => state === 'cancelled' && (endedAt ?? 0) > writtenAt))
+      return `the cancellation of ${id}, which it would add again`
+  }
+  return undefined
 }
 
 /** Returns the command that imports the file despite the suspected damage. */

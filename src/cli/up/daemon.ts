@@ -3,7 +3,7 @@
 import type { Node } from '../../api/types.ts'
 
 /** The calls that schedule the tasks of crontabs and handlers files. */
-export type TaskCalls = Pick<Node, 'tasks' | 'task' | 'schedule' | 'cancel'>
+export type TaskCalls = Pick<Node, 'tasks' | 'task' | 'runs' | 'schedule' | 'cancel'>
 
 export interface Daemon extends Pick<Node, 'closed' | 'close'> {
   /** Reports the start and waits for the mesh. Resolves with undefined if the daemon closes first. */

@@ -18,8 +18,6 @@ export class RebootLines {
   readonly #stopping = new AbortController()
   /** The lines that have started directly, by ID. */
   readonly #directRuns = new Map<string, Promise<void>>()
-  /** The IDs of the `@reboot` tasks that have started in this process. */
-  readonly #startedTasks = new Set<string>()
   readonly #createdAt = Date.now()
   #timer: NodeJS.Timeout | undefined
   #isWaiting = true
@@ -37,16 +35,18 @@ export class RebootLines {
   }
 
   /**
-   * Call this before each command. Returns false for a task from an earlier start whose line has already run directly. A
-   * service that runs in the foreground leaves such a task at every shutdown.
+   * Call this before each command. Returns false for a run from an earlier start, because this start runs the line itself. A
+   * service that runs in the foreground leaves such a run at every shutdown.
    */
   admit({ taskId, scheduledAt }: { readonly taskId: string; readonly scheduledAt: number }): boolean {
-    if (!taskId.startsWith('reboot:')) return true
-    this.#startedTasks.add(taskId)
-    return !this.#directRuns.has(taskId) || scheduledAt > this.#createdAt
+    if (!taskId.startsWith('reboot:') || scheduledAt >= this.#createdAt) return true
+    // Earlier versions left tasks whose IDs do not name the host.
+    return !this.#settings.crontabs
+      .flatMap(({ read }) => (read instanceof Error ? [] : [...read.reboots, ...this.#linesOf(read)]))
+      .some(({ id, idAsWritten }) => taskId === id || taskId === idAsWritten)
   }
 
-  /** Schedules the lines. Their IDs are stable, so a run left over from an interrupted start is not duplicated. */
+  /** Schedules the lines. Their IDs are stable, so each line replaces its task from an earlier start. */
   async schedule(node: TaskCalls, crontab: LoadedCrontab): Promise<void> {
     this.#isWaiting = false
     for (const { id, idAsWritten, command, payload, label } of this.#linesOf(crontab)) {
@@ -58,6 +58,8 @@ export class RebootLines {
         id: hasLegacyTask ? idAsWritten : id,
         name: 'command',
         payload,
+        // `admit` must accept this run even if the clock was set back during the boot.
+        at: Math.max(Date.now(), this.#createdAt),
         retry: false,
         label,
       })
@@ -93,8 +95,7 @@ export class RebootLines {
       if (read instanceof Error) continue
       // A last line without a newline may be truncated, which only the stored tasks can show.
       for (const { id, line, payload } of this.#linesOf(read))
-        if (line !== read.openLine && !this.#startedTasks.has(id))
-          this.#directRuns.set(id, this.#runLine(`${file}:${line}`, payload))
+        if (line !== read.openLine) this.#directRuns.set(id, this.#runLine(`${file}:${line}`, payload))
     }
   }
 
