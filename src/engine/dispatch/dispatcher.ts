@@ -38,6 +38,9 @@ import {
 } from './worker-connection.ts'
 import { isCommandQueue, Workers } from './workers.ts'
 
+const TOO_MANY_FORBIDDEN_MESSAGE =
+  'No connected process allows this shell command, and too many such commands are already waiting. Add it to `commands` (`carillon up --commands`), and retry the task.'
+
 export interface DispatcherOptions {
   /**
    * Maximum weight of queued runs. Callers check `roomFor` before they offer a run. A higher value uses more memory but reads the
@@ -116,6 +119,8 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   #awaitingGateCount = 0
   /** Runs that a gate has deferred until other runs finish. */
   readonly #runsDeferredByGates = new Set<R>()
+  /** The forbidden runs that had no room to wait. They pass the gates before they fail, because an outcome may need a claim. */
+  #excessRuns: WeakSet<R> | undefined
   #paused = false
   #isFrozen = false
   /** While true, runs go only to other engines. */
@@ -644,12 +649,16 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
       if (run === undefined) return count
       const chosen = hasCommands ? this.#creditForCommand(run, credit) : this.#creditForVersion(run, credit)
       if (chosen === undefined) {
-        this.#park(queue, run)
-        continue
+        if (run.isForwarded || this.#queues.hasForbiddenRoom(queue) || !this.isForbidden(run)) {
+          this.#park(queue, run)
+          continue
+        }
+        this.#excessRuns ??= new WeakSet()
+        this.#excessRuns.add(run)
       }
       if (admit !== undefined && limits !== undefined && !run.isForwarded && !isFanOutQueue(name))
         this.#attempts.holdPermit(run.handle, limits.take())
-      this.#send(chosen, run)
+      this.#send(chosen ?? credit, run)
     }
     return turn
   }
@@ -776,12 +785,15 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     run.place = 'sent'
     const isAvailable = worker.isOpen && !(worker.wasClient && (this.#isClosing || !worker.acceptsRuns))
     const isStopped = run.hasEnteredGate && (this.isRunPaused(run) || this.#parts.mayStart?.() === false)
-    if (isAvailable && !isStopped) return this.#attempts.start(run, credit, payloadBytes)
-    // While a gate was deciding, the queue was paused, the lease lapsed, or the worker disconnected, began to leave or was
-    // redirected.
+    const isExcess = this.#excessRuns?.delete(run) === true
+    if (isAvailable && !isStopped && !isExcess) return this.#attempts.start(run, credit, payloadBytes)
     worker.unreserve(credit, payloadBytes)
     this.#attempts.releasePermit(handle, false)
     this.#markIdle(run)
+    if (isExcess && !isStopped && this.isForbidden(run))
+      return this.#attempts.failUnsent(run, handle, TOO_MANY_FORBIDDEN_MESSAGE)
+    // While a gate was deciding, the queue was paused, the lease lapsed, an allowlist changed, or the worker disconnected,
+    // began to leave or was redirected.
     this.#attempts.returnUnstarted(run, outcomeWithoutResult(handle, 'unstarted'))
   }
 

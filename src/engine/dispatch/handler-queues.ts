@@ -16,6 +16,8 @@ import type { Workers } from './workers.ts'
 const BATCH_MAX = 64
 /** The fraction of the capacity that a handler's forwarded runs may use even if the queues are full. */
 const FORWARDED_RESERVE_FRACTION = 1 / 256
+/** The fraction of the capacity that one queue may use for shell commands that no worker allows. */
+const FORBIDDEN_FRACTION = 1 / 10
 
 export class HandlerQueues<R extends DueRun> {
   readonly #queueMax: number
@@ -62,6 +64,11 @@ export class HandlerQueues<R extends DueRun> {
   readAheadRoomFor(name: string, extra: number): number {
     const weight = this.#queues.get(name)?.weight ?? 0
     return Math.max(weight === 0 ? 1 : 0, this.#queueMax + extra - this.#queuedWeight - 2 * weight)
+  }
+
+  /** True if the queue may park another run that no worker allows. */
+  hasForbiddenRoom({ parked }: RunQueue<R>): boolean {
+    return (parked?.forbiddenWeight ?? 0) < this.#queueMax * FORBIDDEN_FRACTION
   }
 
   attachTail(tail: QueueTail): void {

@@ -5,6 +5,7 @@
  */
 
 import { InvariantError } from '../../errors.ts'
+import { ByteWriter } from '../../lib/bytes.ts'
 import type { AttemptReattachment } from '../../model/wire/attempt-reconciliation.ts'
 import {
   type AbortReason,
@@ -179,6 +180,16 @@ export class InFlightAttempts<R extends DueRun> {
     this.#returnedRun = run
     this.#parts.hostOf(run).outcome(run, outcome)
     this.#returnedRun = undefined
+  }
+
+  /** Fails an attempt permanently, without sending it to a worker. */
+  failUnsent(run: R, handle: number, message: string): void {
+    const host = this.#parts.hostOf(run)
+    // The host records the attempt as its own while it encodes the run. It would otherwise discard the outcome.
+    host.write(run, new ByteWriter(), handle, 0, false)
+    const now = this.#clock.now()
+    const body = Buffer.from(JSON.stringify({ name: 'Error', message }))
+    host.outcome(run, { handle, kind: 'fatal', startedAt: now, endedAt: now, body, followUps: [] })
   }
 
   stop(): void {

@@ -12,6 +12,7 @@ export class ParkedRuns<R extends DueRun> {
   readonly #groups = new Map<string, Set<R>>()
   readonly #groupOf = new Map<R, string>()
   #ownCount = 0
+  #forbiddenWeight = 0
 
   get size(): number {
     return this.#groupOf.size
@@ -26,6 +27,11 @@ export class ParkedRuns<R extends DueRun> {
     return this.#groups.get(NO_WORKERS)?.size ?? 0
   }
 
+  /** The weight of this engine's runs that no worker allows. */
+  get forbiddenWeight(): number {
+    return this.#forbiddenWeight
+  }
+
   /** Lists the runs, oldest first. */
   runs(): R[] {
     return [...this.#groupOf.keys()]
@@ -37,6 +43,7 @@ export class ParkedRuns<R extends DueRun> {
     this.#groups.set(key, (this.#groups.get(key) ?? new Set<R>()).add(run))
     this.#groupOf.set(run, key)
     if (!run.isForwarded) this.#ownCount++
+    if (!run.isForwarded && key === NO_WORKERS) this.#forbiddenWeight += run.queuedWeight
   }
 
   delete(run: R): boolean {
@@ -46,6 +53,7 @@ export class ParkedRuns<R extends DueRun> {
     group.delete(run)
     if (group.size === 0) this.#groups.delete(key)
     if (!run.isForwarded) this.#ownCount--
+    if (!run.isForwarded && key === NO_WORKERS) this.#forbiddenWeight -= run.queuedWeight
     return this.#groupOf.delete(run)
   }
 

@@ -285,6 +285,8 @@ export class Recovery implements RunGate<LiveRun> {
       const mayStart = run.handle === handle && run.state === 'running'
       if (mayStart) lifecycle.events.started(run)
       done(mayStart)
+      // The dispatcher can fail a run immediately, and that failure may wait for a majority.
+      if (mayStart && lifecycle.attempts.heldOutcomes.has(run)) return
       // The run was withdrawn before its handler was invoked, so the journaled start must be reverted.
       const isUnused = run.state === 'running' && run.place === 'idle' && !record.gone
       if (isUnused) lifecycle.attempts.outcome(run, outcomeWithoutResult(0, 'unstarted'))

@@ -2,11 +2,12 @@
 
 import { expect, test } from 'vitest'
 import { addToAllowlist, withAnnouncedCommands } from '../../../src/api/handlers/announced-commands.ts'
+import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
 import { MeshFixture } from './fixture.ts'
 
 /** Each node runs one command at a time. */
-async function hosts(allowlists: string[][], options = {}) {
-  const mesh = new MeshFixture(3, { routed: true })
+async function hosts(allowlists: string[][], options = {}, engine = {}) {
+  const mesh = new MeshFixture(3, { routed: true, engine })
   await mesh.found()
   const ran: string[] = []
   for (const [i, allowed] of allowlists.entries()) {
@@ -79,3 +80,31 @@ test('a worker without an allowlist gets the commands that the other worker of i
   await mesh.clock.advanceBy(2000)
   expect(ran).toEqual(Array(12).fill('any'))
 })
+
+test.each(['at-least-once', 'exactly-once', 'at-most-once'])(
+  'forbidden %s commands fail beyond the cap, and do not block allowed commands',
+  async guarantee => {
+    const allowed = ['db']
+    const engine = { dispatcher: { ...DEFAULT_OPTIONS.dispatcher, queueMax: 20 }, backlogMax: 8 }
+    const { mesh, api, ran, schedule } = await hosts(
+      [['web'], allowed],
+      { limit: { concurrency: 2 } },
+      engine,
+    )
+    await schedule(90, { command: 'other', guarantee })
+    await schedule(12, { command: 'web', guarantee })
+    await mesh.clock.advanceBy(20_000)
+    expect(ran).toEqual(Array(12).fill('web on 0'))
+    const dead = await mesh.done(Array.fromAsync(api.tasks({ state: 'dead' })))
+    expect(dead).toHaveLength(84)
+    const [run] = await mesh.done(api.runs(dead[0].id))
+    expect(run).toMatchObject({
+      attempt: 1,
+      error: { message: expect.stringContaining('No connected process allows') },
+    })
+    addToAllowlist(allowed, ['other'])
+    await mesh.clock.advanceBy(5000)
+    expect(ran.slice(12)).toEqual(Array(6).fill('other on 1'))
+    expect(mesh.failures).toEqual([])
+  },
+)
