@@ -132,7 +132,12 @@ export async function status(context: CommandContext): Promise<number> {
   if (view.mesh !== null) await printMeshProblems(context, view.mesh)
   for (const { name, waiting } of view.withoutWorker)
     await context.print(
-      context.paint('yellow', `No worker has the handler '${printable(name)}': ${waiting} waiting`),
+      context.paint(
+        'yellow',
+        name === 'command'
+          ? `No process allows these shell commands: ${waiting} waiting`
+          : `No worker has the handler '${printable(name)}': ${waiting} waiting`,
+      ),
     )
   return EXIT.done
 }

@@ -64,11 +64,17 @@ export function checkWorkload(status: StatusView, deadInMesh = 0): Finding[] {
     )
   for (const { name, waiting } of withoutWorker)
     findings.push(
-      failure(
-        'work',
-        `no worker has the handler '${printable(name)}', and ${pluralize(waiting, 'run')} ${waiting === 1 ? 'is waiting' : 'are waiting'} for it`,
-        'Start a process with that handler, or cancel the tasks.',
-      ),
+      name === 'command'
+        ? failure(
+            'work',
+            `no process allows the shell commands of ${pluralize(waiting, 'waiting run')}`,
+            'Allow the commands with --commands or --crontab, or cancel the tasks.',
+          )
+        : failure(
+            'work',
+            `no worker has the handler '${printable(name)}', and ${pluralize(waiting, 'run')} ${waiting === 1 ? 'is waiting' : 'are waiting'} for it`,
+            'Start a process with that handler, or cancel the tasks.',
+          ),
     )
   // Only the node's own count includes the failed clean-ups of workflows.
   const dead = Math.max(deadInMesh, tasks.dead)

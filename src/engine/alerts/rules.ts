@@ -289,7 +289,8 @@ export class AlertRules implements FailureReader {
       const since = this.#withoutWorkerSince.get(name)
       if (since === undefined || now - since < neverRanMs) continue
       const runs = waiting === 1 ? '1 run has' : `${waiting} runs have`
-      const text = `no process has a handler "${name}": ${runs} waited for ${formatRoughDuration(now - since)}`
+      const lack = name === 'command' ? 'allows the shell commands' : `has a handler "${name}"`
+      const text = `no process ${lack}: ${runs} waited for ${formatRoughDuration(now - since)}`
       const about = { subject: name, label: name, handler: name }
       incidents.push({ kind: 'never-ran', ...about, text, since })
     }

@@ -96,6 +96,7 @@ export type RunDispatcher<R extends DueRun> = Pick<
   | 'detachTail'
   | 'hasWorker'
   | 'isForbidden'
+  | 'wasForbidden'
   | 'hold'
   | 'release'
   | 'offer'
@@ -121,6 +122,8 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   readonly #runsDeferredByGates = new Set<R>()
   /** The forbidden runs that had no room to wait. They pass the gates before they fail, because an outcome may need a claim. */
   #excessRuns: WeakSet<R> | undefined
+  #onceForbiddenRuns: WeakSet<R> | undefined
+  #remoteCommandTurn = 0
   #paused = false
   #isFrozen = false
   /** While true, runs go only to other engines. */
@@ -228,6 +231,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   /** True if workers have the run's handler, but none of them allows its shell command. */
   isForbidden(run: R): boolean {
     return this.workers.allowing(run)?.length === 0
+  }
+
+  /** True if the run has had to wait because no worker allowed its shell command. */
+  wasForbidden(run: R): boolean {
+    return this.#onceForbiddenRuns?.has(run) === true
   }
 
   /**
@@ -675,16 +683,20 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     const allowing = this.workers.allowing(run)
     if (allowing === undefined) return next && this.#creditForVersion(run, next)
     if (next !== undefined && allowing.includes(next.worker)) return next
-    return this.workers.creditAmong(
-      allowing.filter(({ isRemote }) => isRemote || !this.#isLeaving),
-      run.name,
-    )
+    const local = this.#isLeaving ? [] : allowing.filter(({ isRemote }) => !isRemote)
+    const remote = allowing.filter(({ isRemote }) => isRemote)
+    // A node returns the run if its allowing worker is busy, so the next try must begin with another node.
+    const first = this.#remoteCommandTurn % (remote.length || 1)
+    if (next !== undefined) this.#remoteCommandTurn++
+    return this.workers.creditAmong([...local, ...remote.slice(first), ...remote.slice(0, first)], run.name)
   }
 
   /** The workers' positions stay valid, because every change among the queue's workers unparks all runs. */
   #park(queue: RunQueue<R>, run: R): void {
     const serving = [...this.workers].filter(worker => worker.hasHandler(queue.name))
     queue.park(run, this.workers.allowing(run)?.map(worker => serving.indexOf(worker)) ?? [])
+    if (this.isForbidden(run))
+      this.#onceForbiddenRuns = (this.#onceForbiddenRuns ?? new WeakSet<R>()).add(run)
     this.#loadVersion++
   }
 

@@ -108,3 +108,15 @@ test.each(['at-least-once', 'exactly-once', 'at-most-once'])(
     expect(mesh.failures).toEqual([])
   },
 )
+
+test.each([
+  [5000, 'completed'],
+  [120_000, 'missed'],
+])('a command with misfire skip that is allowed after %d ms is %s', async (ms, state) => {
+  const allowed = ['db']
+  const { mesh, api, schedule } = await hosts([['web'], allowed])
+  await schedule(1, { id: 'new', command: 'new', misfire: 'skip' })
+  await mesh.clock.advanceBy(ms)
+  addToAllowlist(allowed, ['new'])
+  expect(await mesh.done(api.result('new'))).toMatchObject({ state })
+})

@@ -49,7 +49,7 @@ const START_WITHIN: StartRule = {
   },
 }
 
-/** A freeze or a paused handler counts as downtime, also for the runs that are already queued. */
+/** A freeze, a paused handler or a forbidden command counts as downtime, also for the runs that are already queued. */
 function misfire({ host, now }: RunContext): StartRule {
   const downtimeEnd = ({ record, tenant }: LiveRun): number =>
     Math.max(
@@ -64,6 +64,15 @@ function misfire({ host, now }: RunContext): StartRule {
   }
   return {
     expires(run, at) {
+      const { kind, afterMs } = run.record.definition.policy.misfire
+      if (
+        kind === 'skip' &&
+        at - run.instant > afterMs &&
+        awaitsFirstAttempt(run) &&
+        !run.manual &&
+        host.dispatcher.wasForbidden(run)
+      )
+        return 'no process allowed the command in time, and misfire is "skip"'
       if (!isDropped(run, at)) return undefined
       const { latest } = host.freeze
       const pause = wasQueuePaused(host, run)
