@@ -25,6 +25,7 @@ const WITH_REAL_NODES = new Set([
 const EXCLUSIVE_FILES: readonly string[] = [
   // These files start many nodes in concurrent tests.
   'cli/process',
+  'cli/up/three-hosts',
   'node/database-mesh',
   'node/failover',
   'node/instances',

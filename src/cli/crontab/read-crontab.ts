@@ -13,6 +13,7 @@ import type { CrontabForm } from '../../model/task/crontab/user-column.ts'
 import { CliError, EXIT, usageError } from '../arguments.ts'
 import { type CommandContext, toCliFailure } from '../context.ts'
 import type { Flags } from '../flags.ts'
+import { changeTimeOf } from './change-time.ts'
 import { type CrontabTasks, importName, nameOnMachine, tasksFromEntries } from './import-plan.ts'
 
 /** Thrown if the file is unreadable or is not text. The crontab's existing tasks stay unchanged. */
@@ -27,6 +28,8 @@ export interface LoadedCrontab extends CrontabTasks {
   readonly file: string
   readonly name: string
   readonly form: CrontabForm
+  /** When the file was installed on this host, as measured before the read. */
+  readonly changedAt: number
   readonly warnings: Crontab['warnings']
   /** The number of the last line, if that line does not end with a newline. */
   readonly openLine: number | undefined
@@ -68,6 +71,7 @@ export async function readCrontab(
   const { tz, form = 'auto', machine } = choices
   const name = crontabName(path, choices)
   const label = machine === undefined ? undefined : machineLabel(machine)
+  const changedAt = changeTimeOf(path)
   const text = await context.read(path, 'the crontab', decodeFileLeniently).catch(error => {
     throw new CrontabDamaged(toCliFailure(error).message)
   })
@@ -86,6 +90,7 @@ export async function readCrontab(
   return {
     ...wanted,
     file: path,
+    changedAt,
     name,
     label,
     form: crontab.form,

@@ -394,8 +394,9 @@ more than half of its tasks, the import requires --force.
 Lines that cannot be imported are reported, and their existing tasks remain.
 These lines make the command fail only with --strict.
 
-Start the node with \`carillon up --commands\` to allow the commands. A node
-started with only --crontab rejects commands that are not in its own crontab.`,
+Start the node with \`carillon up --commands\` to allow the commands. A
+standalone node started with only --crontab rejects commands that are not in
+its own crontab. In a mesh, a command waits for a process that allows it.`,
     words: [{ name: 'file', text: 'crontab file (- for stdin)', completion: 'file' }],
     options: [
       { flags: '--dry-run', text: 'show the planned changes without applying them' },

@@ -4,15 +4,14 @@
  * log shows the command that forces the change.
  */
 
-import { closeSync, openSync, statSync } from 'node:fs'
+import { closeSync, openSync } from 'node:fs'
 import { basename } from 'node:path'
 import { addToAllowlist } from '../../api/handlers/announced-commands.ts'
-import { isCarillonError } from '../../errors.ts'
 import { redact } from '../../lib/redact.ts'
 import { printable } from '../../lib/text.ts'
 import { commandOf } from '../../model/task/task-label.ts'
 import type { TaskView } from '../../model/task/views.ts'
-import { pluralize, usageError } from '../arguments.ts'
+import { usageError } from '../arguments.ts'
 import { type CommandContext, shellQuote, toCliFailure } from '../context.ts'
 import {
   executeImport,
@@ -22,7 +21,7 @@ import {
   summary,
   workingDirectoryWarning,
 } from '../crontab/import.ts'
-import { type ImportPlan, importName, importTag, tasksNewerThan } from '../crontab/import-plan.ts'
+import { importName, importTag } from '../crontab/import-plan.ts'
 import {
   CrontabDamaged,
   type CrontabReadOptions,
@@ -33,6 +32,7 @@ import {
 import { DEFAULT_DATA_DIR } from '../find-node.ts'
 import { formatDuration, relativeText, wallClockText } from '../texts.ts'
 import type { TaskCalls } from './daemon.ts'
+import { findDuplicateCommands, findNewerChange } from './shared-crontab.ts'
 import type { UpReport } from './up-report.ts'
 
 const UPCOMING_RUNS_SHOWN_MAX = 20
@@ -42,8 +42,11 @@ export interface CrontabSettings {
   readonly crontabPaths: readonly string[]
   /** How the crontabs are read. */
   readonly crontabChoices: CrontabReadOptions
-  /** The command allowlist, which grows when a crontab is reloaded. Undefined if all commands or none are allowed. */
+  /** The command allowlist, which changes when a crontab is reloaded. Undefined if all commands or none are allowed. */
   readonly allowed: string[] | undefined
+  /** The entries of `--commands`, which stay allowed after every reload. */
+  readonly commandPatterns: readonly string[]
+  readonly crontabs: readonly CrontabAtStartup[]
   readonly dataDir: string | undefined
   /** True if other hosts may load the same crontabs and run their commands. */
   readonly isInMesh: boolean
@@ -97,7 +100,7 @@ export async function applyCrontabsAtStart(
   const applied: LoadedCrontab[] = []
   for (const { file, name, read } of crontabs) {
     if (!(read instanceof CrontabDamaged)) {
-      const isApplied = await applyCrontab(context, node, read, settings)
+      const isApplied = (await applyCrontab(context, node, read, settings)) !== undefined
       const reboots = read.reboots.filter(({ line }) => isApplied || line !== read.openLine)
       applied.push(isApplied ? read : { ...read, lines: [], reboots })
       continue
@@ -131,28 +134,22 @@ function keepExistingTasks(
   report.printJson('crontab', { file, held: why, kept: tasks.map(({ id }) => id) })
 }
 
-/** Returns false if the file looks damaged or outdated, in which case its tasks stay unchanged. */
+/**
+ * Returns the commands that the crontab needs. Returns undefined if the file looks damaged, in which case its tasks stay
+ * unchanged. `isEdited` means that the file has changed since this daemon last read it.
+ */
 async function applyCrontab(
   context: CommandContext,
   node: TaskCalls,
   crontab: LoadedCrontab,
   settings: CrontabSettings,
-): Promise<boolean> {
+  isEdited = false,
+): Promise<readonly string[] | undefined> {
   const { report, allowed } = settings
   const target = localImportTarget(node)
   const plan = await planCrontabImport(target, crontab, context.now)
   const { file, refused, warnings } = crontab
   const isShared = settings.isInMesh && crontab.label === undefined
-  const newer = isShared ? await findNewerChange(node, changeTimeOf(file), plan, plan.existing) : undefined
-  if (newer !== undefined) {
-    const why = `this copy of the shared crontab is older than ${newer}`
-    report.warn(
-      `The tasks from ${file} were not updated, because ${why}. Install the current file and reload. To apply this copy instead, touch it and reload. If each host has its own crontab, use --crontab-here.`,
-    )
-    report.printJson('crontab', { file, held: why, kept: plan.existing.map(({ id }) => id) })
-    if (plan.doubt?.isCut !== true) addToAllowlist(allowed, crontab.commands)
-    return false
-  }
   if (plan.doubt !== undefined) {
     keepExistingTasks(
       file,
@@ -161,20 +158,31 @@ async function applyCrontab(
       forceImportCommand(crontab, settings.crontabChoices),
       settings,
     )
-    return false
+    return undefined
   }
+  const newer =
+    isShared && !isEdited ? await findNewerChange(node, crontab.changedAt, plan, plan.existing) : undefined
+  if (newer !== undefined)
+    report.warn(
+      `Applying ${file} for all hosts, although this copy of the shared crontab is older than ${newer}. If that is unintended, install the current file and reload, or run \`${forceImportCommand(crontab, settings.crontabChoices)}\` on a host that has it. If each host has its own crontab, use --crontab-here.`,
+    )
   // The tasks of invalid lines are retained, so their commands must stay allowed.
-  addToAllowlist(allowed, [...crontab.commands, ...plan.held.map(({ command }) => command)])
+  const commands = [...crontab.commands, ...plan.held.map(({ command }) => command)]
+  addToAllowlist(allowed, commands)
   report.name([...plan.lines, ...plan.held, ...crontab.reboots])
   const done = await executeImport(target, plan, { prune: true })
   for (const { id, command } of isShared ? plan.gone : [])
     report.warn(
       `Cancelled ${id} for all hosts, because ${file} has no line for \`${printable(redact(command))}\`.`,
     )
-  // The record of a cancellation expires, so an added line may still come from an older copy.
+  // File times cannot reveal every older copy, so each change is logged.
   for (const { id, line, verdict } of isShared && plan.existing.length > 0 ? plan.lines : [])
-    if (verdict === 'added' && !done.failed.has(id))
-      report.warn(`Added ${id} for all hosts, from ${file}:${line}.`)
+    if (verdict !== 'unchanged' && !done.failed.has(id))
+      report.warn(`${verdict === 'added' ? 'Added' : 'Changed'} ${id} for all hosts, from ${file}:${line}.`)
+  for (const [line, id] of isShared ? await findDuplicateCommands(node, crontab.name, plan) : [])
+    report.warn(
+      `${file}:${line} has the same command as ${id}, so both jobs may run on the same host. To tie jobs to a host, use --crontab-here.`,
+    )
   for (const { line, reason } of refused)
     report.print(context.paint('yellow', `  ${file}:${line} is not taken: ${printable(reason)}`))
   for (const { line, reason } of warnings) report.printUnlessQuiet(`  ${file}:${line} ${printable(reason)}`)
@@ -197,29 +205,7 @@ async function applyCrontab(
     removed: [...done.removed],
     kept: plan.held.map(({ id }) => id),
   })
-  return true
-}
-
-/** Describes a change after `writtenAt` that the plan would undo, if there is one. */
-async function findNewerChange(
-  node: TaskCalls,
-  writtenAt: number,
-  plan: ImportPlan,
-  existing: readonly TaskView[],
-): Promise<string | undefined> {
-  const newer = tasksNewerThan(writtenAt, plan, existing)
-  if (newer.length > 0)
-    return `${pluralize(newer.length, 'task')} that it would cancel or change, such as ${newer[0]?.id}`
-  for (const { id, verdict } of plan.lines) {
-    if (verdict !== 'added') continue
-    const runs = await node.runs(id).catch((error: unknown) => {
-      if (isCarillonError(error, 'NOT_FOUND')) return []
-      throw error
-    })
-    if (runs.some(({ state, endedAt }) => state === 'cancelled' && (endedAt ?? 0) > writtenAt))
-      return `the cancellation of ${id}, which it would add again`
-  }
-  return undefined
+  return commands
 }
 
 /** Returns the command that imports the file despite the suspected damage. */
@@ -230,12 +216,6 @@ function forceImportCommand({ file, name }: LoadedCrontab, { tz, form }: Crontab
     ...(form === undefined ? [] : ['--form', form]),
   ]
   return ['carillon import crontab', shellQuote(file), '--prune --force', ...flags].join(' ')
-}
-
-/** Returns when this host's copy was written. Deployment tools preserve or reset the modification time, but cannot set ctime. */
-function changeTimeOf(file: string): number {
-  const stats = file === '-' ? undefined : statSync(file, { throwIfNoEntry: false })
-  return stats?.isFile() === true ? stats.ctimeMs : Number.POSITIVE_INFINITY
 }
 
 export function printUpcoming(
@@ -269,20 +249,32 @@ export function installSighupHandler(
   settings: CrontabSettings,
   end: () => void,
 ): { stop(): void } {
-  const { report, crontabPaths, crontabChoices } = settings
+  const { report, crontabPaths, crontabChoices, allowed } = settings
+  const changeTimes = new Map(
+    settings.crontabs.map(({ file, read }) => [file, read instanceof Error ? undefined : read.changedAt]),
+  )
   const shouldStop = createHangUpCheck(crontabPaths.length > 0, context.world.env)
   let reloading = Promise.resolve()
   const reread = async (): Promise<void> => {
     const node = await started.catch(() => undefined)
     if (node === undefined) return
     const began = performance.now()
+    const needed: Array<readonly string[]> = []
     for (const path of crontabPaths) {
       try {
         const crontab = await readCrontab(context, path, crontabChoices)
-        await applyCrontab(context, node, crontab, settings)
+        const isEdited = crontab.changedAt !== changeTimes.get(path)
+        changeTimes.set(path, crontab.changedAt)
+        const commands = await applyCrontab(context, node, crontab, settings, isEdited)
+        if (commands !== undefined) needed.push(commands)
       } catch (error) {
         report.warn(`The tasks from ${path} were not updated: ${toCliFailure(error).message}`)
       }
+    }
+    // A mesh routes commands by allowlist. After an incomplete reload, the retained tasks still need their commands.
+    if (settings.isInMesh && allowed !== undefined && needed.length === crontabPaths.length) {
+      allowed.length = 0
+      addToAllowlist(allowed, [...settings.commandPatterns, ...needed.flat()])
     }
     report.printUnlessQuiet(`  crontabs reloaded in ${formatDuration(performance.now() - began)}`)
   }

@@ -82,12 +82,13 @@ export class RebootLines {
     })
   }
 
-  /** Terminates the lines that run directly. */
-  async stop(): Promise<void> {
+  /** Terminates the lines that still run directly after the grace period. */
+  async stop(graceMs: number): Promise<void> {
     this.#isWaiting = false
     clearTimeout(this.#timer)
-    this.#stopping.abort()
+    const deadline = setTimeout(() => this.#stopping.abort(), graceMs)
     await Promise.all(this.#directRuns.values())
+    clearTimeout(deadline)
   }
 
   #runDirectly(): void {

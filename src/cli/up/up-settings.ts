@@ -16,7 +16,7 @@ import type { CommandContext } from '../context.ts'
 import { type CrontabReadOptions, labelsOf, machineOf } from '../crontab/read-crontab.ts'
 import { DEFAULT_HTTP_ADDRESS, dataDirOf } from '../find-node.ts'
 import type { Flag, Flags } from '../flags.ts'
-import { type CrontabAtStartup, type CrontabSettings, readCrontabsAtStart } from './crontabs.ts'
+import { type CrontabSettings, readCrontabsAtStart } from './crontabs.ts'
 import { loadHandlers } from './handlers-file.ts'
 import { isLocalOnly, meshOptions } from './mesh-options.ts'
 import type { UpLog } from './up-log.ts'
@@ -40,7 +40,6 @@ export interface Settings extends CrontabSettings {
   readonly workerDir: string | undefined
   /** The database URL, if a database replaces the data directory. */
   readonly store: string | undefined
-  readonly crontabs: readonly CrontabAtStartup[]
   readonly tasks: readonly { readonly path: string; readonly tasks: readonly object[] }[]
   readonly graceMs: number
   /** True if the API token is configured or stored, so that clients can authenticate. */
@@ -143,6 +142,7 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
     isApiOpen: dataDir !== undefined || (typeof node.http === 'object' && node.http.token !== undefined),
     forMs,
     allowed: allowedList,
+    commandPatterns: patterns,
     isInMesh: isWorker || node.listen !== undefined || node.join !== undefined,
   }
 }

@@ -49,26 +49,27 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
     report.printJson('stopped', {})
     report.print(`carillon: closed; ${daemon.closedText()}`)
   }
-  const stop = closeOnSignals(daemon, {
-    graceMs,
-    onStop: signal => {
-      void rebootLines.stop()
-      void reportStopping(daemon, report, graceMs, signal)
-    },
+  const close = async (): Promise<void> => {
+    const directRuns = rebootLines.stop(graceMs)
+    await daemon.close({ graceMs }).finally(() => directRuns)
+  }
+  const closable = { closed: daemon.closed, close }
+  const stop = closeOnSignals(closable, {
+    onStop: signal => void reportStopping(daemon, report, graceMs, signal),
     onClosed: error => {
       if (error !== undefined) return report.fail(error)
       reportClosed()
       return EXIT.done
     },
   })
-  context.world.onBrokenPipe = () => void daemon.close({ graceMs }).catch(() => undefined)
+  context.world.onBrokenPipe = () => void close().catch(() => undefined)
   // The daemon starts after the handler is installed, because a user may send SIGHUP as soon as the first line appears.
   const started = Promise.resolve().then(() => daemon.start())
   const rereading = installSighupHandler(context, started, settings, () => stop('SIGHUP'))
   const timer =
     settings.forMs === undefined
       ? undefined
-      : setTimeout(() => void daemon.close({ graceMs }).catch(() => undefined), settings.forMs)
+      : setTimeout(() => void close().catch(() => undefined), settings.forMs)
   try {
     const node = await started
     if (node === undefined) {
@@ -96,7 +97,7 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
     allowed.resolve()
     clearTimeout(timer)
     rereading.stop()
-    await rebootLines.stop()
+    await rebootLines.stop(graceMs)
   }
   reportClosed()
   return EXIT.done

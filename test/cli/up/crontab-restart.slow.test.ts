@@ -60,7 +60,7 @@ test.concurrent('the summary counts @reboot lines', async context => {
   expect(await runDaemon(dir, ['--crontab', 'crontab'])).toContain('0 unchanged, 1 @reboot line\n')
 }, 90_000)
 
-test.concurrent('an older copy of a shared crontab restores a deleted line only after it is touched', async context => {
+test.concurrent('an older copy of a shared crontab restores a deleted line, with a warning', async context => {
   const dir = newDir(context)
   const listen = `127.0.0.1:${await freePort()}`
   const startWith = (copy: string) => runDaemon(dir, ['--listen', listen, '--crontab', `${copy}/crontab`])
@@ -72,7 +72,8 @@ test.concurrent('an older copy of a shared crontab restores a deleted line only 
   expect(await startWith('old')).toContain('2 added')
   write('new', ['a'])
   expect(await startWith('new')).toContain('1 removed')
-  expect(await startWith('old')).toContain('is older than the cancellation of crontab:crontab:')
-  write('old', ['a', 'b'])
-  expect(await startWith('old')).toMatch(/Added crontab:\S+ for all hosts, from old\/crontab:2/)
+  const output = await startWith('old')
+  expect(output).toContain('is older than the cancellation of crontab:crontab:')
+  expect(output).toContain('carillon import crontab old/crontab --prune --force')
+  expect(output).toMatch(/Added crontab:\S+ for all hosts, from old\/crontab:2/)
 }, 90_000)

@@ -1,4 +1,4 @@
-/** Three real daemons follow docs/operations/replace-cron.md. Each step waits for its evidence, and none measures a delay. */
+/** Three real daemons follow docs/operations/replace-cron.md. Each step waits for its evidence. */
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -128,18 +128,21 @@ test.concurrent('shared and own crontabs survive an edit, a rolling restart and 
   await boots([1, 1, 1])
 
   // An edit reaches only one host. Another host restarts with the older copy.
-  const due = new Date(Math.ceil((Date.now() + 20_000) / 60_000) * 60_000)
-  shared.push(everySecond('added'), `${due.getUTCMinutes()} ${due.getUTCHours()} * * * mark timed`)
+  shared.push(everySecond('added'))
   web.write('shared.cron', shared)
   await web.reload()
   await db.stop('SIGTERM')
   await db.start()
   await until(() => expect(db.output).toContain('this copy of the shared crontab is older'))
+  await until(() => expect(db.output).toMatch(/Cancelled \S+ for all hosts.*mark added/))
+  await web.reload()
   await web.keepsRunning(['added'])
   expect([db.marks('added'), mail.marks('added')]).toEqual([[], []])
   await boots([1, 2, 1])
 
-  // A rolling restart installs the edit everywhere.
+  // A rolling restart installs another edit everywhere. The first restart has at least a minute to add the timed line.
+  const due = new Date(Math.ceil((Date.now() + 60_000) / 60_000) * 60_000)
+  shared.push(`${due.getUTCMinutes()} ${due.getUTCHours()} * * * mark timed`)
   for (const host of hosts) {
     host.write('shared.cron', shared)
     await host.stop('SIGTERM')
@@ -150,7 +153,7 @@ test.concurrent('shared and own crontabs survive an edit, a rolling restart and 
   expect(marks('shared').length).toBeGreaterThan(0)
   expect(marks('shared').length).toBeLessThanOrEqual((Date.now() - startedAt) / 1000)
 
-  await vi.waitFor(() => expect(marks('timed')).not.toEqual([]), { timeout: 150_000 })
+  await vi.waitFor(() => expect(marks('timed')).not.toEqual([]), { timeout: 180_000 })
   await allKeepRunning()
 
   // One host reboots.
@@ -160,7 +163,10 @@ test.concurrent('shared and own crontabs survive an edit, a rolling restart and 
   await allKeepRunning()
   await boots([2, 3, 3])
 
-  expect(marks('timed').map(at => Math.floor(at / 60))).toEqual([due.getTime() / 60_000])
+  expect(marks('timed')).toHaveLength(1)
+  const delayMs = marks('timed')[0] * 1000 - due.getTime()
+  expect(delayMs).toBeGreaterThanOrEqual(0)
+  expect(delayMs).toBeLessThan(60_000)
   expect(marks('leap-day')).toEqual([])
   for (const host of hosts) {
     expect(host.output).not.toContain('is not allowed')
@@ -181,6 +187,7 @@ test.concurrent("a host's own jobs run while the other hosts are down, even afte
     everySecond('failing; false'),
   ])
   await Promise.all(hosts.map(host => host.start()))
+  await until(() => expect([web.marks('boot').length, web.marks('service').length]).toEqual([1, 1]))
   await web.keepsRunning(jobs)
 
   await Promise.all([web.prints('is away'), ...others.map(host => host.stop('SIGKILL'))])

@@ -1,0 +1,60 @@
+/**
+ * Detects likely mistakes in a crontab that other hosts may load too. The findings are only warnings, because an outdated
+ * copy looks the same as a rollback.
+ */
+
+import { isCarillonError, isTransientError } from '../../errors.ts'
+import { commandOf } from '../../model/task/task-label.ts'
+import type { TaskView } from '../../model/task/views.ts'
+import { pluralize } from '../arguments.ts'
+import { type ImportPlan, importTag, tasksNewerThan } from '../crontab/import-plan.ts'
+import type { TaskCalls } from './daemon.ts'
+
+/** The search for duplicate commands ignores the shell tasks beyond this number. */
+const COMPARED_TASKS_MAX = 1000
+
+/** Describes a change after `writtenAt` that the plan would undo, if there is one. */
+export async function findNewerChange(
+  node: TaskCalls,
+  writtenAt: number,
+  plan: ImportPlan,
+  existing: readonly TaskView[],
+): Promise<string | undefined> {
+  const newer = tasksNewerThan(writtenAt, plan, existing)
+  if (newer.length > 0)
+    return `${pluralize(newer.length, 'task')} that it would cancel or change, such as ${newer[0]?.id}`
+  for (const { id, verdict } of plan.lines) {
+    if (verdict !== 'added') continue
+    const runs = await node.runs(id).catch((error: unknown) => {
+      if (isCarillonError(error, 'NOT_FOUND')) return []
+      throw error
+    })
+    if (runs.some(({ state, endedAt }) => state === 'cancelled' && (endedAt ?? 0) > writtenAt))
+      return `the cancellation of ${id}, which it would add again`
+  }
+  return undefined
+}
+
+/** Finds the tasks of other crontabs that have the command of an added line. Returns their IDs by line number. */
+export async function findDuplicateCommands(
+  node: TaskCalls,
+  name: string,
+  plan: ImportPlan,
+): Promise<Map<number, string>> {
+  const added = plan.lines.filter(({ verdict }) => verdict === 'added')
+  const lineByCommand = new Map(added.map(({ command, line }) => [command, line]))
+  const found = new Map<number, string>()
+  if (added.length === 0) return found
+  let count = 0
+  try {
+    for await (const { id, payload, policy } of node.tasks({ name: 'command' })) {
+      if (++count > COMPARED_TASKS_MAX) break
+      if (!id.startsWith('crontab:') || policy.tags?.includes(importTag(name))) continue
+      const line = lineByCommand.get(commandOf(payload))
+      if (line !== undefined) found.set(line, id)
+    }
+  } catch (error) {
+    if (!isTransientError(error)) throw error
+  }
+  return found
+}

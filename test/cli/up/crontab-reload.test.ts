@@ -1,0 +1,122 @@
+/** Tests the crontabs of a daemon in a mesh, without starting a process. */
+
+import { lstatSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { expect, onTestFinished, test, vi } from 'vitest'
+import { followAllowlist, withAnnouncedCommands } from '../../../src/api/handlers/announced-commands.ts'
+import { changeTimeOf } from '../../../src/cli/crontab/change-time.ts'
+import { readCrontab } from '../../../src/cli/crontab/read-crontab.ts'
+import { installSighupHandler } from '../../../src/cli/up/crontabs.ts'
+import { RebootLines } from '../../../src/cli/up/reboot-lines.ts'
+import { FakeNode, NOW } from '../fake-node.ts'
+
+const read = async (path: string): Promise<string> => readFileSync(path, 'utf8')
+const context = { now: NOW, zone: 'UTC', world: { env: {} }, read } as never
+const isWindows = process.platform === 'win32'
+
+function createHost(name: string, fake = new FakeNode()) {
+  const dir = mkdtempSync(join(tmpdir(), 'carillon-reload-'))
+  onTestFinished(() => rmSync(dir, { recursive: true, force: true }))
+  const file = join(dir, name)
+  const report = {
+    name: vi.fn(),
+    warn: vi.fn(),
+    print: vi.fn(),
+    printJson: vi.fn(),
+    printUnlessQuiet: vi.fn(),
+  }
+  const settings = {
+    report,
+    crontabPaths: [file],
+    crontabs: [],
+    crontabChoices: {},
+    allowed: [],
+    commandPatterns: ['extra'],
+    isInMesh: true,
+  }
+  const node = {
+    // The node's clock is far ahead of the file's clock.
+    tasks: ({ tag }: { tag?: string }) =>
+      [...fake.tasksById.values()]
+        .filter(({ policy }) => tag === undefined || policy.tags?.includes(tag))
+        .map(task => ({ ...task, createdAt: Number.MAX_SAFE_INTEGER })),
+    runs: async () => [],
+    schedule: (task: never) => fake.schedule([task]),
+    cancel: (id: string) => fake.tasksById.delete(id),
+  }
+  onTestFinished(
+    installSighupHandler(context, Promise.resolve(node as never), settings as never, () => {}).stop,
+  )
+  const hangUp = process.listeners('SIGHUP').at(-1)
+  const reload = async (...commands: string[]): Promise<string> => {
+    writeFileSync(file, commands.map(command => `0 3 * * * ${command}\n`).join(''))
+    vi.clearAllMocks()
+    hangUp?.('SIGHUP')
+    await vi.waitFor(() => expect(String(report.printUnlessQuiet.mock.lastCall)).toContain('reloaded'))
+    return report.warn.mock.calls.join('\n')
+  }
+  return { dir, file, settings, reload }
+}
+
+test('only a complete reload withdraws commands', async () => {
+  const { settings, reload } = createHost('web.cron')
+  let announced = new Set<string>()
+  followAllowlist(withAnnouncedCommands({}, settings.allowed), allowed => {
+    announced = new Set(allowed)
+  })
+  await reload('a', 'b')
+  await reload()
+  expect(announced).toEqual(new Set(['extra', 'a', 'b']))
+  await reload('a')
+  expect(announced).toEqual(new Set(['extra', 'a']))
+})
+
+test('an edit counts as new, whatever the clocks say', async () => {
+  const { reload } = createHost('web.cron')
+  await reload('a', 'b')
+  expect(await reload('a')).toMatch(/^Cancelled [^\n]+$/)
+})
+
+test('the same command in another crontab causes a warning', async () => {
+  const node = new FakeNode()
+  expect(await createHost('web.cron', node).reload('a')).toBe('')
+  expect(await createHost('db.cron', node).reload('b', 'a')).toContain(
+    'db.cron:2 has the same command as crontab:web.cron:',
+  )
+})
+
+// Symlinks and shell commands need POSIX.
+test.skipIf(isWindows)('a switched symlink counts as a change of the file', async () => {
+  const { dir, file } = createHost('crontab')
+  mkdirSync(join(dir, 'v1'))
+  writeFileSync(join(dir, 'v1/crontab'), '')
+  symlinkSync('current/crontab', file)
+  await sleep(20)
+  symlinkSync('v1', join(dir, 'current'))
+  expect(changeTimeOf(file)).toBe(lstatSync(join(dir, 'current')).ctimeMs)
+})
+
+test.skipIf(isWindows).each([
+  [30_000, 'sleep 0.1', false],
+  [50, 'exec sleep 60', true],
+])('a direct @reboot run gets a grace period of %i ms', async (graceMs, command, isTerminated) => {
+  const { file, settings } = createHost('crontab')
+  writeFileSync(file, `@reboot ${command}\n`)
+  const read = await readCrontab(context, file)
+  const lines = new RebootLines({
+    ...settings,
+    crontabs: [{ file, read }],
+    node: { nodeName: 'web' },
+  } as never)
+  // A task from 0.5.0 has no host in its ID, and must not resume beside this run.
+  expect(lines.admit({ taskId: read.reboots[0].id, scheduledAt: 0 })).toBe(false)
+  vi.useFakeTimers()
+  lines.waitForMesh({ isFrozen: async () => false })
+  vi.runAllTimers()
+  vi.useRealTimers()
+  await vi.waitFor(() => expect(settings.report.warn).toHaveBeenCalled())
+  await lines.stop(graceMs)
+  expect(String(settings.report.warn.mock.lastCall).includes('failed')).toBe(isTerminated)
+})
