@@ -649,11 +649,13 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     const hasCommands = isCommandQueue(name)
     for (let count = 0; count < turn; count++) {
       if (!queue.hasRuns) return count
-      if (hasCommands) this.#unparkNext(queue)
+      // The next run might have to be parked, so it needs room. Forwarded runs bypass this check.
+      const isFull = hasCommands && !this.#unparkNext(queue) && !this.#queues.hasParkingRoom(queue)
+      const check = isFull ? (): 'all' => 'all' : admit
       const local = this.#isLeaving ? undefined : this.workers.localCredit(name)
       const credit = local ?? (queue.ownStartable > 0 ? this.workers.remoteCredit(name) : undefined)
       if (credit === undefined) return count
-      const run = local === undefined ? queue.shiftOwn(admit) : queue.shift(admit)
+      const run = local === undefined ? queue.shiftOwn(check) : queue.shift(check)
       if (run === undefined) return count
       const chosen = hasCommands ? this.#creditForCommand(run, credit) : this.#creditForVersion(run, credit)
       if (chosen === undefined) {
@@ -700,9 +702,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#loadVersion++
   }
 
-  #unparkNext(queue: RunQueue<R>): void {
+  /** Returns false if no parked run can start. */
+  #unparkNext(queue: RunQueue<R>): boolean {
     const run = queue.parked?.next(each => this.#creditForCommand(each) !== undefined)
     if (run !== undefined) queue.unpark(run)
+    return run !== undefined
   }
 
   /** The limits of a handler count the runs on the hosts, and not the workflow that starts them. */

@@ -71,6 +71,11 @@ export class HandlerQueues<R extends DueRun> {
     return (parked?.forbiddenWeight ?? 0) < this.#queueMax * FORBIDDEN_FRACTION
   }
 
+  /** True if the queue may park another run whose workers are busy. Such runs may fill half of the queue. */
+  hasParkingRoom({ parked }: RunQueue<R>): boolean {
+    return (parked?.busyWeight ?? 0) < this.#queueMax / 2
+  }
+
   attachTail(tail: QueueTail): void {
     this.#queueOf(tail.name).attachTail(tail)
   }

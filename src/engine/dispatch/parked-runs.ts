@@ -12,6 +12,7 @@ export class ParkedRuns<R extends DueRun> {
   readonly #groups = new Map<string, Set<R>>()
   readonly #groupOf = new Map<R, string>()
   #ownCount = 0
+  #ownWeight = 0
   #forbiddenWeight = 0
 
   get size(): number {
@@ -32,6 +33,11 @@ export class ParkedRuns<R extends DueRun> {
     return this.#forbiddenWeight
   }
 
+  /** The weight of this engine's runs whose workers are busy. */
+  get busyWeight(): number {
+    return this.#ownWeight - this.#forbiddenWeight
+  }
+
   /** Lists the runs, oldest first. */
   runs(): R[] {
     return [...this.#groupOf.keys()]
@@ -42,8 +48,7 @@ export class ParkedRuns<R extends DueRun> {
     const key = workers.join()
     this.#groups.set(key, (this.#groups.get(key) ?? new Set<R>()).add(run))
     this.#groupOf.set(run, key)
-    if (!run.isForwarded) this.#ownCount++
-    if (!run.isForwarded && key === NO_WORKERS) this.#forbiddenWeight += run.queuedWeight
+    this.#count(run, key, 1)
   }
 
   delete(run: R): boolean {
@@ -52,9 +57,15 @@ export class ParkedRuns<R extends DueRun> {
     const group = this.#groups.get(key) as Set<R>
     group.delete(run)
     if (group.size === 0) this.#groups.delete(key)
-    if (!run.isForwarded) this.#ownCount--
-    if (!run.isForwarded && key === NO_WORKERS) this.#forbiddenWeight -= run.queuedWeight
+    this.#count(run, key, -1)
     return this.#groupOf.delete(run)
+  }
+
+  #count({ isForwarded, queuedWeight }: R, key: string, sign: 1 | -1): void {
+    if (isForwarded) return
+    this.#ownCount += sign
+    this.#ownWeight += sign * queuedWeight
+    if (key === NO_WORKERS) this.#forbiddenWeight += sign * queuedWeight
   }
 
   /** Returns the oldest run that can start. */

@@ -120,3 +120,14 @@ test.each([
   addToAllowlist(allowed, ['new'])
   expect(await mesh.done(api.result('new'))).toMatchObject({ state })
 })
+
+test('commands for busy hosts stay in the backlog beyond the cap, and all of them run', async () => {
+  const engine = { dispatcher: { ...DEFAULT_OPTIONS.dispatcher, queueMax: 8 }, backlogMax: 8 }
+  const { mesh, ran, schedule } = await hosts([['slow a'], ['slow b'], ['idle']], {}, engine)
+  for (const command of ['slow a', 'slow b']) await schedule(45, { command })
+  await mesh.clock.advanceBy(5000)
+  for (const { engine } of mesh.nodes)
+    expect(engine.execution.dispatcher.queuedRuns('command').flat().length).toBeLessThan(20)
+  await mesh.clock.advanceBy(950_000)
+  expect(ran.sort()).toEqual([...Array(45).fill('slow a on 0'), ...Array(45).fill('slow b on 1')])
+})
