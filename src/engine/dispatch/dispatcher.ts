@@ -478,7 +478,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return this.#queues.ownWaitingByHandler()
   }
 
-  /** Counts a handler's queued runs, except parked runs. */
+  /** Counts a handler's queued runs, except parked runs and the runs that they block. */
   waiting(name: string): number {
     return this.#queues.waiting(name)
   }

@@ -211,7 +211,10 @@ export class HandlerQueues<R extends DueRun> {
 
   waiting(name: string): number {
     const queue = this.#queues.get(name)
-    return queue === undefined ? 0 : queue.waiting - (queue.parked?.size ?? 0)
+    if (queue?.parked === undefined) return queue?.waiting ?? 0
+    // Blocked runs do not compete for a worker. Two nodes that wait for each other would otherwise accept no run.
+    const blocked = this.hasParkingRoom(queue) ? 0 : queue.ownWaiting - queue.parked.ownCount
+    return queue.waiting - queue.parked.size - blocked
   }
 
   #queueOf(name: string): RunQueue<R> {
