@@ -91,7 +91,10 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
   } catch (error) {
     await daemon.close({ graceMs: 0 }).catch(() => undefined)
     // CLOSED is not a failure. It means that the node was stopped, or `--for` expired, during startup.
-    if (!isCarillonError(error, 'CLOSED')) throw error
+    if (!isCarillonError(error, 'CLOSED')) {
+      await rebootLines.stop(0)
+      throw error
+    }
     await daemon.closed
   } finally {
     allowed.resolve()

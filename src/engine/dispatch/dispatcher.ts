@@ -20,7 +20,7 @@ import {
   type OutcomeMessage,
   outcomeWithoutResult,
 } from '../../model/wire/worker-protocol.ts'
-import type { Clock } from '../../ports/clock.ts'
+import type { Clock, Timer } from '../../ports/clock.ts'
 import type { Admission, Limits } from '../limits/limits.ts'
 import { AttemptReconciler, type ReportedAttempt } from './attempt-reconciler.ts'
 import { AttemptRecovery, type RecoveryHost } from './attempt-recovery.ts'
@@ -38,6 +38,8 @@ import {
 } from './worker-connection.ts'
 import { isCommandQueue, Workers } from './workers.ts'
 
+/** No forbidden command fails for this long after the workers of commands have changed. */
+const HOST_RESTART_MS = 300_000
 const TOO_MANY_FORBIDDEN_MESSAGE =
   'No connected process allows this shell command, and too many such commands are already waiting. Add it to `commands` (`carillon up --commands`), and retry the task.'
 
@@ -96,7 +98,7 @@ export type RunDispatcher<R extends DueRun> = Pick<
   | 'detachTail'
   | 'hasWorker'
   | 'isForbidden'
-  | 'wasForbidden'
+  | 'forbiddenUntil'
   | 'hold'
   | 'release'
   | 'offer'
@@ -122,7 +124,9 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   readonly #runsDeferredByGates = new Set<R>()
   /** The forbidden runs that had no room to wait. They pass the gates before they fail, because an outcome may need a claim. */
   #excessRuns: WeakSet<R> | undefined
-  #onceForbiddenRuns: WeakSet<R> | undefined
+  #forbiddenUntil: WeakMap<R, number> | undefined
+  #restartTimer: Timer | undefined
+  readonly #clock: Clock
   #remoteCommandTurn = 0
   #paused = false
   #isFrozen = false
@@ -134,6 +138,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   constructor(ports: { clock: Clock }, options: DispatcherOptions, parts: DispatcherParts<R>) {
     this.#parts = parts
+    this.#clock = ports.clock
     this.workers = new Workers<R>(options.inFlightBytesMax)
     this.reconciler = new AttemptReconciler({
       clock: ports.clock,
@@ -233,9 +238,9 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return this.workers.allowing(run)?.length === 0
   }
 
-  /** True if the run has had to wait because no worker allowed its shell command. */
-  wasForbidden(run: R): boolean {
-    return this.#onceForbiddenRuns?.has(run) === true
+  /** Returns the end of the run's last wait for a worker that allows its shell command, in epoch ms, or 0. */
+  forbiddenUntil(run: R): number {
+    return this.#forbiddenUntil?.get(run) ?? 0
   }
 
   /**
@@ -425,6 +430,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   stop(): void {
     this.#paused = true
+    this.#restartTimer?.cancel()
     this.reconciler.stop()
     this.#recovery.stop()
     this.#attempts.stop()
@@ -478,7 +484,12 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return this.#queues.ownWaitingByHandler()
   }
 
-  /** Counts a handler's queued runs, except parked runs and the runs that they block. */
+  /** Counts the queued runs that wait for room among the parked runs. */
+  blocked(name: string): number {
+    return this.#queues.blocked(name)
+  }
+
+  /** Counts a handler's queued runs, except parked runs. */
   waiting(name: string): number {
     return this.#queues.waiting(name)
   }
@@ -566,7 +577,16 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   }
 
   allowlistChanged(): void {
-    this.#queues.unparkAll()
+    this.#queues.unparkAll(run => {
+      this.#forbiddenUntil ??= new WeakMap()
+      this.#forbiddenUntil.set(run, this.#clock.now())
+    })
+    this.#queues.expectsHosts = true
+    this.#restartTimer?.cancel()
+    if (this.#paused) return
+    this.#restartTimer = this.#clock.setTimer(HOST_RESTART_MS, () => {
+      this.#queues.expectsHosts = false
+    })
   }
 
   workersChanged(name: string): void {
@@ -697,8 +717,6 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   #park(queue: RunQueue<R>, run: R): void {
     const serving = [...this.workers].filter(worker => worker.hasHandler(queue.name))
     queue.park(run, this.workers.allowing(run)?.map(worker => serving.indexOf(worker)) ?? [])
-    if (this.isForbidden(run))
-      this.#onceForbiddenRuns = (this.#onceForbiddenRuns ?? new WeakSet<R>()).add(run)
     this.#loadVersion++
   }
 

@@ -53,6 +53,7 @@ export type LocalDispatcher = RunDispatcher<ForwardedRun> &
     | 'localVersion'
     | 'loadVersion'
     | 'waiting'
+    | 'blocked'
     | 'forwardedRoomFor'
     | 'isRunPaused'
     | 'resume'
@@ -434,7 +435,8 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     for (const link of peers) {
       const windows = new Map<string, number>()
       for (const [name, load] of loads) {
-        const waiting = dispatcher.waiting(name)
+        // Blocked runs do not compete for a worker. Two nodes that wait for each other would otherwise accept no run.
+        const waiting = dispatcher.waiting(name) - dispatcher.blocked(name)
         const queueRoom = dispatcher.forwardedRoomFor(name)
         const held = link.inFlightCountOf(name)
         const lacksWorker = !dispatcher.workers.hasHandlerOn(link.node, name)

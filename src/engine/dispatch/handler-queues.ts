@@ -20,6 +20,8 @@ const FORWARDED_RESERVE_FRACTION = 1 / 256
 const FORBIDDEN_FRACTION = 1 / 10
 
 export class HandlerQueues<R extends DueRun> {
+  /** True while a host may be restarting. A forbidden command then waits as if its host were busy. */
+  expectsHosts = false
   readonly #queueMax: number
   readonly #weigh: PayloadWeigher
   readonly #workers: Pick<Workers<R>, 'hasHandler' | 'freeCapacity'>
@@ -68,12 +70,13 @@ export class HandlerQueues<R extends DueRun> {
 
   /** True if the queue may park another run that no worker allows. */
   hasForbiddenRoom({ parked }: RunQueue<R>): boolean {
-    return (parked?.forbiddenWeight ?? 0) < this.#queueMax * FORBIDDEN_FRACTION
+    return this.expectsHosts || (parked?.forbiddenWeight ?? 0) < this.#queueMax * FORBIDDEN_FRACTION
   }
 
   /** True if the queue may park another run whose workers are busy. Such runs may fill half of the queue. */
   hasParkingRoom({ parked }: RunQueue<R>): boolean {
-    return (parked?.busyWeight ?? 0) < this.#queueMax / 2
+    if (parked === undefined) return true
+    return parked.busyWeight + (this.expectsHosts ? parked.forbiddenWeight : 0) < this.#queueMax / 2
   }
 
   attachTail(tail: QueueTail): void {
@@ -132,9 +135,11 @@ export class HandlerQueues<R extends DueRun> {
   }
 
   /** Returns all parked runs to their queues, because other workers may allow their commands now. */
-  unparkAll(): void {
-    for (const queue of this.#queues.values())
+  unparkAll(onForbidden: (run: R) => void): void {
+    for (const queue of this.#queues.values()) {
+      for (const run of queue.parked?.forbiddenRuns ?? []) onForbidden(run)
       for (const run of queue.parked?.runs().reverse() ?? []) queue.unpark(run)
+    }
   }
 
   /** Serves the queues until none makes progress. `dispatch` takes at most `max` runs from a queue, and returns how many it took. */
@@ -211,10 +216,14 @@ export class HandlerQueues<R extends DueRun> {
 
   waiting(name: string): number {
     const queue = this.#queues.get(name)
-    if (queue?.parked === undefined) return queue?.waiting ?? 0
-    // Blocked runs do not compete for a worker. Two nodes that wait for each other would otherwise accept no run.
-    const blocked = this.hasParkingRoom(queue) ? 0 : queue.ownWaiting - queue.parked.ownCount
-    return queue.waiting - queue.parked.size - blocked
+    return queue === undefined ? 0 : queue.waiting - (queue.parked?.size ?? 0)
+  }
+
+  blocked(name: string): number {
+    const queue = this.#queues.get(name)
+    return queue?.parked === undefined || this.hasParkingRoom(queue)
+      ? 0
+      : queue.ownWaiting - queue.parked.ownCount
   }
 
   #queueOf(name: string): RunQueue<R> {

@@ -38,6 +38,10 @@ export class ParkedRuns<R extends DueRun> {
     return this.#ownWeight - this.#forbiddenWeight
   }
 
+  get forbiddenRuns(): Iterable<R> {
+    return this.#groups.get(NO_WORKERS) ?? []
+  }
+
   /** Lists the runs, oldest first. */
   runs(): R[] {
     return [...this.#groupOf.keys()]

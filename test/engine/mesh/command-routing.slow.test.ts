@@ -91,6 +91,7 @@ test.each(['at-least-once', 'exactly-once', 'at-most-once'])(
       { limit: { concurrency: 2 } },
       engine,
     )
+    await mesh.clock.advanceBy(300_000)
     await schedule(90, { command: 'other', guarantee })
     await schedule(12, { command: 'web', guarantee })
     await mesh.clock.advanceBy(20_000)
@@ -130,4 +131,31 @@ test('commands for busy hosts stay in the backlog beyond the cap, and all of the
     expect(engine.execution.dispatcher.queuedRuns('command').flat().length).toBeLessThan(20)
   await mesh.clock.advanceBy(950_000)
   expect(ran.sort()).toEqual([...Array(45).fill('slow a on 0'), ...Array(45).fill('slow b on 1')])
+})
+
+test('a backlog beyond the cap survives a short absence of its only host', async () => {
+  const engine = { dispatcher: { ...DEFAULT_OPTIONS.dispatcher, queueMax: 8 }, backlogMax: 8 }
+  const { mesh, ran, schedule } = await hosts([['web'], ['db']], {}, engine)
+  await mesh.clock.advanceBy(300_000)
+  const db = mesh.nodes[1]
+  await db.stop()
+  await schedule(60, { command: 'db' })
+  await mesh.clock.advanceBy(30_000)
+  await mesh.restart(db)
+  db.api.handle(
+    'command',
+    withAnnouncedCommands(() => void ran.push('db'), ['db']),
+  )
+  await mesh.clock.advanceBy(30_000)
+  expect(ran).toHaveLength(60)
+})
+
+test('misfire skip ignores the wait for a busy host after a command has been allowed', async () => {
+  const allowed = ['db']
+  const { mesh, ran, schedule } = await hosts([['web'], allowed])
+  await schedule(12, { command: 'slow', misfire: 'skip' })
+  await mesh.clock.advanceBy(1000)
+  addToAllowlist(allowed, ['slow'])
+  await mesh.clock.advanceBy(130_000)
+  expect(ran).toHaveLength(12)
 })

@@ -51,11 +51,12 @@ const START_WITHIN: StartRule = {
 
 /** A freeze, a paused handler or a forbidden command counts as downtime, also for the runs that are already queued. */
 function misfire({ host, now }: RunContext): StartRule {
-  const downtimeEnd = ({ record, tenant }: LiveRun): number =>
+  const downtimeEnd = (run: LiveRun): number =>
     Math.max(
+      host.dispatcher.forbiddenUntil(run),
       host.freeze.latest?.until ?? 0,
-      host.limits.queuePauses.endOf(record.definition.name, tenant),
-      now() + host.limits.pauseEndMs(record.definition.name, tenant),
+      host.limits.queuePauses.endOf(run.record.definition.name, run.tenant),
+      now() + host.limits.pauseEndMs(run.record.definition.name, run.tenant),
     )
   const isDropped = (run: LiveRun, at: number): boolean => {
     const { recurring, policy } = run.record.definition
@@ -64,21 +65,13 @@ function misfire({ host, now }: RunContext): StartRule {
   }
   return {
     expires(run, at) {
-      const { kind, afterMs } = run.record.definition.policy.misfire
-      if (
-        kind === 'skip' &&
-        at - run.instant > afterMs &&
-        awaitsFirstAttempt(run) &&
-        !run.manual &&
-        host.dispatcher.wasForbidden(run)
-      )
-        return 'no process allowed the command in time, and misfire is "skip"'
       if (!isDropped(run, at)) return undefined
       const { latest } = host.freeze
       const pause = wasQueuePaused(host, run)
         ? QUEUE_PAUSED_CAUSE
         : `a rate limit error or the circuit breaker had paused handler "${run.name}"`
-      const cause = wasDelayedByFreeze(latest, run.instant, at) ? wasFrozenText(latest) : pause
+      const wait = host.dispatcher.forbiddenUntil(run) > 0 ? 'no process had allowed the command' : pause
+      const cause = wasDelayedByFreeze(latest, run.instant, at) ? wasFrozenText(latest) : wait
       return `${cause}, and misfire is "${run.record.definition.policy.misfire.kind}"`
     },
     allowsAt: ({ run }, at) => (run !== undefined && isDropped(run, at) ? NEVER : at),
