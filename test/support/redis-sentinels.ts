@@ -128,7 +128,8 @@ export class SentinelSet {
   /** Resolves to the first replica when it has become the primary. */
   async promoted(): Promise<RedisServer> {
     const [replica] = this.replicas
-    await eventually(() => replica.cli('role').startsWith('master'), 'the replica is promoted')
+    // A sentinel closes all connections of the replica that it promotes.
+    await eventually(() => replica.tryCli('role').startsWith('master'), 'the replica is promoted')
     return replica
   }
 

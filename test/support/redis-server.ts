@@ -140,7 +140,7 @@ export class RedisServer {
     }).trim()
   }
 
-  /** Like `cli`, but returns '' if the server is not listening. */
+  /** Like `cli`, but returns '' if the server is not listening or closes the connection. */
   tryCli(...args: readonly string[]): string {
     return spawnSync('redis-cli', ['-p', String(this.port), ...args], { encoding: 'utf8' }).stdout.trim()
   }
