@@ -131,7 +131,10 @@ export class NodeFixture {
   }
 
   /** Attaches another client to the engine. `cut` closes its channel, as a process exit would. */
-  attach(handlers: Readonly<Record<string, Handler>> = {}): { node: Node; cut: () => void } {
+  attach(
+    handlers: Readonly<Record<string, Handler>> = {},
+    labels?: string[],
+  ): { node: Node; cut: () => void } {
     const frames = { clock: this.clock, random: { float: () => 0, bytes: (n: number) => new Uint8Array(n) } }
     const [theirs, ours] = channelPair(frames, this.#process, this.#process)
     this.engine.attach(theirs)
@@ -143,7 +146,7 @@ export class NodeFixture {
         thread: ENDED_THREAD,
         died: new Promise<never>(() => undefined),
       },
-      { worker: 'bed', profile: 'balanced', concurrency: this.#concurrency, handlers },
+      { worker: 'bed', profile: 'balanced', concurrency: this.#concurrency, handlers, labels },
     )
     return { node: node as unknown as Node, cut: () => ours.cut() }
   }

@@ -152,6 +152,13 @@ export class Requests {
       waitedCalls: this.#waitedCalls,
       order: this.#order,
       refusal: () => this.#engine.writeRefusal,
+      withQueueCounts: (tasks, use) => {
+        if (!orderedTasks.pager.isPaging) return use()
+        const limited = tasks.filter(
+          ({ name }) => limits.table.declared.get(name)?.tenant?.waiting !== undefined,
+        )
+        return limited.length === 0 ? use() : orderedTasks.withCountsOf(limited, use)
+      },
       queueRefusal: ({ name, tenant }) =>
         limits.rejectionOf(name, tenant, recordCache.hasStarted ? waitingOf : rejectWhileLoading),
     })

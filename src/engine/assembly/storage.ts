@@ -87,6 +87,7 @@ function storeHost(engine: StorageHost, space: DiskSpaceMonitor): TaskStoreHost<
     // Eviction
     holds: record => engine.execution.recordCache.mustStayInMemory(record),
     loaded: record => engine.execution.recordCache.loaded(record),
+    whenUsable: ids => engine.execution.recordCache.sequencesRead(ids),
     evicted: record => engine.execution.recordCache.evicted(record),
 
     // Replication

@@ -29,6 +29,8 @@ import { sameDefinition, TaskUpsert, type TaskUpsertParts } from './schedule/ups
 interface ScheduleCallsParts extends TaskUpsertParts {
   readonly order: TaskCallSequencer
   readonly pacer: RequestPacer
+  /** Calls `use` once the queue lengths that `queueRefusal` needs for these tasks are in memory. */
+  readonly withQueueCounts: <T>(tasks: readonly Definition[], use: () => T | Promise<T>) => T | Promise<T>
   readonly hasOlderMember: () => boolean
   /** Returns an error if the node currently accepts no new work. */
   readonly refusal: () => CarillonError | undefined
@@ -54,9 +56,11 @@ export class ScheduleCalls {
     if (isFromInbox && given.every(isPlainTask)) return this.#schedule(given, mark, round)
     const definitions = isFromInbox ? given.map(each => this.#parts.waitedCalls.admit(each)) : given
     return this.#parts.order.change(withFifoQueues(definitions), () =>
-      definitions.some(hasCalendars)
-        ? this.#withCalendars(definitions, mark, round)
-        : this.#schedule(definitions, mark, round),
+      this.#parts.withQueueCounts(definitions, () =>
+        definitions.some(hasCalendars)
+          ? this.#withCalendars(definitions, mark, round)
+          : this.#schedule(definitions, mark, round),
+      ),
     )
   }
 

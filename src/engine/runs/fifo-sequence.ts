@@ -9,7 +9,6 @@ import { crashMarkOf } from './crash-marks.ts'
 import { isCreatedEarly, type LiveRecord, type LiveRun } from './live-run.ts'
 import { queueEntry } from './queue-entry.ts'
 import { type QueuedList, requeueTimeOf } from './queued-list.ts'
-import type { UnsequencedList } from './unsequenced-tasks.ts'
 
 /** A task's position in its sequence. */
 export interface SequenceEntry {
@@ -28,18 +27,23 @@ export interface SequenceEntry {
   readonly width: number
 }
 
+export interface SequenceTail extends Pick<SequenceEntry, 'queue' | 'width'> {
+  readonly list: QueuedList
+  latestDueAt: number
+}
+
 export interface FifoSequence {
   readonly key: string
   readonly range: number
-  /** The list that may hold further tasks of this sequence. */
-  readonly unsequenced: UnsequencedList | undefined
+  /** The number of active tasks whose records are being read. */
+  loading: number
   /** The IDs of the active tasks. */
   readonly active: string[]
   readonly waiting: Map<string, SequenceEntry>
   /** The waiting tasks in execution order. May contain stale entries that are no longer in `waiting`. */
   order: Heap<SequenceEntry>
-  /** Further waiting tasks. Their records are not in memory, and they all have this queue and width. */
-  tail?: Pick<SequenceEntry, 'queue' | 'width'> & { readonly list: QueuedList; latestDueAt: number }
+  /** Further waiting tasks. Their records are not in memory. Each combination of queue and width has one tail. */
+  readonly tails: SequenceTail[]
   /** The IDs of delayed tasks that have become due. */
   readonly reached: Set<string>
 }
@@ -77,11 +81,30 @@ export function encode({ at, stamp, id }: SequenceEntry): ByteString {
   return queueEntry(at, stamp, 1, id)
 }
 
-export function waitingCountOf({ waiting, tail }: FifoSequence): number {
-  return waiting.size + (tail?.list.size ?? 0)
+export function waitingCountOf({ waiting, tails }: FifoSequence): number {
+  return tails.reduce((sum, { list }) => sum + list.size, waiting.size)
 }
 
-export function sortTimeOf(record: LiveRecord): number {
+export function tailFor({ tails }: FifoSequence, { queue, width }: SequenceEntry): SequenceTail | undefined {
+  return tails.find(each => each.queue === queue && each.width === width)
+}
+
+export function isEmpty(sequence: FifoSequence): boolean {
+  return sequence.active.length + waitingCountOf(sequence) === 0
+}
+
+/** Yields the times since which the oldest waiting tasks have been queued, each with its queue name. */
+export function* queuedTimesOf(sequence: FifoSequence): Generator<readonly [queue: string, since: number]> {
+  for (const { queue, list } of sequence.tails) if (list.size > 0) yield [queue, list.queuedSince]
+  const first = firstWaitingEntry(sequence)
+  if (first === undefined) return
+  // A retried task keeps its position, so the tasks behind it may have waited longer.
+  const entries: Iterable<SequenceEntry> = first.requeuedAt > first.at ? sequence.waiting.values() : [first]
+  for (const { queue, at, stamp, requeuedAt } of entries)
+    yield [queue, Math.max(at, stamp / 1000, requeuedAt)]
+}
+
+function sortTimeOf(record: LiveRecord): number {
   const run = openRunOf(record)
   // A task that has already started stays first, even if an older task was resumed or retried manually since.
   if (

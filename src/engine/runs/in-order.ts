@@ -13,12 +13,14 @@
  * The backfills of a task also form a sequence. They are ordered by occurrence, and several can be active concurrently.
  *
  * The record of a task that is waiting or in a long sleep may be evicted. If many tasks wait, an evicted task's position
- * moves to the sequence's tail, which is a sorted list that can extend into the store.
+ * moves to a tail of the sequence, which is a sorted list that can extend into the store. If there are many sequences,
+ * whole sequences move to the store (sequence-pager.ts).
  */
 
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import { Heap } from '../../lib/heap.ts'
 import type { Definition } from '../../model/task/definition.ts'
+import { HASH_SLOTS, hashSlotOfSequence } from '../../model/task/ids.ts'
 import { DEFAULT_POLICY } from '../../model/task/policy.ts'
 import { NEVER, TaskRecord } from '../../model/task/record.ts'
 import { CLOCK_SKEW_TOLERANCE_MS, type Clock } from '../../ports/clock.ts'
@@ -33,40 +35,46 @@ import {
   type FifoSequence,
   firstWaitingEntry,
   isDue,
+  queuedTimesOf,
   type SequenceEntry,
+  type SequenceTail,
   sequenceEntryOf,
   sequenceKeyOf,
-  sortTimeOf,
+  tailFor,
   waitingCountOf,
 } from './fifo-sequence.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import { isImmediate, type OrderHorizon } from './order-horizon.ts'
 import { idOfEntry, stampOfEntry, timeOfEntry } from './queue-entry.ts'
 import { QueuedList, requeueTagOf } from './queued-list.ts'
-import { mayPrecede, UnsequencedTasks } from './unsequenced-tasks.ts'
+import { SequencePager } from './sequence-pager.ts'
+import type { SequenceName } from './sequence-pages.ts'
+import { TimedReloads } from './timed-reloads.ts'
 
 interface OrderedTasksParts {
   readonly horizon: OrderHorizon
   readonly lists: SortedLists
-  readonly store: Pick<TaskStore<LiveRun>, 'peek' | 'rangeOf' | 'loadForEngine' | 'release'>
+  readonly store: Pick<
+    TaskStore<LiveRun>,
+    | 'peek'
+    | 'inMemory'
+    | 'isOverloaded'
+    | 'rangeOf'
+    | 'loadForEngine'
+    | 'release'
+    | 'writesBlockedBy'
+    | 'identity'
+  >
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   /** Returns the current time in epoch ms. */
   readonly now: () => number
   readonly isRead: DueLoader<LiveRun>['isRead']
-  readonly dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release' | 'isServing' | 'waiting'>
+  readonly dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release'>
   /** Passes a newly active record to the run lifecycle. */
   readonly adopt: (record: LiveRecord) => void
   /** Schedules a flush after records have been loaded. */
   readonly requestTurnEnd: () => void
   readonly failed: (error: unknown) => void
-}
-
-/** An active task that was evicted from memory while it sleeps. */
-interface EvictedSleepingTask {
-  readonly id: string
-  readonly sequence: FifoSequence
-  /** When the task resumes, in epoch ms. */
-  readonly at: number
 }
 
 export class OrderedTasks {
@@ -77,37 +85,40 @@ export class OrderedTasks {
   readonly #sequencesByRange = new Map<number, Set<FifoSequence>>()
   /** The sequences that may be able to activate a task. */
   #sequencesToAdvance = new Set<FifoSequence>()
-  readonly #sleepers = new Heap<EvictedSleepingTask>([], (a, b) => a.at - b.at)
+  /** The active tasks that were evicted while they sleep or wait for a retry. */
+  readonly #sleepers: TimedReloads
   readonly #earliestTimer: EarliestTimer
-  readonly unsequenced: UnsequencedTasks
+  readonly pager: SequencePager
+  /** The number of active tasks whose records are being read. */
+  #loading = 0
   #waiting = 0
 
   /** Tails are used while more than `inMemoryMax` tasks wait. */
   constructor(inMemoryMax: number, parts: OrderedTasksParts) {
     this.#inMemoryMax = inMemoryMax
     this.#parts = parts
-    this.#earliestTimer = new EarliestTimer(parts.clock, () => this.#wakeSleepers())
-    this.unsequenced = new UnsequencedTasks({
+    this.#earliestTimer = new EarliestTimer(parts.clock, parts.requestTurnEnd)
+    this.#sleepers = new TimedReloads(parts)
+    this.pager = new SequencePager(Math.floor(inMemoryMax / 2), {
       ...parts,
-      freeSequences: () => Math.max(SEQUENCES_MIN, inMemoryMax / 2) - this.#sequences.size,
+      sequences: this.#sequences,
+      toAdvance: () => this.#sequencesToAdvance,
       isComplete: (range, at) => this.#isComplete(range, at),
       count: (queue, by) => this.#count(queue, by),
-      admit: record => {
-        // The task may have been replaced during the read.
-        if (record.definition.policy.inOrder !== true) return
-        this.#sequenceOf(record)
-        this.admits(record, parts.now())
-      },
-      advanced: range => {
-        for (const sequence of this.#sequencesByRange.get(range) ?? [])
-          if (sequence.active.length === 0) this.#sequencesToAdvance.add(sequence)
-      },
+      create: name => this.#create(name),
+      forget: sequence => this.#forget(sequence),
+      admits: (record, now) => this.admits(record, now),
     })
   }
 
-  stop(): void {
+  stop(): Promise<void> {
     this.#earliestTimer.stop()
-    this.unsequenced.stop()
+    this.pager.stop()
+    return this.#sleepers.stop()
+  }
+
+  get sequencesInMemory(): number {
+    return this.#sequences.size
   }
 
   /** The number of tasks that are waiting for predecessors. */
@@ -120,8 +131,8 @@ export class OrderedTasks {
     isWanted: (queue: string) => boolean,
   ): Array<{ key: string; queue: string; active: readonly string[]; count: number }> {
     return [...this.#sequences.values()].flatMap(sequence => {
-      const { key, active, waiting, tail } = sequence
-      const queue = (waiting.values().next().value ?? tail)?.queue
+      const { key, active, waiting, tails } = sequence
+      const queue = (waiting.values().next().value ?? tails.find(({ list }) => list.size > 0))?.queue
       const count = waitingCountOf(sequence)
       return queue === undefined || count === 0 || !isWanted(queue) ? [] : { key, queue, active, count }
     })
@@ -129,49 +140,56 @@ export class OrderedTasks {
 
   /** Yields the times since which the oldest waiting tasks have been queued, each with its queue name. */
   *queuedTimes(): Generator<readonly [queue: string, since: number]> {
-    for (const sequence of this.#sequences.values()) {
-      const [first, tail] = [firstWaitingEntry(sequence), sequence.tail]
-      if (tail !== undefined && tail.list.size > 0) yield [tail.queue, tail.list.queuedSince]
-      if (first === undefined) continue
-      // A retried task keeps its position, so the tasks behind it may have waited longer.
-      const entries: Iterable<SequenceEntry> =
-        first.requeuedAt > first.at ? sequence.waiting.values() : [first]
-      for (const { queue, at, stamp, requeuedAt } of entries)
-        yield [queue, Math.max(at, stamp / 1000, requeuedAt)]
-    }
-    for (const { name, list } of this.unsequenced.lists) if (list.size > 0) yield [name, list.queuedSince]
+    for (const sequence of this.#sequences.values()) yield* queuedTimesOf(sequence)
+    yield* this.pager.pages.queuedTimes()
   }
 
   /** Counts the waiting tasks that are ahead of this task. Returns undefined if the task is not waiting. */
   async countAhead(record: LiveRecord): Promise<number | undefined> {
     const sequence = this.#sequences.get(sequenceKeyOf(record.definition))
     if (sequence === undefined || sequence.active.includes(record.id)) return undefined
-    const { waiting, tail } = sequence
-    const own = waiting.get(record.id) ?? (tail && sequenceEntryOf(record))
+    const { waiting, tails } = sequence
+    const own = waiting.get(record.id) ?? (tails.length > 0 ? sequenceEntryOf(record) : undefined)
     if (own === undefined) return undefined
     const inMemory = [...waiting.values()].reduce((sum, each) => sum + Number(compare(each, own) < 0), 0)
-    return inMemory + (tail === undefined ? 0 : await this.#parts.lists.countBelow(tail.list, encode(own)))
+    const inTails = await Promise.all(
+      tails.map(({ list }) => this.#parts.lists.countBelow(list, encode(own))),
+    )
+    return inTails.reduce((sum, count) => sum + count, inMemory)
   }
 
-  /** Counts the waiting tasks of one handler and tenant. */
+  /** Counts the waiting tasks of one handler and tenant. A page is not counted, see `withCountsOf`. */
   waitingOf(name: string, tenant: string): number {
-    const sequence = this.#sequences.get(sequenceKeyOf({ name, tenant, policy: DEFAULT_POLICY }))
-    return sequence === undefined ? 0 : waitingCountOf(sequence)
+    const key = sequenceKeyOf({ name, tenant, policy: DEFAULT_POLICY })
+    const sequence = this.#sequences.get(key)
+    return sequence === undefined ? this.pager.admissionsTo(key) : waitingCountOf(sequence)
+  }
+
+  /** Calls `use` while `waitingOf` counts all tasks of these tasks' tenants. */
+  withCountsOf<T>(tasks: readonly Definition[], use: () => T | Promise<T>): Promise<T> {
+    const { ranges } = this.#parts.store.identity.meta
+    const names = tasks.map(({ name, tenant = '' }) => ({
+      key: sequenceKeyOf({ name, tenant, policy: DEFAULT_POLICY }),
+      range: Math.floor((hashSlotOfSequence(name, tenant) * ranges) / HASH_SLOTS),
+    }))
+    return this.pager.withSequences(names, use)
   }
 
   /** Moves the position of a waiting task to the tail, after its record has left memory. */
   evicted(record: LiveRecord): void {
-    this.unsequenced.evicted(record)
-    if (this.#waiting <= this.#inMemoryMax) return
     const sequence = this.#sequences.get(sequenceKeyOf(record.definition))
+    if (sequence !== undefined) this.pager.changed(sequence)
+    if (this.#waiting <= this.#inMemoryMax) return
     const entry = sequence?.waiting.get(record.id)
     if (sequence === undefined || entry === undefined || waitingCountOf(sequence) === 1) return
     const { queue, width } = entry
-    sequence.tail ??= { queue, width, latestDueAt: 0, list: new QueuedList(by => this.#count(queue, by)) }
-    const { tail, waiting } = sequence
+    const { tails, waiting } = sequence
     // `loaded` can find only an entry that follows from the record.
     const encoded = encode(entry)
-    if (tail.queue !== queue || tail.width !== width || encoded !== encode(sequenceEntryOf(record))) return
+    if (encoded !== encode(sequenceEntryOf(record))) return
+    const known = tailFor(sequence, entry)
+    const tail = known ?? { queue, width, latestDueAt: 0, list: new QueuedList(by => this.#count(queue, by)) }
+    if (known === undefined) tails.push(tail)
     this.#parts.lists.add(tail.list, encoded, true, requeueTagOf(encoded, entry.requeuedAt))
     this.#dequeue(sequence, record.id)
     if (sequence.reached.delete(record.id) && record.nextAt !== NEVER && !isImmediate(record.definition))
@@ -181,17 +199,24 @@ export class OrderedTasks {
 
   /** Takes the position of a waiting task out of the tail, so that changes to its record can update it. */
   loaded(record: LiveRecord): void {
-    const sequence = this.#sequences.get(sequenceKeyOf(record.definition))
-    if (sequence?.active.includes(record.id) === true) return
-    if (canBeUnsequenced(record)) this.unsequenced.loaded(record, () => encode(sequenceEntryOf(record)))
-    if (sequence?.tail === undefined) return
-    this.unsequenced.remove(record)
+    const lookup = this.pager.lookUp(record)
+    const known = this.#sequences.get(sequenceKeyOf(record.definition))
+    if (lookup === undefined && (known?.tails.length ?? 0) === 0) return
+    // The record can change during the lookup.
+    const { id, paused, nextAt } = record
     const entry = sequenceEntryOf(record)
-    // After the clock is set back, a task in the tail can appear to be due later.
-    const reachedAt = Math.max(this.#parts.now(), sequence.tail.latestDueAt)
-    if (sequence.waiting.has(record.id) || !isDue(record, this.dueCheckTimeFor(record, reachedAt))) return
-    this.#parts.lists.delete(sequence.tail.list, encode(entry))
-    this.#restore(sequence, entry)
+    const wasDue = isDue(record, this.dueCheckTimeFor(record, this.#parts.now()))
+    const takeFromTail = (sequence: FifoSequence): void => {
+      const { active, waiting } = sequence
+      const tail = tailFor(sequence, entry)
+      if (tail === undefined || active.includes(id) || waiting.has(id)) return
+      // After the clock is set back, a task in the tail can appear to be due later.
+      if (!wasDue && (paused || nextAt > tail.latestDueAt)) return
+      this.#parts.lists.delete(tail.list, encode(entry))
+      this.#restore(sequence, entry)
+    }
+    if (known !== undefined) takeFromTail(known)
+    else lookup?.changes.push(takeFromTail)
   }
 
   /**
@@ -216,14 +241,19 @@ export class OrderedTasks {
   /** Returns false if the task must wait for predecessors. The record is adopted again when they have ended. */
   admits(record: LiveRecord, now: number): boolean {
     this.#parts.horizon.observe(record)
-    if (!isDue(record, this.dueCheckTimeFor(record, now))) {
+    const isMember = isDue(record, this.dueCheckTimeFor(record, now))
+    const lookup = isMember ? this.pager.lookUp(record) : this.pager.join(record)
+    if (lookup !== undefined) {
+      lookup.admissions.set(record.id, now)
+      return false
+    }
+    if (!isMember) {
       this.remove(record)
       return true
     }
-    this.unsequenced.remove(record)
-    const needsSequence = canBeUnsequenced(record) && !this.#sequences.has(sequenceKeyOf(record.definition))
-    if (needsSequence && this.unsequenced.tryAdd(record, () => encode(sequenceEntryOf(record)))) return false
-    const sequence = this.#sequenceOf(record)
+    const key = sequenceKeyOf(record.definition)
+    const sequence = this.#sequences.get(key) ?? this.#create({ key, range: record.range })
+    this.pager.changed(sequence)
     if (sequence.active.includes(record.id)) return true
     const isRunning = record.runs.some(run => run.state === 'running' && record.isOpen(run))
     if (sequence.active.length < concurrencyOf(record) && isRunning) {
@@ -237,10 +267,7 @@ export class OrderedTasks {
 
   /** Returns true if the task is waiting for predecessors, in which case its record may be evicted. */
   isWaiting(record: LiveRecord): boolean {
-    return (
-      this.#sequences.get(sequenceKeyOf(record.definition))?.waiting.has(record.id) === true ||
-      this.unsequenced.has(record)
-    )
+    return this.#sequences.get(sequenceKeyOf(record.definition))?.waiting.has(record.id) === true
   }
 
   isActive(record: LiveRecord): boolean {
@@ -256,44 +283,55 @@ export class OrderedTasks {
 
   /** Removes a task from its sequence, because it has ended, is no longer due, or is changing its handler or tenant. */
   remove(record: LiveRecord): void {
-    this.unsequenced.remove(record)
+    const lookup = record.gone ? this.pager.lookUp(record) : this.pager.join(record)
+    lookup?.changes.push(sequence => this.#remove(sequence, record.id))
     const sequence = this.#sequences.get(sequenceKeyOf(record.definition))
     if (sequence !== undefined) this.#remove(sequence, record.id)
   }
 
+  removeUnlessDue(record: LiveRecord, now: number): void {
+    if (isDue(record, this.dueCheckTimeFor(record, now))) return
+    // Only the sequence knows whether the task became due before the clock was set back.
+    const lookup =
+      record.nextAt !== NEVER && isDue(record, record.nextAt) ? this.pager.join(record) : undefined
+    if (lookup === undefined) this.remove(record)
+    else lookup.changes.push(() => this.removeUnlessDue(record, now))
+  }
+
   /** When the next evicted sleeping task resumes, in epoch ms. */
   get nextWakeAt(): number {
-    return this.#sleepers.peek()?.at ?? Number.POSITIVE_INFINITY
+    return this.#sleepers.nextAt
   }
 
   clockAdvanced(): void {
-    this.#scheduleWakeTimer()
+    if (this.nextWakeAt !== NEVER) this.#parts.requestTurnEnd()
   }
 
   /** Schedules an evicted active task to be reloaded at time `at`. */
-  scheduleReload(record: LiveRecord, at: number): void {
-    const sequence = this.#sequences.get(sequenceKeyOf(record.definition))
-    if (sequence === undefined) return
-    this.#sleepers.push({ id: record.id, sequence, at })
-    this.#scheduleWakeTimer()
+  scheduleReload({ id }: LiveRecord, at: number, weight: number): void {
+    this.#sleepers.add(id, at, weight)
+    this.#parts.requestTurnEnd()
   }
 
   /** Discards the sequences of a range that this node no longer owns. */
   released(range: number): void {
-    this.unsequenced.released(range)
+    this.pager.released(range)
     for (const sequence of this.#sequencesByRange.get(range) ?? []) {
       for (const id of [...sequence.waiting.keys()]) this.#dequeue(sequence, id)
-      if (sequence.tail !== undefined) this.#parts.lists.discard(sequence.tail.list)
-      this.#sequences.delete(sequence.key)
-      this.#sequencesToAdvance.delete(sequence)
+      for (const { list } of sequence.tails) this.#parts.lists.discard(list)
+      this.#forget(sequence)
     }
-    this.#sequencesByRange.delete(range)
   }
 
   /** Activates the next task of each sequence that has capacity. Called at the end of each turn. */
   next(): void {
+    this.pager.releaseBlockedCallers()
+    // No task is activated during startup, and checking every sequence after each lookup would slow the scan.
+    if (this.pager.isPaging && !this.#parts.horizon.hasStarted) return
     if (this.#sequencesToAdvance.size > 0) this.#activate()
-    this.unsequenced.next()
+    this.pager.resumeScanned(this.#loading)
+    this.#scheduleWakeTimer()
+    this.#sleepers.check()
   }
 
   /** Returns true if the range's tasks up to this time have been read from the index. */
@@ -310,15 +348,14 @@ export class OrderedTasks {
     // An activated task may end immediately, which adds its sequence back to the set during this loop.
     for (const sequence of this.#sequencesToAdvance) {
       this.#sequencesToAdvance.delete(sequence)
-      if (!this.#restoreFirstOfTail(sequence)) {
+      if (!sequence.tails.every(tail => this.#restoreFirstOfTail(sequence, tail))) {
         notRead.add(sequence)
         continue
       }
       const first = firstWaitingEntry(sequence)
       if (first === undefined && sequence.active.length === 0) this.#forget(sequence)
-      if (first === undefined || sequence.active.length >= first.width) continue
-      if (sequence.unsequenced !== undefined && mayPrecede(sequence.unsequenced, encode(first))) {
-        sequence.unsequenced.delaysOtherQueue ||= first.queue !== sequence.unsequenced.name
+      if (first === undefined || sequence.active.length >= first.width) {
+        this.pager.changed(sequence)
         continue
       }
       if (!this.#isComplete(sequence.range, first.at)) {
@@ -338,10 +375,8 @@ export class OrderedTasks {
   }
 
   /** Ensures that the sequence's first waiting task is not in the tail. Returns false while the tail is being read. */
-  #restoreFirstOfTail(sequence: FifoSequence): boolean {
-    if (sequence.tail === undefined) return true
+  #restoreFirstOfTail(sequence: FifoSequence, { list, queue, width }: SequenceTail): boolean {
     const { lists } = this.#parts
-    const { list, queue, width } = sequence.tail
     lists.readHead(list)
     const head = list.at(0)
     if (head === undefined) return list.size === 0
@@ -373,7 +408,11 @@ export class OrderedTasks {
   async #loadAndAdopt(wanted: ReadonlyMap<string, FifoSequence>): Promise<void> {
     const { store, adopt, requestTurnEnd } = this.#parts
     const ids = [...wanted.keys()]
+    this.#loading += ids.length
+    for (const sequence of wanted.values()) sequence.loading++
     const records = await store.loadForEngine(ids)
+    this.#loading -= ids.length
+    for (const sequence of wanted.values()) sequence.loading--
     for (const [i, id] of ids.entries()) {
       const record = records[i]
       if (record === undefined || record.gone) this.#remove(wanted.get(id) as FifoSequence, id)
@@ -385,47 +424,29 @@ export class OrderedTasks {
     requestTurnEnd()
   }
 
+  /** If the next reload is already due, the end of its read starts another turn. */
   #scheduleWakeTimer(): void {
     const { clock, now } = this.#parts
-    const next = this.#sleepers.peek()
-    if (next !== undefined)
-      this.#earliestTimer.fireBy(clock.monotonic() + Math.min(WAKE_MS_MAX, next.at - now()))
+    const { nextAt } = this.#sleepers
+    if (nextAt === NEVER) return
+    const waitMs = nextAt - now()
+    if (waitMs > 0) this.#earliestTimer.fireBy(clock.monotonic() + Math.min(WAKE_MS_MAX, waitMs))
   }
 
-  #wakeSleepers(): void {
-    const now = this.#parts.now()
-    const awake = new Map<string, FifoSequence>()
-    for (
-      let next = this.#sleepers.peek();
-      next !== undefined && next.at <= now;
-      next = this.#sleepers.peek()
-    ) {
-      this.#sleepers.pop()
-      const { id, sequence } = next
-      const isKnown = this.#sequences.get(sequence.key) === sequence && sequence.active.includes(id)
-      if (isKnown && needsWaking(this.#parts.store.peek(id))) awake.set(id, sequence)
-    }
-    this.#scheduleWakeTimer()
-    if (awake.size > 0) this.#loadAndAdopt(awake).catch(this.#parts.failed)
-  }
-
-  #sequenceOf(record: LiveRecord): FifoSequence {
-    const { range, definition } = record
-    const key = sequenceKeyOf(definition)
-    const known = this.#sequences.get(key)
-    if (known !== undefined) return known
+  #create({ key, range }: SequenceName): FifoSequence {
     const order = new Heap<SequenceEntry>([], compare)
-    const unsequenced = definition.policy.backfill === undefined ? this.unsequenced.listOf(record) : undefined
     const sequence: FifoSequence = {
       key,
       range,
-      unsequenced,
+      loading: 0,
       active: [],
       waiting: new Map(),
       order,
+      tails: [],
       reached: new Set(),
     }
     this.#sequences.set(key, sequence)
+    this.pager.changed(sequence)
     const ofRange = this.#sequencesByRange.get(range)
     if (ofRange === undefined) this.#sequencesByRange.set(range, new Set([sequence]))
     else ofRange.add(sequence)
@@ -433,6 +454,8 @@ export class OrderedTasks {
   }
 
   #forget(sequence: FifoSequence): void {
+    this.#sequencesToAdvance.delete(sequence)
+    this.pager.forgotten(sequence)
     if (this.#sequences.get(sequence.key) === sequence) this.#sequences.delete(sequence.key)
     const ofRange = this.#sequencesByRange.get(sequence.range)
     if (ofRange?.delete(sequence) === true && ofRange.size === 0)
@@ -462,6 +485,7 @@ export class OrderedTasks {
   #remove(sequence: FifoSequence, id: string): void {
     this.#dequeue(sequence, id)
     sequence.reached.delete(id)
+    this.pager.changed(sequence)
     const activeIndex = sequence.active.indexOf(id)
     if (activeIndex >= 0) sequence.active.splice(activeIndex, 1)
     if ((activeIndex >= 0 || sequence.active.length === 0) && this.#sequences.get(sequence.key) === sequence)
@@ -477,28 +501,5 @@ export class OrderedTasks {
   }
 }
 
-/** The limit on sequences is never lower than this. */
-const SEQUENCES_MIN = 64
 /** Caps the wake-up timer, because the clock may be changed or the machine suspended. */
 const WAKE_MS_MAX = 60_000
-
-/** Returns true for a task that has not started, and that stays due even if the clock is set back. */
-function canBeUnsequenced(record: LiveRecord): boolean {
-  const { definition } = record
-  if (
-    !isImmediate(definition) ||
-    definition.policy.backfill !== undefined ||
-    definition.queue !== definition.name
-  )
-    return false
-  return isDue(record, definition.at) && sortTimeOf(record) > 0
-}
-
-/** Returns true if a sleeping task has no timer. Its record is evicted, or a call has loaded it only to read it. */
-function needsWaking(record: LiveRecord | 'absent' | undefined): boolean {
-  if (typeof record !== 'object') return record === undefined
-  return (
-    record.timer < 0 &&
-    record.runs.some(({ state, place }) => place === 'idle' && (state === 'waiting' || state === 'retrying'))
-  )
-}

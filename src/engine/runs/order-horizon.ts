@@ -25,6 +25,8 @@ interface OrderHorizonParts {
   /** Returns the current time in epoch ms. */
   readonly now: () => number
   readonly adopt: (record: LiveRecord) => void
+  /** Returns a promise if a scan must wait before it reads another page. */
+  readonly backpressure: () => Promise<void> | undefined
   readonly requestTurnEnd: () => void
   readonly failed: (error: unknown) => void
 }
@@ -102,6 +104,10 @@ export class OrderHorizon {
     this.#lastScan = scan
   }
 
+  get hasStarted(): boolean {
+    return this.#hasStarted
+  }
+
   /** Returns true if no index scan is still searching the range for earlier tasks. */
   isScanned(range: number): boolean {
     return this.#hasStarted && !this.#scans.has(range)
@@ -155,6 +161,8 @@ export class OrderHorizon {
           adopt(record)
           store.release(record)
         }
+        const pressure = this.#parts.backpressure()
+        if (pressure !== undefined) await pressure
         hasMore = keys.length === this.#pageMax
       }
     } finally {

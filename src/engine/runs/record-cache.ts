@@ -18,13 +18,12 @@ import { DUE_TIME_OFFSET, DueLoader, type DueLoaderOptions } from '../timers/due
 import type { RecordTimers } from '../timers/record-timers.ts'
 import { Backlog } from './backlog.ts'
 import type { EngineContext } from './context.ts'
-import { isDue } from './fifo-sequence.ts'
 import { OrderedTasks } from './in-order.ts'
 import type { Lifecycle } from './lifecycle.ts'
-import { isPostponed, type LiveRecord, type LiveRun } from './live-run.ts'
+import { isPostponed, type LiveRecord, type LiveRun, startDeadlineOf } from './live-run.ts'
 import { isImmediate, OrderHorizon } from './order-horizon.ts'
 import { idOfEntry } from './queue-entry.ts'
-import { earliestStartDeadline, StartDeadlines } from './start-deadlines.ts'
+import { TimedReloads } from './timed-reloads.ts'
 
 interface RecordCacheOptions {
   readonly dueLoader: DueLoaderOptions
@@ -58,7 +57,7 @@ export class RecordCache {
   readonly #dueLoader: DueLoader<LiveRun>
   readonly #lists: SortedLists
   readonly backlog: Backlog
-  readonly #startDeadlines: StartDeadlines
+  readonly #startDeadlines: TimedReloads
   /** The ranges that this node has owned, but no longer owns. */
   readonly #releasedRanges = new Set<number>()
   #hasObsoleteEntries = false
@@ -71,6 +70,8 @@ export class RecordCache {
   /** For each range, the earliest due time of a record that was evicted after the due loader had read past it. */
   readonly #earliestEvictedDue = new Map<number, number>()
   readonly #overdueMs: number
+  /** The record that `mustStayInMemory` has just found between attempts. A second check could read a later time. */
+  #toReload: LiveRecord | undefined
   /** True once the records that were due at startup are loaded. */
   hasStarted = false
   /** True once the markers of the `when` tasks are loaded, which can be much earlier. */
@@ -83,17 +84,23 @@ export class RecordCache {
     const dispatcher = (): RunDispatcher<LiveRun> => lifecycle.dispatcher
     const now = (): number => parts.recordTimers.wall.now()
     const isRead = (range: number, due: number): boolean => this.#dueLoader.isRead(range, due)
-    const lists = new SortedLists(options.backlogMax * ENTRIES_PER_UNIT, {
+    const lists: SortedLists = new SortedLists(options.backlogMax * ENTRIES_PER_UNIT, {
       ...{ store: store.shared, requestTurnEnd, failed },
       processId: () => hash64Hex(store.identity.actor.startId).slice(0, 10),
+      companion: () => this.orderedTasks.pager,
+      mayBeDetached: entry => this.orderedTasks.pager.pages.hasRange(store.rangeOf(idOfEntry(entry))),
       isObsolete: entry => this.#releasedRanges.has(store.rangeOf(idOfEntry(entry))),
     })
     const shared = { lists, store, dispatcher, isRead, now, requestTurnEnd, failed }
     const adoptNow = (record: LiveRecord): void => lifecycle.adopt(record)
+    const backpressure = (): Promise<void> | undefined =>
+      this.orderedTasks.pager.hasWork
+        ? lists.nextRound().then(() => lists.backpressure())
+        : lists.backpressure()
     this.#lists = lists
     this.#deleteLeftoversAt = clock.monotonic() + LEFTOVER_DELAY_MS
     this.backlog = new Backlog(options.backlogMax, { ...shared, weigh: parts.weigh, adopt: adoptNow })
-    this.#startDeadlines = new StartDeadlines({ ...shared, adopt: adoptNow })
+    this.#startDeadlines = new TimedReloads({ ...shared, adopt: adoptNow })
     this.#overdueMs = options.overdueMs
     this.#dueLoader = new DueLoader<LiveRun>({ store, clock }, options.dueLoader, {
       loaded: record => {
@@ -104,7 +111,7 @@ export class RecordCache {
       extraWeight: () => parts.recordTimers.extraWeight,
       weightOf: record => weightOf(record.definition, parts.weigh),
       tryQueue: (key, value) => this.#tryQueueStored(key, value),
-      backpressure: () => lists.backpressure(),
+      backpressure,
       rangeRead: range => store.counts.overdue.rangeRead(range),
       firstPagesRead: () => this.#onMarkersLoaded(),
     })
@@ -123,7 +130,10 @@ export class RecordCache {
       }, true)
     }
     this.#replicaEvictionSize = options.dueLoader.loadedMax * REPLICA_EVICTION_SHARE
-    this.#horizon = new OrderHorizon({ store, now, adopt, requestTurnEnd, failed }, options.dueLoader)
+    this.#horizon = new OrderHorizon(
+      { store, now, adopt, backpressure, requestTurnEnd, failed },
+      options.dueLoader,
+    )
     this.orderedTasks = new OrderedTasks(options.backlogMax, {
       ...shared,
       clock,
@@ -193,11 +203,15 @@ export class RecordCache {
 
   async stop(): Promise<void> {
     this.#isStopped = true
-    this.orderedTasks.stop()
     await Promise.all(
-      [this.#dueLoader, this.#horizon, this.backlog, this.#startDeadlines, this.#lists].map(part =>
-        part.stop(),
-      ),
+      [
+        this.orderedTasks,
+        this.#dueLoader,
+        this.#horizon,
+        this.backlog,
+        this.#startDeadlines,
+        this.#lists,
+      ].map(part => part.stop()),
     )
   }
 
@@ -219,8 +233,7 @@ export class RecordCache {
       this.backlog.remove(record)
     if (record.definition.policy.inOrder === true) {
       this.#horizon.observe(record)
-      if (!isDue(record, this.orderedTasks.dueCheckTimeFor(record, recordTimers.wall.now())))
-        this.orderedTasks.remove(record)
+      this.orderedTasks.removeUnlessDue(record, recordTimers.wall.now())
     }
     if (record.gone || record.outbox) return recordTimers.disarm(record)
     let due = nextAttemptAt(record)
@@ -346,6 +359,10 @@ export class RecordCache {
       if (!isRunEnd(run.state) && run.state !== 'waiting' && !isPostponed(run) && !record.isRunPaused(run))
         isOpen = true
     }
+    if (this.orderedTasks.pager.join(record) !== undefined) return true
+    const holdsSequence = this.#isActiveWhilePaging(record)
+    this.#toReload = holdsSequence && this.#isBetweenAttempts(record) ? record : undefined
+    if (this.#toReload !== undefined || (holdsSequence && this.backlog.isEvictable(record))) return false
     if (this.#isActiveBeyondLookahead(record)) return true
     if (this.#isEvictableWhileDue(record)) return false
     if (!isOpen && (!this.#dueLoader.covers(record.range, record.dueAt, record.id) || this.#isAsleep(record)))
@@ -372,6 +389,27 @@ export class RecordCache {
   #isActiveBeyondLookahead(record: LiveRecord): boolean {
     if (record.definition.policy.inOrder !== true || !this.orderedTasks.isActive(record)) return false
     return !this.#dueLoader.covers(record.range, record.dueAt, record.id)
+  }
+
+  /** Returns true for an active `inOrder` task whose record keeps a sequence in memory, although not all sequences fit. */
+  #isActiveWhilePaging(record: LiveRecord): boolean {
+    return (
+      record.definition.policy.inOrder === true &&
+      this.orderedTasks.pager.isPaging &&
+      this.orderedTasks.isActive(record)
+    )
+  }
+
+  /** Returns true if the task only waits for a retry or for the end of a sleep. */
+  #isBetweenAttempts(record: LiveRecord): boolean {
+    const { recordTimers, ownership } = this.#parts
+    return (
+      ownership().ownsTask(record) &&
+      reloadTimeOf(record) > recordTimers.wall.now() &&
+      record.runs.every(
+        ({ state, precaution }) => state !== 'queued' && state !== 'running' && precaution === 'none',
+      )
+    )
   }
 
   /** Returns true if a lane or a FIFO sequence holds the task's place, and loads the task at its turn. */
@@ -401,16 +439,26 @@ export class RecordCache {
     if (record.definition.policy.inOrder === true) this.orderedTasks.loaded(record)
   }
 
+  /** Returns a promise while the FIFO sequence of one of these tasks is being read. */
+  sequencesRead(ids: readonly string[]): Promise<void> | undefined {
+    const { pager } = this.orderedTasks
+    if (!pager.hasWork) return undefined
+    const records = ids.flatMap(id => this.#parts.store.inMemory(id) ?? [])
+    return records.some(record => pager.join(record) !== undefined) ? pager.whenLookedUp() : undefined
+  }
+
   /** Called after the record has been evicted from memory. */
   evicted(record: LiveRecord): void {
+    const weight = weightOf(record.definition, this.#parts.weigh)
     // The timer of a waiting task is its `startWithin` deadline. Only the task's owner can enforce the deadline, so
     // any other node would load and evict the task in a loop.
     if (record.timer >= 0 && this.#isEvictableWhileDue(record) && this.#parts.ownership().ownsTask(record))
-      this.#startDeadlines.add(record, weightOf(record.definition, this.#parts.weigh))
+      this.#startDeadlines.add(record.id, earliestStartDeadline(record), weight)
     this.#parts.recordTimers.disarm(record)
     const { range, indexedDue } = record
     if (this.#dueLoader.covers(range, indexedDue, record.id)) this.#notePassed(range, indexedDue)
-    if (this.#isAsleep(record)) this.orderedTasks.scheduleReload(record, nextAttemptAt(record))
+    if (record === this.#toReload) this.orderedTasks.scheduleReload(record, reloadTimeOf(record), weight)
+    else if (this.#isAsleep(record)) this.orderedTasks.scheduleReload(record, nextAttemptAt(record), weight)
     // A dropped task no longer waits, so it must not leave an entry behind.
     if (record.gone) return this.backlog.remove(record)
     this.backlog.evicted(record)
@@ -453,6 +501,10 @@ export class RecordCache {
   }
 }
 
+function reloadTimeOf(record: LiveRecord): number {
+  return Math.min(nextAttemptAt(record), earliestStartDeadline(record))
+}
+
 function hasRunAwaitingQueue(record: LiveRecord): boolean {
   return !record.gone && record.runs.some(isAwaitingQueue)
 }
@@ -471,4 +523,12 @@ export function nextAttemptAt(record: LiveRecord): number {
     if (at < due && record.isOpen(run)) due = at
   }
   return due
+}
+
+/** Returns the earliest `startWithin` deadline among the task's next occurrence and its unstarted runs. */
+function earliestStartDeadline(record: LiveRecord): number {
+  const { startWithinMs } = record.definition.policy
+  if (startWithinMs === undefined) return NEVER
+  const next = record.paused || record.nextAt === NEVER ? NEVER : record.nextAt + startWithinMs
+  return Math.min(next, ...record.runs.map(startDeadlineOf))
 }

@@ -10,6 +10,13 @@ const TAG_BYTES = 8
 /** Beyond this number, the buckets double in width. A bucket thus covers less than 1% of the tags' spread. */
 const BUCKETS_MAX = 256
 
+export interface SavedTags {
+  readonly inMemory: ReadonlyArray<readonly [string, number]>
+  readonly untaggedFrom: string | undefined
+  readonly buckets: ReadonlyArray<readonly [number, number]>
+  readonly width: number
+}
+
 export class EntryTags {
   readonly inMemory = new Map<string, number>()
   /** No stored entry without a tag is below this bound. Undefined if there is no such entry. */
@@ -20,6 +27,23 @@ export class EntryTags {
 
   constructor(untaggedFrom: string | undefined) {
     this.untaggedFrom = untaggedFrom
+  }
+
+  static restore({ inMemory, untaggedFrom, buckets, width }: SavedTags): EntryTags {
+    const tags = new EntryTags(untaggedFrom)
+    for (const [entry, tag] of inMemory) tags.inMemory.set(entry, tag)
+    tags.#buckets = new Map(buckets)
+    tags.#width = width
+    return tags
+  }
+
+  save(): SavedTags {
+    return {
+      inMemory: [...this.inMemory],
+      untaggedFrom: this.untaggedFrom,
+      buckets: [...this.#buckets],
+      width: this.#width,
+    }
   }
 
   get isEmpty(): boolean {

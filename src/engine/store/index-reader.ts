@@ -52,6 +52,7 @@ interface ReaderParts<R extends Run> {
   readonly flusher: () => IndexFlusher<R>
   readonly makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
   readonly loaded: (record: TaskRecord<R>) => void
+  readonly whenUsable: (ids: readonly string[]) => Promise<void> | undefined
   readonly release: (record: TaskRecord<R>) => void
   /** If true, corrupt finished runs are skipped. */
   readonly repair: boolean
@@ -89,7 +90,10 @@ export class IndexReader<R extends Run> {
   async load(ids: readonly string[]): Promise<Array<TaskRecord<R> | undefined>> {
     const { memory } = this.#parts
     if (ids.some(id => this.peek(id) === undefined))
-      await this.#loadAndPin(ids.map(id => ({ range: memory.rangeOf(id), id })))
+      await this.#loadAndPin(
+        ids.map(id => ({ range: memory.rangeOf(id), id })),
+        () => this.#parts.whenUsable(ids),
+      )
     const records = ids.map(id => memory.live.get(id))
     // Pin the records of strict tasks until the caller has used them. Evicting a record would invalidate its working
     // copy (draft).
@@ -324,7 +328,10 @@ export class IndexReader<R extends Run> {
   }
 
   /** Loads the missing records, and pins all requested records until the caller has had a turn to use them. */
-  async #loadAndPin(recordKeys: readonly RecordKey[]): Promise<void> {
+  async #loadAndPin(
+    recordKeys: readonly RecordKey[],
+    whenUsable?: () => Promise<void> | undefined,
+  ): Promise<void> {
     const { memory } = this.#parts
     const here: TaskRecord<R>[] = []
     // A read skips the records that are in memory, so they must stay there until it ends.
@@ -337,6 +344,12 @@ export class IndexReader<R extends Run> {
       }
     }
     try {
+      await this.#loadMissing(recordKeys, pinSkipped)
+      const usable = whenUsable?.()
+      if (usable === undefined) return
+      pinSkipped()
+      await usable
+      // A task that did not exist may have been created and evicted since.
       await this.#loadMissing(recordKeys, pinSkipped)
     } finally {
       this.#pinForTurn(recordKeys)

@@ -35,6 +35,7 @@
  * - `r/<range>/<id>/<instant>`: the last run and the details of a finished task.
  * - `f/<partition>/<id>`: the dead letter index (dead-letters/entry.ts).
  * - `w/<process>/<list>/<entry>`: a waiting task's temporary queue entry (sorted-lists.ts).
+ * - `w/<process>/<number>/<sequence>`: a FIFO sequence that has left memory (engine/runs/sequence-pages.ts).
  * - `x/<seq>`: a corrupt journal blob that a repair skipped.
  * - `h...`: the run history (history/history-format.ts).
  * - `u...`: the audit log (audit-store.ts).

@@ -12,7 +12,7 @@
 
 import { InvariantError } from '../../errors.ts'
 import { PLACEHOLDER_VALUE, type StoreOp } from '../../ports/store.ts'
-import { EntryTags, tagOfValue } from './entry-tags.ts'
+import { EntryTags, type SavedTags, tagOfValue } from './entry-tags.ts'
 import { keysWithPrefix } from './keys.ts'
 import type { SharedStore } from './retrying-store.ts'
 
@@ -21,12 +21,27 @@ export type ByteString = string
 
 type StoredEntry = readonly [key: ByteString, value: Uint8Array]
 
+/** Runs at the end of each round of I/O. Only `run` may detach lists, attach lists, and read or set values. */
+export interface ListCompanion {
+  readonly hasWork: boolean
+  run(): Promise<void>
+}
+
+/** The state of a list that uses no memory. It can be serialized as JSON. */
+export interface DetachedList
+  extends Pick<SortedList, 'inMemory' | 'storedCount' | 'storedFrom' | 'storedTo' | 'keyPrefix'> {
+  readonly tags: SavedTags | undefined
+}
+
 interface SortedListsParts {
   readonly store: SharedStore
   /** Returns a short ASCII ID that no other process uses. */
   readonly processId: () => string
   /** Selects the entries that `deleteObsolete` deletes. */
   readonly isObsolete: (entry: ByteString) => boolean
+  readonly companion?: () => ListCompanion
+  /** Returns true if the entry may belong to a detached list, so that a sweep must not delete it. */
+  readonly mayBeDetached?: (entry: ByteString) => boolean
   readonly requestTurnEnd: () => void
   readonly failed: (error: unknown) => void
 }
@@ -35,6 +50,8 @@ const BATCH_MAX = 2048
 /** An insertion that moves more entries than this is slower than a write to the store. */
 const MOVED_ENTRIES_MAX = 4 * BATCH_MAX
 const CONCURRENT_READS_MAX = 64
+/** The number of entries that a detached list carries. Its other entries move to the store. */
+const DETACHED_ENTRIES_MAX = 16
 const SEEK_PAGE_MAX = 256
 /** The hexadecimal digits of a list's number in its keys. */
 const NUMBER_DIGITS = 10
@@ -42,6 +59,8 @@ const NUMBER_DIGITS = 10
 export class SortedList {
   /** Called with the change whenever `size` changes. */
   readonly resized: (by: number) => void
+  /** False if `isObsolete` does not apply to the entries. */
+  readonly canBeObsolete: boolean
   // Only SortedLists modifies the following fields.
   inMemory: ByteString[] = []
   storedCount = 0
@@ -52,8 +71,9 @@ export class SortedList {
   /** Undefined while no entry has a tag. */
   tags: EntryTags | undefined
 
-  constructor(resized: (by: number) => void) {
+  constructor(resized: (by: number) => void, canBeObsolete = true) {
     this.resized = resized
+    this.canBeObsolete = canBeObsolete
   }
 
   /** A stored entry is counted until its deletion has reached the store. */
@@ -106,6 +126,9 @@ export class SortedLists {
   readonly #toRead = new Set<SortedList>()
   /** The lists whose first stored entry without a tag must be found. */
   readonly #toSeek = new Set<SortedList>()
+  readonly #reservedPrefixes = new Set<ByteString>()
+  /** The companion's writes in this round. Undefined deletes the key. */
+  readonly #values = new Map<ByteString, Uint8Array | undefined>()
   #sweep: { from: Uint8Array } | undefined
   #hasSwept = false
   #needsSpill = false
@@ -186,9 +209,66 @@ export class SortedLists {
     this.#removed(list, list.inMemory.splice(0).length, list.storedCount)
   }
 
+  /** Returns the lists that cannot be detached yet. */
+  listsWithDeletions(): ReadonlySet<SortedList> {
+    return new Set(this.#deletions.values())
+  }
+
+  /** Forgets a list, but retains its stored entries. Neither this method nor `attach` calls `resized`. */
+  detach(list: SortedList): DetachedList {
+    const moved: StoredEntry[] = []
+    if (list.inMemory.length > DETACHED_ENTRIES_MAX) this.#moveTail(list, DETACHED_ENTRIES_MAX, moved)
+    for (const [key, value] of moved) this.setValue(key, value)
+    const { inMemory, storedCount, storedFrom, storedTo, keyPrefix, tags } = list
+    this.#inMemoryCount -= inMemory.length
+    this.#byKeyPrefix.delete(keyPrefix)
+    for (const lists of [this.#nonEmpty, this.#toRead, this.#toSeek]) lists.delete(list)
+    return { inMemory, storedCount, storedFrom, storedTo, keyPrefix, tags: tags?.save() }
+  }
+
+  /** Continues a detached list as the new list `list`. */
+  attach(list: SortedList, { tags, ...fields }: DetachedList): void {
+    Object.assign(list, fields)
+    list.tags = tags && EntryTags.restore(tags)
+    this.#inMemoryCount += list.inMemory.length
+    if (list.size > 0) this.#nonEmpty.add(list)
+    if (list.storedCount > 0) this.#byKeyPrefix.set(list.keyPrefix, list)
+    if (tags !== undefined) this.#toSeek.add(list)
+  }
+
+  /** Returns a key prefix for temporary values. A sweep deletes them after `releasePrefix`. */
+  reservePrefix(): ByteString {
+    this.deleteLeftovers()
+    const prefix = this.#newKeyPrefix()
+    this.#reservedPrefixes.add(prefix)
+    return prefix
+  }
+
+  releasePrefix(prefix: ByteString): void {
+    this.#reservedPrefixes.delete(prefix)
+    this.#startSweep()
+  }
+
+  /** Writes or deletes a temporary value at the end of this round. */
+  setValue(key: ByteString, value: Uint8Array | undefined): void {
+    this.#values.set(key, value)
+  }
+
+  async readValues(keys: readonly ByteString[]): Promise<ReadonlyArray<Uint8Array | undefined>> {
+    return keys.length === 0 ? [] : this.#parts.store.getMany(keys.map(bytesOf))
+  }
+
+  /** Resolves when the companion has done the work that it has now. */
+  async nextRound(): Promise<void> {
+    await this.#round
+    this.flush()
+    await this.#round
+  }
+
   /** Deletes the obsolete entries of all lists. The stored ones are deleted in the background. */
   deleteObsolete(): void {
     for (const list of this.#nonEmpty) {
+      if (!list.canBeObsolete) continue
       const before = list.inMemory.length
       list.inMemory = list.inMemory.filter(entry => !this.#parts.isObsolete(entry))
       for (const entry of list.tags?.inMemory.keys() ?? [])
@@ -214,7 +294,13 @@ export class SortedLists {
   flush(): void {
     if (this.#round !== undefined || this.#isStopped) return
     const pending = this.#deletions.size + this.#toRead.size + this.#toSeek.size
-    if (pending === 0 && this.#sweep === undefined && !this.#isFull) return
+    if (
+      pending === 0 &&
+      this.#sweep === undefined &&
+      !this.#isFull &&
+      this.#parts.companion?.().hasWork !== true
+    )
+      return
     this.#round = this.#runRound()
       .catch((error: unknown) => {
         if (!this.#isStopped) this.#parts.failed(error)
@@ -283,6 +369,23 @@ export class SortedLists {
     if (this.#sweep !== undefined && !this.#isStopped) await this.#sweepPage(this.#sweep)
     if (this.#toSeek.size > 0 && !this.#isStopped)
       await Promise.all(firstOf(this.#toSeek, CONCURRENT_READS_MAX).map(list => this.#seekUntagged(list)))
+    const companion = this.#parts.companion?.()
+    if (companion?.hasWork !== true) return
+    await companion.run()
+    const ops = Array.from(
+      this.#values,
+      ([key, value]): StoreOp =>
+        value === undefined ? { type: 'del', key: bytesOf(key) } : { type: 'put', key: bytesOf(key), value },
+    )
+    this.#values.clear()
+    while (ops.length > 0) await this.#write(ops.splice(0, BATCH_MAX))
+  }
+
+  #newKeyPrefix(): ByteString {
+    const number = (++this.#lastNumber).toString(16).padStart(NUMBER_DIGITS, '0')
+    const prefix = `w${this.#parts.processId()}${number}`
+    this.#keyPrefixLength = prefix.length
+    return prefix
   }
 
   async #applyDeletions(): Promise<void> {
@@ -324,11 +427,9 @@ export class SortedLists {
     const tail = list.inMemory.slice(keep)
     list.inMemory = list.inMemory.slice(0, keep)
     if (list.storedCount === 0) {
-      const number = (++this.#lastNumber).toString(16).padStart(NUMBER_DIGITS, '0')
-      list.keyPrefix = `w${this.#parts.processId()}${number}`
+      list.keyPrefix = this.#newKeyPrefix()
       list.storedFrom = tail[0] as ByteString
       list.storedTo = list.storedFrom
-      this.#keyPrefixLength = list.keyPrefix.length
       this.#byKeyPrefix.set(list.keyPrefix, list)
     }
     for (const entry of tail) {
@@ -403,13 +504,22 @@ export class SortedLists {
     else if (this.#sweep === sweep) this.#sweep = undefined
     const obsolete = page.filter(([key, value]) => {
       const list = this.#byKeyPrefix.get(key.slice(0, this.#keyPrefixLength))
-      if (list === undefined) return true
-      if (!this.#parts.isObsolete(key.slice(this.#keyPrefixLength))) return false
+      if (list === undefined) return !this.#isCompanionKey(key)
+      if (!list.canBeObsolete || !this.#parts.isObsolete(key.slice(this.#keyPrefixLength))) return false
       this.#takeStoredTag(list, key, value)
       this.#removed(list, 0, 1)
       return true
     })
     await this.#deleteKeys(obsolete.map(([key]) => key))
+  }
+
+  #isCompanionKey(key: ByteString): boolean {
+    const { processId, mayBeDetached } = this.#parts
+    if (this.#reservedPrefixes.size === 0 || !key.startsWith(`w${processId()}`)) return false
+    return (
+      this.#reservedPrefixes.has(key.slice(0, this.#keyPrefixLength)) ||
+      mayBeDetached?.(key.slice(this.#keyPrefixLength)) === true
+    )
   }
 
   async #read(gte: Uint8Array, lt: Uint8Array, max: number, values: boolean): Promise<StoredEntry[]> {

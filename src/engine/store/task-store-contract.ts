@@ -59,6 +59,8 @@ export interface TaskStoreHost<R extends Run> extends MeshRecordsHost<R> {
   holds(record: TaskRecord<R>): boolean
   /** Called when a live record has been read from the index into memory. */
   loaded?(record: TaskRecord<R>): void
+  /** Returns a promise if the host must read further state before a caller uses these loaded tasks. */
+  whenUsable?(ids: readonly string[]): Promise<void> | undefined
   /** Called with the error when writes become blocked, and with undefined when they resume. */
   full(why: CarillonError | undefined): void
   /** In a mesh: the present state of every saved range. Called when a journal segment is closed. */

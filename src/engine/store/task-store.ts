@@ -173,6 +173,7 @@ export class TaskStore<R extends Run> {
       newest: this.#idBounds,
       flusher: () => this.#flusher,
       makeRun,
+      whenUsable: ids => this.#host.whenUsable?.(ids),
       loaded: record => this.#host.loaded?.(record),
       release: record => this.release(record),
       repair,

@@ -25,7 +25,7 @@ export function backfillSourceOf(id: string): string | undefined {
 // into 256 equal slots, and candidate ids are tried until one hashes to the sequence's slot.
 
 /** There are at most 256 ranges, so each hash slot lies within a single range. */
-const HASH_SLOTS = 256
+export const HASH_SLOTS = 256
 /**
  * How many candidate ids `findIdInSlot` tries. The probability that none of them hashes to the wanted slot is
  * negligible.

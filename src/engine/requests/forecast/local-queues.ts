@@ -113,7 +113,7 @@ export function localQueues(
       rates: limits.rateUsage(handlers.flatMap(handler => limits.namesOf(handler))),
       isPartial: queues.some(
         queue =>
-          recordCache.orderedTasks.unsequenced.hasTasksOf(queue) ||
+          recordCache.orderedTasks.pager.pages.hasTasksOf(queue) ||
           [...recordCache.backlog.lanesOf(queue)].some(lane => lane.isShared),
       ),
     },

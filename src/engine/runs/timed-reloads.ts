@@ -1,12 +1,12 @@
-/** Loads an evicted task again at its `startWithin` deadline, so that the task is reported as missed on time. */
+/** Loads evicted tasks again at given times, such as a `startWithin` deadline or the end of a sleep. */
 
 import { NEVER } from '../../model/task/record.ts'
 import { SortedList, type SortedLists } from '../store/sorted-lists.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { type LiveRecord, type LiveRun, startDeadlineOf } from './live-run.ts'
+import type { LiveRecord, LiveRun } from './live-run.ts'
 import { idOfEntry, queueEntry, timeOfEntry, weightOfEntry } from './queue-entry.ts'
 
-interface StartDeadlinesParts {
+interface TimedReloadsParts {
   readonly lists: SortedLists
   readonly store: Pick<TaskStore<LiveRun>, 'loadForEngine' | 'release' | 'isOverloaded'>
   /** Returns the current time in epoch ms. */
@@ -18,26 +18,25 @@ interface StartDeadlinesParts {
 
 const BATCH_WEIGHT_MAX = 1024
 
-export class StartDeadlines {
-  readonly #parts: StartDeadlinesParts
-  /** An entry remains if its task starts in time, and then costs one read. */
+export class TimedReloads {
+  readonly #parts: TimedReloadsParts
+  /** An entry remains if its task no longer needs it, and then costs one read. */
   readonly #list = new SortedList(() => undefined)
   #read: Promise<void> | undefined
   #isStopped = false
 
-  constructor(parts: StartDeadlinesParts) {
+  constructor(parts: TimedReloadsParts) {
     this.#parts = parts
   }
 
-  /** The next deadline in epoch ms. */
+  /** The time of the next reload in epoch ms. */
   get nextAt(): number {
     const first = this.#list.at(0)
     return first === undefined ? NEVER : timeOfEntry(first)
   }
 
-  add(record: LiveRecord, weight: number): void {
-    const at = earliestStartDeadline(record)
-    if (at !== NEVER) this.#parts.lists.add(this.#list, queueEntry(at, 0, weight, record.id))
+  add(id: string, at: number, weight: number): void {
+    if (at !== NEVER) this.#parts.lists.add(this.#list, queueEntry(at, 0, weight, id))
   }
 
   /** Called at the end of each turn. A turn ends at least once a second. */
@@ -70,12 +69,4 @@ export class StartDeadlines {
     this.#read = undefined
     requestTurnEnd()
   }
-}
-
-/** Returns the earliest `startWithin` deadline among the task's next occurrence and its unstarted runs. */
-export function earliestStartDeadline(record: LiveRecord): number {
-  const { startWithinMs } = record.definition.policy
-  if (startWithinMs === undefined) return NEVER
-  const next = record.paused || record.nextAt === NEVER ? NEVER : record.nextAt + startWithinMs
-  return Math.min(next, ...record.runs.map(startDeadlineOf))
 }
