@@ -198,7 +198,10 @@ class StandaloneWorld implements World {
     await this.#runUntilOrThrow('the node is up after healing', () => this.#node.isReady, 300_000)
     for (const client of this.#clients) this.#node.connect(client)
     this.#history.healedAt = this.#clock.monotonic()
-    await this.#clock.runUntil(() => this.#node.hasDiedUnexpectedly, RECOVERY_PHASE_MS)
+    // Retries are due by the wall clock, so a clock that was set back must first return to its highest reading.
+    const { healedAt } = this.#history
+    const setBackMs = this.#history.highestWall(healedAt) - this.#history.wallAt(healedAt)
+    await this.#clock.runUntil(() => this.#node.hasDiedUnexpectedly, setBackMs + RECOVERY_PHASE_MS)
     await this.#drainQuarantine()
     const open = (): number => this.#clients.reduce((sum, client) => sum + client.openCount, 0)
     await this.#runUntilOrThrow('every request has an answer', () => open() === 0, DRAIN_TIMEOUT_MS)

@@ -3,7 +3,6 @@
  * policy. Tasks that are not due yet must still be listed, and finished tasks must not.
  */
 
-import { retryBackoffMs } from '../../src/model/task/retry.ts'
 import type { TaskView } from '../../src/model/task/views.ts'
 import { type Attempt, type History, lastSpecOf, type TaskLog } from '../history.ts'
 import type { Checker } from './checker.ts'
@@ -106,23 +105,11 @@ export function exemptionFor(
       : Math.max(policy.retry.max, LOST_ATTEMPTS_MAX)
   if (attempts.some(each => each.attempt >= limitOf(each))) return 'out of attempts'
   if (taskLog.ends.some(end => end.state === 'failed' && attempts[0]?.runId === end.runId)) return 'failed'
-  if (last !== undefined && hasClockDelayedRetry(history, last, version)) return 'the clock was set back'
   if (isStillWaiting(history, taskLog, version, due)) return 'its handler is overloaded'
   if (attempts.length === 0 && history.hasSmallQueue && policy.misfire.kind === 'skip') {
     if (taskLog.missed > 0 || taskLog.ends.some(end => end.state === 'missed')) return 'found no room in time'
   }
   return undefined
-}
-
-/** A retry is due by the wall clock. Returns true if only a clock change has moved that time past the version's end. */
-function hasClockDelayedRetry(history: History, last: Attempt, { spec, endedBy }: TaskVersion): boolean {
-  const failedAt =
-    last.end === 'failed' || last.abortReason === 'timeout' ? (last.endedAt ?? last.abortedAt) : undefined
-  if (failedAt === undefined) return false
-  const backoffMs = retryBackoffMs(spec.policy.retry, last.attempt - 1)
-  const dueAt = history.whenWallClockReached(history.wallAt(failedAt) + backoffMs, failedAt)
-  const endsAt = endedBy?.sentAt ?? history.endedAt
-  return failedAt + backoffMs < endsAt && endsAt <= dueAt
 }
 
 /**

@@ -123,14 +123,14 @@ test.each([
   expect(violations(cancelChecker)).toHaveLength(count)
 })
 
-test.each([
-  [60_000, 1],
-  [ENDED_AT, 0],
-])('a run is not retried after the clock was set back by %d ms during its backoff', (ms, count) => {
-  ran(schedule('a', 2000), 2001, { end: 'failed' })
-  history.wallClockOffsets.push({ at: 2100, offset: -ms })
-  expect(violations()).toHaveLength(count)
-})
+test.each([60_000, ENDED_AT])(
+  'a run is not retried after the clock was set back by %d ms during its backoff',
+  ms => {
+    ran(schedule('a', 2000), 2001, { end: 'failed' })
+    history.wallClockOffsets.push({ at: 2100, offset: -ms })
+    expect(violations()).toHaveLength(1)
+  },
+)
 
 test.each([
   [true, 1],

@@ -65,14 +65,16 @@ function faultsOfAttempt(wait: Wait, { story, client, fence }: Attempt): Injecte
   return [...faultsAffecting(history, nodes, since, until), ...faultsOfTakeover(wait, range)]
 }
 
-/** A new owner first asks the previous owner and the live replicas, because one of them may have completed the run. */
+/** A takeover needs the previous owner, a quorum, and the successor, which is the first live replica. */
 function faultsOfTakeover(wait: Wait, range: number): InjectedFault[] {
   const changes = wait.history.ownershipChanges.filter(each => each.range === range && each.at <= wait.until)
   if (!changes.some(({ at, acts }) => acts && at >= wait.since)) return []
   const previous = changes.filter(({ at, acts }) => acts && at < wait.since).slice(-1)
-  const live = replicaSetsOf(wait, range).flatMap(({ replicas }) => replicas.filter(({ isLive }) => isLive))
-  const asked = [...previous, ...live].map(({ node }) => node)
-  return [...faultsOfEngines(wait, asked), ...faultsOfQuorum(wait, range)]
+  const successors = replicaSetsOf(wait, range).flatMap(
+    ({ replicas }) => replicas.find(({ isLive }) => isLive) ?? [],
+  )
+  const needed = [...previous, ...successors].map(({ node }) => node)
+  return [...faultsOfEngines(wait, needed), ...faultsOfQuorum(wait, range)]
 }
 
 /** Returns the faults of the range's replicas at the moments when the unaffected replicas were too few for a quorum. */
@@ -121,7 +123,12 @@ function replicaSetsOf(
         const size = Math.min(view.replicas, view.stores.length)
         const listed = replicasOf(view, range)
         // A gone member leaves the replica set, but still counts towards the quorum if no member can replace it.
-        const stores = view.stores.filter(({ store }) => listed.length < size || listed.includes(store))
+        const unreplaced =
+          listed.length < size ? view.stores.filter(({ store }) => !listed.includes(store)) : []
+        const stores = [
+          ...listed.flatMap(id => view.stores.filter(({ store }) => store === id)),
+          ...unreplaced,
+        ]
         return { replicas: stores.flatMap(toReplica), quorum: Math.floor(size / 2) + 1 }
       })
   })

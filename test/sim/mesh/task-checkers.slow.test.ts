@@ -7,6 +7,7 @@ import type { MeshChecker } from '../../../sim/mesh/checkers/checker.ts'
 import { convergenceChecker, findUnconvergedRanges } from '../../../sim/mesh/checkers/convergence.ts'
 import { duplicatesChecker } from '../../../sim/mesh/checkers/duplicates.ts'
 import { durabilityChecker } from '../../../sim/mesh/checkers/durability.ts'
+import { replicasOf } from '../../../sim/mesh/checkers/fault-queries.ts'
 import { TASK_CHECKERS } from '../../../sim/mesh/checkers/index.ts'
 import { resourceLeakChecker } from '../../../sim/mesh/checkers/limits.ts'
 import { minorityChecker } from '../../../sim/mesh/checkers/majority.ts'
@@ -1167,13 +1168,16 @@ describe('timeliness', () => {
       expect(judged(timelinessChecker)).toEqual([])
     })
 
-    test('a paused replica delays a run only during a takeover', () => {
+    test.each([1, 2])('the paused replica n%d delays a run only as the successor in a takeover', node => {
       ran(oneShot('a', 2000, 100_000), 103_000)
-      strike('pause', 99_000, 103_000, [1])
+      strike('pause', 99_000, 103_000, [node])
       expect(judged(timelinessChecker)).toHaveLength(1)
       history.ownershipChanges.push({ at: 103_000, node: 0, range, acts: true })
-      expect(judged(timelinessChecker)).toEqual([])
-      history.views[0].view.stores[1].state = 'away'
+      const { view } = history.views[0]
+      view.stores[0].state = 'away'
+      const successor = replicasOf(view, range).find(store => store !== view.stores[0].store)
+      expect(judged(timelinessChecker)).toHaveLength(successor === view.stores[node].store ? 0 : 1)
+      view.stores[node].state = 'away'
       expect(judged(timelinessChecker)).toHaveLength(1)
     })
 
