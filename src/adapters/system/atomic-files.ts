@@ -96,7 +96,7 @@ export async function assertPrivate(path: string, what: string, remedy: string):
 }
 
 /** True on a Windows drive in WSL, for example, where even a new private file has the mode 0777. */
-async function ignoresFileModes(directory: string): Promise<boolean> {
+export async function ignoresFileModes(directory: string): Promise<boolean> {
   const probe = join(directory, `MODE.${randomUUID()}.tmp`)
   try {
     await writeFile(probe, '', { mode: 0o600 })

@@ -5,7 +5,7 @@ import { nodesText } from '../../model/task/freeze.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
 import { type QueuePause, queuePauseText, resumeAdvice } from '../../model/task/queue-controls.ts'
 import { EXIT } from '../arguments.ts'
-import type { CommandContext } from '../context.ts'
+import { type CommandContext, shellQuote } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { timeText } from '../texts.ts'
 
@@ -38,7 +38,7 @@ export async function resumeQueue(context: CommandContext, [name = '']: readonly
 
 export function pauseText(context: CommandContext, pause: QueuePause): string {
   const text = queuePauseText(pause, at => timeText(at, context.now, context.zone))
-  return context.withConnectionFlags(printable(`The ${text}. ${resumeAdvice(pause)}`))
+  return context.withConnectionFlags(printable(`The ${text}. ${resumeAdvice(pause, shellQuote)}`))
 }
 
 export function warnOfUnconfirmed(context: CommandContext, nodes: readonly string[] = []): void {

@@ -3,8 +3,9 @@
 import { readFile, stat } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
+import { ignoresFileModes } from '../../adapters/system/atomic-files.ts'
 import { isCarillonError } from '../../errors.ts'
-import type { CommandContext } from '../context.ts'
+import { type CommandContext, shellQuote } from '../context.ts'
 import { type Finding, failure, ok, unknown, warning } from './finding.ts'
 
 interface DataCheckResult {
@@ -86,7 +87,11 @@ async function checkSecretPermissions(directory: string): Promise<Finding[]> {
       file => file.mode & 0o077,
       () => 0,
     )
-    if (mode !== 0) findings.push(warning('data', `other users can read ${path}`, `chmod 600 ${path}`))
+    if (mode === 0) continue
+    const advice = (await ignoresFileModes(directory))
+      ? 'This file system ignores file modes. Move the data directory to another file system.'
+      : `chmod 600 ${shellQuote(path)}`
+    findings.push(warning('data', `other users can read ${path}`, advice))
   }
   return findings
 }

@@ -98,8 +98,13 @@ export function queuePauseText(
   return `queue "${name}" is paused${scope}${until === null ? '' : ` until ${timeText(until)}`}`
 }
 
-export function resumeAdvice({ name, tenant }: QueuePause): string {
-  const flag = tenant === null ? '' : ` --tenant '${tenant.replaceAll("'", "'\\''")}'`
+/** The reader's shell is unknown, so a tenant that shells would quote differently becomes a placeholder. */
+function quoteForAnyShell(tenant: string): string {
+  return /["$`\\!%\p{C}\p{Pi}\p{Pf}\u201e]/u.test(tenant) ? 'TENANT' : `"${tenant}"`
+}
+
+export function resumeAdvice({ name, tenant }: QueuePause, quote = quoteForAnyShell): string {
+  const flag = tenant === null ? '' : ` --tenant ${quote(tenant)}`
   const words = name.startsWith('-') ? `${flag} -- ${name}` : ` ${name}${flag}`
   return `To resume the queue, run \`carillon resume-queue${words}\`.`
 }

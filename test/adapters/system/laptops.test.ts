@@ -9,8 +9,10 @@ import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest'
 import { apiToken } from '../../../src/adapters/system/api-files.ts'
 import { storeError, writeAtomically } from '../../../src/adapters/system/atomic-files.ts'
 import { shellQuote } from '../../../src/cli/context.ts'
+import { checkDataDirectory } from '../../../src/cli/doctor/data-checks.ts'
 import { quoteShellWord } from '../../../src/cli/imports/reading.ts'
 import { createNode } from '../../../src/index.ts'
+import { resumeAdvice } from '../../../src/model/task/queue-controls.ts'
 
 const { platform } = process
 const setPlatform = (value: string) => Object.defineProperty(process, 'platform', { value })
@@ -51,6 +53,25 @@ test('a token on a file system without modes is accepted with a warning', async 
   expect(await apiToken(dir)).toBe(token)
   expect(warn.mock.calls).toEqual([[expect.stringContaining('ignores file modes'), 'CarillonWarning']])
   expect(fs.readdirSync(dir)).toEqual(['TOKEN'])
+})
+
+test('doctor advises no chmod on a file system without modes', async () => {
+  setPlatform('linux')
+  fs.writeFileSync(join(dir, 'OWNER'), JSON.stringify({ pid: 1, host: 'elsewhere', startedAt: 'noon' }))
+  spyOnBuiltIn(fs.promises, 'stat').mockResolvedValue({ mode: 0o777, isDirectory: () => true })
+  const { findings } = await checkDataDirectory({}, dir)
+  expect(findings.at(-1)).toMatchObject({
+    state: 'warning',
+    advice: expect.stringContaining('Move the data'),
+  })
+})
+
+test('the advice for a paused tenant works in cmd.exe', () => {
+  setPlatform('win32')
+  const advice = (tenant: string, quote?) => resumeAdvice({ name: 'mail', tenant }, quote)
+  expect(advice("Ann's shop")).toContain(`--tenant "Ann's shop"`)
+  expect(advice('$(date)')).toContain('--tenant TENANT')
+  expect(advice('a "b"', shellQuote)).toContain('--tenant "a ""b"""')
 })
 
 test('only Windows retries a refused rename', async () => {

@@ -27,6 +27,6 @@ test('the suggested command does not turn a name with a leading hyphen into a fl
   const { node, cli } = await realNode({})
   await node.pauseQueue('-x', { tenant: 'a' })
   expect((await cli('queues', '--url', node.http?.url ?? '')).out).toMatch(
-    /resume-queue --tenant 'a' --url .* -- -x`/,
+    /resume-queue --tenant a --url .* -- -x`/,
   )
 })
