@@ -22,6 +22,12 @@ interface StartedShell {
   readonly stderr: Readable
 }
 
+interface StartOptions {
+  readonly hasInput: boolean
+  /** An abort before the spawn prevents the command. */
+  readonly signal: AbortSignal
+}
+
 /** Linux's size limit for one argument: MAX_ARG_STRLEN in execve(2), minus the terminating zero. */
 const ARGUMENT_BYTES_MAX = 128 * 1024 - 1
 const RESOURCE_ERROR_CODES = ['EMFILE', 'ENFILE', 'EAGAIN', 'ENOMEM']
@@ -33,11 +39,11 @@ export async function startShell(
   shell: string,
   command: string,
   { env, cwd }: CommandEnvironment,
-  options: { readonly hasInput: boolean; readonly signal: AbortSignal },
+  options: StartOptions,
 ): Promise<StartedShell> {
   const begin = async (): Promise<StartedShell> => {
     checkPaths(shell, cwd)
-    return start(shell, command, { env, cwd }, options.hasInput)
+    return start(shell, command, { env, cwd }, options)
   }
   const isTransient = (error: unknown): boolean => isResourceError(error) && !options.signal.aborted
   try {
@@ -47,6 +53,7 @@ export async function startShell(
       isTransient,
     })
   } catch (error) {
+    if (options.signal.aborted && error === options.signal.reason) throw error
     const { code, message } = error as NodeJS.ErrnoException
     const where = cwd === undefined ? '' : ` in ${cwd}`
     const failed = new Error(`Cannot start ${shell}${where}: ${message}`, { cause: error })
@@ -68,11 +75,12 @@ async function start(
   shell: string,
   command: string,
   { env, cwd }: CommandEnvironment,
-  hasInput: boolean,
+  { hasInput, signal }: StartOptions,
 ): Promise<StartedShell> {
   const input = hasInput ? 'pipe' : 'ignore'
   const options = { cwd, env, detached: true }
   if (process.platform !== 'linux') {
+    signal.throwIfAborted()
     const child = spawn(shell, ['-c', command], { ...options, stdio: [input, 'pipe', 'pipe'] })
     return awaitSpawn(child, 2)
   }
@@ -91,6 +99,7 @@ async function start(
   })
   const { stdin, stdout, stderr } = pipes ?? {}
   try {
+    signal.throwIfAborted()
     const child = spawn(file, [...args, file, shell, '-c', text], {
       ...options,
       // Set SHLVL to mark a nested shell. Otherwise bash reads the user's startup files when stdin is a socket.

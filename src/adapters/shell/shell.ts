@@ -70,7 +70,7 @@ const KILL_AFTER_MS = 5000
 /** How long to wait for the output to close after SIGKILL. A process outside the group may be holding it open. */
 const OUTPUT_CLOSE_TIMEOUT_MS = 1000
 
-/** Resolves when the command exits, even if it fails. Rejects only if the shell cannot be started. */
+/** Resolves when the command exits, even if it fails. Rejects if the shell cannot be started, or after an abort before its start. */
 export async function runCommand(spec: ShellCommand, signal: AbortSignal): Promise<CommandResult> {
   const { shell = '/bin/sh', outputMaxBytes = OUTPUT_MAX_BYTES, killAfterMs = KILL_AFTER_MS } = spec
   const environment = spec.as === 'cron' ? cronEnvironment(shell, spec.env) : nodeEnvironment(spec.env)

@@ -252,11 +252,19 @@ describe.runIf(isPosix)('an abort', () => {
     expect(signal).toBe('SIGTERM')
   })
 
-  test('before the start terminates the command', async () => {
-    expect(await run({ command: 'sleep 30', killAfterMs: 200 }, AbortSignal.abort())).toMatchObject({
-      exitCode: null,
-    })
+  test('before the start prevents the command', async () => {
+    await expect(run({ command: 'true' }, AbortSignal.abort())).rejects.toMatchObject({ name: 'AbortError' })
   })
+
+  test.runIf(process.platform === 'linux')(
+    'while the pipes are being opened prevents the command',
+    async () => {
+      const abort = new AbortController()
+      const result = run({ command: 'true' }, abort.signal)
+      abort.abort()
+      await expect(result).rejects.toBe(abort.signal.reason)
+    },
+  )
 
   test('after the end does nothing', async () => {
     const abort = new AbortController()
