@@ -16,6 +16,7 @@ import { MISMATCHED_RANGES_ADVICE, mismatchedRangesText } from '../../model/task
 import { incidentAdvice, incidentText, recentIncidents } from '../../model/task/process-incident.ts'
 import { QUEUE_STATES } from '../../model/task/queues.ts'
 import type { LimitView, MeshView, StatusView } from '../../model/task/views.ts'
+import { isCommandQueue } from '../../model/wire/command-allowlist.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
 import { EXIT, pluralize } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
@@ -134,7 +135,7 @@ export async function status(context: CommandContext): Promise<number> {
     await context.print(
       context.paint(
         'yellow',
-        name === 'command'
+        isCommandQueue(name)
           ? `No process allows these shell commands: ${waiting} waiting`
           : `No worker has the handler '${printable(name)}': ${waiting} waiting`,
       ),

@@ -14,6 +14,7 @@ import { dataLossText } from '../../model/task/lost-changes.ts'
 import { MISMATCHED_RANGES_ADVICE, mismatchedRangesText } from '../../model/task/missing-replicas.ts'
 import { incidentAdvice, incidentText, recentIncidents } from '../../model/task/process-incident.ts'
 import type { MeshView, StatusView } from '../../model/task/views.ts'
+import { isCommandQueue } from '../../model/wire/command-allowlist.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
 import { pluralize } from '../arguments.ts'
 import { formatDuration, timeText } from '../texts.ts'
@@ -64,7 +65,7 @@ export function checkWorkload(status: StatusView, deadInMesh = 0): Finding[] {
     )
   for (const { name, waiting } of withoutWorker)
     findings.push(
-      name === 'command'
+      isCommandQueue(name)
         ? failure(
             'work',
             `no process allows the shell commands of ${pluralize(waiting, 'waiting run')}`,

@@ -16,6 +16,7 @@ import { incidentSubject, recentIncidents } from '../../model/task/process-incid
 import { type CalendarView, calendarExpiryWarning } from '../../model/task/schedule/calendars/calendar.ts'
 import { formatRoughDuration } from '../../model/task/schedule/duration.ts'
 import type { StatusView } from '../../model/task/views.ts'
+import { isCommandQueue } from '../../model/wire/command-allowlist.ts'
 import type { FailureReader, ProblemTask, RunTotals } from '../events/events.ts'
 
 export interface Incident {
@@ -289,7 +290,7 @@ export class AlertRules implements FailureReader {
       const since = this.#withoutWorkerSince.get(name)
       if (since === undefined || now - since < neverRanMs) continue
       const runs = waiting === 1 ? '1 run has' : `${waiting} runs have`
-      const lack = name === 'command' ? 'allows the shell commands' : `has a handler "${name}"`
+      const lack = isCommandQueue(name) ? 'allows the shell commands' : `has a handler "${name}"`
       const text = `no process ${lack}: ${runs} waited for ${formatRoughDuration(now - since)}`
       const about = { subject: name, label: name, handler: name }
       incidents.push({ kind: 'never-ran', ...about, text, since })

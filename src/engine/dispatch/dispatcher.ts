@@ -14,16 +14,18 @@ import { EQUAL_WEIGHTS, type PayloadWeigher } from '../../model/task/payload-wei
 import { handlerOf, processLabelIn } from '../../model/task/policy-text.ts'
 import { isBulkHandler, RESERVED_HANDLERS } from '../../model/task/record-kind.ts'
 import type { AttemptQuery, ClientRegistration } from '../../model/wire/attempt-reconciliation.ts'
+import { isCommandQueue } from '../../model/wire/command-allowlist.ts'
 import { encodeHandOverRequest } from '../../model/wire/steps.ts'
 import {
   type AbortReason,
   type OutcomeMessage,
   outcomeWithoutResult,
 } from '../../model/wire/worker-protocol.ts'
-import type { Clock, Timer } from '../../ports/clock.ts'
+import type { Clock } from '../../ports/clock.ts'
 import type { Admission, Limits } from '../limits/limits.ts'
 import { AttemptReconciler, type ReportedAttempt } from './attempt-reconciler.ts'
 import { AttemptRecovery, type RecoveryHost } from './attempt-recovery.ts'
+import { CommandRouter, TOO_MANY_FORBIDDEN_MESSAGE } from './command-router.ts'
 import { DefaultPolicies } from './default-policies.ts'
 import type { DispatcherHost, DueRun, GateDecision, OwnRunsHost, QueueTail, RunGate } from './due-run.ts'
 import { HandlerQueues } from './handler-queues.ts'
@@ -36,12 +38,7 @@ import {
   type HandlerCredit,
   WorkerConnection,
 } from './worker-connection.ts'
-import { isCommandQueue, Workers } from './workers.ts'
-
-/** No forbidden command fails for this long after the workers of commands have changed. */
-const HOST_RESTART_MS = 300_000
-const TOO_MANY_FORBIDDEN_MESSAGE =
-  'No connected process allows this shell command, and too many such commands are already waiting. Add it to `commands` (`carillon up --commands`), and retry the task.'
+import { Workers } from './workers.ts'
 
 export interface DispatcherOptions {
   /**
@@ -122,12 +119,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   #awaitingGateCount = 0
   /** Runs that a gate has deferred until other runs finish. */
   readonly #runsDeferredByGates = new Set<R>()
-  /** The forbidden runs that had no room to wait. They pass the gates before they fail, because an outcome may need a claim. */
-  #excessRuns: WeakSet<R> | undefined
-  #forbiddenUntil: WeakMap<R, number> | undefined
-  #restartTimer: Timer | undefined
-  readonly #clock: Clock
-  #remoteCommandTurn = 0
+  readonly #commands: CommandRouter<R>
   #paused = false
   #isFrozen = false
   /** While true, runs go only to other engines. */
@@ -138,7 +130,6 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   constructor(ports: { clock: Clock }, options: DispatcherOptions, parts: DispatcherParts<R>) {
     this.#parts = parts
-    this.#clock = ports.clock
     this.workers = new Workers<R>(options.inFlightBytesMax)
     this.reconciler = new AttemptReconciler({
       clock: ports.clock,
@@ -148,6 +139,13 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     const { workers, reconciler } = this
     this.#costs = new RunCosts(workers)
     this.#queues = new HandlerQueues(options.queueMax, parts.weigh ?? EQUAL_WEIGHTS, workers, parts.own)
+    this.#commands = new CommandRouter({
+      clock: ports.clock,
+      workers,
+      queues: this.#queues,
+      isLeaving: () => this.#isLeaving,
+      creditOfAnyWorker: (run, next) => this.#creditForVersion(run, next),
+    })
     this.#attempts = new InFlightAttempts(ports.clock, {
       workers,
       hostOf: run => this.#hostOf(run),
@@ -233,14 +231,12 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return this.workers.hasHandler(name)
   }
 
-  /** True if workers have the run's handler, but none of them allows its shell command. */
   isForbidden(run: R): boolean {
-    return this.workers.allowing(run)?.length === 0
+    return this.#commands.isForbidden(run)
   }
 
-  /** Returns the end of the run's last wait for a worker that allows its shell command, in epoch ms, or 0. */
   forbiddenUntil(run: R): number {
-    return this.#forbiddenUntil?.get(run) ?? 0
+    return this.#commands.forbiddenUntil(run)
   }
 
   /**
@@ -430,7 +426,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   stop(): void {
     this.#paused = true
-    this.#restartTimer?.cancel()
+    this.#commands.stop()
     this.reconciler.stop()
     this.#recovery.stop()
     this.#attempts.stop()
@@ -577,16 +573,8 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   }
 
   allowlistChanged(): void {
-    this.#queues.unparkAll(run => {
-      this.#forbiddenUntil ??= new WeakMap()
-      this.#forbiddenUntil.set(run, this.#clock.now())
-    })
-    this.#queues.expectsHosts = true
-    this.#restartTimer?.cancel()
-    if (this.#paused) return
-    this.#restartTimer = this.#clock.setTimer(HOST_RESTART_MS, () => {
-      this.#queues.expectsHosts = false
-    })
+    this.#commands.allowlistChanged()
+    if (this.#paused) this.#commands.stop()
   }
 
   workersChanged(name: string): void {
@@ -670,25 +658,23 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     for (let count = 0; count < turn; count++) {
       if (!queue.hasRuns) return count
       // The next run might have to be parked, so it needs room. Forwarded runs bypass this check.
-      const isFull = hasCommands && !this.#unparkNext(queue) && !this.#queues.hasParkingRoom(queue)
+      const isFull = hasCommands && !this.#commands.prepareNext(queue)
       const check = isFull ? (): 'all' => 'all' : admit
       const local = this.#isLeaving ? undefined : this.workers.localCredit(name)
       const credit = local ?? (queue.ownStartable > 0 ? this.workers.remoteCredit(name) : undefined)
       if (credit === undefined) return count
       const run = local === undefined ? queue.shiftOwn(check) : queue.shift(check)
       if (run === undefined) return count
-      const chosen = hasCommands ? this.#creditForCommand(run, credit) : this.#creditForVersion(run, credit)
+      const chosen = hasCommands
+        ? this.#commands.route(queue, run, credit)
+        : this.#creditForVersion(run, credit)
       if (chosen === undefined) {
-        if (run.isForwarded || this.#queues.hasForbiddenRoom(queue) || !this.isForbidden(run)) {
-          this.#park(queue, run)
-          continue
-        }
-        this.#excessRuns ??= new WeakSet()
-        this.#excessRuns.add(run)
+        this.#loadVersion++
+        continue
       }
       if (admit !== undefined && limits !== undefined && !run.isForwarded && !isFanOutQueue(name))
         this.#attempts.holdPermit(run.handle, limits.take())
-      this.#send(chosen ?? credit, run)
+      this.#send(chosen, run)
     }
     return turn
   }
@@ -698,33 +684,6 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     const version = run.handlerVersion ?? 0
     const isNewer = version > next.version && !this.#isLeaving
     return (isNewer && this.workers.creditOfVersion(run.name, version)) || next
-  }
-
-  /** Returns the credit of a free worker that allows the run's shell command. `next` is the round-robin choice. */
-  #creditForCommand(run: R, next?: HandlerCredit<R>): HandlerCredit<R> | undefined {
-    const allowing = this.workers.allowing(run)
-    if (allowing === undefined) return next && this.#creditForVersion(run, next)
-    if (next !== undefined && allowing.includes(next.worker)) return next
-    const local = this.#isLeaving ? [] : allowing.filter(({ isRemote }) => !isRemote)
-    const remote = allowing.filter(({ isRemote }) => isRemote)
-    // A node returns the run if its allowing worker is busy, so the next try must begin with another node.
-    const first = this.#remoteCommandTurn % (remote.length || 1)
-    if (next !== undefined) this.#remoteCommandTurn++
-    return this.workers.creditAmong([...local, ...remote.slice(first), ...remote.slice(0, first)], run.name)
-  }
-
-  /** The workers' positions stay valid, because every change among the queue's workers unparks all runs. */
-  #park(queue: RunQueue<R>, run: R): void {
-    const serving = [...this.workers].filter(worker => worker.hasHandler(queue.name))
-    queue.park(run, this.workers.allowing(run)?.map(worker => serving.indexOf(worker)) ?? [])
-    this.#loadVersion++
-  }
-
-  /** Returns false if no parked run can start. */
-  #unparkNext(queue: RunQueue<R>): boolean {
-    const run = queue.parked?.next(each => this.#creditForCommand(each) !== undefined)
-    if (run !== undefined) queue.unpark(run)
-    return run !== undefined
   }
 
   /** The limits of a handler count the runs on the hosts, and not the workflow that starts them. */
@@ -819,7 +778,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     run.place = 'sent'
     const isAvailable = worker.isOpen && !(worker.wasClient && (this.#isClosing || !worker.acceptsRuns))
     const isStopped = run.hasEnteredGate && (this.isRunPaused(run) || this.#parts.mayStart?.() === false)
-    const isExcess = this.#excessRuns?.delete(run) === true
+    const isExcess = this.#commands.takeIsExcess(run)
     if (isAvailable && !isStopped && !isExcess) return this.#attempts.start(run, credit, payloadBytes)
     worker.unreserve(credit, payloadBytes)
     this.#attempts.releasePermit(handle, false)

@@ -16,6 +16,7 @@ import {
   type AnnouncedAllowlists,
   announceAllowlists,
   COMMAND_HANDLER,
+  isCommandQueue,
 } from '../../model/wire/command-allowlist.ts'
 import type { RunCostAnswer, RunCostQuery } from '../../model/wire/run-costs.ts'
 import type { DueRun } from './due-run.ts'
@@ -308,11 +309,6 @@ export class Workers<R extends DueRun> {
     }
     return undefined
   }
-}
-
-/** True if the queue's runs execute shell commands. */
-export function isCommandQueue(queue: string): boolean {
-  return handlerOf(queue) === COMMAND_HANDLER && !isFanOutQueue(queue)
 }
 
 /** True for a queue that the worker serves without the user having declared it. */

@@ -1,10 +1,12 @@
 /**
  * The shell commands that a worker allows, as announced in its hello message. Hellos are frequent and commands can be long, so
- * an allowlist is a text of hashes: `HASH` for a whole command, and `LENGTH:HASH` for a prefix. The list only guides dispatching.
+ * an allowlist is a string of hashes: `HASH` for a whole command, and `LENGTH:HASH` for a prefix. The list only guides dispatching.
  * The worker still checks each command.
  */
 
 import { hash64Hex } from '../../lib/hash.ts'
+import { isFanOutQueue } from '../task/fan-out.ts'
+import { handlerOf } from '../task/policy-text.ts'
 
 export const COMMAND_HANDLER = 'command'
 /** Larger allowlists are not announced, so their workers receive every command. */
@@ -12,6 +14,11 @@ const ANNOUNCED_CHARS_MAX = 256 * 1024
 
 /** Encoded allowlists by queue name. A queue with a label defaults to the list of the plain queue. */
 export type AnnouncedAllowlists = Readonly<Record<string, string>>
+
+/** True if the queue's runs execute shell commands. */
+export function isCommandQueue(queue: string): boolean {
+  return handlerOf(queue) === COMMAND_HANDLER && !isFanOutQueue(queue)
+}
 
 export function encodeAllowlist(allowed: readonly string[]): string {
   const entries = allowed.map(each =>
