@@ -11,7 +11,7 @@ export const MANUAL: readonly string[] = filesUnder('docs', '.md').filter(
 )
 
 /** Paths relative to the repository root. */
-export const PAGES: readonly string[] = ['README.md', 'CONTRIBUTING.md', ...MANUAL]
+export const PAGES: readonly string[] = ['README.md', 'CHANGELOG.md', 'CONTRIBUTING.md', ...MANUAL]
 
 /** Excludes the generated reference, whose examples are fragments from doc comments and help texts. */
 export const WRITTEN_PAGES: readonly string[] = PAGES.filter(page => !textOf(page).includes(NOTICE))
