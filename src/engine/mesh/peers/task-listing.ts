@@ -139,6 +139,8 @@ export class MeshTaskListing {
       const { response, size } = await askWithSize(this.#parts, node, request, withinMs)
       return parseNodePage(response, from, size)
     } catch (error) {
+      // A local read has already waited for the database.
+      if (node === self && isCarillonError(error, 'STORE_UNREACHABLE')) throw error
       if (isTransientError(error)) return error
       if (node !== self && isCarillonError(error) && TRANSIENT_REMOTE_CODES.has(error.code)) return error
       if (node === self) throw error

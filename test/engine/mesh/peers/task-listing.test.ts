@@ -39,7 +39,7 @@ beforeEach(() => {
       checkOwner: () => undefined,
       isRebalancing: () => isRebalancing,
       link: () => link,
-      here: () => Promise.reject(new Error('asked here')),
+      here: () => Promise.reject(new CarillonError('STORE_UNREACHABLE', 'no database')),
     },
     { callDeadlineMs: 1000, again: { firstMs: 10, maxMs: 100 } },
   )
@@ -79,6 +79,11 @@ test("retries after a peer's disk failure", async () => {
 test("retries after a peer's database outage", async () => {
   answers.push(asker => asker.refused(new CarillonError('STORE_UNREACHABLE', 'no database')), says(GOOD))
   expect(await page()).toEqual({ tasks: [{ id: 't' }], after: null })
+})
+
+test("reports this node's database outage", async () => {
+  owner = 'here'
+  expect(await page()).toMatchObject({ code: 'STORE_UNREACHABLE' })
 })
 
 test('an oversized first response is returned whole and ends the page', async () => {
