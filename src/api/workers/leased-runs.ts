@@ -230,7 +230,7 @@ const ABORT_REASON_TEXT: Readonly<Record<string, string>> = {
   replaced: 'the task was replaced',
   overlap: 'the next occurrence of the task was due',
   closing: 'the node is closing',
-  elsewhere: 'the run finished on another node',
+  elsewhere: 'the attempt has lost its node, or another node has taken over the run',
 }
 
 function leaseLost(lease: string, why: string): CarillonError {

@@ -360,7 +360,7 @@ export const ABORT_TEXT: Readonly<Record<AbortReason, string>> = {
   replaced: 'the task was replaced',
   overlap: 'the next occurrence of the task is due (overlap: cancel-old)',
   closing: 'the node is closing',
-  elsewhere: 'the run has finished on another node',
+  elsewhere: 'the attempt has lost its node, or another node has taken over the run',
 }
 
 /** Whether the reason cancels the whole run, which triggers its clean-up, instead of only the attempt. */

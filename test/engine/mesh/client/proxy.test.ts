@@ -267,7 +267,7 @@ describe('runs', () => {
     await bed.advance(50)
     const { engine } = bed.gateway.session
     expect(runs.get('a')?.run.signal.reason).toMatchObject({
-      message: 'the run has finished on another node',
+      message: 'the attempt has lost its node, or another node has taken over the run',
     })
     expect(engine.of('hello').map(({ hello }) => hello)).toMatchObject([
       { worker: 'client', running: [], handlers: [{ name: 'x' }] },
