@@ -11,6 +11,7 @@ import { InvariantError } from '../../errors.ts'
 import { hash32 } from '../../lib/hash.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { QueueTail } from '../dispatch/due-run.ts'
+import { LaneRequests } from './backlog-requests.ts'
 import type { LiveRun } from './live-run.ts'
 import { QueuedList } from './queued-list.ts'
 
@@ -21,17 +22,15 @@ export interface LaneKey {
   readonly policy: { readonly priority: number }
 }
 
-interface LaneHost {
-  dispatcher(): RunDispatcher<LiveRun>
-  /** Called when the lane is new, or when one of its runs has left the dispatcher's queue. */
-  shortened(lane: Lane): void
-  demanded(lane: Lane): void
-  removed(lane: Lane): void
+interface LanesParts {
+  readonly dispatcher: () => RunDispatcher<LiveRun>
+  readonly requestTurnEnd: () => void
 }
 
 /** The lanes of one handler and priority, by tenant. A number identifies a shared lane. */
 type Level = Map<string | number, Lane>
 
+const WINDOW_MAX = 4096
 const SHARED_LANES = 256
 /** Each handler and priority may have this many lanes even if other handlers have used up the limit. */
 const GUARANTEED_LANES = 64
@@ -80,16 +79,17 @@ export class Lane implements QueueTail {
   headResized(queued: number): void {
     const isShorter = queued < this.queued
     this.queued = queued
-    if (isShorter) this.#lanes.host.shortened(this)
+    if (isShorter) this.#lanes.requestRefill(this)
   }
 
   demand(): void {
-    this.#lanes.host.demanded(this)
+    this.#lanes.demand(this)
   }
 }
 
 export class Lanes {
-  readonly host: LaneHost
+  readonly requests = new LaneRequests<Lane>()
+  readonly #parts: LanesParts
   readonly #max: number
   /** The levels by queue name and priority. */
   readonly #levels = new Map<string, Map<number, Level>>()
@@ -97,14 +97,32 @@ export class Lanes {
   taskCount = 0
   #hasStarted = false
 
-  constructor(max: number, host: LaneHost) {
+  /** `max` limits both the number of lanes and the weight that they read ahead. */
+  constructor(max: number, parts: LanesParts) {
     this.#max = max
-    this.host = host
+    this.#parts = parts
+  }
+
+  /** The weight that each lane keeps in the dispatcher. */
+  get window(): number {
+    return Math.min(WINDOW_MAX, this.#max / 2 / this.count)
+  }
+
+  /** Does nothing while the lane has more than half of its window in the dispatcher. */
+  requestRefill(lane: Lane): void {
+    if (lane.isListedForRefill || lane.queued * lane.lastWeight > this.window / 2) return
+    this.requests.addRefill(lane)
+  }
+
+  demand(lane: Lane): void {
+    if (lane.loading > 0 || this.requests.demanded.has(lane)) return
+    this.requests.demanded.add(lane)
+    this.#parts.requestTurnEnd()
   }
 
   find({ queue, policy, tenant = '' }: LaneKey): Lane | undefined {
     const level = this.#levels.get(queue)?.get(policy.priority)
-    if (this.host.dispatcher().isTenantPaused(queue, tenant)) return level?.get(tenant)
+    if (this.#parts.dispatcher().isTenantPaused(queue, tenant)) return level?.get(tenant)
     return level && (level.get(tenant) ?? level.get(sharedKeyOf(tenant)))
   }
 
@@ -120,7 +138,7 @@ export class Lanes {
     const hasRoom =
       this.count < this.#max ||
       level.size < GUARANTEED_LANES ||
-      this.host.dispatcher().isTenantPaused(queue, tenant)
+      this.#parts.dispatcher().isTenantPaused(queue, tenant)
     const lane = new Lane(this, queue, priority, hasRoom ? tenant : sharedKeyOf(tenant))
     if (level.has(lane.key))
       throw new InvariantError(`a new lane of "${queue}" would replace an existing lane`)
@@ -145,7 +163,7 @@ export class Lanes {
   }
 
   resized(lane: Lane, by: number): void {
-    const dispatcher = this.host.dispatcher()
+    const dispatcher = this.#parts.dispatcher()
     this.taskCount += by
     if (by > 0) return dispatcher.hold(lane.name, by)
     if (lane.size === 0) this.#remove(lane)
@@ -153,8 +171,8 @@ export class Lanes {
   }
 
   #attach(lane: Lane): void {
-    if (!lane.isShared) this.host.dispatcher().attachTail(lane)
-    this.host.shortened(lane)
+    if (!lane.isShared) this.#parts.dispatcher().attachTail(lane)
+    this.requestRefill(lane)
   }
 
   #remove(lane: Lane): void {
@@ -168,8 +186,10 @@ export class Lanes {
     this.count--
     if (this.count === 0 && this.taskCount !== 0)
       throw new InvariantError(`the backlog has no lane, but counts ${this.taskCount} tasks`)
-    if (this.#hasStarted && !lane.isShared) this.host.dispatcher().detachTail(lane)
-    this.host.removed(lane)
+    if (this.#hasStarted && !lane.isShared) this.#parts.dispatcher().detachTail(lane)
+    this.requests.delete(lane)
+    // The dispatcher may be waiting for this lane.
+    this.#parts.requestTurnEnd()
   }
 }
 

@@ -9,7 +9,7 @@
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { SortedLists } from '../store/sorted-lists.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import type { Lane } from './backlog-lanes.ts'
+import type { Lane, Lanes } from './backlog-lanes.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import { idOfEntry, weightOfEntry } from './queue-entry.ts'
 
@@ -17,7 +17,7 @@ export interface BacklogReaderParts {
   readonly lists: SortedLists
   readonly store: Pick<TaskStore<LiveRun>, 'inMemory' | 'loadForEngine' | 'release' | 'isOverloaded'>
   readonly dispatcher: () => RunDispatcher<LiveRun>
-  readonly laneCount: () => number
+  readonly lanes: Lanes
   /** Queues the due runs of a task whose turn has come. */
   readonly admit: (record: LiveRecord) => void
   readonly requestTurnEnd: () => void
@@ -38,9 +38,6 @@ const UNREAD_LANES_MAX = 128
 export class BacklogReader {
   readonly #readAheadMax: number
   readonly #parts: BacklogReaderParts
-  /** For each queue name, the lanes that have few runs left in the dispatcher, in the order of their turns. */
-  readonly #toRefill = new Map<string, Set<Lane>>()
-  readonly #demanded = new Set<Lane>()
   #read: Promise<void> | undefined
   #isStopped = false
 
@@ -50,39 +47,17 @@ export class BacklogReader {
     this.#parts = parts
   }
 
-  /** The weight that each lane keeps in the dispatcher. */
-  get #window(): number {
-    return Math.min(2 * BATCH_WEIGHT_MAX, this.#readAheadMax / 2 / this.#parts.laneCount())
-  }
-
-  shortened(lane: Lane): void {
-    if (lane.isListedForRefill || lane.queued * lane.lastWeight > this.#window / 2) return
-    lane.isListedForRefill = true
-    this.#toRefill.set(lane.name, (this.#toRefill.get(lane.name) ?? new Set<Lane>()).add(lane))
-  }
-
-  demanded(lane: Lane): void {
-    if (lane.loading > 0 || this.#demanded.has(lane)) return
-    this.#demanded.add(lane)
-    this.#parts.requestTurnEnd()
-  }
-
-  removed(lane: Lane): void {
-    this.#unlist(lane)
-    // The dispatcher may be waiting for this lane.
-    this.#parts.requestTurnEnd()
-  }
-
   /** Called at the end of each turn, before the dispatcher serves its queues. */
   refill(): void {
-    if (this.#toRefill.size + this.#demanded.size === 0 || this.#read !== undefined || this.#isStopped) return
+    const { requests } = this.#parts.lanes
+    if (requests.isEmpty || this.#read !== undefined || this.#isStopped) return
     const { store, dispatcher, requestTurnEnd, failed } = this.#parts
     const batch: Batch = { lanes: [], weight: 0 }
-    for (const lane of [...this.#demanded])
+    for (const lane of [...requests.demanded])
       if (dispatcher().isServing(lane.name)) this.#take(lane, this.#roomFor(lane), batch)
     // Records that were changed by their runs stay in memory until the index has caught up.
     if (!store.isOverloaded)
-      for (const [name, lanes] of [...this.#toRefill])
+      for (const [name, lanes] of [...requests.toRefill])
         if (dispatcher().isServing(name)) this.#readAhead(lanes, batch)
     if (batch.lanes.length === 0) return
     this.#read = this.#load(batch).then(
@@ -113,15 +88,6 @@ export class BacklogReader {
     await this.#read
   }
 
-  #unlist(lane: Lane): void {
-    this.#demanded.delete(lane)
-    if (!lane.isListedForRefill) return
-    lane.isListedForRefill = false
-    const lanes = this.#toRefill.get(lane.name) as Set<Lane>
-    lanes.delete(lane)
-    if (lanes.size === 0) this.#toRefill.delete(lane.name)
-  }
-
   #roomFor({ name }: Lane): number {
     const { store, dispatcher } = this.#parts
     return store.isOverloaded ? 0 : dispatcher().readAheadRoomFor(name, this.#readAheadMax)
@@ -137,7 +103,8 @@ export class BacklogReader {
       const room = this.#roomFor(lane) - batch.weight
       if (room <= 0) return
       // After the pause, the dispatcher demands the lane's first task, which lists the lane again.
-      if (this.#parts.dispatcher().isTenantPaused(lane.name, lane.tenant)) this.#unlist(lane)
+      if (this.#parts.dispatcher().isTenantPaused(lane.name, lane.tenant))
+        this.#parts.lanes.requests.delete(lane)
       else if (lane.loading === 0 && !this.#take(lane, room, batch)) unread++
     }
   }
@@ -145,7 +112,7 @@ export class BacklogReader {
   /** Takes at least one task from the lane. Returns false if the lane's next entry is still in the store. */
   #take(lane: Lane, room: number, batch: Batch): boolean {
     const { lists, store } = this.#parts
-    const wanted = Math.min(room, BATCH_WEIGHT_MAX, this.#window - lane.queued * lane.lastWeight)
+    const wanted = Math.min(room, BATCH_WEIGHT_MAX, this.#parts.lanes.window - lane.queued * lane.lastWeight)
     let count = 0
     let weight = 0
     for (let entry = lane.list.at(0); entry !== undefined; entry = lane.list.at(count)) {
@@ -155,7 +122,7 @@ export class BacklogReader {
       if (weight >= wanted) break
     }
     if (count > 0) {
-      this.#unlist(lane)
+      this.#parts.lanes.requests.delete(lane)
       lane.addLoading(count)
       const ids = lists.shift(lane.list, count).map(idOfEntry)
       if (ids.every(id => store.inMemory(id) !== undefined)) this.#admit(lane, ids)
@@ -182,6 +149,6 @@ export class BacklogReader {
       store.release(record)
     }
     lane.addLoading(-ids.length)
-    if (lane.size > 0) this.shortened(lane)
+    if (lane.size > 0) this.#parts.lanes.requestRefill(lane)
   }
 }

@@ -20,7 +20,7 @@ import type { LiveRecord } from './live-run.ts'
 import { queueEntry, weightOfEntry } from './queue-entry.ts'
 import { requeueTagOf, requeueTimeOf } from './queued-list.ts'
 
-interface BacklogParts extends Omit<BacklogReaderParts, 'admit' | 'laneCount'> {
+interface BacklogParts extends Omit<BacklogReaderParts, 'admit' | 'lanes'> {
   readonly weigh: PayloadWeigher
   /** Returns true if the due loader has read the range up to this due time. */
   readonly isRead: (range: number, due: number) => boolean
@@ -58,21 +58,15 @@ export class Backlog {
   constructor(backlogMax: number, parts: BacklogParts) {
     this.#residentWeightMax = backlogMax * RESIDENT_SHARE
     this.#parts = parts
-    const reader = new BacklogReader(backlogMax, {
+    this.#lanes = new Lanes(backlogMax, parts)
+    this.#reader = new BacklogReader(backlogMax, {
       ...parts,
-      laneCount: () => this.#lanes.count,
+      lanes: this.#lanes,
       admit: record => {
         this.#admitted = record.id
         parts.adopt(record)
         this.#admitted = undefined
       },
-    })
-    this.#reader = reader
-    this.#lanes = new Lanes(backlogMax, {
-      dispatcher: parts.dispatcher,
-      shortened: lane => reader.shortened(lane),
-      demanded: lane => reader.demanded(lane),
-      removed: lane => reader.removed(lane),
     })
   }
 
