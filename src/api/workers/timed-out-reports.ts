@@ -6,7 +6,7 @@
 import { TaskCallSequencer } from '../../engine/requests/call-order.ts'
 import { isCarillonError } from '../../errors.ts'
 import { printable } from '../../lib/text.ts'
-import { sleep } from '../../lib/try-again.ts'
+import { backoffMs, sleep } from '../../lib/try-again.ts'
 import { CLEANUP_RETRY } from '../../model/task/steps/rollback.ts'
 import type { TimedOutVerdict } from '../../model/task/steps/timed-out.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -30,7 +30,7 @@ interface PendingReport {
 
 const PENDING_MAX = 1000
 const PENDING_BYTES_MAX = 32 * 1024 * 1024
-const FIRST_PAUSE_MS = 250
+const REPORT_BACKOFF = { firstMs: 250, maxMs: CLEANUP_RETRY.maxDelayMs }
 /** A new owner may not know the run yet, so `unknown` is final only after this many tries, or about a minute. */
 const UNKNOWN_TRIES_MAX = 9
 /** A dedicated worker is killed without notice, so a report that is pending after this time causes a warning. */
@@ -103,7 +103,7 @@ export class TimedOutReports {
         // An owner that runs 0.5.0 rejects the call until its upgrade.
         if (verdict === 'undo' ? !isRetryable(error) : isCarillonError(error, 'CLOSED')) break
       }
-      await sleep(clock, Math.min(CLEANUP_RETRY.maxDelayMs, FIRST_PAUSE_MS * 2 ** (tries - 1)), signal)
+      await sleep(clock, backoffMs(REPORT_BACKOFF, tries - 1), signal)
     }
     return problem
   }

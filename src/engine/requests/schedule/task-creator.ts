@@ -3,6 +3,7 @@
 import { CarillonError } from '../../../errors.ts'
 import { type Definition, withTimes } from '../../../model/task/definition.ts'
 import { isFollowUpId } from '../../../model/task/derived-ids.ts'
+import { haveSameRequestId } from '../../../model/task/inheritance.ts'
 import { isStrict } from '../../../model/task/policy.ts'
 import { TaskRecord } from '../../../model/task/record.ts'
 import { hasScheduleEnded } from '../../../model/task/schedule/recurrence.ts'
@@ -70,7 +71,8 @@ export class TaskCreator {
     return undefined
   }
 
-  #previousGenerationOf({ id, policy, caller, requestNumber }: Definition): number | undefined {
+  #previousGenerationOf(definition: Definition): number | undefined {
+    const { id, policy } = definition
     const { store, ownership, now } = this.#parts
     const known = store.lastGenerationOf(id)
     const copied = store.copiedGenerations.of(id)
@@ -78,9 +80,7 @@ export class TaskCreator {
     const { call } = copied
     const mayBeRetry =
       call === undefined ||
-      (call.caller === caller &&
-        call.requestNumber === requestNumber &&
-        now() - call.madeAt < store.options.requestWindowMs)
+      (haveSameRequestId(call, definition) && now() - call.madeAt < store.options.requestWindowMs)
     // A replica that lacks changes may not know the request of a retried creation, which must keep its run ID.
     const isReliable = !mayBeRetry || isStrict(policy) || !ownership().mayLackChanges(store.rangeOf(id))
     return isReliable ? copied.life : undefined
