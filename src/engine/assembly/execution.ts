@@ -365,6 +365,7 @@ export class Execution implements LifecycleHost {
     clock,
     store,
     failed,
+    ownership,
     requestTurnEnd,
   }: EngineContext): Dispatcher<LiveRun | ForwardedRun> {
     const { lifecycle, recovery, forwardedRuns, limits } = this
@@ -382,6 +383,7 @@ export class Execution implements LifecycleHost {
       forwardedGates: [new OwnerCheck(clock)],
       limits,
       mayStart: (lease ?? inbox) && mayStart,
+      mayHaveRunOn: (node, run) => !run.isForwarded && ownership().awaitsChangesOf(node, run.record.range),
       isHeldBack: queue => this.followUpBackpressure.holds(queue),
       weigh: this.#weigh,
       recoveryHost: {

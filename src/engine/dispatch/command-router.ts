@@ -18,6 +18,8 @@ interface CommandRouterParts<R extends DueRun> {
   readonly queues: HandlerQueues<R>
   /** While this returns true, runs go only to other engines. */
   readonly isLeaving: () => boolean
+  /** Returns true while this node may not know yet that the other node has executed the run during a partition. */
+  readonly mayHaveRunOn: (node: string, run: R) => boolean
   /** Chooses the worker for a command that every worker allows. */
   readonly creditOfAnyWorker: (run: R, next: HandlerCredit<R>) => HandlerCredit<R>
 }
@@ -70,10 +72,11 @@ export class CommandRouter<R extends DueRun> {
 
   /** Returns the credit with which to send the run, or undefined if the run was parked. `next` is the round-robin choice. */
   route(queue: RunQueue<R>, run: R, next: HandlerCredit<R>): HandlerCredit<R> | undefined {
-    const { workers, queues } = this.#parts
+    const { workers, queues, mayHaveRunOn } = this.#parts
     const allowing = workers.allowing(run)
     if (allowing === undefined) return this.#parts.creditOfAnyWorker(run, next)
-    if (allowing.includes(next.worker)) return next
+    const { worker: first } = next
+    if (allowing.includes(first) && !(first.isRemote && mayHaveRunOn(first.node, run))) return next
     const credit = this.#creditFor(run, allowing)
     // A node returns the run if its allowing worker is busy, so the next try must begin with another node.
     this.#remoteTurn++
@@ -98,9 +101,9 @@ export class CommandRouter<R extends DueRun> {
   }
 
   #creditFor(run: R, allowing = this.#parts.workers.allowing(run) ?? []): HandlerCredit<R> | undefined {
-    const { workers, isLeaving } = this.#parts
+    const { workers, isLeaving, mayHaveRunOn } = this.#parts
     const local = isLeaving() ? [] : allowing.filter(({ isRemote }) => !isRemote)
-    const remote = allowing.filter(({ isRemote }) => isRemote)
+    const remote = allowing.filter(({ isRemote, node }) => isRemote && !mayHaveRunOn(node, run))
     const first = this.#remoteTurn % (remote.length || 1)
     return workers.creditAmong([...local, ...remote.slice(first), ...remote.slice(0, first)], run.name)
   }

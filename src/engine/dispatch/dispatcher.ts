@@ -67,6 +67,8 @@ interface DispatcherParts<R extends DueRun> {
   readonly mayStart?: (() => boolean) | undefined
   /** While this returns true, the runs of that queue wait. */
   readonly isHeldBack?: ((queue: string) => boolean) | undefined
+  /** Returns true while this node may not know yet that the other node has executed the run during a partition. */
+  readonly mayHaveRunOn?: ((node: string, run: R) => boolean) | undefined
   readonly weigh?: PayloadWeigher | undefined
   /** Callbacks for attempts that outlive their engine or their connection. */
   readonly recoveryHost?: RecoveryHost<R> | undefined
@@ -144,6 +146,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
       workers,
       queues: this.#queues,
       isLeaving: () => this.#isLeaving,
+      mayHaveRunOn: (node, run) => parts.mayHaveRunOn?.(node, run) === true,
       creditOfAnyWorker: (run, next) => this.#creditForVersion(run, next),
     })
     this.#attempts = new InFlightAttempts(ports.clock, {

@@ -159,3 +159,21 @@ test('misfire skip ignores the wait for a busy host after a command has been all
   await mesh.clock.advanceBy(130_000)
   expect(ran).toHaveLength(12)
 })
+
+test.each([40_000, 400_000])(
+  'a host does not repeat its commands when a partition of %d ms heals',
+  async ms => {
+    const names = ['web', 'db', 'mail']
+    const { mesh, ran, schedule } = await hosts(names.map(name => [name]))
+    for (const command of names) await schedule(12, { command, after: '25s' })
+    mesh.isolate(mesh.nodes[2])
+    await mesh.clock.advanceBy(ms)
+    expect(ran.splice(0)).toHaveLength(36)
+    mesh.switch.heal()
+    await mesh.clock.advanceBy(15_000)
+    expect(ran).toEqual([])
+    for (const command of names) await schedule(12, { command })
+    await mesh.clock.advanceBy(2000)
+    expect(ran).toHaveLength(36)
+  },
+)

@@ -20,7 +20,7 @@ import type { QuorumContact } from './quorum-contact.ts'
 import type { Rebalancing } from './rebalancing.ts'
 
 export interface OwnersParts {
-  readonly clock: Pick<Clock, 'monotonic'>
+  readonly clock: Pick<Clock, 'monotonic' | 'now'>
   readonly self: string
   readonly ranges: number
   readonly actors: Pick<Actors, 'nameOf'>
@@ -28,7 +28,7 @@ export interface OwnersParts {
     QuorumContact,
     'hasWriteQuorum' | 'hasUnreachableMember' | 'mayBePartitioned' | 'hasSpares' | 'canDiverge'
   >
-  readonly absences: Pick<Absences, 'earliestEndedAt'>
+  readonly absences: Pick<Absences, 'earliestEndedAt' | 'within'>
   readonly primacy: Pick<Primacy, 'isPrimary' | 'minorityReason' | 'isUnconditional' | 'confirm'>
   readonly rebalancing: Pick<Rebalancing, 'progressed' | 'resumed' | 'hasDelayed' | 'areWorkersReconnecting'>
   readonly incarnations: Pick<IncarnationTracker, 'isLive'>
@@ -61,6 +61,9 @@ const OWNER_UNKNOWN_TIMEOUT_MS = 5000
 
 /** Time for this node to detect a partition that has just begun, ms. */
 const PARTITION_DETECTION_MS = 30_000
+
+/** How long this node waits for the changes of a member that has returned. */
+const RETURN_WAIT_MS = 30_000
 
 export class Owners implements Ownership {
   readonly isShared = true
@@ -290,6 +293,24 @@ export class Owners implements Ownership {
       for (const { store } of ahead) replica.outgoing.requestVector(store, clock.monotonic())
       return 'pending'
     }
+  }
+
+  awaitsChangesOf(node: string, range: number): boolean {
+    const { absences, clock, nodeOf, replication } = this.#parts
+    const absence = absences.within(RETURN_WAIT_MS).find(({ store }) => nodeOf(store) === node)
+    const replica = replication()?.replica(range)
+    if (absence === undefined || replica === undefined) return false
+    const { store, returnedAt } = absence
+    if (returnedAt === undefined) return true
+    const presentMs = clock.now() - returnedAt
+    // The clock was set back.
+    if (presentMs < 0) return false
+    if (!replica.list.includes(store)) return !this.mayDecide(range)
+    const { reported, reportedAt } = replica.peer(store)
+    const isCurrent = reported !== undefined && clock.monotonic() - reportedAt < presentMs
+    if (isCurrent && replica.applied.contains(reported)) return false
+    replica.outgoing.requestVector(store, clock.monotonic())
+    return true
   }
 
   decisionRejection(range: number): CarillonError | undefined {

@@ -14,6 +14,8 @@ export class PeerProgress {
   confirmed: VersionVector | undefined
   /** The version vector in the peer's latest message. */
   reported: VersionVector | undefined
+  /** When the peer last sent its whole state, in monotonic ms. */
+  reportedAt = Number.NEGATIVE_INFINITY
   /** The peer's version vector once everything sent has arrived. */
   sent: VersionVector = VersionVector.EMPTY
   /**
@@ -97,6 +99,7 @@ export class PeerProgress {
     this.isNew &&= vector.isEmpty
     this.confirmed = vector
     this.reported = vector
+    this.reportedAt = now
     this.#settleInFlight(now)
     if (now < this.resendAt) this.sent = this.sent.join(vector)
     else {
