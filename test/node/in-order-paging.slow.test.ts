@@ -200,6 +200,23 @@ test.each([true, false])(
   },
 )
 
+test('the waiting limit of a handler counts the tasks that wait for a page', async () => {
+  const { bed } = await startWithSleepers({ limit: { waiting: 2 * TENANTS + 5 } })
+  const calls = times(50, i => bed.node.schedule({ ...TASK, tenant: `t${i}` }))
+  const results = await bed.done(Promise.allSettled(calls))
+  expect(results.filter(({ status }) => status === 'fulfilled')).toHaveLength(5)
+  await bed.clock.advanceBy(3000)
+  expect((await bed.done(bed.node.status())).runs.queued).toBe(2 * TENANTS + 5)
+  await bed.stop()
+})
+
+test('the waiting limit of a new tenant does not count its delayed tasks', async () => {
+  const { bed } = await startWithSleepers({ limit: { waiting: 3, per: 'tenant' } })
+  const tasks = [{}, ...times(3, () => ({ after: '10s' })), {}].map(delay => ({ tenant: 'new', ...delay }))
+  expect(await fill(bed, tasks)).toHaveLength(5)
+  await bed.stop()
+})
+
 test('tasks in pages can be read while the disk is full, and then run in order', async () => {
   const { bed, ids } = await startWithSleepers()
   bed.disk.full(true)

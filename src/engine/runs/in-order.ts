@@ -245,6 +245,7 @@ export class OrderedTasks {
     const lookup = isMember ? this.pager.lookUp(record) : this.pager.join(record)
     if (lookup !== undefined) {
       lookup.admissions.set(record.id, now)
+      this.pager.setWaiting(lookup, record, isMember)
       return false
     }
     if (!isMember) {
@@ -284,7 +285,10 @@ export class OrderedTasks {
   /** Removes a task from its sequence, because it has ended, is no longer due, or is changing its handler or tenant. */
   remove(record: LiveRecord): void {
     const lookup = record.gone ? this.pager.lookUp(record) : this.pager.join(record)
-    lookup?.changes.push(sequence => this.#remove(sequence, record.id))
+    if (lookup !== undefined) {
+      lookup.changes.push(sequence => this.#remove(sequence, record.id))
+      this.pager.setWaiting(lookup, record, false)
+    }
     const sequence = this.#sequences.get(sequenceKeyOf(record.definition))
     if (sequence !== undefined) this.#remove(sequence, record.id)
   }

@@ -33,6 +33,8 @@ interface Lookup extends SequenceName {
   readonly changes: Array<(sequence: FifoSequence) => void>
   /** The tasks that have asked for admission, each with the time of its request. They follow the changes. */
   readonly admissions: Map<string, number>
+  /** The due tasks among the admissions, each with the queue that counts it until the lookup ends. */
+  readonly waiting: Map<string, string>
   /** The tasks whose records stay in memory until the lookup ends. */
   readonly held: Set<string>
 }
@@ -110,7 +112,21 @@ export class SequencePager implements ListCompanion {
 
   /** Counts the tasks that will join the sequence after its lookup. */
   admissionsTo(key: string): number {
-    return this.#lookups.get(key)?.admissions.size ?? 0
+    return this.#lookups.get(key)?.waiting.size ?? 0
+  }
+
+  /** Sets whether the task counts as waiting during the lookup. */
+  setWaiting({ waiting }: Lookup, { id, definition }: LiveRecord, isWaiting: boolean): void {
+    const before = waiting.get(id)
+    if (isWaiting) {
+      waiting.set(id, definition.queue)
+      this.#parts.count(definition.queue, 1)
+    } else waiting.delete(id)
+    if (before !== undefined) this.#parts.count(before, -1)
+  }
+
+  #uncount({ waiting }: Lookup): void {
+    for (const queue of waiting.values()) this.#parts.count(queue, -1)
   }
 
   /** Calls `use` while none of these sequences is in a page. It is called earlier if the store cannot write. */
@@ -175,7 +191,11 @@ export class SequencePager implements ListCompanion {
   released(range: number): void {
     this.pages.released(range)
     this.#resuming = 0
-    for (const lookup of this.#lookups.values()) if (lookup.range === range) this.#lookups.delete(lookup.key)
+    for (const lookup of this.#lookups.values()) {
+      if (lookup.range !== range) continue
+      this.#lookups.delete(lookup.key)
+      this.#uncount(lookup)
+    }
   }
 
   /** Finishes all pending lookups, and pages out the sequences beyond the limit. */
@@ -196,7 +216,14 @@ export class SequencePager implements ListCompanion {
 
   #start({ range, key }: SequenceName): boolean {
     if (!this.pages.hasRange(range) || this.#parts.sequences.has(key) || this.#lookups.has(key)) return false
-    this.#lookups.set(key, { range, key, changes: [], admissions: new Map(), held: new Set() })
+    this.#lookups.set(key, {
+      range,
+      key,
+      changes: [],
+      admissions: new Map(),
+      waiting: new Map(),
+      held: new Set(),
+    })
     this.#parts.requestTurnEnd()
     return true
   }
@@ -213,6 +240,7 @@ export class SequencePager implements ListCompanion {
       // `adopt` can be delayed, but the task must have its position before the sequence advances.
       if (record?.definition.policy.inOrder === true && admits(record, now)) adopt(record)
     }
+    this.#uncount(lookup)
     for (const id of lookup.held) this.#tryEvict(id)
     if (isEmpty(sequence)) forget(sequence)
   }
