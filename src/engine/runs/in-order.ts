@@ -245,6 +245,7 @@ export class OrderedTasks {
     const lookup = isMember ? this.pager.lookUp(record) : this.pager.join(record)
     if (lookup !== undefined) {
       lookup.admissions.set(record.id, now)
+      this.pager.setWaiting(lookup, record, isMember)
       return false
     }
     if (!isMember) {
@@ -283,8 +284,13 @@ export class OrderedTasks {
 
   /** Removes a task from its sequence, because it has ended, is no longer due, or is changing its handler or tenant. */
   remove(record: LiveRecord): void {
+    // An outbox record has the ID of the delivered task, but no position of its own.
+    if (record.outbox) return
     const lookup = record.gone ? this.pager.lookUp(record) : this.pager.join(record)
-    lookup?.changes.push(sequence => this.#remove(sequence, record.id))
+    if (lookup !== undefined) {
+      lookup.changes.push(sequence => this.#remove(sequence, record.id))
+      this.pager.setWaiting(lookup, record, false)
+    }
     const sequence = this.#sequences.get(sequenceKeyOf(record.definition))
     if (sequence !== undefined) this.#remove(sequence, record.id)
   }
