@@ -248,3 +248,14 @@ test('the waiting tasks of one tenant leave memory although their labels differ'
   expect(order).toEqual(times(300, i => i))
   await bed.stop()
 })
+
+test('explain names the predecessor of a task in a page', async () => {
+  const bed = new NodeFixture(TINY)
+  await bed.start()
+  const tasks = times(2 * TENANTS, i => ({ tenant: `t${i % TENANTS}` }))
+  const ids = await fill(bed, tasks)
+  await bed.clock.advanceBy(3000)
+  for (let i = 0; i < TENANTS; i += 10)
+    expect(JSON.stringify(await bed.done(bed.node.explain(ids[TENANTS + i])))).toContain(ids[i])
+  await bed.stop()
+})

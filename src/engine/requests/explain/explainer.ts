@@ -86,6 +86,8 @@ export class Explainer {
     const taskId = parsedRunId?.taskId ?? id
     const [stored] = await store.loadStored([taskId])
     const record = stored && store.visible(stored)
+    // The task's FIFO position can leave memory during the next read.
+    const predecessor = record && this.#parts.before(record)
     const all = await history.entriesOf(taskId, HISTORY_RUNS_MAX)
     // The task may have been recreated. A run ID selects the generation and definition that the run belonged to.
     const requestedRun =
@@ -153,7 +155,7 @@ export class Explainer {
     const noted = await this.#parts.noted.fromAllReplicas(taskId, at, Math.min(count, RECORDED_ATTEMPTS_MAX))
     const returned = noted.attempts.filter(({ end }) => end === 'returned')
     const attempts = noted.attempts.filter(isCounted).map(each => withError(each, ended))
-    const before = record === undefined || ended !== undefined ? undefined : this.#parts.before(record)
+    const before = ended === undefined ? predecessor : undefined
     const finding =
       before !== undefined && at <= facts.now
         ? createFinding(
