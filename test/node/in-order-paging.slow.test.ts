@@ -220,8 +220,9 @@ test('the waiting limit of a new tenant does not count its delayed tasks', async
 test('tasks in pages can be read while the disk is full, and then run in order', async () => {
   const { bed, ids } = await startWithSleepers()
   bed.disk.full(true)
-  for (const id of ids.slice(TENANTS, TENANTS + 30)) expect((await bed.done(bed.node.task(id)))?.id).toBe(id)
+  for (const id of ids) expect((await bed.done(bed.node.task(id)))?.id).toBe(id)
   expect(bed.engine.storage.store.writesBlockedBy?.code).toBe('STORE_FULL')
+  expectBounded(bed)
   bed.disk.full(false)
   for (let round = 1; round <= 3; round++) {
     await bed.clock.advanceBy(300_000)

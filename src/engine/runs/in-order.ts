@@ -177,6 +177,7 @@ export class OrderedTasks {
 
   /** Moves the position of a waiting task to the tail, after its record has left memory. */
   evicted(record: LiveRecord): void {
+    this.pager.evicted(record)
     const sequence = this.#sequences.get(sequenceKeyOf(record.definition))
     if (sequence !== undefined) this.pager.changed(sequence)
     if (this.#waiting <= this.#inMemoryMax) return
@@ -216,7 +217,7 @@ export class OrderedTasks {
       this.#restore(sequence, entry)
     }
     if (known !== undefined) takeFromTail(known)
-    else lookup?.changes.push(takeFromTail)
+    else lookup?.loads.set(id, takeFromTail)
   }
 
   /**

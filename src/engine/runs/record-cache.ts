@@ -359,7 +359,9 @@ export class RecordCache {
       if (!isRunEnd(run.state) && run.state !== 'waiting' && !isPostponed(run) && !record.isRunPaused(run))
         isOpen = true
     }
-    if (this.orderedTasks.pager.join(record) !== undefined) return true
+    const { pager } = this.orderedTasks
+    const lookup = pager.join(record)
+    if (lookup !== undefined) return !pager.mayEvictDuring(lookup, record)
     const holdsSequence = this.#isActiveWhilePaging(record)
     this.#toReload = holdsSequence && this.#isBetweenAttempts(record) ? record : undefined
     if (this.#toReload !== undefined || (holdsSequence && this.backlog.isEvictable(record))) return false

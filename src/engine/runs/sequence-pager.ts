@@ -30,6 +30,10 @@ interface SequencePagerParts extends SequencePagesParts {
 
 /** A pending read of a page, which may not exist. */
 interface Lookup extends SequenceName {
+  /** For each record that was loaded, the function that restores its position. These functions precede the changes. */
+  readonly loads: Map<string, (sequence: FifoSequence) => void>
+  /** True if the sequence has waited for the scan, so that only this lookup will advance it. */
+  isResumed: boolean
   readonly changes: Array<(sequence: FifoSequence) => void>
   /** The tasks that have asked for admission, each with the time of its request. They follow the changes. */
   readonly admissions: Map<string, number>
@@ -110,6 +114,21 @@ export class SequencePager implements ListCompanion {
     return this.join(record)
   }
 
+  /** No lookup ends while the store cannot write, so the records that calls have only read must be able to leave memory. */
+  mayEvictDuring({ loads, admissions, changes }: Lookup, { id, timer }: LiveRecord): boolean {
+    const isOnlyRead = loads.has(id) && !admissions.has(id) && changes.length === 0 && timer < 0
+    return isOnlyRead && this.#parts.store.writesBlockedBy !== undefined
+  }
+
+  /** Drops the record from its lookup, and drops a lookup that nothing else needs. */
+  evicted(record: LiveRecord): void {
+    const lookup = this.join(record)
+    if (lookup === undefined) return
+    lookup.loads.delete(record.id)
+    lookup.held.delete(record.id)
+    if (lookup.held.size + lookup.changes.length === 0 && !lookup.isResumed) this.#lookups.delete(lookup.key)
+  }
+
   /** Counts the tasks that will join the sequence after its lookup. */
   admissionsTo(key: string): number {
     return this.#lookups.get(key)?.waiting.size ?? 0
@@ -181,7 +200,10 @@ export class SequencePager implements ListCompanion {
       const names = this.pages.takeScanned(room)
       if (names.length === 0) return
       for (const name of names) {
-        if (!this.#start(name)) continue
+        const isNew = this.#start(name)
+        const lookup = this.#lookups.get(name.key)
+        if (lookup !== undefined) lookup.isResumed = true
+        if (!isNew) continue
         room--
         this.#resuming++
       }
@@ -219,6 +241,8 @@ export class SequencePager implements ListCompanion {
     this.#lookups.set(key, {
       range,
       key,
+      loads: new Map(),
+      isResumed: false,
       changes: [],
       admissions: new Map(),
       waiting: new Map(),
@@ -234,7 +258,7 @@ export class SequencePager implements ListCompanion {
     const sequence = create(lookup)
     if (page !== undefined) this.pages.restore(sequence, page)
     if (page?.mustAdvance === true) toAdvance().add(sequence)
-    for (const change of lookup.changes) change(sequence)
+    for (const change of [...lookup.loads.values(), ...lookup.changes]) change(sequence)
     for (const [id, now] of lookup.admissions) {
       const record = store.inMemory(id)
       // `adopt` can be delayed, but the task must have its position before the sequence advances.
