@@ -285,8 +285,6 @@ export class OrderedTasks {
 
   /** Removes a task from its sequence, because it has ended, is no longer due, or is changing its handler or tenant. */
   remove(record: LiveRecord): void {
-    // An outbox record has the ID of the delivered task, but no position of its own.
-    if (record.outbox) return
     const lookup = record.gone ? this.pager.lookUp(record) : this.pager.join(record)
     if (lookup !== undefined) {
       lookup.changes.push(sequence => this.#remove(sequence, record.id))

@@ -226,6 +226,8 @@ export class RecordCache {
     if (record !== given) this.disarm(given)
     const kind = recordKind(record.definition)
     if (kind === 'staged' || kind === 'receipt') return this.#parts.staged(record)
+    // An outbox record has the ID of the delivered task, so it must not change any state of that task.
+    if (record.outbox) return recordTimers.disarm(record)
     this.#parts.events.deadlines.observe(record)
     if (this.#parts.lifecycle.when.observe(record)) return
     // A run that waits for queue capacity must stay in the backlog, because no timer would wake it.
@@ -235,7 +237,7 @@ export class RecordCache {
       this.#horizon.observe(record)
       this.orderedTasks.removeUnlessDue(record, recordTimers.wall.now())
     }
-    if (record.gone || record.outbox) return recordTimers.disarm(record)
+    if (record.gone) return recordTimers.disarm(record)
     let due = nextAttemptAt(record)
     if (!ownership().ownsTask(record)) due += this.#overdueMs
     else {
