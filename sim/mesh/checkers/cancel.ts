@@ -56,6 +56,10 @@ function checkNoStartsAfterCall(
     if (startedAt <= from || startedAt >= to) continue
     // A pause does not affect runs that were due before it.
     if (op.method === 'pause' && (history.tasks?.toMonotonic(instant) ?? 0) <= from) continue
+    // A pause stops only the future occurrences of a recurring task. The run's first start is checked on its own.
+    const hasBegun = taskLog.attempts.some(each => each.runId === attempt.runId && each.startedAt < startedAt)
+    const isRecurring = (attempt.version?.spec?.schedule.kind ?? 'at') !== 'at'
+    if (op.method === 'pause' && isRecurring && hasBegun) continue
     // The attempt was dispatched earlier and then aborted. An overloaded machine delays both messages.
     if (attempt.abortReason === 'cancelled' && wasOverloaded(history, client, op.sentAt, startedAt)) continue
     const reason =

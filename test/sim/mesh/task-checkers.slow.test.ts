@@ -701,6 +701,19 @@ describe('cancel', () => {
     expect(judged(cancelChecker)).toEqual([])
   })
 
+  test.each([
+    [{ kind: 'at', at: 20_000 }, 1],
+    [{ kind: 'every', everyMs: 20_000 }, 0],
+  ])('a run that began on a cut-off node restarts during the pause of %j', (schedule, failures) => {
+    const op = oneShot('a', 1000, 20_000, { spec: spec(schedule) })
+    call(op.story as MeshTaskLog, 'pause', 15_000, { answer: { paused: true, firm: true } })
+    ran(op, 20_000, { client: 2, end: 'killed' })
+    ran(op, 90_000, { instant: 20_000, attempt: 2 })
+    expect(judged(cancelChecker)).toHaveLength(1)
+    strike('isolate', 10_000, 30_000, [2], [0, 1])
+    expect(judged(cancelChecker)).toHaveLength(failures)
+  })
+
   test('a paused task must not start until it is resumed', () => {
     const op = oneShot('a', 1000, 20_000)
     call(op.story as MeshTaskLog, 'pause', 19_000, { answer: { paused: true, firm: true } })
