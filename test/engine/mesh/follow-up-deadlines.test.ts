@@ -6,7 +6,7 @@ test('an owner still watches the doneBy deadline of a follow-up after its outbox
   await mesh.found()
   const [{ api }] = mesh.nodes
   api.handle('parent', run => {
-    for (let i = 0; i < 12; i++) run.schedule({ name: 'report', after: '30s', doneBy: '1m' })
+    for (let i = 0; i < 12; i++) run.schedule({ name: 'report', after: '30s', doneBy: '06:00' })
   })
   await mesh.done(api.schedule({ name: 'parent' }))
   await mesh.clock.advanceBy(5000)
