@@ -211,6 +211,8 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
   }
 
   async #deleteRecords(range: number): Promise<void> {
+    // A repair may have skipped the deletion of the version vector. The range's tasks would then appear finished.
+    this.states.deleted(range)
     this.#applier.deleteRange(range)
     for (const key of this.missingRecords) if (key.startsWith(`${range} `)) this.missingRecords.delete(key)
     await clearRange(this.#input.store, range)

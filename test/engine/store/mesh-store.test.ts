@@ -489,6 +489,23 @@ describe('a replicated journal with a corrupt blob', () => {
     expect([vector.of(actor), vector.holes]).toEqual([4, [{ actor, n: 3 }]])
     expect([...bed.tasks.rangeRecords(range)]).toMatchObject([{ id: 'a', pausedVersion: { rev: 3 } }])
   })
+
+  test('has no version vector for a deleted range, even if the blob held the deletion of that vector', async () => {
+    const bed = await meshBed({ journal: { ...OPTIONS.journal, segmentChangesMax: 1000 } })
+    const range = bed.tasks.rangeOf('a')
+    new TaskDriver(bed).carryOut('create', 'a', false, 0)
+    await bed.drain()
+    bed.tasks.mesh.deleteState(range)
+    await bed.drain()
+    const [key] = (await bed.dump('j')).at(-1)
+    bed.tasks.mesh.deleteRecords(range)
+    await bed.drain()
+    bed.crash()
+    await bed.overwrite(key, Uint8Array.of(1, 2, 3))
+    await bed.open({ repair: true })
+    expect([...bed.tasks.rangeRecords(range)]).toEqual([])
+    expect(bed.started.states.has(range)).toBe(false)
+  })
 })
 
 describe('a range copy in a database', () => {
