@@ -3,7 +3,7 @@
  * because a task in memory counts towards several of them, and no workload fills them all.
  */
 
-import { memoryLimitBytes } from './memory-limit.ts'
+import { heapFlagBytes, memoryLimitBytes } from './memory-limit.ts'
 
 const KIB = 1024
 const MIB = 1024 * KIB
@@ -72,7 +72,8 @@ function processLimitBytes(): number {
 
 export function memoryBudget(maxMemory?: number, limitBytes: number = processLimitBytes()): MemoryBudget {
   const wanted = maxMemory ?? Math.min(DEFAULT_BUDGET_BYTES_MAX, limitBytes / 4)
-  const bytes = Math.floor(Math.max(BUDGET_BYTES_MIN, Math.min(wanted, limitBytes / 2)))
+  const usableBytes = Math.min(limitBytes, heapFlagBytes() ?? limitBytes)
+  const bytes = Math.floor(Math.max(BUDGET_BYTES_MIN, Math.min(wanted, usableBytes / 2)))
   const share = (divisor: number, max = bytes): number => Math.min(max, Math.floor(bytes / divisor))
   // The application decides how many calls it makes concurrently. Without `maxMemory`, they fail only if the process is at risk.
   const spareBytes = maxMemory === undefined ? Math.floor((limitBytes - BASE_BYTES) / 4) : 0

@@ -16,6 +16,14 @@ export function memoryLimitBytes(read: ReadFile = readOrEmpty): number {
   return Math.min(totalmem(), ...limits)
 }
 
+/** Returns the limit that `--max-old-space-size` sets for the heap of every thread, or undefined without the flag. */
+export function heapFlagBytes(): number | undefined {
+  const flags = `${process.env.NODE_OPTIONS} ${process.execArgv.join(' ')}`
+  return (
+    Number([...flags.matchAll(/--max[-_]old[-_]space[-_]size=(\d+)/g)].at(-1)?.[1]) * 2 ** 20 || undefined
+  )
+}
+
 function cgroupLimits(read: ReadFile): number[] {
   const groups = read('/proc/self/cgroup')
   const version1 = /^\d+:(?:\w+,)*memory(?:,\w+)*:(.*)$/m.exec(groups)?.[1]

@@ -1,7 +1,7 @@
 /** Measures the application thread's heap and the process's resident memory, each with its limit. */
 
 import { INCIDENT_RUNS_MAX } from '../../model/task/process-incident.ts'
-import { memoryLimitBytes } from '../system/memory-limit.ts'
+import { heapFlagBytes, memoryLimitBytes } from '../system/memory-limit.ts'
 import { activeRuns, type TrackedRun } from './current-run.ts'
 import type { Culprit, MemorySample } from './messages.ts'
 
@@ -11,9 +11,7 @@ const LIST_RUNS_FROM = 0.25
 export function createMemorySampler(): (culprit?: Culprit) => MemorySample {
   const v8 = process.getBuiltinModule('node:v8')
   // The old generation is what overflows. V8's own figure also includes the young generation.
-  const flags = `${process.env.NODE_OPTIONS} ${process.execArgv.join(' ')}`
-  const oldSpaceMb = Number([...flags.matchAll(/--max[-_]old[-_]space[-_]size=(\d+)/g)].at(-1)?.[1])
-  const heapLimit = oldSpaceMb * 2 ** 20 || v8.getHeapStatistics().heap_size_limit
+  const heapLimit = heapFlagBytes() ?? v8.getHeapStatistics().heap_size_limit
   const residentLimit = memoryLimitBytes()
   return culprit => {
     const old = v8.getHeapSpaceStatistics().filter(space => !space.space_name.startsWith('new_'))

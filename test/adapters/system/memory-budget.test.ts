@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { memoryBudget } from '../../../src/adapters/system/memory-budget.ts'
 import { parseMaxMemory } from '../../../src/api/node-options.ts'
 
@@ -42,3 +42,10 @@ test.each([256, '256', '31MiB', '', 'much', '-1GB', '50%', Number.NaN])(
     expect(() => parseMaxMemory({ maxMemory })).toThrow(/^maxMemory is .*at least 32 MiB/)
   },
 )
+
+test('the budget is at most half of the limit that a heap flag sets', () => {
+  onTestFinished(() => void vi.unstubAllEnvs())
+  vi.stubEnv('NODE_OPTIONS', '--max-old-space-size=4096 --max_old_space_size=96')
+  expect(memoryBudget(undefined, 4096 * MIB).bytes).toBe(48 * MIB)
+  expect(memoryBudget(1024 * MIB, 4096 * MIB).bytes).toBe(48 * MIB)
+})
