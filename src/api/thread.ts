@@ -164,10 +164,11 @@ const CLIENT_YOUNG_GENERATION_MB = 3
 
 function youngGenerationMbOf(data: ThreadData[keyof ThreadData]): number {
   const { mesh } = data
-  const { youngGenerationMb } = memoryBudget('maxMemory' in data ? data.maxMemory : undefined)
+  const { youngGenerationMb, instanceYoungGenerationMb } = memoryBudget(
+    'maxMemory' in data ? data.maxMemory : undefined,
+  )
   if (mesh === undefined || !('listen' in mesh) || mesh.listen !== DATABASE) return youngGenerationMb
-  // The database limits the throughput of these nodes, and most of them are standbys.
-  return mesh.schedulers === 0 ? CLIENT_YOUNG_GENERATION_MB : youngGenerationMb / 2
+  return mesh.schedulers === 0 ? CLIENT_YOUNG_GENERATION_MB : instanceYoungGenerationMb
 }
 
 function newThread(

@@ -13,6 +13,8 @@ export const BUDGET_BYTES_MIN = 32 * MIB
 const DEFAULT_BUDGET_BYTES_MAX = 128 * MIB
 /** The approximate size of a busy process without any payloads. */
 const BASE_BYTES = 256 * MIB
+/** From this memory limit on, the default budget includes the largest young generation. */
+const AMPLE_BYTES = 1024 * MIB
 
 export interface MemoryBudget {
   /** The whole budget. */
@@ -60,6 +62,8 @@ export interface MemoryBudget {
    * tasks many times over. Otherwise, V8 promotes them, which costs up to a third of the CPU time.
    */
   readonly youngGenerationMb: number
+  /** The same limit for an instance on a shared database. The database limits its throughput, and most instances are standbys. */
+  readonly instanceYoungGenerationMb: number
 }
 
 let knownLimitBytes: number | undefined
@@ -80,6 +84,7 @@ export function memoryBudget(maxMemory?: number, limitBytes: number = processLim
   const unacknowledgedBytesMax = Math.max(share(2), spareBytes)
   // In a small container, Node.js and the network stack already take half of the memory.
   const isSmall = bytes < DEFAULT_BUDGET_BYTES_MAX
+  const youngMb = isSmall ? 12 : bytes < 2 * DEFAULT_BUDGET_BYTES_MAX ? 48 : 96
   return {
     bytes,
     loadedMax: share(KIB),
@@ -100,6 +105,7 @@ export function memoryBudget(maxMemory?: number, limitBytes: number = processLim
     endedBytesMax: share(isSmall ? 8 : 2, 64 * MIB),
     requestLogBytesMax: share(4),
     copyConcurrency: share(isSmall ? 8 * MIB : 2 * MIB),
-    youngGenerationMb: isSmall ? 12 : bytes < 2 * DEFAULT_BUDGET_BYTES_MAX ? 48 : 96,
+    youngGenerationMb: maxMemory === undefined && usableBytes >= AMPLE_BYTES ? 96 : youngMb,
+    instanceYoungGenerationMb: youngMb / 2,
   }
 }
