@@ -285,6 +285,17 @@ export class ScheduleCalls {
     const mayOvertake = waitedCalls.hasRejected(definition)
     if (!mayOvertake && receiptId === undefined && (task === undefined || task.definition === definition))
       return this.#upsert.define(definition, position)
+    return this.#defineAtomically(definition, task, position, receiptId)
+  }
+
+  /** This is a separate method so that its closures cause no allocation for ordinary tasks. */
+  #defineAtomically(
+    definition: Definition,
+    task: OwnedTask | undefined,
+    position: LogPosition,
+    receiptId: string | undefined,
+  ): ScheduleResult | undefined {
+    const { waitedCalls } = this.#parts
     const define = (): ScheduleResult | undefined => {
       const result = this.#upsert.define(definition, position)
       journalOvertaken(this.#parts, definition.id, waitedCalls.takeOvertaken(definition))

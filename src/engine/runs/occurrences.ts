@@ -340,6 +340,12 @@ export function isDroppedByMisfire(run: LiveRun, until: number): boolean {
 
 /** Returns true if another run of the task must end before this one starts. */
 export function isBlockedByOverlap(run: LiveRun): boolean {
+  const { runs } = run.record
+  // Most tasks have one run. The search is a separate function, so that its closures are not allocated for them.
+  return !(runs.length === 1 && runs[0] === run) && hasBlockingRun(run)
+}
+
+function hasBlockingRun(run: LiveRun): boolean {
   const { runs, definition } = run.record
   const { overlap } = definition.policy
   if (overlap === 'allow') return false
