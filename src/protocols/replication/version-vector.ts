@@ -229,17 +229,29 @@ export class VersionVector {
 
   /** Returns the intersection of all vectors, stopping at each actor's first hole. */
   static meet(vectors: readonly VersionVector[]): VersionVector {
-    const [first, ...rest] = vectors
+    const first = vectors[0]
     if (first === undefined) return VersionVector.EMPTY
-    if (rest.every(each => each === first) && first.holes.length === 0) return first
-    const lowered = new Map<number, Dot>()
-    for (const each of vectors)
-      for (const { actor } of [...first.aheadOf(each), ...each.holes])
-        lowered.set(actor, {
-          actor,
-          n: Math.min(lowered.get(actor)?.n ?? first.of(actor), each.contiguousOf(actor)),
-        })
-    return first.withEntries([...lowered.values()], NO_HOLES, Number.NEGATIVE_INFINITY)
+    if (first.holes.length === 0 && vectors.every(each => each === first)) return first
+    const { actors } = first
+    let lowered: number[] | undefined
+    for (const each of vectors) {
+      const hasHoles = each.holes.length > 0
+      if (each.ns === first.ns && !hasHoles) continue
+      const count = each.actors.length
+      for (let i = 0, j = 0; i < actors.length; i++) {
+        const actor = actors[i] as number
+        while (j < count && (each.actors[j] as number) < actor) j++
+        const highest = j < count && each.actors[j] === actor ? (each.ns[j] as number) : 0
+        const n = hasHoles ? each.contiguousOf(actor) : highest
+        if (n >= ((lowered ?? first.ns)[i] as number)) continue
+        lowered ??= first.ns.slice()
+        lowered[i] = n
+      }
+    }
+    const ns = lowered ?? first.ns
+    if (lowered?.includes(0) !== true)
+      return new VersionVector(actors, ns, NO_HOLES, Number.NEGATIVE_INFINITY)
+    return VersionVector.from(actors.map((actor, i) => ({ actor, n: ns[i] as number })))
   }
 
   /** Iterates over each actor's highest dot, in ascending actor order. */
