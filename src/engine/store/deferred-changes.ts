@@ -136,8 +136,11 @@ export class DeferredChanges {
   /** Returns the ranges with a change that arrived by `before` or was journaled up to `segment`. */
   overdueRanges(before: number, segment: number): number[] {
     const ranges: number[] = []
-    for (const [range, [first]] of this.#ranges)
-      if (first !== undefined && (first.at <= before || first.segment <= segment)) ranges.push(range)
+    // A waiting flush calls this in every turn, and `for...of` would allocate for each range.
+    this.#ranges.forEach((batches, range) => {
+      const first = batches[0] as DeferredBatch
+      if (first.at <= before || first.segment <= segment) ranges.push(range)
+    })
     return ranges
   }
 
@@ -150,7 +153,10 @@ export class DeferredChanges {
   takeFinished(range: number, stable: VersionVector, isNew: (id: string) => boolean): DeferredTask[] {
     // An owner writes strict changes and other changes under different actors.
     const writers = new Set(this.of(range).map(({ actor }) => actor))
-    return [...writers].flatMap(writer => this.#takeFinishedOf(writer, range, stable, isNew))
+    let finished: DeferredTask[] = []
+    for (const writer of writers)
+      finished = finished.concat(this.#takeFinishedOf(writer, range, stable, isNew))
+    return finished
   }
 
   /**
@@ -208,10 +214,13 @@ export class DeferredChanges {
 
 /** Returns the task IDs in a batch, skipping unreadable changes. */
 export function taskIdsOf(deferred: DeferredBatch): string[] {
-  const ids = Array.from(changesOf(deferred), ({ bytes }) =>
-    tryDecode(() => readChangeTaskId(new ByteReader(bytes))),
-  )
-  return ids.filter(id => id !== undefined)
+  const ids: string[] = []
+  for (const reader = new ByteReader(deferred.bytes); reader.remaining > 0; ) {
+    const change = reader.nested()
+    const id = tryDecode(() => readChangeTaskId(change))
+    if (id !== undefined) ids.push(id)
+  }
+  return ids
 }
 
 /**
