@@ -141,7 +141,7 @@ export class RecordCache {
   get blockedRuns(): number {
     const { store, ownership } = this.#parts
     let count = 0
-    for (const stored of store.records()) {
+    for (const stored of store.recurringOrFailed()) {
       if (!stored.definition.recurring) continue
       const record = store.workingCopyOf(stored)
       if (record.runs.length < 2 || !ownership().ownsTask(record)) continue

@@ -9,7 +9,7 @@
  * A standalone store has only live records and tombstones, and does not group them by range.
  */
 
-import { ChurnMap, LastLookupCachingMap, LazyIndex } from '../../lib/fast-maps.ts'
+import { LastLookupCachingMap, LazyIndex } from '../../lib/fast-maps.ts'
 import { rangeOf } from '../../lib/hash.ts'
 import { hasEnded } from '../../model/task/merge.ts'
 import { RECURRING_OVERHEAD_BYTES } from '../../model/task/payload-weight.ts'
@@ -21,6 +21,7 @@ import {
   type TaskRecord,
 } from '../../model/task/record.ts'
 import { recordKind } from '../../model/task/record-kind.ts'
+import { LiveRecords } from './live-records.ts'
 
 /** What remains of a dropped record until a flush deletes it from the index. */
 export type Tombstone = Pick<
@@ -70,7 +71,7 @@ interface MemtableOptions {
 
 export class Memtable<R extends Run> {
   readonly options: MemtableOptions
-  readonly live = new ChurnMap<string, TaskRecord<R>>()
+  readonly live = new LiveRecords<R>()
   readonly tombstones = new Map<string, Tombstone>()
   readonly #ranges = new LastLookupCachingMap<number, RangeRecords<R>>()
   /** The finished records, in the order in which they finished on this replica. */

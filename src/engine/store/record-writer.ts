@@ -160,6 +160,7 @@ export class RecordWriter<R extends Run> {
   #finishChange(record: TaskRecord<R>): void {
     this.#changes.end(record)
     this.#unflushed.add(record, this.#journal.segment)
+    this.#memory.live.changed(record)
     this.#memory.onChanged?.(record)
   }
 }

@@ -392,6 +392,11 @@ export class TaskStore<R extends Run> {
     return this.#memory.live.values()
   }
 
+  /** Like `records`, but may omit the one-off tasks that have no failed run. */
+  recurringOrFailed(): Iterable<TaskRecord<R>> {
+    return this.#memory.live.recurringOrFailed()
+  }
+
   /** Returns the record if it is in memory, 'absent' if it does not exist, or undefined if the index must be read. */
   peek(id: string): TaskRecord<R> | 'absent' | undefined {
     const draft = this.#mesh?.drafts.find(id)

@@ -142,7 +142,7 @@ export class TaskCounts<R extends Run> {
     for (let partition = memory.partitionOf(memory.options.ranges - 1); partition >= 0; partition--)
       count += this.storedDeadIn(partition)
     if (count > 0) for (const { indexedGroup } of this.#overlay()) if (indexedGroup?.state === 'dead') count--
-    for (const record of memory.live.values()) if (deadRunOf(record) !== undefined) count++
+    for (const record of memory.live.recurringOrFailed()) if (deadRunOf(record) !== undefined) count++
     return count
   }
 
