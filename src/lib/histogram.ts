@@ -27,14 +27,18 @@ export class Histogram {
 
   /** Counts the recorded values that are at least `value`, to bucket precision. */
   countAtLeast(value: number): number {
-    return this.#counts.subarray(bucketOf(value)).reduce((sum, count) => sum + count, 0)
+    let count = 0
+    for (let at = bucketOf(this.#max), first = bucketOf(value); at >= first; at--)
+      count += this.#counts[at] as number
+    return count
   }
 
   /** The value that `percent` of the recorded ones do not exceed; 0 if nothing was recorded. */
   percentile(percent: number): number {
     let left = Math.ceil((this.#count * percent) / 100)
     if (this.#count === 0) return 0
-    for (const [at, count] of this.#counts.entries()) {
+    for (let at = 0; at < this.#counts.length; at++) {
+      const count = this.#counts[at] as number
       left -= count
       if (left <= 0 && count > 0) return Math.min(this.#max, upperBoundOf(at))
     }

@@ -137,9 +137,15 @@ export function countUnderReplicated(parts: RingParts): {
   const enough = defaultAckLevel(view.stores.length) === 'majority' ? placement.quorum : 1
   let [belowReplicas, belowQuorum] = [0, 0]
   for (let range = 0; range < view.ranges; range++) {
-    const live = placement.list(range).filter(({ state }) => state === 'live')
-    if (live.filter(store => isReady(parts, range, store) !== false).length < wanted) belowReplicas++
-    if (live.length < enough) belowQuorum++
+    let live = 0
+    let ready = 0
+    for (const member of placement.list(range)) {
+      if (member.state !== 'live') continue
+      live++
+      if (isReady(parts, range, member) !== false) ready++
+    }
+    if (ready < wanted) belowReplicas++
+    if (live < enough) belowQuorum++
   }
   return { belowReplicas, belowQuorum }
 }

@@ -257,8 +257,10 @@ export class RangeReplica implements Replica {
   ownerByView(): string | undefined {
     const { self } = this.parts
     const view = this.parts.view()
-    const live = this.list.filter(store => view.isLive(store))
-    return live.find(store => this.isReadyAt(store)) ?? live.find(store => store !== self || !this.handedOver)
+    for (const store of this.list) if (view.isLive(store) && this.isReadyAt(store)) return store
+    for (const store of this.list)
+      if (view.isLive(store) && (store !== self || !this.handedOver)) return store
+    return undefined
   }
 
   isReadyAt(store: string): boolean {
