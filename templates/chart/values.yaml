@@ -30,8 +30,10 @@ graceSeconds: 10
 # Additional flags for `carillon up`.
 args: [--handlers=handlers.ts, --log-format=json]
 env: []
+# A busy node occupies 300 to 450 MB without a memory limit. Add the memory of your handlers. A limit makes the node
+# use smaller buffers.
 resources:
-  requests: { cpu: 100m, memory: 256Mi }
+  requests: { cpu: 100m, memory: 512Mi }
 nodeSelector: {}
 tolerations: []
 clusterDomain: cluster.local
