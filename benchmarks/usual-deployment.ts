@@ -39,8 +39,12 @@ export interface Measurement {
   readonly statements: number
   /** Transactions that wrote to the database, per task. */
   readonly commits: number
+  /** The duration of a call. */
   readonly p50Ms: number
   readonly p99Ms: number
+  /** The delay from a call to the start of its handler. */
+  readonly startP50Ms: number
+  readonly startP99Ms: number
   /** The peak of the largest instance. */
   readonly rssMb: number
   /** The peak of the smallest instance. */
@@ -52,6 +56,7 @@ interface Report {
   readonly finished: number
   readonly lastFinishedAt: number
   readonly latencies: number[]
+  readonly startDelays: number[]
   readonly rssBytesMax: number
   readonly cpuUs: number
 }
@@ -86,10 +91,12 @@ export class Deployment {
     const before = await this.#ask({})
     const startedAt = Date.now()
     const loaded = await this.#ask({ workload: { ...workload, ms } })
-    const after = await this.#drain()
+    const draining = await this.#drain()
+    const after = draining.slice(-INSTANCES)
     const database = this.#databaseCounters()
     const tasks = sum(after, 'created') - sum(before, 'created')
     const { p50Ms, p99Ms } = percentiles(loaded.flatMap(({ latencies }) => latencies))
+    const starts = percentiles([...loaded, ...draining].flatMap(({ startDelays }) => startDelays))
     const cpuMs = (sum(after, 'cpuUs') - sum(before, 'cpuUs')) / 1000 / tasks
     const databaseCpuMs = (database.cpuMs - databaseBefore.cpuMs) / tasks
     return {
@@ -101,6 +108,8 @@ export class Deployment {
       commits: (database.commits - databaseBefore.commits) / tasks,
       p50Ms,
       p99Ms,
+      startP50Ms: starts.p50Ms,
+      startP99Ms: starts.p99Ms,
       rssMb: Math.max(...after.map(({ rssBytesMax }) => rssBytesMax)) / 1e6,
       leastRssMb: Math.min(...after.map(({ rssBytesMax }) => rssBytesMax)) / 1e6,
     }
@@ -112,11 +121,14 @@ export class Deployment {
     await Promise.all(running.map(child => once(child, 'exit')))
   }
 
+  /** Polls until every task has run, and returns the reports of all polls. */
   async #drain(): Promise<Report[]> {
+    const all: Report[] = []
     for (const until = performance.now() + DRAIN_TIMEOUT_MS; ; await sleep(DRAIN_POLL_MS)) {
       const reports = await this.#ask({})
+      all.push(...reports)
       const unfinished = sum(reports, 'created') - sum(reports, 'finished')
-      if (unfinished <= 0) return reports
+      if (unfinished <= 0) return all
       if (performance.now() > until) throw new Error(`${unfinished} tasks did not run.`)
     }
   }

@@ -13,9 +13,15 @@ const HANDLER_MS = 5
 const CONCURRENCY = 500
 const RSS_SAMPLE_MS = 100
 
+/** The epoch time with fractions of a millisecond, which is comparable between the instances. */
+const now = () => performance.timeOrigin + performance.now()
+
 let finished = 0
 let lastFinishedAt = 0
-async function work() {
+/** The delays from the call to the start of the handler since the previous report, in ms. */
+const startDelays = []
+async function work({ calledAt }) {
+  startDelays.push(now() - calledAt)
   await sleep(HANDLER_MS)
   finished++
   lastFinishedAt = Date.now()
@@ -24,7 +30,7 @@ async function work() {
 const LIBRARIES = {
   async carillon() {
     const { createClient, createNode } = await import(entry)
-    const options = { store: url, concurrency: CONCURRENCY, handlers: { work } }
+    const options = { store: url, concurrency: CONCURRENCY, handlers: { work: run => work(run.payload) } }
     const node = await (isClient
       ? createClient(options)
       : createNode({
@@ -49,7 +55,7 @@ const LIBRARIES = {
     await boss.createQueue('keyed', { partition: true, policy: 'exclusive' })
     const options = { batchSize: CONCURRENCY, burstWhenBatchFull: true, pollingIntervalSeconds: 0.5 }
     for (const queue of ['plain', 'keyed'])
-      await boss.work(queue, options, jobs => Promise.all(jobs.map(work)))
+      await boss.work(queue, options, jobs => Promise.all(jobs.map(job => work(job.data))))
     return {
       schedule: (payload, key) =>
         key === undefined ? boss.send('plain', payload) : boss.send('keyed', payload, { singletonKey: key }),
@@ -90,7 +96,7 @@ const randomText = randomBytes(768 * 1024).toString('base64')
 let created = 0
 function nextPayload() {
   const from = (++created * PAYLOAD_BYTES) % (randomText.length - PAYLOAD_BYTES)
-  return { text: randomText.slice(from, from + PAYLOAD_BYTES) }
+  return { calledAt: now(), text: randomText.slice(from, from + PAYLOAD_BYTES) }
 }
 const scheduleOne = hasKey => scheduler.schedule(nextPayload(), hasKey ? `${name}-${created}` : undefined)
 
@@ -133,7 +139,15 @@ process.on('message', async ({ workload }) => {
     await WORKLOADS[workload.kind](workload, latencies)
   }
   const { user, system } = process.cpuUsage()
-  process.send({ created, finished, lastFinishedAt, latencies, rssBytesMax, cpuUs: user + system })
+  process.send({
+    created,
+    finished,
+    lastFinishedAt,
+    latencies,
+    startDelays: startDelays.splice(0),
+    rssBytesMax,
+    cpuUs: user + system,
+  })
 })
 process.once('disconnect', () => process.exit(1))
 process.send({})
