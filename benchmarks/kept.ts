@@ -11,7 +11,7 @@ import type { Benchmark, BenchmarkResult } from './benchmark.ts'
 import { killed } from './failover.ts'
 import { percentiles, sleep } from './measure.ts'
 import { lateness } from './mesh.ts'
-import { BenchMesh, type Request } from './mesh-nodes.ts'
+import { BenchMesh, type Request, SOURCE } from './mesh-nodes.ts'
 
 interface Figure {
   readonly name: string
@@ -19,8 +19,8 @@ interface Figure {
   readonly cpuUs?: number
 }
 
-/** `entry` is Carillon's entry file, or undefined for the working tree. `share` scales the number of tasks. */
-type Measure = (entry: string | undefined, share: number) => Promise<Figure[]>
+/** `entry` is Carillon's entry file. `share` scales the number of tasks. */
+type Measure = (entry: string, share: number) => Promise<Figure[]>
 
 export const kept = inTurns('kept', 'tasks a second, and an awaited call', '3edda69', [
   alone,
@@ -48,8 +48,8 @@ function inTurns(name: string, about: string, released: string, measures: readon
       const isFirst = turns++ % 2 === 0
       say(`turn ${turns}, against ${against}`)
       for (const measure of measures) {
-        const first = await measure(isFirst ? undefined : earlier, share)
-        const second = await measure(isFirst ? earlier : undefined, share)
+        const first = await measure(isFirst ? SOURCE : earlier, share)
+        const second = await measure(isFirst ? earlier : SOURCE, share)
         results.push(...(isFirst ? compared(first, second) : compared(second, first)))
       }
       return results

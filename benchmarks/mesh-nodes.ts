@@ -8,6 +8,7 @@ import type { Guarantee } from '../src/model/task/policy.ts'
 import type { QueueCounts } from '../src/model/task/queues.ts'
 import type { StatusView } from '../src/model/task/views.ts'
 import { freePort } from '../test/support/free-port.ts'
+import { builtProgram, packageEntry } from './built.ts'
 import { freshDir, removeDir, sleep } from './measure.ts'
 import type { LoadReport, Workload } from './scaling-load.ts'
 
@@ -61,10 +62,11 @@ export type NodeTuning = 'tuned' | 'default'
 
 /** A folder for a CPU profile of each thread of each node. */
 const PROFILE = process.env.BENCH_PROFILE
-const SOURCE = fileURLToPath(new URL('../src/index.ts', import.meta.url))
+export const SOURCE = fileURLToPath(new URL('../src/index.ts', import.meta.url))
 const CHILD = fileURLToPath(new URL('mesh-node.ts', import.meta.url))
 
 export class MeshNode {
+  readonly #isBuilt: boolean
   readonly #args: readonly string[]
   #child: ChildProcess | undefined
   #nextId = 1
@@ -73,15 +75,16 @@ export class MeshNode {
 
   /**
    * `place` is a data directory or a database URL. An empty `address` makes the node standalone. `entry` is Carillon's
-   * entry file.
+   * entry file, by default that of the built package.
    */
   constructor(
     place: string,
     address: string,
     peers: readonly string[],
-    entry = SOURCE,
+    entry: string = packageEntry(),
     tuning: NodeTuning = 'tuned',
   ) {
+    this.#isBuilt = !entry.endsWith('.ts')
     this.#args = [entry, tuning, place, address, ...peers]
   }
 
@@ -93,7 +96,8 @@ export class MeshNode {
 
   async start(): Promise<void> {
     const execArgv = PROFILE === undefined ? [] : ['--cpu-prof', `--cpu-prof-dir=${PROFILE}`]
-    const child = fork(CHILD, this.#args, { serialization: 'advanced', execArgv })
+    const program = this.#isBuilt ? await builtProgram(CHILD) : CHILD
+    const child = fork(program, this.#args, { serialization: 'advanced', execArgv })
     this.#child = child
     child.on('message', ({ id, error, ...answer }: Answer & { id: number; error?: string }) => {
       const asked = this.#asked.get(id)

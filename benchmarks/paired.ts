@@ -3,8 +3,7 @@
  * and warm, and alternate in short rounds. That resolves smaller differences than `kept`, which measures each process once.
  */
 
-import { join } from 'node:path'
-import { sourceAt } from '../test/support/source-at.ts'
+import { packageAt } from '../test/support/source-at.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
 import { rate } from './kept.ts'
 import { sleep } from './measure.ts'
@@ -22,11 +21,10 @@ let baseline: string | undefined
 
 export const paired: Benchmark = {
   name: 'paired',
-  about: 'throughput of this source over that of a commit, in alternating rounds on warm processes',
+  about: 'throughput of the built package over that of a commit, in alternating rounds on warm processes',
   repeat: 3,
   async run({ quick, say, against = 'c2b3e37e' }) {
-    baseline ??= sourceAt(against)
-    process.env.NODE_COMPILE_CACHE ??= join(baseline, '../../compiled')
+    baseline ??= packageAt(against)
     say(`against ${against}`)
     const count = quick ? 4000 : 40_000
     const bulk = { do: 'bulk', count } as const

@@ -1,6 +1,7 @@
 /** A child process of the `profiles` benchmark. It runs one job, and sends the measurement to its parent. */
 
-import { createNode } from '../src/index.ts'
+import { pathToFileURL } from 'node:url'
+import type { createNode as create } from '../src/index.ts'
 import type { Guarantee, Precision, Profile } from '../src/model/task/policy.ts'
 import { PAYLOAD, percentiles, sleep, stopwatch } from './measure.ts'
 
@@ -43,6 +44,8 @@ const HANDLER_MS = 5
 const TASK = { name: 'work', payload: PAYLOAD } as const
 
 const job = JSON.parse(process.argv[2] as string) as Job
+const entry = pathToFileURL(process.argv[3] as string).href
+const { createNode } = (await import(entry)) as { createNode: typeof create }
 let lags: number[] = []
 let scheduledCount = 0
 let startedCount = 0

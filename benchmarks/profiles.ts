@@ -10,6 +10,7 @@ import { fileURLToPath } from 'node:url'
 import type { Guarantee, Precision, Profile } from '../src/model/task/policy.ts'
 import { DATABASES, type Database } from '../test/support/databases.ts'
 import type { Benchmark, BenchmarkOptions, BenchmarkResult } from './benchmark.ts'
+import { builtProgram, packageEntry } from './built.ts'
 import { freshDir, removeDir } from './measure.ts'
 import type { Job, Measurement, Place } from './profiles-node.ts'
 
@@ -30,6 +31,8 @@ export const profiles: Benchmark = {
   name: 'profiles',
   about: 'throughput, lag, CPU, memory and commits of each profile and each precision',
   async run(options) {
+    // Some jobs have a fixed start time, which a later build could miss.
+    packageEntry()
     const results: BenchmarkResult[] = []
     for (const part of options.only?.split(',') ?? Object.keys(PARTS)) {
       if (!Object.hasOwn(PARTS, part))
@@ -105,7 +108,7 @@ async function withStore(
 
 /** Runs the job in a new process, so that the CPU time and the memory belong to that job alone. */
 async function measure(job: Job): Promise<Measurement> {
-  const child = fork(CHILD, [JSON.stringify(job)])
+  const child = fork(await builtProgram(CHILD), [JSON.stringify(job), packageEntry()])
   let measurement: Measurement | undefined
   child.once('message', message => {
     measurement = message as Measurement

@@ -4,7 +4,7 @@
  * reach their steady size.
  */
 
-import { type Answer, BenchMesh } from '../../benchmarks/mesh-nodes.ts'
+import { type Answer, BenchMesh, SOURCE } from '../../benchmarks/mesh-nodes.ts'
 import { growthOf, median } from './growth.ts'
 
 const PER_SECOND = 500
@@ -20,7 +20,7 @@ interface Sample {
 
 export async function meshLoad({ minutes }: { readonly minutes: number }): Promise<string[]> {
   console.log(`mesh-load: three processes, ${PER_SECOND} tasks a second, ${minutes} minutes`)
-  const mesh = await BenchMesh.start()
+  const mesh = await BenchMesh.start(3, SOURCE)
   try {
     const samples: Sample[][] = mesh.nodes.map(() => [])
     const until = Date.now() + minutes * 60_000
