@@ -3,7 +3,7 @@
  * because a task in memory counts towards several of them, and no workload fills them all.
  */
 
-import { memoryLimitBytes } from './memory-limit.ts'
+import { heapFlagBytes, memoryLimitBytes } from './memory-limit.ts'
 
 const KIB = 1024
 const MIB = 1024 * KIB
@@ -13,6 +13,13 @@ export const BUDGET_BYTES_MIN = 32 * MIB
 const DEFAULT_BUDGET_BYTES_MAX = 128 * MIB
 /** The approximate size of a busy process without any payloads. */
 const BASE_BYTES = 256 * MIB
+/** From this memory limit on, the default budget includes the largest young generation. */
+const AMPLE_BYTES = 1024 * MIB
+/**
+ * With a heap limit of 2,048 MiB or more, V8 lets the heap grow to four times its live size between collections. Below
+ * that limit, the factor is at most two.
+ */
+const OLD_GENERATION_MB = 2000
 
 export interface MemoryBudget {
   /** The whole budget. */
@@ -60,6 +67,10 @@ export interface MemoryBudget {
    * tasks many times over. Otherwise, V8 promotes them, which costs up to a third of the CPU time.
    */
   readonly youngGenerationMb: number
+  /** The same limit for an instance on a shared database. The database limits its throughput, and most instances are standbys. */
+  readonly instanceYoungGenerationMb: number
+  /** The size limit of the engine thread's old generation, or undefined for V8's default. A heap flag overrides it. */
+  readonly oldGenerationMb: number | undefined
 }
 
 let knownLimitBytes: number | undefined
@@ -72,13 +83,17 @@ function processLimitBytes(): number {
 
 export function memoryBudget(maxMemory?: number, limitBytes: number = processLimitBytes()): MemoryBudget {
   const wanted = maxMemory ?? Math.min(DEFAULT_BUDGET_BYTES_MAX, limitBytes / 4)
-  const bytes = Math.floor(Math.max(BUDGET_BYTES_MIN, Math.min(wanted, limitBytes / 2)))
+  const usableBytes = Math.min(limitBytes, heapFlagBytes() ?? limitBytes)
+  const bytes = Math.floor(Math.max(BUDGET_BYTES_MIN, Math.min(wanted, usableBytes / 2)))
   const share = (divisor: number, max = bytes): number => Math.min(max, Math.floor(bytes / divisor))
   // The application decides how many calls it makes concurrently. Without `maxMemory`, they fail only if the process is at risk.
   const spareBytes = maxMemory === undefined ? Math.floor((limitBytes - BASE_BYTES) / 4) : 0
   const unacknowledgedBytesMax = Math.max(share(2), spareBytes)
   // In a small container, Node.js and the network stack already take half of the memory.
   const isSmall = bytes < DEFAULT_BUDGET_BYTES_MAX
+  const youngMb = isSmall ? 12 : bytes < 2 * DEFAULT_BUDGET_BYTES_MAX ? 48 : 96
+  // V8's default is already lower in a smaller process, and a large budget may need the whole default.
+  const limitsHeap = limitBytes >= 2 * OLD_GENERATION_MB * MIB && bytes <= 2 * DEFAULT_BUDGET_BYTES_MAX
   return {
     bytes,
     loadedMax: share(KIB),
@@ -99,6 +114,8 @@ export function memoryBudget(maxMemory?: number, limitBytes: number = processLim
     endedBytesMax: share(isSmall ? 8 : 2, 64 * MIB),
     requestLogBytesMax: share(4),
     copyConcurrency: share(isSmall ? 8 * MIB : 2 * MIB),
-    youngGenerationMb: isSmall ? 12 : bytes < 2 * DEFAULT_BUDGET_BYTES_MAX ? 48 : 96,
+    youngGenerationMb: maxMemory === undefined && usableBytes >= AMPLE_BYTES ? 96 : youngMb,
+    instanceYoungGenerationMb: youngMb / 2,
+    oldGenerationMb: limitsHeap ? OLD_GENERATION_MB : undefined,
   }
 }

@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { memoryBudget } from '../../../src/adapters/system/memory-budget.ts'
 import { parseMaxMemory } from '../../../src/api/node-options.ts'
 
@@ -16,6 +16,17 @@ test.each([
 test('maxMemory sets the budget, up to half of the memory limit', () => {
   expect(memoryBudget(1024 * MIB, 4096 * MIB).bytes).toBe(1024 * MIB)
   expect(memoryBudget(1024 * MIB, 512 * MIB).bytes).toBe(256 * MIB)
+})
+
+test.each([
+  [undefined, 512, 48, undefined],
+  [undefined, 2048, 96, undefined],
+  [undefined, 16_384, 96, 2000],
+  [128, 16_384, 48, 2000],
+  [1024, 16_384, 96, undefined],
+])('maxMemory %s in %i MiB limits the heap generations to %i and %s MiB', (maxMemory, limit, young, old) => {
+  const budget = memoryBudget(maxMemory && maxMemory * MIB, limit * MIB)
+  expect([budget.youngGenerationMb, budget.oldGenerationMb]).toEqual([young, old])
 })
 
 test('pending calls may use spare memory, unless maxMemory is set', () => {
@@ -42,3 +53,10 @@ test.each([256, '256', '31MiB', '', 'much', '-1GB', '50%', Number.NaN])(
     expect(() => parseMaxMemory({ maxMemory })).toThrow(/^maxMemory is .*at least 32 MiB/)
   },
 )
+
+test('the budget is at most half of the limit that a heap flag sets', () => {
+  onTestFinished(() => void vi.unstubAllEnvs())
+  vi.stubEnv('NODE_OPTIONS', '--max-old-space-size=4096 --max_old_space_size=96')
+  expect(memoryBudget(undefined, 4096 * MIB).bytes).toBe(48 * MIB)
+  expect(memoryBudget(1024 * MIB, 4096 * MIB).bytes).toBe(48 * MIB)
+})
