@@ -4,13 +4,12 @@ import { availableParallelism } from 'node:os'
 import {
   MessageChannel,
   type MessagePort,
-  type ResourceLimits,
   receiveMessageOnPort,
   type Worker as Thread,
 } from 'node:worker_threads'
 import type { OpenMonitor } from '../adapters/monitoring/monitor.ts'
 import { DATABASE } from '../adapters/network/addresses.ts'
-import { type MemoryBudget, memoryBudget } from '../adapters/system/memory-budget.ts'
+import { memoryBudget } from '../adapters/system/memory-budget.ts'
 import { ignoreClockShift, isClockShifted, NATIVE_TIME } from '../adapters/system/native-time.ts'
 import { assertNodeRuntime, assertPosix, runtimeName } from '../adapters/system/platform.ts'
 import { MessagePortChannel } from '../adapters/threads/channels.ts'
@@ -163,17 +162,13 @@ export function abortError(signal: AbortSignal): CarillonError {
 /** A client's thread only relays messages, so it has the smallest young generation. */
 const CLIENT_YOUNG_GENERATION_MB = 3
 
-function heapLimitsOf(data: ThreadData[keyof ThreadData]): ResourceLimits {
-  const budget = memoryBudget('maxMemory' in data ? data.maxMemory : undefined)
-  return {
-    maxYoungGenerationSizeMb: youngGenerationMbOf(data, budget),
-    ...(budget.oldGenerationMb !== undefined && { maxOldGenerationSizeMb: budget.oldGenerationMb }),
-  }
-}
-
-function youngGenerationMbOf({ mesh }: ThreadData[keyof ThreadData], budget: MemoryBudget): number {
-  if (mesh === undefined || !('listen' in mesh) || mesh.listen !== DATABASE) return budget.youngGenerationMb
-  return mesh.schedulers === 0 ? CLIENT_YOUNG_GENERATION_MB : budget.instanceYoungGenerationMb
+function youngGenerationMbOf(data: ThreadData[keyof ThreadData]): number {
+  const { mesh } = data
+  const { youngGenerationMb, instanceYoungGenerationMb } = memoryBudget(
+    'maxMemory' in data ? data.maxMemory : undefined,
+  )
+  if (mesh === undefined || !('listen' in mesh) || mesh.listen !== DATABASE) return youngGenerationMb
+  return mesh.schedulers === 0 ? CLIENT_YOUNG_GENERATION_MB : instanceYoungGenerationMb
 }
 
 function newThread(
@@ -186,7 +181,7 @@ function newThread(
     workerData: { ...workerData, flags: processFlags() },
     transferList: [port],
     name: 'carillon',
-    resourceLimits: heapLimitsOf(workerData),
+    resourceLimits: { maxYoungGenerationSizeMb: youngGenerationMbOf(workerData) },
     ...threadFlags(withPreloads),
   })
 }

@@ -15,11 +15,6 @@ const DEFAULT_BUDGET_BYTES_MAX = 128 * MIB
 const BASE_BYTES = 256 * MIB
 /** From this memory limit on, the default budget includes the largest young generation. */
 const AMPLE_BYTES = 1024 * MIB
-/**
- * With a heap limit of 2,048 MiB or more, V8 lets the heap grow to four times its live size between collections. Below
- * that limit, the factor is at most two.
- */
-const OLD_GENERATION_MB = 2000
 
 export interface MemoryBudget {
   /** The whole budget. */
@@ -69,8 +64,6 @@ export interface MemoryBudget {
   readonly youngGenerationMb: number
   /** The same limit for an instance on a shared database. The database limits its throughput, and most instances are standbys. */
   readonly instanceYoungGenerationMb: number
-  /** The size limit of the engine thread's old generation, or undefined for V8's default. A heap flag overrides it. */
-  readonly oldGenerationMb: number | undefined
 }
 
 let knownLimitBytes: number | undefined
@@ -92,8 +85,6 @@ export function memoryBudget(maxMemory?: number, limitBytes: number = processLim
   // In a small container, Node.js and the network stack already take half of the memory.
   const isSmall = bytes < DEFAULT_BUDGET_BYTES_MAX
   const youngMb = isSmall ? 12 : bytes < 2 * DEFAULT_BUDGET_BYTES_MAX ? 48 : 96
-  // V8's default is already lower in a smaller process, and a large budget may need the whole default.
-  const limitsHeap = limitBytes >= 2 * OLD_GENERATION_MB * MIB && bytes <= 2 * DEFAULT_BUDGET_BYTES_MAX
   return {
     bytes,
     loadedMax: share(KIB),
@@ -116,6 +107,5 @@ export function memoryBudget(maxMemory?: number, limitBytes: number = processLim
     copyConcurrency: share(isSmall ? 8 * MIB : 2 * MIB),
     youngGenerationMb: maxMemory === undefined && usableBytes >= AMPLE_BYTES ? 96 : youngMb,
     instanceYoungGenerationMb: youngMb / 2,
-    oldGenerationMb: limitsHeap ? OLD_GENERATION_MB : undefined,
   }
 }

@@ -18,17 +18,6 @@ test('maxMemory sets the budget, up to half of the memory limit', () => {
   expect(memoryBudget(1024 * MIB, 512 * MIB).bytes).toBe(256 * MIB)
 })
 
-test.each([
-  [undefined, 512, 48, undefined],
-  [undefined, 2048, 96, undefined],
-  [undefined, 16_384, 96, 2000],
-  [128, 16_384, 48, 2000],
-  [1024, 16_384, 96, undefined],
-])('maxMemory %s in %i MiB limits the heap generations to %i and %s MiB', (maxMemory, limit, young, old) => {
-  const budget = memoryBudget(maxMemory && maxMemory * MIB, limit * MIB)
-  expect([budget.youngGenerationMb, budget.oldGenerationMb]).toEqual([young, old])
-})
-
 test('pending calls may use spare memory, unless maxMemory is set', () => {
   expect(memoryBudget(undefined, 512 * MIB).unacknowledgedBytesMax).toBe(64 * MIB)
   expect(memoryBudget(undefined, 2048 * MIB).unacknowledgedBytesMax).toBe(448 * MIB)
