@@ -135,6 +135,20 @@ describe.each(GUARANTEES)('a recurring %s task', guarantee => {
     },
   )
 
+  test('keeps its schedule while a healthy run is quarantined', async () => {
+    const mesh: TestMesh = await meshOf({ handlers: { job: () => mesh.sleep('4s') } })
+    await mesh.node.schedule({ id: 'a', name: 'job', guarantee, cron: '5/10 * * * * *', overlap: 'allow' })
+    for (const uptime of ['6s', '1s']) await crashAfter(mesh, uptime)
+    await mesh.advance('53s')
+    const [{ id }] = mesh.runs
+    const completed = () => mesh.ran({ outcome: 'completed' }).map(run => run.id)
+    expect(completed()).toHaveLength(5)
+    expect(completed()).not.toContain(id)
+    await mesh.advance('20s')
+    expect(completed()).toHaveLength(8)
+    expect(completed()).toContain(id)
+  })
+
   test('does not pause if a run completes between its poison runs', async () => {
     const { mesh, crashes, supervise } = await deadlyMesh(1, 0)
     await mesh.node.schedule({

@@ -38,7 +38,7 @@ import { CrashSuspectTracker } from './crash-tracker.ts'
 import { CrashWindows } from './crash-windows.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
-import { followsPoisonRun, isHeldByCrashes } from './poison-schedules.ts'
+import { followsPoisonRun, isHeldByCrashes, probedBy } from './poison-schedules.ts'
 import { Quarantine } from './quarantine.ts'
 
 export interface RecoveryParts extends EngineContext {
@@ -87,6 +87,8 @@ export class Recovery implements RunGate<LiveRun> {
   readonly #watched = new Map<LiveRun, WatchedAttempt>()
   /** The running attempts of slow suspects that have survived their isolation. */
   readonly #outlasting = new Set<LiveRun>()
+  /** The probes that have yet to survive (poison-schedules.ts). No run is isolated meanwhile. */
+  readonly #probes = new Set<LiveRun>()
   readonly #windows = new CrashWindows(() => this.#parts.clock.monotonic())
 
   constructor(parts: RecoveryParts) {
@@ -98,7 +100,7 @@ export class Recovery implements RunGate<LiveRun> {
     this.quarantine = new Quarantine({
       ...parts,
       isStable: () => this.possibleStarts.isStable,
-      isCrashLikely: withinMs => this.#windows.overlap(withinMs),
+      isCrashLikely: withinMs => this.#probes.size > 0 || this.#windows.overlap(withinMs),
       isLikelyPoison: ({ record }) => wasLatestRunPoison(record),
       askPeers: (...args) => this.#askPeers(...args),
       mayStart: run => this.#mayStart(run),
@@ -124,16 +126,21 @@ export class Recovery implements RunGate<LiveRun> {
       return false
     }
     if (isQuarantined(run) || followsPoisonRun(run)) run.precaution = 'alone'
-    else if (crashMarkOf(run).stage === 'suspect' || this.#mayHaveBegun(run)) run.precaution = 'written'
-    return !isHeldByCrashes(run)
+    else if (crashMarkOf(run).stage === 'suspect' || probedBy(run) !== undefined || this.#mayHaveBegun(run))
+      run.precaution = 'written'
+    return !isHeldByCrashes(run, this.possibleStarts)
   }
 
   appliesTo(run: LiveRun): boolean {
-    return run.precaution !== 'none' || isHeldByCrashes(run)
+    return (
+      run.precaution !== 'none' || probedBy(run) !== undefined || isHeldByCrashes(run, this.possibleStarts)
+    )
   }
 
   enter(run: LiveRun, done: (mayStart: GateDecision) => void, isRemote = false): void {
     if (!this.#mayStart(run)) return done(false)
+    // Another run of the task may have been quarantined since this run was offered.
+    if (run.precaution === 'none') run.precaution = 'written'
     if (run.precaution !== 'alone') return this.#claim(run, false, done)
     // The wait is stored, because a node in a crash loop would otherwise never reach the deadline.
     if (isQuarantined(run) && crashMarkOf(run).waitingSince === undefined) {
@@ -157,7 +164,8 @@ export class Recovery implements RunGate<LiveRun> {
     this.#watched.get(run)?.timer?.cancel()
     this.#watched.delete(run)
     this.quarantine.release(run)
-    if (run.precaution === 'alone' && run.record.runs.length > 1) this.#adoptLater(run.record)
+    const mayFreeOthers = this.#probes.delete(run) || run.precaution === 'alone'
+    if (mayFreeOthers && run.record.runs.length > 1) this.#adoptLater(run.record)
   }
 
   /**
@@ -243,7 +251,7 @@ export class Recovery implements RunGate<LiveRun> {
     return (
       run.state === 'queued' &&
       this.#owns(run.record) &&
-      !isHeldByCrashes(run) &&
+      !isHeldByCrashes(run, this.possibleStarts) &&
       !this.#hasCrashedInIsolation(run)
     )
   }
@@ -269,6 +277,7 @@ export class Recovery implements RunGate<LiveRun> {
     const isSpared = isIsolated && this.#outlasting.size > 0 && isSlowSuspect(mark) && mark.wasSpared !== true
     const stage = this.#stageAtStart(run, isIsolated && !isSpared)
     if (stage !== 'cleared') this.#watched.set(run, { stage, ms: survivalMsOf(run, stage) })
+    if (stage === 'suspect' && probedBy(run) !== undefined) this.#probes.add(run)
     this.#windows.add(run)
     updateCrashMark(run, { stage, lostIn: undefined, ...(isSpared && { wasSpared: true }) })
     if (run.isFenced) {
@@ -440,6 +449,8 @@ function survivalMsOf(run: LiveRun, stage: CrashStage): number {
   const mark = crashMarkOf(run)
   if (stage === 'isolated' || (stage === 'quarantined' && isSlowSuspect(mark)))
     return mark.isolationMs ?? SUSPICION_MS
+  const probed = probedBy(run)
+  if (probed !== undefined && mark.losses === 0) return crashMarkOf(probed).isolationMs ?? SUSPICION_MS
   // Without a journaled start, the run can have caused the crash only in its first moments.
   return wasOnlyDue(run) ? UNJOURNALED_START_MS_MAX : SUSPICION_MS
 }

@@ -1,20 +1,63 @@
-/** Keeps a recurring task whose handler crashes its process from causing another crash at every occurrence. */
+/**
+ * Keeps a recurring task whose handler crashes its process from causing another crash at every occurrence.
+ *
+ * A quarantined run may be a victim of other crashes, so the task's next runs start as suspects, called probes. If a probe
+ * completes, the schedule continues. If a probe is lost, it is quarantined too, and the later runs wait.
+ */
 
 import { automaticHlc, toggleLatestRunPoison, wasLatestRunPoison } from '../../model/task/automatic-pause.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { setPaused } from '../../model/task/transitions.ts'
 import type { EngineContext } from './context.ts'
-import { crashMarkOf, hasFailedInIsolation, isQuarantined, madeProgress } from './crash-marks.ts'
+import {
+  crashMarkOf,
+  hasFailedInIsolation,
+  isQuarantined,
+  isSlowSuspect,
+  madeProgress,
+} from './crash-marks.ts'
 import type { LiveRun } from './live-run.ts'
 import { isUserRequested } from './occurrences.ts'
 
-/** Returns true if the run must wait, because another run of its task is quarantined or poison has paused the task. */
-export function isHeldByCrashes(run: LiveRun): boolean {
-  const { record } = run
+/** Returns true if the run must wait, because other runs of its task are quarantined or poison has paused the task. */
+export function isHeldByCrashes(run: LiveRun, node: { readonly isStable: boolean }): boolean {
   if (isUserRequested(run)) return false
-  if (record.paused && wasLatestRunPoison(record)) return true
-  if (record.runs.length < 2 || isQuarantined(run)) return false
-  return record.runs.some(other => isQuarantined(other) && record.isOpen(other))
+  if (run.record.paused && wasLatestRunPoison(run.record)) return true
+  const others = quarantinedBeside(run)
+  if (others.length !== 1) return others.length > 1
+  const other = others[0] as LiveRun
+  if (hasLaterRunCompleted(other)) return false
+  // A stable node isolates runs, and the crash of a probe would be blamed on them.
+  return (
+    node.isStable ||
+    other.state !== 'queued' ||
+    isSlowSuspect(crashMarkOf(other)) ||
+    wasLatestRunPoison(run.record)
+  )
+}
+
+/** Returns the quarantined run for which this run would be a probe, if any. */
+export function probedBy(run: LiveRun): LiveRun | undefined {
+  const other = quarantinedBeside(run)[0]
+  return other === undefined || hasLaterRunCompleted(other) ? undefined : other
+}
+
+/** A record retains its finished runs while an earlier scheduled run is open. */
+function hasLaterRunCompleted({ record, startedAt }: LiveRun): boolean {
+  return record.runs.some(each => each.state === 'completed' && each.startedAt > startedAt)
+}
+
+const NO_RUNS: readonly LiveRun[] = []
+
+function quarantinedBeside(run: LiveRun): readonly LiveRun[] {
+  const { runs } = run.record
+  return runs.length < 2 || isUserRequested(run) || isQuarantined(run)
+    ? NO_RUNS
+    : runs.filter(isOpenInQuarantine)
+}
+
+function isOpenInQuarantine(run: LiveRun): boolean {
+  return isQuarantined(run) && run.record.isOpen(run)
 }
 
 /** Returns true if the run has not started, and the task's previous run was poison. That counts as its first crash. */

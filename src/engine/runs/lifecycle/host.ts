@@ -94,7 +94,10 @@ interface OtherNodesRuns {
 
 /** Quarantines runs that may have crashed their process (crash-recovery.ts). */
 interface CrashRecovery {
-  readonly possibleStarts: { wasOwnerLostSince(range: number, at: number): boolean }
+  readonly possibleStarts: {
+    readonly isStable: boolean
+    wasOwnerLostSince(range: number, at: number): boolean
+  }
   /** Decides whether the run needs quarantine. False if the run must not start. */
   prepare(run: LiveRun): boolean
   /** The handler of a suspect was invoked. */

@@ -31,7 +31,7 @@ export function createStartRules(lifecycle: FeatureLifecycle, quietHours: QuietH
     missingWorker(context),
     OVERLAP,
     EARLIER_CALL,
-    QUARANTINE,
+    quarantine(context),
     limits(context),
   ]
 }
@@ -170,14 +170,16 @@ function afterPreviousRun(blocks: (run: LiveRun) => boolean, why: (run: LiveRun)
   }
 }
 
-const QUARANTINE: StartRule = {
-  reason: run =>
-    run.precaution === 'alone' || isHeldByCrashes(run)
-      ? {
-          code: 'quarantine',
-          text: 'Repeated crashes interrupted a run of this task. After a minute without a crash, such runs restart one at a time, to find out which run caused the crashes.',
-        }
-      : undefined,
+function quarantine({ host }: RunContext): StartRule {
+  return {
+    reason: run =>
+      run.precaution === 'alone' || isHeldByCrashes(run, host.recovery.possibleStarts)
+        ? {
+            code: 'quarantine',
+            text: 'Repeated crashes interrupted a run of this task. After a minute without a crash, such runs restart one at a time, to find out which run caused the crashes.',
+          }
+        : undefined,
+  }
 }
 
 function limits({ host, now }: RunContext): StartRule {
