@@ -43,8 +43,8 @@ export function probedBy(run: LiveRun): LiveRun | undefined {
 }
 
 /** A record retains its finished runs while an earlier scheduled run is open. */
-function hasLaterRunCompleted({ record, startedAt }: LiveRun): boolean {
-  return record.runs.some(each => each.state === 'completed' && each.startedAt > startedAt)
+function hasLaterRunCompleted({ record, instant }: LiveRun): boolean {
+  return record.runs.some(each => each.state === 'completed' && each.instant > instant)
 }
 
 const NO_RUNS: readonly LiveRun[] = []
