@@ -23,7 +23,7 @@ const LINK_BLOCKING_FAULTS = ['one-way', 'flip-flop', 'clog']
  */
 const RELAY_SAFE_MESH_SIZE = 6
 /** Minimum gap between two disabling faults of one node. Without it, the node would rarely be up. */
-const FAULT_COOLDOWN_MS = 10_000
+export const FAULT_COOLDOWN_MS = 10_000
 /** Time after a fault within which every change reaches all replicas. */
 const REPLICATION_MS_MAX = 40_000
 /** Simulations of at least this length multiply the fault rate by `SOAK_FAULT_RATE`. */

@@ -31,9 +31,7 @@ export function tooLittleWork(plan: MeshPlan, history: MeshHistory, minutes: num
   const started = new Set(history.starts.map(({ node }) => node)).size
   const wanted = plan.nodes.filter(({ isReserve }) => isReserve !== true).length
   if (started < wanted) return `${started} of ${wanted} nodes started`
-  const missing = plan.promisedFaults?.find(
-    name => !history.injectedFaults.some(each => each.fault === name && tookEffect(each, plan, history)),
-  )
+  const [missing] = ineffectiveFaults(plan, history)
   if (missing !== undefined) return `the fault ${missing} did not take effect`
   if (plan.tasks === undefined) return undefined
   const calls = counters['acknowledged calls'] ?? 0
@@ -47,6 +45,13 @@ export function tooLittleWork(plan: MeshPlan, history: MeshHistory, minutes: num
   if (minutes >= HOURLY_SAMPLES_MIN * 60 && longLivedProcesses(history.tasks?.hours ?? []).size === 0)
     return `no process lived for ${HOURLY_SAMPLES_MIN} hours`
   return undefined
+}
+
+/** Returns the promised faults that have not taken effect. */
+export function ineffectiveFaults(plan: MeshPlan, history: MeshHistory): string[] {
+  return (plan.promisedFaults ?? []).filter(
+    name => !history.injectedFaults.some(each => each.fault === name && tookEffect(each, plan, history)),
+  )
 }
 
 /** Whether the fault lasted long enough, and acted on a running node on each of its sides. */

@@ -15,7 +15,7 @@ import type { Trace } from '../trace.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
 import { watchCommits } from './commit-watch.ts'
 import { EngineNode } from './engine-node.ts'
-import { GONE_AFTER_MS } from './fault-schedule.ts'
+import { FAULT_COOLDOWN_MS, GONE_AFTER_MS } from './fault-schedule.ts'
 import type { MeshFaultContext, PlannedFault } from './faults/fault.ts'
 import { getMeshFault } from './faults/index.ts'
 import type { MeshHistory } from './history.ts'
@@ -28,6 +28,7 @@ import type { PlannedCall } from './tasks/planned-calls.ts'
 import { TaskHistory } from './tasks/task-history.ts'
 import { GroundTruth } from './truth.ts'
 import { WIND_DOWN_WAIT_MS, WindDown } from './wind-down.ts'
+import { ineffectiveFaults } from './work.ts'
 
 const BOOTSTRAP_TIMEOUT_MS = 120_000
 const STOP_MS_MAX = 30_000
@@ -172,6 +173,7 @@ export class MeshWorld {
     this.#workloads?.start()
     for (const strike of strikes) clock.setTimer(strike.atMs, () => this.#injectFault(strike))
     await this.#runFaults(faultsMs)
+    await this.#repeatIneffectiveFaults()
     if (history.faults.length > 0) return
     this.#heal()
     // Wait for the frames that were sent while a link was slow, because they still block their connections.
@@ -204,6 +206,22 @@ export class MeshWorld {
     const users = canIdle ? this.#workloads : undefined
     const doneMs = users === undefined ? 0 : await runHours(lastsMs, run, users, this.#nodes, history)
     await run(lastsMs - doneMs)
+  }
+
+  /** A promised fault can miss a node that is still starting or joining. A second removal could exceed what the mesh tolerates. */
+  async #repeatIneffectiveFaults(): Promise<void> {
+    const { clock, history } = this.#ports
+    const hasFailed = (): boolean => history.faults.length > 0
+    for (const name of ineffectiveFaults(this.#plan, history)) {
+      const [strike] = this.#plan.strikes
+        .filter(({ fault }) => fault === name)
+        .sort((a, b) => b.lastsMs - a.lastsMs)
+      if (strike === undefined || getMeshFault(name).removesMember === true || hasFailed()) continue
+      for (const end of [...this.#activeFaults]) end()
+      if (await clock.runUntil(hasFailed, FAULT_COOLDOWN_MS)) return
+      this.#injectFault(strike)
+      await clock.runUntil(hasFailed, strike.lastsMs)
+    }
   }
 
   #injectFault(strike: PlannedFault): void {
