@@ -451,6 +451,9 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     if (run === undefined) return this.reportOutcome(placeholder, outcome as OutcomeMessage)
     attempt.remoteHandle = remoteHandle
     run.origin = this
+    // A replaced task can have another handler than its running attempt.
+    this.#untrackRun(placeholder)
+    this.#ensureHandler(run.name).held++
     this.#forwardedRuns.set(remoteHandle, run)
     run.reportWorker()
     // Workflow messages may have arrived for the run while it was detached.
