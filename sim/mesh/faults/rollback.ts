@@ -1,6 +1,7 @@
 /** Restores a node's disk from an image taken one or two restarts earlier. The mesh must detect the rollback. */
 
 import { below } from '../../seeded-random.ts'
+import type { MeshNode } from '../node.ts'
 import { type MeshFault, randomDuration } from './fault.ts'
 
 export const rollback: MeshFault = {
@@ -13,7 +14,7 @@ export const rollback: MeshFault = {
     lastsMs: randomDuration(random, 5000, 30_000),
     amount: 1 + below(random, 2),
   }),
-  strike({ nodesOf, clock, history }, { nodes, lastsMs, amount = 1 }) {
+  strike({ nodes: all, nodesOf, clock, history }, { nodes, lastsMs, amount = 1 }) {
     const [node] = nodesOf(nodes)
     if (node === undefined) return () => {}
     const image = node.image()
@@ -26,12 +27,25 @@ export const rollback: MeshFault = {
       if (left > 1) clock.setTimer(lastsMs / (amount + 1), () => again(left - 1))
     }
     again(amount)
+    const imageBoot = history.starts.findLast(each => each.node === node.number)?.boot ?? 0
+    const knowsLaterBoot = ({ number }: MeshNode): boolean =>
+      history.views
+        .findLast(each => each.node === number)
+        ?.view.stores.some(({ store, boot }) => store === node.store && boot > imageBoot) === true
+    // No design keeps its commits if the old disk can form a majority with nodes that have missed all later boots.
+    const startWhenDetectable = (): void => {
+      const others = all.filter(each => each !== node && !each.isRetired)
+      const witnesses = others.filter(knowsLaterBoot).length
+      const mayFork = history.tasks !== undefined && witnesses > 0 && 2 * witnesses <= others.length
+      if (mayFork && history.now < history.healedAt) clock.setTimer(1000, startWhenDetectable)
+      else node.start()
+    }
     return () => {
       isOver = true
       node.kill()
       node.restore(image)
       history.count('disks put back')
-      node.start()
+      startWhenDetectable()
     }
   },
 }

@@ -485,7 +485,7 @@ export class Raft {
       if (at <= this.log.last) {
         if (at <= this.#commitIndex)
           throw new InvariantError(
-            `Raft leader ${from} tried to overwrite entry ${at}, but the log is committed up to entry ${this.#commitIndex}`,
+            `Raft leader ${from} tried to overwrite entry ${at}, but the log is committed up to entry ${this.#commitIndex}. A node that was started from an old disk snapshot can also cause this`,
           )
         this.log.truncateFrom(at)
         this.#output.truncated(at)
