@@ -227,12 +227,12 @@ export class AttemptReconciler<R extends DueRun> {
     return offer
   }
 
-  /** Returns true if a client with this handler has yet to report its attempts. */
-  awaits(name: string): boolean {
+  /** Returns true if a client with this handler has yet to report its attempts. Undefined means any handler. */
+  awaits(name: string | undefined): boolean {
     const now = this.#parts.clock.monotonic()
     let isAwaited = false
     for (const tracked of this.#clients.values()) {
-      if (!tracked.registration.handlers.includes(name)) continue
+      if (name !== undefined && !tracked.registration.handlers.includes(name)) continue
       // The client's earlier response has expired, so query it again.
       if (tracked.respondedAt !== undefined && now - tracked.respondedAt >= DETACHED_RETENTION_MS)
         this.#queueQuery(tracked)

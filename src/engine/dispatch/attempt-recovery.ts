@@ -133,7 +133,7 @@ export class AttemptRecovery<R extends DueRun> {
     )
       return false
     const { via, state, client } = this.#parts.reconciler.take(host.nameOf(run), isLast) ?? {}
-    const to = via?.credits.get(run.name)
+    const to = via?.creditToResume(run.name)
     const isThere = via === credit.worker && (state === 'held' || !via.isOpen)
     if (to === undefined || client === undefined || isThere) return false
     this.#parts.attempts.transfer(attempt, to, client)

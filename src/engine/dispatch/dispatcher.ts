@@ -498,7 +498,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
    * received. Returns false if the worker is gone or the run is not idle.
    */
   resume(run: R, { via, client }: ReportedAttempt<DueRun>, lines = 0): boolean {
-    const credit = via.credits.get(run.name)
+    const credit = via.creditToResume(run.name)
     if (credit === undefined || run.place !== 'idle') return false
     const { limits } = this.#parts
     const handler = handlerOf(run.name)

@@ -303,6 +303,11 @@ export class WorkerConnection<R extends DueRun> {
     return this.#open && credit !== undefined && !credit.isGone
   }
 
+  /** A replaced task can name a handler that this worker lacks. Any credit will do, because the attempt is already running. */
+  creditToResume(name: string): HandlerCredit<R> | undefined {
+    return this.credits.get(name) ?? this.credits.values().next().value
+  }
+
   /** Returns the shell commands that the worker allows in a queue of the command handler. Undefined means all. */
   allowlistOf(queue: string): CommandAllowlist | undefined {
     return this.#allowlists?.get(queue) ?? this.#allowlists?.get(COMMAND_HANDLER)

@@ -117,10 +117,12 @@ export class Takeover {
   #resumeOrAwait(run: LiveRun, attempt: number): boolean {
     const { reconciler, dispatcher, lifecycle, ownership } = this.#parts
     if (reconciler.isEmpty) return false
-    const isAwaited = reconciler.awaits(run.name)
+    // An attempt that began under an earlier definition may have another handler.
+    const wasReplaced = run.version !== undefined && run.state === 'running'
+    const isAwaited = reconciler.awaits(wasReplaced ? undefined : run.name)
     if (this.#isShuttingDown || run.place !== 'idle' || !ownership().ownsTask(run.record)) return isAwaited
     const reported = reconciler.take(this.attemptNameOf(run, attempt), !isAwaited)
-    if (reported === undefined || !reported.via.credits.has(run.name)) return isAwaited
+    if (reported === undefined || reported.via.creditToResume(run.name) === undefined) return isAwaited
     lifecycle.attempts.resume(run, reported.state)
     return dispatcher.resume(run, reported)
   }
