@@ -4,7 +4,7 @@ import type { Clock, Timer } from '../../ports/clock.ts'
 import type { DueRun } from './due-run.ts'
 import type { HandlerQueues } from './handler-queues.ts'
 import type { RunQueue } from './run-queue.ts'
-import type { HandlerCredit } from './worker-connection.ts'
+import type { HandlerCredit, WorkerConnection } from './worker-connection.ts'
 import type { Workers } from './workers.ts'
 
 /** No forbidden command fails for this long after the workers of commands have changed. */
@@ -73,10 +73,11 @@ export class CommandRouter<R extends DueRun> {
   /** Returns the credit with which to send the run, or undefined if the run was parked. `next` is the round-robin choice. */
   route(queue: RunQueue<R>, run: R, next: HandlerCredit<R>): HandlerCredit<R> | undefined {
     const { workers, queues, mayHaveRunOn } = this.#parts
-    const allowing = workers.allowing(run)
-    if (allowing === undefined) return this.#parts.creditOfAnyWorker(run, next)
-    const { worker: first } = next
-    if (allowing.includes(first) && !(first.isRemote && mayHaveRunOn(first.node, run))) return next
+    const listed = workers.allowing(run)
+    const isNextUsable = !(next.worker.isRemote && mayHaveRunOn(next.worker.node, run))
+    if (isNextUsable && listed === undefined) return this.#parts.creditOfAnyWorker(run, next)
+    const allowing = listed ?? this.#serving(run)
+    if (isNextUsable && allowing.includes(next.worker)) return next
     const credit = this.#creditFor(run, allowing)
     // A node returns the run if its allowing worker is busy, so the next try must begin with another node.
     this.#remoteTurn++
@@ -87,7 +88,7 @@ export class CommandRouter<R extends DueRun> {
       return next
     }
     // The workers' positions stay valid, because every change among the queue's workers unparks all runs.
-    const serving = [...workers].filter(worker => worker.hasHandler(queue.name))
+    const serving = this.#serving(run)
     queue.park(
       run,
       allowing.map(worker => serving.indexOf(worker)),
@@ -100,7 +101,14 @@ export class CommandRouter<R extends DueRun> {
     return this.#excessRuns?.delete(run) === true
   }
 
-  #creditFor(run: R, allowing = this.#parts.workers.allowing(run) ?? []): HandlerCredit<R> | undefined {
+  #serving({ name }: R): Array<WorkerConnection<R>> {
+    return [...this.#parts.workers].filter(worker => worker.hasHandler(name))
+  }
+
+  #creditFor(
+    run: R,
+    allowing = this.#parts.workers.allowing(run) ?? this.#serving(run),
+  ): HandlerCredit<R> | undefined {
     const { workers, isLeaving, mayHaveRunOn } = this.#parts
     const local = isLeaving() ? [] : allowing.filter(({ isRemote }) => !isRemote)
     const remote = allowing.filter(({ isRemote, node }) => isRemote && !mayHaveRunOn(node, run))

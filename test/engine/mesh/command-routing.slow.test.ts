@@ -177,3 +177,16 @@ test.each([40_000, 400_000])(
     expect(ran).toHaveLength(36)
   },
 )
+
+test('a host without an allowlist does not repeat its commands when a partition heals', async () => {
+  const { mesh, ran, schedule } = await hosts([])
+  mesh.nodes[2].api.handle('command', () => void ran.push('any'))
+  await schedule(24, { command: 'any', after: '25s' })
+  mesh.isolate(mesh.nodes[2])
+  await mesh.clock.advanceBy(40_000)
+  await schedule(6, { command: 'unknown to the host' })
+  expect(ran.splice(0)).toHaveLength(24)
+  mesh.switch.heal()
+  await mesh.clock.advanceBy(15_000)
+  expect(ran).toHaveLength(6)
+})

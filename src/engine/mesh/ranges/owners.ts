@@ -297,20 +297,22 @@ export class Owners implements Ownership {
 
   awaitsChangesOf(node: string, range: number): boolean {
     const { absences, clock, nodeOf, replication } = this.#parts
-    const absence = absences.within(RETURN_WAIT_MS).find(({ store }) => nodeOf(store) === node)
+    const recent = absences.within(RETURN_WAIT_MS)
+    const own = recent.find(({ store }) => nodeOf(store) === node)
     const replica = replication()?.replica(range)
-    if (absence === undefined || replica === undefined) return false
-    const { store, returnedAt } = absence
-    if (returnedAt === undefined) return true
-    const presentMs = clock.now() - returnedAt
+    if (own === undefined || replica === undefined) return false
+    if (own.returnedAt === undefined) return true
     // The clock was set back.
-    if (presentMs < 0) return false
-    if (!replica.list.includes(store)) return !this.mayDecide(range)
-    const { reported, reportedAt } = replica.peer(store)
-    const isCurrent = reported !== undefined && clock.monotonic() - reportedAt < presentMs
-    if (isCurrent && replica.applied.contains(reported)) return false
-    replica.outgoing.requestVector(store, clock.monotonic())
-    return true
+    if (own.returnedAt > clock.now()) return false
+    // Another replica may have owned the range on that node's side of the partition.
+    const unknown = recent.filter(({ store, returnedAt }) => {
+      if (returnedAt === undefined || !replica.list.includes(store)) return false
+      const { reported, reportedAt } = replica.peer(store)
+      const isCurrent = reported !== undefined && clock.monotonic() - reportedAt < clock.now() - returnedAt
+      return !isCurrent || !replica.applied.contains(reported)
+    })
+    for (const { store } of unknown) replica.outgoing.requestVector(store, clock.monotonic())
+    return unknown.length > 0 || (!replica.list.includes(own.store) && !this.mayDecide(range))
   }
 
   decisionRejection(range: number): CarillonError | undefined {
