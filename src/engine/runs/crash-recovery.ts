@@ -213,9 +213,11 @@ export class Recovery implements RunGate<LiveRun> {
       if (run.handle !== handle || handlerOf(run.name) !== handler) continue
       attempt.timer?.cancel()
       attempt.timer = undefined
+      const isProbe = this.#probes.delete(run)
       this.#writeStage(run, attempt.stage === 'suspect' ? 'cleared' : 'quarantined')
       return start => {
         if (this.#watched.get(run) !== attempt) return start()
+        if (isProbe) this.#probes.add(run)
         this.#writeStage(run, attempt.stage)
         this.#startAfterCommit(run, start)
       }

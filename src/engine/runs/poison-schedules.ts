@@ -43,8 +43,10 @@ export function probedBy(run: LiveRun): LiveRun | undefined {
 }
 
 /** A record retains its finished runs while an earlier scheduled run is open. */
-function hasLaterRunCompleted({ record, instant }: LiveRun): boolean {
-  return record.runs.some(each => each.state === 'completed' && each.instant > instant)
+function hasLaterRunCompleted(run: LiveRun): boolean {
+  // An earlier completion proves nothing, because a deploy may have broken the handler since.
+  const { waitingSince = run.startedAt } = crashMarkOf(run)
+  return run.record.runs.some(each => each.state === 'completed' && each.endedAt > waitingSince)
 }
 
 const NO_RUNS: readonly LiveRun[] = []

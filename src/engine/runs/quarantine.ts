@@ -99,6 +99,9 @@ export class Quarantine {
   /** Returns true if a run that another node wants to isolate could share a process with a suspect of this node. */
   conflictsWith(isRemote: boolean, isolationMs = 0): boolean {
     if (this.#parts.isCrashLikely(isolationMs)) return true
+    // The task's next run may start as a probe on the other node (poison-schedules.ts).
+    if (!this.#parts.isStable() && this.#waiting.some(({ run }) => run.record.definition.recurring))
+      return true
     return isRemote
       ? this.#current !== undefined || !this.#parts.isStable()
       : this.#current?.isRemote === true
