@@ -77,8 +77,11 @@ export class AttemptRecovery<R extends DueRun> {
       ),
     )
     const handlers = new Set(registrations.flatMap(each => each.handlers))
+    // A replaced task can name another handler than its running attempt.
+    const credits = new Set([...handlers].map(name => connection.credits.get(name)))
     for (const attempt of [...connection.attempts.values()]) {
-      if (connection.mayHaveBegun(attempt) && handlers.has(attempt.run.name)) continue
+      const isKept = handlers.has(attempt.run.name) || credits.has(attempt.credit)
+      if (connection.mayHaveBegun(attempt) && isKept) continue
       // The host may have aborted this attempt while handling the loss of an earlier one.
       if (!connection.attempts.has(attempt.handle)) continue
       this.#parts.attempts.lose(attempt, death)
