@@ -441,3 +441,35 @@ test.each([false, true])(
     expect(replicaOf(bed, a).applied.covers(actor, 1)).toBe(true)
   },
 )
+
+test('a copy loses no record if a delayed request restarts its sender', () => {
+  const bed = new ReplicationFixture()
+  const [a, , c] = [...bed.list()] as [string, string, string]
+  const { network, clients } = bed.world
+  const send = network.send.bind(network)
+  const requests: ReplicationMessage[] = []
+  let isHeld = true
+  network.send = (from, to, message: ReplicationMessage) => {
+    if (message.type === 'copy-want') requests[message.chunk] = message
+    const isPassed =
+      message.type === 'copy-chunk' || (message.type === 'copy-want' && (message.chunk === 0 || !isHeld))
+    if (isPassed || (from !== c && to !== c)) send(from, to, message)
+  }
+  for (let i = 0; i < 6; i++) clients.call('create', `t${i}`, a, { at: bed.inMs(60_000) })
+  bed.pass(300)
+  bed.site(c).process?.receive(a, { type: 'copy-offer', range: 0 })
+  bed.pass(100)
+  expect(requests).toHaveLength(2)
+  // The sender forgets the copy, as after a timeout. The new task belongs in the chunk that has already arrived.
+  replicaOf(bed, a).activeCopies.end()
+  bed.answered(clients.call('create', 'a0', a, { at: bed.inMs(60_000) }))
+  isHeld = false
+  for (const request of [...requests]) {
+    bed.site(a).process?.receive(c, request)
+    bed.pass(100)
+  }
+  bed.pass(300)
+  network.send = send
+  bed.pass(4000)
+  expect(bed.holders('a0')).toHaveLength(3)
+})

@@ -214,10 +214,15 @@ export class ActiveCopies {
     const replica = this.#replica
     const { host } = replica.parts
     if (copy === undefined || !copy.accepts(from, message)) return done()
+    if (!copy.continuesWith(message)) {
+      this.#endIncoming()
+      return done()
+    }
     replica.parts.copySlots.chunkArrived(copy, now)
     copy.lastProgressAt = now
     copy.syncing = true
     copy.vector = message.vector
+    copy.upTo = message.upTo
     const target: ChunkTarget = {
       store: host.records,
       applied: () => replica.applied,

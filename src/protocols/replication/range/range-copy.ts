@@ -160,6 +160,8 @@ export class CopyReceiver {
   chunk = 0
   /** The sender's version vector at the start of the copy; undefined until the first chunk. */
   vector: VersionVector | undefined
+  /** The ID at which the latest chunk ended. */
+  upTo: string | undefined
   /** True while a chunk is being applied or synced, before the next one is requested. */
   syncing = false
   /** Infinity while the copy waits for a slot (copy-slots.ts). */
@@ -195,6 +197,14 @@ export class CopyReceiver {
 
   accepts(from: string, message: CopyChunk): boolean {
     return from === this.from && message.copy === this.copy && message.chunk === this.chunk && !this.syncing
+  }
+
+  /**
+   * A delayed request for the first chunk can restart a sender that has timed out. Its chunks then belong to a newer
+   * state, whose vector covers records that the earlier chunks lack.
+   */
+  continuesWith({ vector, after }: CopyChunk): boolean {
+    return this.vector === undefined || (this.vector.equals(vector) && after === this.upTo)
   }
 
   /**
