@@ -119,8 +119,10 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
   {
     name: 'the context at the end of a copy',
     breaks: "the receiver merges the sender's version vector as of the end of the copy",
-    apply: () =>
-      patch(
+    apply: () => {
+      // The receiver would otherwise abandon a copy whose vector changes.
+      const restoreReceiver = patch(CopyReceiver.prototype, 'continuesWith', () => () => true)
+      const restoreSender = patch(
         CopySender.prototype,
         'chunk',
         original =>
@@ -130,7 +132,12 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
               give(chunk === undefined || now === undefined ? chunk : { ...chunk, vector: now })
             })
           },
-      ),
+      )
+      return () => {
+        restoreSender()
+        restoreReceiver()
+      }
+    },
   },
   {
     name: 'life forgotten with a dropped record',
