@@ -38,7 +38,6 @@ interface NativeStrings {
   utf8Slice(start: number, end: number): string
 }
 const native = Buffer.prototype as unknown as NativeStrings
-const copyBytes: Buffer['copy'] = Buffer.prototype.copy
 
 /**
  * Copies small byte arrays into shared buffers, because allocating a buffer costs more than the copy itself. Each copy
@@ -159,9 +158,7 @@ export class ByteWriter {
     if (!(start >= 0 && start <= end && end <= source.length)) {
       throw new RangeError(`The slice ${start} to ${end} is out of range for ${source.length} bytes.`)
     }
-    this.#reserve(end - start)
-    // Unlike `set()`, this copies part of an array without allocating a view.
-    this.#position += copyBytes.call(source, this.#bytes, this.#position, start, end)
+    this.bytes(source.subarray(start, end))
   }
 
   /** Writes a varuint length followed by the bytes. */
