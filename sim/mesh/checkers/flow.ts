@@ -1,5 +1,5 @@
 /**
- * Checks the guarantees in docs/guides/{priorities,rate-limiting,shared-limits}.md. An ordered task starts only after its
+ * Checks the guarantees in docs/guides/{priorities,rate-limiting}.md. An ordered task starts only after its
  * predecessors have completed. No concurrency or rate limit is exceeded. Every task eventually runs.
  *
  * Exceptions: both sides of a partition run at-least-once tasks in their own order. A limit is exceeded only by the
