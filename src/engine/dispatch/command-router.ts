@@ -4,7 +4,7 @@ import type { Clock, Timer } from '../../ports/clock.ts'
 import type { DueRun } from './due-run.ts'
 import type { HandlerQueues } from './handler-queues.ts'
 import type { RunQueue } from './run-queue.ts'
-import type { HandlerCredit, WorkerConnection } from './worker-connection.ts'
+import type { HandlerCredit } from './worker-connection.ts'
 import type { Workers } from './workers.ts'
 
 /** No forbidden command fails for this long after the workers of commands have changed. */
@@ -76,7 +76,7 @@ export class CommandRouter<R extends DueRun> {
     const listed = workers.allowing(run)
     const isNextUsable = !(next.worker.isRemote && mayHaveRunOn(next.worker.node, run))
     if (isNextUsable && listed === undefined) return this.#parts.creditOfAnyWorker(run, next)
-    const allowing = listed ?? this.#serving(run)
+    const allowing = listed ?? workers.serving(run)
     if (isNextUsable && allowing.includes(next.worker)) return next
     const credit = this.#creditFor(run, allowing)
     // A node returns the run if its allowing worker is busy, so the next try must begin with another node.
@@ -88,7 +88,7 @@ export class CommandRouter<R extends DueRun> {
       return next
     }
     // The workers' positions stay valid, because every change among the queue's workers unparks all runs.
-    const serving = this.#serving(run)
+    const serving = workers.serving(run)
     queue.park(
       run,
       allowing.map(worker => serving.indexOf(worker)),
@@ -101,13 +101,9 @@ export class CommandRouter<R extends DueRun> {
     return this.#excessRuns?.delete(run) === true
   }
 
-  #serving({ name }: R): Array<WorkerConnection<R>> {
-    return [...this.#parts.workers].filter(worker => worker.hasHandler(name))
-  }
-
   #creditFor(
     run: R,
-    allowing = this.#parts.workers.allowing(run) ?? this.#serving(run),
+    allowing = this.#parts.workers.allowing(run) ?? this.#parts.workers.serving(run),
   ): HandlerCredit<R> | undefined {
     const { workers, isLeaving, mayHaveRunOn } = this.#parts
     const local = isLeaving() ? [] : allowing.filter(({ isRemote }) => !isRemote)

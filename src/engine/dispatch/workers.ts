@@ -149,10 +149,16 @@ export class Workers<R extends DueRun> {
     return this.creditAmong(workers, name)
   }
 
+  /** Returns the workers that have the run's handler, local workers first. A forwarded run needs a local worker. */
+  serving({ name, isForwarded }: R): Array<WorkerConnection<R>> {
+    return (isForwarded ? this.#local : [...this]).filter(worker => worker.hasHandler(name))
+  }
+
   /** Returns the workers that allow the run's shell command, local workers first. Undefined means that any worker will do. */
-  allowing({ name, input, isForwarded }: R): Array<WorkerConnection<R>> | undefined {
+  allowing(run: R): Array<WorkerConnection<R>> | undefined {
+    const { name, input } = run
     if (!isCommandQueue(name)) return undefined
-    const serving = (isForwarded ? this.#local : [...this]).filter(worker => worker.hasHandler(name))
+    const serving = this.serving(run)
     if (serving.every(worker => worker.allowlistOf(name) === undefined)) return undefined
     const command = commandOf(input?.payload && parsedPayload(input.payload))
     // The handler reports an invalid payload.
