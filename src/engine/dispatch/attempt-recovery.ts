@@ -76,12 +76,9 @@ export class AttemptRecovery<R extends DueRun> {
         this.#disconnected.set(connection, undefined),
       ),
     )
-    const handlers = new Set(registrations.flatMap(each => each.handlers))
-    // A replaced task can name another handler than its running attempt.
-    const credits = new Set([...handlers].map(name => connection.credits.get(name)))
+    const handlers = registrations.flatMap(each => each.handlers)
     for (const attempt of [...connection.attempts.values()]) {
-      const isKept = handlers.has(attempt.run.name) || credits.has(attempt.credit)
-      if (connection.mayHaveBegun(attempt) && isKept) continue
+      if (connection.mayHaveBegun(attempt) && attempt.usesOneOf(handlers)) continue
       // The host may have aborted this attempt while handling the loss of an earlier one.
       if (!connection.attempts.has(attempt.handle)) continue
       this.#parts.attempts.lose(attempt, death)

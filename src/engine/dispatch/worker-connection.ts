@@ -137,6 +137,12 @@ export class Attempt<R extends DueRun> {
     this.payloadBytes = payloadBytes
     this.messageOffset = messageOffset
   }
+
+  /** A replaced task can name another handler than its running attempt, so the attempt's credit counts too. */
+  usesOneOf(handlers: readonly string[]): boolean {
+    const { run, credit } = this
+    return handlers.some(name => name === run.name || credit.worker.credits.get(name) === credit)
+  }
 }
 
 export interface ConnectionHost<R extends DueRun>
@@ -237,11 +243,12 @@ export class WorkerConnection<R extends DueRun> {
   }
 
   /** Returns the registration of the client or node that keeps the attempt if this engine is lost. */
-  registrationOf({ run, resume }: Attempt<R>): ClientRegistration | undefined {
+  registrationOf(attempt: Attempt<R>): ClientRegistration | undefined {
+    const { run, resume } = attempt
     return (
       (resume && this.#registrations.find(({ worker }) => worker === resume.worker)) ??
       this.#registrations.find(({ worker }) => worker.split('#', 1)[0] === run.by?.worker) ??
-      this.#registrations.find(({ node, handlers }) => node !== undefined && handlers.includes(run.name))
+      this.#registrations.find(({ node, handlers }) => node !== undefined && attempt.usesOneOf(handlers))
     )
   }
 

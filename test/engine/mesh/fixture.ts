@@ -72,6 +72,7 @@ export class FixtureNode {
   #process: SimulatedProcess | undefined
   #lives = 0
   engine!: Engine
+  network!: SimulatedNetwork
   api!: Node
   isUp = false
 
@@ -111,6 +112,7 @@ export class FixtureNode {
     const isInMemory = this.#bed.options.inMemory?.includes(this.number) === true
     const store = new ProcessStore(isInMemory ? new MemoryStore() : new SimulatedStore(this.disk), process)
     const network = new SimulatedNetwork(this.host, process, { self: this.host.name })
+    this.network = network
     const { journal } = DEFAULT_OPTIONS.store
     const { segmentChangesMax = journal.segmentChangesMax, replicas = 3, isAdoptable } = options
     const { endedKeepMs = DEFAULT_OPTIONS.store.endedKeepMs } = options

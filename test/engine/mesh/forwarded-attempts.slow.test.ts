@@ -85,19 +85,28 @@ test('the owners do not wait for the report of a node that has crashed', async (
     expect(await bed.done(bed.nodes[0].api.runs(id))).toMatchObject([{ state: 'unknown' }])
 })
 
-test('a resumed run ends normally although its task now has another handler', async () => {
-  bed = new MeshFixture(3, { routed: true })
-  for (const name of ['job', 'next']) bed.handle(name, (_, node) => node.sleep(30_000), [1])
-  await bed.found()
-  const { api } = bed.nodes[1]
-  const define = (name: string) => bed.done(api.schedule(IDS.map(id => ({ id, name, cron: '0 12 * * *' }))))
-  await define('job')
-  for (const id of IDS) await bed.done(api.trigger(id))
-  await bed.advance(2000)
-  await define('next')
-  bed.nodes[0].crash()
-  await bed.advance(40_000)
-  expect(bed.failures).toEqual([])
-  expect(bed.entered).toHaveLength(IDS.length)
-  for (const id of IDS) expect(await bed.done(api.runs(id))).toMatchObject([{ state: 'completed' }])
-})
+const OWNER_FAULTS = {
+  crashes: () => bed.nodes[0].crash(),
+  'shuts down': () => bed.nodes[0].stop(),
+  'loses its connection': () => bed.nodes[0].network.disconnect(bed.nodes[1].host.name),
+}
+
+test.each(Object.entries(OWNER_FAULTS))(
+  'a run survives a change of handler if its owner %s',
+  async (_, fault) => {
+    bed = new MeshFixture(3, { routed: true })
+    for (const name of ['job', 'next']) bed.handle(name, (_, node) => node.sleep(30_000), [1])
+    await bed.found()
+    const { api } = bed.nodes[1]
+    const define = (name: string) => bed.done(api.schedule(IDS.map(id => ({ id, name, cron: '0 12 * * *' }))))
+    await define('job')
+    for (const id of IDS) await bed.done(api.trigger(id))
+    await bed.advance(2000)
+    await define('next')
+    await fault()
+    await bed.advance(40_000)
+    expect(bed.failures).toEqual([])
+    expect(bed.entered).toHaveLength(IDS.length)
+    for (const id of IDS) expect(await bed.done(api.runs(id))).toMatchObject([{ state: 'completed' }])
+  },
+)
