@@ -109,6 +109,9 @@ export class InstanceProcess {
         ? new LocalClient(parts, { ...all, isDatabaseClient: true })
         : new LocalNode(parts, all, { isAlone: false })
     this.api.closed.catch((error: Error) => history.fail('survival', `${name} stopped: ${error.message}`))
+    this.api.on('refused', ({ code, line }) => {
+      if (code === 'HISTORY_DIFFERS') history.fail('survival', `${name} has a forked Raft log: ${line}`)
+    })
     return this.api
   }
 

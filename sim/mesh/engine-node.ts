@@ -466,6 +466,8 @@ export class EngineNode implements MeshNode, TaskNode {
       }
       case 'refused': {
         const { code, line } = event
+        // No fault lets an old disk form a majority, so only a bug can fork the Raft log.
+        if (code === 'HISTORY_DIFFERS') return history.fault(`${this.name} failed: ${line}`)
         trace.note(`${this.name} is refused: ${code}, ${line}`)
         history.rejections.push({ at, node, store, code: code as RejectionCode })
         return

@@ -9,7 +9,7 @@ Do not match on the message, because its wording can change. The HTTP API and th
 
 const WARNINGS = `## Mesh warnings
 
-These codes are never thrown. They appear in the node's status, and the first two also appear in the [\`refused\` event](events.md#refused).
+These codes are never thrown. The first three appear in the node's status. All except \`FREEZE_UNHEARD\` appear in the [\`refused\` event](events.md#refused).
 
 ### EXPECT_DIFFERS
 
@@ -21,7 +21,11 @@ This node's clock differs from the clocks of most other nodes. Other nodes own i
 
 ### FREEZE_UNHEARD
 
-A node has joined, but has not yet learned whether the mesh is frozen. Its runs wait in the meantime. Check that the node can reach the other members.`
+A node has joined, but has not yet learned whether the mesh is frozen. Its runs wait in the meantime. Check that the node can reach the other members.
+
+### HISTORY_DIFFERS
+
+Two nodes have conflicting histories of at-most-once and exactly-once tasks, so some runs may have been repeated. If no node was started from an [old disk snapshot](../operations/disaster-recovery.md#a-disk-snapshot-was-restored), report this as a bug.`
 
 export function errorsPage(): string {
   const source = readFileSync(join(import.meta.dirname, '../../src/errors.ts'), 'utf8')

@@ -242,6 +242,11 @@ export class EpochHolder {
     this.#requestEpoch(range)
   }
 
+  /** Replaces every epoch that Raft has granted to this node. */
+  renewAll(): void {
+    for (const range of this.#ranges.keys()) this.renew(range)
+  }
+
   /**
    * Gives up all held epochs if a majority of the Raft voters is now unreachable. Nothing can commit then, and another
    * node may already have taken over.

@@ -51,6 +51,8 @@ interface EpochServiceParts {
   readonly send: (store: string, bytes: Uint8Array) => void
   /** True if all members write to one database, and this member's writes do not fail. */
   readonly hasHealthyDatabase: () => boolean
+  /** Called when earlier responses may be void, because this member's commits conflict with the leader's log. */
+  readonly forked: () => void
   readonly failed: (error: unknown) => void
 }
 
@@ -113,10 +115,10 @@ export class EpochService {
     this.#parts = parts
     this.#options = options
     this.#earliestTimer = new EarliestTimer(parts.clock, () => this.#resendExpired())
-    const { clock, random, store, self, copies, firstVoters, hasHealthyDatabase, failed } = parts
+    const { clock, random, store, self, copies, firstVoters, hasHealthyDatabase, forked, failed } = parts
     this.group = new Group(
       {
-        ...{ clock, random, self, copies, firstVoters, failed, disk: new RaftStorage(store, self) },
+        ...{ clock, random, self, copies, firstVoters, forked, failed, disk: new RaftStorage(store, self) },
         hasHealthyDatabase,
         stores: () => this.#members(),
         votersChanged: () => this.#announceVoters(),

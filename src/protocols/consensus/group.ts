@@ -32,7 +32,7 @@ import {
 import { RaftLog } from './raft/log.ts'
 import { LOG_BASE_LAYOUT, type LogBase, RAFT_MESSAGE } from './raft/messages.ts'
 import type { HardState, RaftOutput } from './raft/output.ts'
-import { Raft, type RaftOptions } from './raft/raft.ts'
+import { ForkError, Raft, type RaftOptions } from './raft/raft.ts'
 import { type GroupMember, isAtTarget, nextVoterStep, targetVoters } from './voter-selection.ts'
 
 export interface GroupOptions extends RaftOptions {
@@ -71,6 +71,8 @@ interface GroupParts {
   readonly votersChanged: () => void
   /** True if all members write to one database, and this member's writes do not fail. */
   readonly hasHealthyDatabase: () => boolean
+  /** Called for each message that reveals a conflict between this member's log and a leader's log. */
+  readonly forked: () => void
   readonly failed: (error: unknown) => void
 }
 
@@ -103,6 +105,7 @@ export class Group {
   /** True once the persisted state is loaded. */
   #isOpen = false
   #opening: Promise<void> | undefined
+  #compaction: Promise<void> = Promise.resolve()
   #isWakePending = false
   #isProcessingOutput = false
   #tickedAt = Number.NEGATIVE_INFINITY
@@ -296,7 +299,13 @@ export class Group {
     const message = RAFT_MESSAGE.read(reader)
     const raft = this.#raftWithCurrentTime() ?? this.#startRaft(new RaftLog(this.#initialLogBase()))
     if (message.type === 'ack' && this.#snapshotSentAt.delete(from)) raft.restored(from, true)
-    raft.receive(from, message)
+    try {
+      raft.receive(from, message)
+    } catch (error) {
+      if (!(error instanceof ForkError)) throw error
+      this.#reloadAfterFork()
+      return this.#parts.forked()
+    }
     if (this.#isReconfiguring) this.#reconcileVoters(raft)
     this.#processOutput()
   }
@@ -363,12 +372,31 @@ export class Group {
   #adoptGeneration(generation: Generation): void {
     this.#generation = generation
     this.#hardState = { term: 0, vote: undefined }
+    this.#discardRaft()
+    this.#startRaft(new RaftLog(this.#initialLogBase()))
+  }
+
+  /**
+   * Restarts Raft from the disk. The commit index is not stored, so the leader can then overwrite the conflicting entries.
+   * The term, the vote and the common entries remain.
+   */
+  #reloadAfterFork(): void {
+    // The leader resends its message, so the reload can wait until no write is in flight.
+    if (this.#isProcessingOutput) return
+    this.#isOpen = false
+    this.#opening = this.#compaction.then(() => this.#open())
+    this.#opening.catch(this.#parts.failed)
+    this.#reportedVoters = undefined
+    this.#discardRaft()
+  }
+
+  #discardRaft(): void {
     this.#epochs = new Epochs()
     this.#appliedIndex = 0
     this.#raft = undefined
+    this.#reads = []
     this.#snapshotSentAt.clear()
     this.#rejectProposals()
-    this.#startRaft(new RaftLog(this.#initialLogBase()))
   }
 
   #tick(): void {
@@ -478,7 +506,7 @@ export class Group {
     const { log } = raft
     if (this.#appliedIndex - log.base.index < this.#options.logMax) return
     const base = this.#appliedLogBase(raft)
-    this.#parts.disk.compact(base, this.#epochs.encode()).catch(this.#parts.failed)
+    this.#compaction = this.#parts.disk.compact(base, this.#epochs.encode()).catch(this.#parts.failed)
     raft.applied(base.index)
   }
 

@@ -145,6 +145,12 @@ export class FixtureNode {
       },
     )
     this.engine.stopped.catch((error: unknown) => this.#bed.failures.push(error))
+    this.engine.events.subscribe({
+      read: event => {
+        if (event.type === 'refused' && event.code === 'HISTORY_DIFFERS') this.#bed.failures.push(event)
+      },
+      wantsRuns: false,
+    })
     this.isUp = true
     return store
       .open()

@@ -88,6 +88,9 @@ export class EpochWorld {
         hasHealthyDatabase: () => false,
         firstVoters: () => firstVotersOf(this.#founders),
         send: (to, bytes) => this.#send(id, to, bytes),
+        forked: () => {
+          throw new Error(`the commits of ${id} conflict with the leader's log`)
+        },
         failed: error => {
           throw error
         },

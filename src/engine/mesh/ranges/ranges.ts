@@ -88,6 +88,8 @@ interface RangesParts {
 const SWEEP_MS = 1000
 /** How long a closing node waits for its last strict commits, ms. */
 const SHUTDOWN_COMMIT_TIMEOUT_MS = 2000
+const HISTORY_DIFFERS_MESSAGE =
+  "This node's history of at-most-once and exactly-once tasks conflicts with another node's, so some runs may have been repeated. This node now follows the other node. If no node was started from an old disk snapshot, report this as a bug."
 
 export class Ranges {
   readonly owners: Owners
@@ -283,6 +285,10 @@ export class Ranges {
         firstVoters: () => firstVotersOf(founders()),
         send: (to, bytes) => this.voters.send(to, bytes),
         hasHealthyDatabase: () => this.#hasHealthyDatabase,
+        forked: () => {
+          events.record({ type: 'refused', code: 'HISTORY_DIFFERS', line: HISTORY_DIFFERS_MESSAGE })
+          strict.renewAll()
+        },
       },
       this.#options.epochs,
     )

@@ -50,6 +50,9 @@ export interface RaftOptions {
 
 export type Role = 'follower' | 'trial' | 'candidate' | 'leader'
 
+/** Two majorities have made conflicting decisions. The cause is a bug, or a voter that has lost synced writes. */
+export class ForkError extends InvariantError {}
+
 export class Raft {
   readonly id: string
   readonly log: RaftLog
@@ -467,7 +470,7 @@ export class Raft {
 
   #onAppend(from: string, message: RaftMessage & { readonly type: 'append' }): void {
     if (this.#role === 'leader')
-      throw new InvariantError(`this member and ${from} are both Raft leaders in term ${message.term}`)
+      throw new ForkError(`this member and ${from} are both Raft leaders in term ${message.term}`)
     this.#becomeFollower(this.#term, from)
     const { index, before, entries, commit, round } = message
     if (index < this.#commitIndex && this.log.termAt(index) === undefined) {
@@ -484,8 +487,8 @@ export class Raft {
       if (this.log.termAt(at) === entry.term) continue
       if (at <= this.log.last) {
         if (at <= this.#commitIndex)
-          throw new InvariantError(
-            `Raft leader ${from} tried to overwrite entry ${at}, but the log is committed up to entry ${this.#commitIndex}. A node that was started from an old disk snapshot can also cause this`,
+          throw new ForkError(
+            `Raft leader ${from} tried to overwrite entry ${at}, but the log is committed up to entry ${this.#commitIndex}`,
           )
         this.log.truncateFrom(at)
         this.#output.truncated(at)
