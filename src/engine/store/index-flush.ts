@@ -22,7 +22,7 @@ import { encodeDueSummary } from './due-summary.ts'
 import type { RecentResults } from './history/recent-results.ts'
 import type { IndexedIdBounds, NextDueBounds } from './index-bounds.ts'
 import type { Journal, JournalSegment } from './journal.ts'
-import { dueKey, journalKey, keysOfRange, META_KEY, taskKey } from './keys.ts'
+import { dueKey, journalKey, keysOfRange, META_KEY, rangeDeletionKey, taskKey } from './keys.ts'
 import { inheritIndexState, type Memtable, type Tombstone } from './memtable.ts'
 import { encodeMeta, type StoreMeta } from './meta.ts'
 import { encodeSnapshot } from './record-codec.ts'
@@ -186,23 +186,32 @@ export class IndexFlusher<R extends Run> {
     const { clearing, store } = this.#parts
     while (clearing.isDue && !this.#stopped) {
       const ranges = clearing.pending
-      await this.#writeRunHistory()
+      // A repair may skip the deletion. Without a marker, the old version vector would make the tasks appear finished.
+      const markers = Array.from(
+        ranges,
+        ([range, seq]): StoreOp => ({ type: 'put', key: rangeDeletionKey(range), value: journalKey(seq) }),
+      )
+      await this.#writeRunHistory(markers)
       await clearing.clearRanges(ranges, store, () => this.#onBatchWritten())
     }
   }
 
   /**
    * Syncs the journal and writes the run history. This must precede clearing a range, because replay needs the records
-   * to rebuild the history.
+   * to rebuild the history. `otherOps` share the history's synced write.
    */
-  async #writeRunHistory(): Promise<void> {
+  async #writeRunHistory(otherOps: readonly StoreOp[] = []): Promise<void> {
     const { store, journal, history } = this.#parts
     const { runHistory } = history
-    if (runHistory === undefined) return this.#drainJournal()
+    if (runHistory === undefined) {
+      await this.#drainJournal()
+      if (otherOps.length > 0) await store.write(otherOps, true)
+      return
+    }
     await runHistory.load()
     const { runOps, ops, stored } = runHistory.takeOps(journal.appendedSeq)
     await this.#drainJournal()
-    await store.write([...(await this.#writeLeadingSlices(runOps)), ...ops], true)
+    await store.write([...(await this.#writeLeadingSlices(runOps)), ...ops, ...otherOps], true)
     stored()
   }
 
@@ -364,7 +373,7 @@ interface Clearable {
 }
 
 export class PendingRangeDeletions {
-  /** The number of pending deletions of each range. */
+  /** The journal blob with each range's latest pending deletion. */
   readonly #pending = new Map<number, number>()
 
   get isDue(): boolean {
@@ -376,8 +385,8 @@ export class PendingRangeDeletions {
     return this.#pending.has(range)
   }
 
-  add(range: number): void {
-    this.#pending.set(range, (this.#pending.get(range) ?? 0) + 1)
+  add(range: number, seq: number): void {
+    this.#pending.set(range, seq)
   }
 
   /** A snapshot of the pending deletions. */
@@ -391,10 +400,10 @@ export class PendingRangeDeletions {
     store: Clearable,
     changed: () => void,
   ): Promise<void> {
-    for (const [range, times] of ranges) {
+    for (const [range, seq] of ranges) {
       await clearRange(store, range)
       // The range may have come back meanwhile, and been deleted once more.
-      if (this.#pending.get(range) === times) this.#pending.delete(range)
+      if (this.#pending.get(range) === seq) this.#pending.delete(range)
       changed()
     }
   }

@@ -22,6 +22,7 @@
  * - `mu`: present if the audit log has been used. The value is the time up to which the log was truncated.
  * - `mv`: present once the range states cover the store's early standalone boots (early-boots.ts).
  * - `mw/<boot>/<number>`: an undelivered report of late workflow steps (engine/runs/steps/late-reports.ts).
+ * - `mx<range>`: the journal blob that last deleted the range's records. Replay reads it if a blob is lost.
  * - `a/<actor>`: the store, boot and start ID of an actor index.
  * - `b/<row>`: the task counts of one handler.
  * - `c`: the index's version vector as of the last flush (standalone).
@@ -93,6 +94,10 @@ export function lateReportKey(boot: number, number: number): Uint8Array {
 
 export function archiveKey(name: string): Uint8Array {
   return Buffer.concat([ARCHIVE_KEYS.gte, Buffer.from(name)])
+}
+
+export function rangeDeletionKey(range: number): Uint8Array {
+  return Uint8Array.of(0x6d, ...rangePrefix(0x78, range))
 }
 
 export function stateKey(range: number): Uint8Array {

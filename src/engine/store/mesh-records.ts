@@ -673,7 +673,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     this.#retention.rangeDeleted(range)
     journal.append(JOURNAL_ENTRY_KIND.recordsDeleted, range)
     history.runHistory?.onRangeDeleted(range)
-    clearing.add(range)
+    clearing.add(range, journal.appendedSeq)
     for (const record of this.#applier.deleteRange(range)) host.evicted(record)
   }
 

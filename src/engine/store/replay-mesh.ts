@@ -20,6 +20,7 @@ import { type ChangeApplier, recordRequests } from './change-applier.ts'
 import { clearRange } from './index-flush.ts'
 import { REPLAYED_SEGMENT } from './journal.ts'
 import { type Blob, type BlobEntry, FINISHED_RUNS_ONLY, JOURNAL_ENTRY_KIND } from './journal-blob.ts'
+import { numberFromKey, rangeDeletionKey } from './keys.ts'
 import { type CopiedRequests, decodeCopiedRequests, recordCopiedRequests } from './mesh-request-log.ts'
 import type { RangeStates } from './range-states.ts'
 import { decodeFromReplica } from './record-codec.ts'
@@ -83,6 +84,16 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
       else this.#applyStep(step, hasGap)
     }
     return steps.length
+  }
+
+  /** Repeats the range deletions of skipped blobs, if the index has already lost those ranges. */
+  async skip(from: number, to: number): Promise<void> {
+    const { store, identity } = this.#input
+    const keys = Array.from({ length: identity.meta.ranges }, (_, range) => rangeDeletionKey(range))
+    for (const [range, marker] of (await store.getMany(keys)).entries()) {
+      const seq = marker && numberFromKey(marker)
+      if (seq !== undefined && seq >= from && seq <= to) await this.#deleteRecords(range)
+    }
   }
 
   #decodeStep({ kind, range, n, body }: BlobEntry, actor: number): ReplayStep<R> | ReplayStep<R>[] {

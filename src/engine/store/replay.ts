@@ -70,6 +70,8 @@ export interface BlobReader {
    * anything. `hasGap` means that an earlier blob was skipped.
    */
   apply(blob: Blob, actor: number, hasGap: boolean): Promise<number>
+  /** Called instead of `apply` for the lost blobs with the numbers `from` to `to`. */
+  skip?(from: number, to: number): Promise<void>
   /**
    * The tasks that have a change but no record to apply it to, and were not finished or recreated later. An entry is a
    * task ID. In a mesh, it is `<range> <id>`, and only this member's own changes are tracked.
@@ -137,7 +139,7 @@ class Replay<R extends Run> {
             await this.#skipCorruptBlob(broken.seq, broken.cause, 'and later writes follow it')
           broken = undefined
           const at = numberFromKey(key)
-          const since = at === seq ? undefined : this.#handleGap(seq, at)
+          const since = at === seq ? undefined : await this.#handleGap(seq, at)
           try {
             await this.#apply(at, bytes)
             if (since !== undefined)
@@ -186,9 +188,14 @@ class Replay<R extends Run> {
     this.#bytes += bytes.length
   }
 
+  async #skip(from: number, to = from): Promise<void> {
+    for (let seq = from; seq <= to; seq++) this.#skippedBlobs.push(seq)
+    await this.#reader.skip?.(from, to)
+  }
+
   /** Deletes a torn last blob. Its changes were never acknowledged. */
   async #deleteTornBlob(seq: number): Promise<void> {
-    this.#skippedBlobs.push(seq)
+    await this.#skip(seq)
     await this.#input.store.write([{ type: 'del', key: journalKey(seq) }], { sync: true })
   }
 
@@ -203,7 +210,7 @@ class Replay<R extends Run> {
       )
     }
     const bytes = await store.get(journalKey(seq))
-    this.#skippedBlobs.push(seq)
+    await this.#skip(seq)
     if (bytes !== undefined) {
       await store.write([{ type: 'put', key: corruptBlobKey(seq), value: bytes }], { sync: true })
     }
@@ -213,7 +220,7 @@ class Replay<R extends Run> {
    * Records a gap in the journal, or throws if gaps are not allowed. Returns the time of the last change before the
    * gap.
    */
-  #handleGap(expected: number, found: number): number {
+  async #handleGap(expected: number, found: number): Promise<number> {
     const { repair, toleratesGaps, isInDatabase } = this.#input
     if (!repair && !toleratesGaps) {
       throw new CarillonError(
@@ -221,7 +228,7 @@ class Replay<R extends Run> {
         `Writes ${expected} to ${found - 1} in the write-ahead log are missing. ${recoveryAdvice(isInDatabase)}`,
       )
     }
-    for (let seq = expected; seq < found; seq++) this.#skippedBlobs.push(seq)
+    await this.#skip(expected, found - 1)
     return this.#reader.changedAt
   }
 

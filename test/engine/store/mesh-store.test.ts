@@ -506,6 +506,31 @@ describe('a replicated journal with a corrupt blob', () => {
     expect([...bed.tasks.rangeRecords(range)]).toEqual([])
     expect(bed.started.states.has(range)).toBe(false)
   })
+
+  test.each([
+    ['corrupt', Uint8Array.of(1, 2, 3), {}],
+    ['missing', undefined, { past: RUN_HISTORY_DEFAULTS }],
+  ])('has no version vector for a cleared range if both deletions are %s', async (_, damage, options) => {
+    const bed = await meshBed({ ...options, journal: { ...OPTIONS.journal, segmentChangesMax: 1 } })
+    const range = bed.tasks.rangeOf('a')
+    new TaskDriver(bed).carryOut('create', 'a', false, 0)
+    await bed.settle()
+    await bed.close()
+    await bed.open({ journal: { ...OPTIONS.journal, segmentChangesMax: 1000 } })
+    expect(await bed.dump('t')).toHaveLength(1)
+    bed.tasks.mesh.deleteState(range)
+    await bed.drain()
+    bed.tasks.mesh.deleteRecords(range)
+    await bed.settle()
+    const blobs = (await bed.dump('j')).slice(-2)
+    bed.tasks.mesh.saveState(1 - range, stateOf())
+    await bed.settle()
+    expect(await bed.dump('t')).toEqual([])
+    bed.crash()
+    for (const [key] of blobs) await bed.overwrite(key, damage)
+    await bed.open({ repair: true })
+    expect(bed.started.states.has(range)).toBe(false)
+  })
 })
 
 describe('a range copy in a database', () => {
