@@ -20,7 +20,7 @@
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import { Heap } from '../../lib/heap.ts'
 import type { Definition } from '../../model/task/definition.ts'
-import { HASH_SLOTS, hashSlotOfSequence } from '../../model/task/ids.ts'
+import { rangeOfSequence } from '../../model/task/ids.ts'
 import { DEFAULT_POLICY } from '../../model/task/policy.ts'
 import { NEVER, TaskRecord } from '../../model/task/record.ts'
 import { CLOCK_SKEW_TOLERANCE_MS, type Clock } from '../../ports/clock.ts'
@@ -170,7 +170,7 @@ export class OrderedTasks {
     const { ranges } = this.#parts.store.identity.meta
     const names = tasks.map(({ name, tenant = '' }) => ({
       key: sequenceKeyOf({ name, tenant, policy: DEFAULT_POLICY }),
-      range: Math.floor((hashSlotOfSequence(name, tenant) * ranges) / HASH_SLOTS),
+      range: rangeOfSequence(name, tenant, ranges),
     }))
     return this.pager.withSequences(names, use)
   }

@@ -25,7 +25,7 @@ export function backfillSourceOf(id: string): string | undefined {
 // into 256 equal slots, and candidate ids are tried until one hashes to the sequence's slot.
 
 /** There are at most 256 ranges, so each hash slot lies within a single range. */
-export const HASH_SLOTS = 256
+const HASH_SLOTS = 256
 /**
  * How many candidate ids `findIdInSlot` tries. The probability that none of them hashes to the wanted slot is
  * negligible.
@@ -35,6 +35,11 @@ const ID_CANDIDATES_MAX = 0x1_0000
 /** Returns the hash slot (0 to 255) for the `inOrder` tasks of a handler and tenant. */
 export function hashSlotOfSequence(name: string, tenant: string): number {
   return rangeOf(`${hash32(name)}:${hash32(tenant)}`, HASH_SLOTS)
+}
+
+/** Returns the range that holds the `inOrder` tasks of a handler and tenant. */
+export function rangeOfSequence(name: string, tenant: string, ranges: number): number {
+  return Math.floor((hashSlotOfSequence(name, tenant) * ranges) / HASH_SLOTS)
 }
 
 export function hashSlotOfId(id: string): number {
