@@ -18,7 +18,7 @@ a rate requires a declared limit.`,
     options: [
       { flags: '--concurrency <n>', text: 'maximum number of concurrent runs across all nodes' },
       tenantOption('change or reset the concurrency of this tenant only'),
-      { flags: '--for <duration>', text: 'restore the declared values after this long' },
+      { flags: '--for <duration>', text: 'restore the previous values after this long' },
       { flags: '--reset', text: 'restore the declared values, and end a pause after a 429' },
       ...CONNECTION_OPTIONS,
     ],
