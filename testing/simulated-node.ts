@@ -178,6 +178,7 @@ export class SimulatedNode {
     )
     await store.open()
     await engine.start()
+    await engine.loaded
     const userClock = this.#withClockSkew(process.clock, (ms, callback) =>
       userTimers.set(process.clock, ms, callback),
     )

@@ -70,6 +70,8 @@ export class Engine {
   outageBeforeStart: { readonly from: number; readonly until: number } | undefined
   /** The number of journaled changes that startup has replayed. */
   replayedChanges = 0
+  /** Resolves when the scan that `start` has begun ends. */
+  loaded: Promise<void> | undefined
   mirror: Mirror | undefined
   readonly #context: EngineContext
   readonly #queueMetrics = new QueueMetrics()
@@ -117,7 +119,7 @@ export class Engine {
 
   /**
    * Replays the store, joins the mesh, and loads the tasks that are due soon. The engine can answer calls during that last
-   * step, whose duration grows with the backlog. `onServing` is called when the step begins.
+   * step. `onServing` is called when the step begins. The scan of a large backlog continues until `loaded` resolves.
    */
   async start(onServing?: () => void): Promise<void> {
     const { store, space } = this.storage
@@ -128,7 +130,7 @@ export class Engine {
     this.#lack = started.lack
     this.replayedChanges = started.replayedChanges
     recordCache.prepare(store.identity.meta.ranges)
-    await this.execution.loadDispatchState()
+    const checkpoint = await this.execution.loadDispatchState()
     if (store.identity.wasUncleanShutdown) recovery.possibleStarts.recordUncleanShutdown(this.#startedAt)
     dispatcher.reconciler.expect(store.identity.registrations)
     // Nothing may be journaled before this point, because peers compare the journal's position at boot.
@@ -138,28 +140,39 @@ export class Engine {
     this.state = 'running'
     await space.check()
     this.execution.calendars.start()
-    const loading = recordCache.start()
+    const starting = recordCache.start(checkpoint)
     const loadFrom = this.clock.now()
     // On a shared database, calls have waited for the previous engine, and wait for the load.
     const hasWaitingCalls = this.#mesh?.membership.view.isKeptOnce === true
     if (hasWaitingCalls) store.requests.pausedUntil = Number.POSITIVE_INFINITY
     this.requests.start()
     onServing?.()
-    await loading
-    // The waiting calls are retried after the load. They get at least as much time again.
-    const loadedAt = this.clock.now()
-    if (hasWaitingCalls) store.requests.pausedUntil = loadedAt + Math.max(loadedAt - loadFrom, AGING_PAUSE_MS)
+    const { loaded } = await starting
+    this.loaded = loaded
+      .then(() => {
+        // The waiting calls are retried after the load. They get at least as much time again.
+        const now = this.clock.now()
+        if (hasWaitingCalls) store.requests.pausedUntil = now + Math.max(now - loadFrom, AGING_PAUSE_MS)
+        this.#onLoaded()
+      })
+      .catch(error => this.failed(error))
     // The engine has failed or begun to stop in the meantime.
     if (!recordCache.hasStarted || this.shutdown.hasBegun) return this.stopped
     dispatcher.reconciler.startDeadlines()
-    recovery.possibleStarts.startupEnded()
-    this.requests.services.queueCounter.sampleRates()
     clockRewind.check()
     void this.requests.inbox?.plainTasks.passes.read()
     this.mirror = this.ports.startMirror?.(this.#context)
     const startMs = this.clock.monotonic() - from
     const { durable } = this.ports.store
     this.events.record({ type: 'started', replayed: started.replayedChanges, startMs, durable })
+    this.turns.requestTurnEnd()
+  }
+
+  #onLoaded(): void {
+    if (this.isLoading || this.shutdown.hasBegun) return
+    this.execution.dispatcher.reconciler.startExpiry()
+    this.execution.recovery.possibleStarts.startupEnded()
+    this.requests.services.queueCounter.sampleRates()
     this.turns.requestTurnEnd()
   }
 
@@ -251,6 +264,7 @@ export class Engine {
       requests.subscribers.flush()
       mesh?.ranges.flush()
       storage.store.flush()
+      execution.checkpoints.update()
     } catch (error) {
       this.failed(error)
     }
@@ -343,7 +357,12 @@ export class Engine {
 
   /** True until the tasks that were due at startup are loaded. */
   get isLoading(): boolean {
-    return !this.execution.recordCache.hasStarted
+    return !this.execution.recordCache.hasLoaded
+  }
+
+  /** True once the engine starts runs. It may still be loading a backlog. */
+  get hasStarted(): boolean {
+    return this.execution.recordCache.hasStarted
   }
 
   /** True if the node is shutting down or leaving its mesh. */
@@ -386,6 +405,9 @@ export class Engine {
     const { counters, lateness } = this.events
     const refusal = this.#notReadyError?.message
     const freeze = this.execution.freeze.view
+    // The stored counts include the tasks that the scan has yet to find.
+    const figures = recordCache.hasStarted && recordCache.isCatchingUp ? this.queueFigures().queues : []
+    const storedQueued = figures.reduce((sum, each) => sum + each.queued, 0)
     return {
       version: VERSION,
       ...(this.options.name === undefined ? {} : { name: this.options.name }),
@@ -407,7 +429,10 @@ export class Engine {
         armed: recordTimers.armed,
         dead: store.deadLetters.count,
       },
-      runs: { queued: queued + recordCache.waiting + recordCache.blockedRuns, running },
+      runs: {
+        queued: Math.max(queued + recordCache.waiting + recordCache.blockedRuns, storedQueued),
+        running,
+      },
       counters: { ...counters, commits: store.journal.commits, late: lateness.countAtLeast(LATE_MS) },
       latenessMs: { p50: lateness.percentile(50), p99: lateness.percentile(99), max: lateness.max },
       wakeUps: recordTimers.wakeUps,

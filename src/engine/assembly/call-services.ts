@@ -35,7 +35,13 @@ export function createCallServices(options: CallsOptions, parts: CallsParts): Ca
   const { exceptions, startRules } = lifecycle
   const history = new HistoryQueries(store)
   const attemptHistory = new AttemptHistory({ ...parts, history })
-  const queries = new Queries(store, history, exceptions, parts.clock)
+  const queries = new Queries(
+    store,
+    history,
+    exceptions,
+    parts.clock,
+    () => parts.queues.recordCache.isCatchingUp,
+  )
   const durations = new RunDurations(store, events.totals)
   const incidents = new ProcessIncidents(wallNow)
   const hangingRuns = new HangingRunFinder({

@@ -23,7 +23,9 @@ import { Freeze, RUN_IDS_LISTED_MAX } from '../requests/freeze.ts'
 import { QueueControls } from '../requests/queue-controls.ts'
 import type { ResultCalls } from '../requests/results.ts'
 import type { Settings } from '../requests/settings.ts'
+import type { BacklogCheckpoint } from '../runs/backlog-checkpoint.ts'
 import { CalendarEdits } from '../runs/calendar-edits.ts'
+import { CheckpointWriter } from '../runs/checkpoint-writer.ts'
 import { ClockRewind } from '../runs/clock-rewind.ts'
 import type { EngineContext } from '../runs/context.ts'
 import { Recovery } from '../runs/crash-recovery.ts'
@@ -42,7 +44,13 @@ import { PartitionReconciler } from '../runs/reconciliation.ts'
 import { RecordCache } from '../runs/record-cache.ts'
 import type { AttemptEvent } from '../runs/strict/report.ts'
 import { Takeover } from '../runs/takeover.ts'
-import { FREEZE_KEY, HANDLER_DEFAULTS_KEY, HAS_CALENDARS_KEY, QUEUE_CONTROLS_KEY } from '../store/keys.ts'
+import {
+  BACKLOG_CHECKPOINT_KEY,
+  FREEZE_KEY,
+  HANDLER_DEFAULTS_KEY,
+  HAS_CALENDARS_KEY,
+  QUEUE_CONTROLS_KEY,
+} from '../store/keys.ts'
 import { writeRegistrations } from '../store/meta.ts'
 import { RecordTimers } from '../timers/record-timers.ts'
 import type { EngineBase } from './base.ts'
@@ -77,6 +85,7 @@ export class Execution implements LifecycleHost {
   readonly recordTimers: RecordTimers<LiveRun>
   readonly deadLetterLimit: DeadLetterLimit
   readonly recordCache: RecordCache
+  readonly checkpoints: CheckpointWriter
   readonly recovery: Recovery
   readonly limits: Limits
   readonly followUpBackpressure: FollowUpBackpressure
@@ -116,6 +125,7 @@ export class Execution implements LifecycleHost {
       drop: record => this.lifecycle.expiry.drop(record),
     })
     this.recordCache = this.#createRecordCache(context)
+    this.checkpoints = this.#createCheckpoints(context)
     this.recovery = this.#createRecovery(context)
     this.limits = this.#createLimits(context)
     this.followUpBackpressure = new FollowUpBackpressure({ ...context, log: engine.ports.log })
@@ -179,14 +189,16 @@ export class Execution implements LifecycleHost {
     return [...takeover.watchedAttempts(), ...disconnected.map(run => takeover.attemptNameOf(run))]
   }
 
-  /** Applies the stored freeze, queue controls and handler defaults. Call this before any run can start. */
-  async loadDispatchState(): Promise<void> {
-    const [freeze, controls, defaults, hasCalendars] = await this.lifecycle.context.store.shared.getMany([
-      FREEZE_KEY,
-      QUEUE_CONTROLS_KEY,
-      HANDLER_DEFAULTS_KEY,
-      HAS_CALENDARS_KEY,
-    ])
+  /** Applies the stored freeze, queue controls, handler defaults and checkpoint. Call this before any run can start. */
+  async loadDispatchState(): Promise<BacklogCheckpoint | undefined> {
+    const [freeze, controls, defaults, hasCalendars, backlog] =
+      await this.lifecycle.context.store.shared.getMany([
+        FREEZE_KEY,
+        QUEUE_CONTROLS_KEY,
+        HANDLER_DEFAULTS_KEY,
+        HAS_CALENDARS_KEY,
+        BACKLOG_CHECKPOINT_KEY,
+      ])
     this.calendars.load(hasCalendars)
     this.freeze.start(freeze)
     this.queueControls.start(controls)
@@ -195,11 +207,15 @@ export class Execution implements LifecycleHost {
     if (line !== undefined) this.startupWarnings.push(line)
     for (const [queue, each] of this.#storedDefaults.start(defaults))
       this.dispatcher.defaults.declare(queue, each)
+    const checkpoint = this.checkpoints.start(backlog)
+    if (checkpoint !== undefined) this.recordCache.backlog.restore(checkpoint)
+    return checkpoint
   }
 
   stop(): void {
     this.queueControls.stop()
     this.#storedDefaults.stop()
+    this.checkpoints.stop()
     this.calendars.stop()
     this.recordTimers.stop()
     this.lifecycle.stop()
@@ -302,6 +318,18 @@ export class Execution implements LifecycleHost {
         this.#engine.mesh?.strictRuns.staged(record)
         this.#engine.mesh?.ranges.proposals?.noticeStaged(record.range)
       },
+    })
+  }
+
+  #createCheckpoints(context: EngineContext): CheckpointWriter {
+    return new CheckpointWriter(this.#engine.options.backlogMax, {
+      ...context,
+      recordCache: this.recordCache,
+      backlog: this.recordCache.backlog,
+      running: this.running,
+      queues: () => this.dispatcher.waitingRuns().keys(),
+      queuedRuns: queue => this.dispatcher.queuedRuns(queue) as LiveRun[][],
+      nextDueAt: () => this.recordTimers.nextDueAt,
     })
   }
 

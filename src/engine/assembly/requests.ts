@@ -2,6 +2,8 @@
 
 import type { CarillonError } from '../../errors.ts'
 import { hexOf } from '../../lib/bytes.ts'
+import { waitUntil } from '../../lib/try-again.ts'
+import type { Definition } from '../../model/task/definition.ts'
 import type { StatusView } from '../../model/task/views.ts'
 import type { Network } from '../../ports/network.ts'
 import { MeshEvents } from '../events/mesh-events.ts'
@@ -29,6 +31,7 @@ import { createCallServices } from './call-services.ts'
 import type { Execution } from './execution.ts'
 
 interface RequestsHost extends EngineBase {
+  readonly isLoading: boolean
   readonly state: string
   readonly network: Network | undefined
   readonly execution: Execution
@@ -38,6 +41,10 @@ interface RequestsHost extends EngineBase {
   readonly writeRefusal: CarillonError | undefined
   readonly shutdown: { closeForClient(graceMs: number): Promise<void> }
 }
+
+const LOAD_POLL_MS = 50
+/** A task can become due while its call reads the store. */
+const DUE_SOON_MS = 10_000
 
 export class Requests {
   readonly subscribers = new Subscribers()
@@ -152,16 +159,34 @@ export class Requests {
       waitedCalls: this.#waitedCalls,
       order: this.#order,
       refusal: () => this.#engine.writeRefusal,
-      withQueueCounts: (tasks, use) => {
-        if (!orderedTasks.pager.isPaging) return use()
-        const limited = tasks.filter(
-          ({ name }) => limits.table.declared.get(name)?.tenant?.waiting !== undefined,
-        )
-        return limited.length === 0 ? use() : orderedTasks.withCountsOf(limited, use)
-      },
+      withQueueCounts: (tasks, use) => this.#withQueueCounts(tasks, use),
       queueRefusal: ({ name, tenant }) =>
-        limits.rejectionOf(name, tenant, recordCache.hasStarted ? waitingOf : rejectWhileLoading),
+        limits.rejectionOf(name, tenant, recordCache.hasLoaded ? waitingOf : rejectWhileLoading),
     })
+  }
+
+  /** Calls `use` once the `waiting` limits of these tasks can be checked. */
+  #withQueueCounts<T>(tasks: readonly Definition[], use: () => T | Promise<T>): T | Promise<T> {
+    const { execution, mesh, isLoading, clock } = this.#engine
+    const { orderedTasks } = execution.recordCache
+    if (!isLoading && !orderedTasks.pager.isPaging) return use()
+    const { declared } = execution.limits.table
+    const perTenant = tasks.filter(({ name }) => declared.get(name)?.tenant?.waiting !== undefined)
+    const withPages = (): T | Promise<T> =>
+      perTenant.length > 0 && orderedTasks.pager.isPaging ? orderedTasks.withCountsOf(perTenant, use) : use()
+    // In a mesh, the call is rejected and the forwarder retries it.
+    if (!isLoading || mesh !== undefined) return withPages()
+    const needsCount = ({ name, at, madeAt }: Definition): boolean => {
+      const { all, tenant } = declared.get(name) ?? {}
+      return (
+        (all?.waiting ?? tenant?.waiting) !== undefined && at <= Math.max(clock.now() + DUE_SOON_MS, madeAt)
+      )
+    }
+    // The scan cannot end while writes are blocked.
+    const canAnswer = (): boolean => !this.#engine.isLoading || this.#engine.writeRefusal !== undefined
+    return tasks.some(needsCount)
+      ? waitUntil(clock, canAnswer, { pauseMs: LOAD_POLL_MS }).then(withPages)
+      : withPages()
   }
 
   #callsParts(context: EngineContext): Omit<CallsParts, 'creator'> {
@@ -192,7 +217,7 @@ export class Requests {
       outcomeReceipts: new OutcomeReceipts({
         mesh: () => engine.mesh,
         isReceiving: () =>
-          (engine.state === 'running' || engine.state === 'leaving') && recordCache.hasStarted,
+          (engine.state === 'running' || engine.state === 'leaving') && recordCache.hasLoaded,
         reconciler: engine.execution.dispatcher.reconciler,
         orphanedAttempts: () => engine.execution.orphanedAttempts(),
       }),

@@ -77,6 +77,7 @@ export class AttemptReconciler<R extends DueRun> {
   #queryCount = 0
   #hasPendingQueries = false
   #isStarting = false
+  #isLoading = false
   #hasEnded = false
   #storedRegistrationsJson = '[]'
   /** When a client last had attempts waiting to be resumed, in monotonic ms. */
@@ -93,12 +94,13 @@ export class AttemptReconciler<R extends DueRun> {
   }
 
   /**
-   * Waits for the clients that were registered with the previous engine. Neither that wait nor a report expires before
-   * `startDeadlines`, because the engine cannot resume an attempt until it has loaded the task.
+   * Waits for the clients that were registered with the previous engine. That wait does not expire before
+   * `startDeadlines`. A report does not expire before `startExpiry`, because only a loaded task can resume its attempt.
    */
   expect(registrations: readonly StoredRegistration[]): void {
     const until = Number.POSITIVE_INFINITY
     this.#isStarting = true
+    this.#isLoading = true
     this.#storedRegistrationsJson = JSON.stringify(registrations)
     for (const stored of registrations) {
       if (stored.isHosted === true && stored.node === undefined && !this.expectsHosted) continue
@@ -117,6 +119,11 @@ export class AttemptReconciler<R extends DueRun> {
     this.#isStarting = false
     const until = this.#parts.clock.monotonic() + RECONNECT_TIMEOUT_MS
     for (const tracked of this.#clients.values()) tracked.until = Math.min(tracked.until, until)
+  }
+
+  /** Call this when the engine has loaded all due tasks. */
+  startExpiry(): void {
+    this.#isLoading = false
     if (!this.isEmpty || this.#storedRegistrationsJson !== '[]') this.#scheduleExpiry()
   }
 
@@ -345,7 +352,7 @@ export class AttemptReconciler<R extends DueRun> {
 
   /** Schedules the reports to expire, because workers abandon attempts that no engine reclaims. */
   #scheduleExpiry(): void {
-    if (this.#isStarting) return
+    if (this.#isLoading) return
     this.#expiryTimer?.cancel()
     this.#expiryTimer = this.#parts.clock.setTimer(DETACHED_RETENTION_MS, () => {
       this.#reportedAttempts.clear()

@@ -84,7 +84,9 @@ export class HandlerQueues<R extends DueRun> {
   }
 
   detachTail(tail: QueueTail): void {
-    this.#queueOf(tail.name).detachTail(tail)
+    const queue = this.#queueOf(tail.name)
+    queue.detachTail(tail)
+    if (!queue.inRotation && !this.#workers.hasHandler(queue.name)) this.#deleteIfEmpty(queue.name)
   }
 
   hold(name: string, count: number): void {
@@ -236,7 +238,7 @@ export class HandlerQueues<R extends DueRun> {
   }
 
   #deleteIfEmpty(name: string): void {
-    if (this.#queues.get(name)?.due === 0) this.#queues.delete(name)
+    if (this.#queues.get(name)?.isEmpty === true) this.#queues.delete(name)
   }
 
   #joinRotation(queue: RunQueue<R>): void {
@@ -249,10 +251,7 @@ export class HandlerQueues<R extends DueRun> {
   #leaveRotation(queue: RunQueue<R>): void {
     queue.inRotation = false
     if (this.#workers.hasHandler(queue.name)) return
-    if (queue.due === 0) {
-      this.#queues.delete(queue.name)
-      return
-    }
+    if (queue.due === 0) return this.#deleteIfEmpty(queue.name)
     queue.reportedNoWorker = true
     this.#host.noWorker(queue.name, queue.due)
   }

@@ -67,6 +67,11 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     return this.#waiting + this.#tailCount > 0
   }
 
+  /** A tail can be attached before it has any task. */
+  get isEmpty(): boolean {
+    return this.due + this.#tailCount === 0
+  }
+
   /** The number of this engine's runs that could start next. Each tail counts as one run. */
   get ownStartable(): number {
     return this.ownWaiting + this.#tailCount - (this.parked?.ownCount ?? 0)

@@ -354,7 +354,7 @@ export class Instance {
       this.#phase === 'starting' &&
       this.#appRelay.gateway !== undefined &&
       !isLaunching &&
-      this.engine?.isLoading !== true &&
+      this.engine?.hasStarted !== false &&
       (this.#isServing || !this.#survey.hasVacancy)
     ) {
       this.#enter('running')

@@ -63,13 +63,16 @@ export class Queries {
   readonly #history: HistoryQueries
   readonly #exceptions: TaskCalendarRules
   readonly #clock: Pick<Clock, 'monotonic' | 'now'>
+  readonly #isCatchingUp: () => boolean
 
   constructor(
     store: TaskStore<LiveRun>,
     history: HistoryQueries,
     exceptions: TaskCalendarRules,
     clock: Pick<Clock, 'monotonic' | 'now'>,
+    isCatchingUp: () => boolean,
   ) {
+    this.#isCatchingUp = isCatchingUp
     this.#clock = clock
     this.#exceptions = exceptions
     this.#store = store
@@ -205,7 +208,8 @@ export class Queries {
     if (state === 'dead' || queueState === 'dead' || failure !== undefined)
       return (range, after) => this.#store.deadLetterPages(range, after)
     if (state !== 'running' && queueState !== 'running') return undefined
-    // Running tasks are always in memory.
+    // Running tasks are in memory, unless the scan after a restart or a takeover has yet to find them.
+    if (this.#isCatchingUp()) return undefined
     const running: RecordKey[] = []
     for (const { range, id, runs } of this.#store.records())
       if (runs.some(isRunning)) running.push({ range, id })

@@ -5,14 +5,21 @@
  * Each lane needs memory, so their number is limited. Further tenants are hashed to shared lanes (stochastic fair
  * queueing). A tenant gets no lane of its own while its shared lane has tasks, so its tasks stay in order.
  * A paused tenant always gets its own lane, because its tasks would block a shared lane.
+ *
+ * A lane from a checkpoint is incomplete until the scan has passed its last task. It keeps its turn even while it is
+ * empty, and offers only tasks that no unscanned task can precede.
  */
 
 import { InvariantError } from '../../errors.ts'
 import { hash32 } from '../../lib/hash.ts'
+import { BEFORE_ALL_TIMES } from '../../model/task/record.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { QueueTail } from '../dispatch/due-run.ts'
+import type { ByteString } from '../store/sorted-lists.ts'
+import type { BacklogCheckpoint } from './backlog-checkpoint.ts'
 import { LaneRequests } from './backlog-requests.ts'
 import type { LiveRun } from './live-run.ts'
+import { idOfEntry, timeOfEntry } from './queue-entry.ts'
 import { QueuedList } from './queued-list.ts'
 
 /** The fields of a task's definition that select its lane. */
@@ -69,6 +76,12 @@ export class Lane implements QueueTail {
     return this.list.size + this.loading
   }
 
+  /** Returns the entry at this position, or undefined if it does not exist or is not known yet. */
+  at(index: number): ByteString | undefined {
+    const entry = this.list.at(index)
+    return entry !== undefined && this.#lanes.isPositionKnown(this, entry) ? entry : undefined
+  }
+
   addLoading(by: number): void {
     this.loading += by
     if (this.loading < 0)
@@ -93,6 +106,11 @@ export class Lanes {
   readonly #max: number
   /** The levels by queue name and priority. */
   readonly #levels = new Map<string, Map<number, Level>>()
+  /** The incomplete lanes, each with the due time of its last task. */
+  readonly #incomplete = new Map<Lane, number>()
+  #scannedUntil = BEFORE_ALL_TIMES
+  /** The IDs that the checkpoint lists. Empty once the scan has ended. */
+  listed: ReadonlySet<string> = new Set()
   count = 0
   taskCount = 0
   #hasStarted = false
@@ -133,41 +151,87 @@ export class Lanes {
 
   /** The caller must add a task of this weight to the new lane. A lane is removed with its last task. */
   create({ queue, policy: { priority }, tenant = '' }: LaneKey, weight: number): Lane {
-    const levels = this.#levels.get(queue) ?? new Map<number, Level>()
-    const level: Level = levels.get(priority) ?? new Map()
-    const hasRoom =
-      this.count < this.#max ||
-      level.size < GUARANTEED_LANES ||
-      this.#parts.dispatcher().isTenantPaused(queue, tenant)
-    const lane = new Lane(this, queue, priority, hasRoom ? tenant : sharedKeyOf(tenant))
-    if (level.has(lane.key))
-      throw new InvariantError(`a new lane of "${queue}" would replace an existing lane`)
-    this.#levels.set(queue, levels.set(priority, level.set(lane.key, lane)))
-    this.count++
+    const lane = this.#add(queue, priority, this.#newKeyOf(queue, priority, tenant))
     lane.lastWeight = weight
     if (this.#hasStarted) this.#attach(lane)
     return lane
+  }
+
+  /** Creates the lanes of the previous engine. Call this before any task is added. */
+  restore({ ids, levels }: BacklogCheckpoint): void {
+    this.listed = new Set(ids)
+    for (const { queue, priority, lanes } of levels)
+      for (const [stored, lastDue = BEFORE_ALL_TIMES] of lanes) {
+        const key = typeof stored === 'number' ? stored : this.#newKeyOf(queue, priority, stored)
+        const lane = this.#levels.get(queue)?.get(priority)?.get(key) ?? this.#add(queue, priority, key)
+        this.#incomplete.set(lane, Math.max(lastDue, this.#incomplete.get(lane) ?? lastDue))
+      }
+  }
+
+  get isAnyIncomplete(): boolean {
+    return this.#incomplete.size > 0
+  }
+
+  isPositionKnown(lane: Lane, entry: ByteString): boolean {
+    if (this.#incomplete.size === 0 || !this.#incomplete.has(lane)) return true
+    return timeOfEntry(entry) < this.#scannedUntil || this.listed.has(idOfEntry(entry))
+  }
+
+  /** Called when the lanes have all tasks that are due before this time. */
+  scanAdvanced(until: number): void {
+    this.#scannedUntil = until
+    if (!this.#hasStarted || this.#incomplete.size === 0) return
+    for (const [lane, lastDue] of this.#incomplete) {
+      if (lastDue >= until) continue
+      this.#incomplete.delete(lane)
+      if (lane.size === 0) this.#remove(lane)
+    }
+    this.#parts.requestTurnEnd()
   }
 
   *of(queue: string): Iterable<Lane> {
     for (const level of this.#levels.get(queue)?.values() ?? []) yield* level.values()
   }
 
-  /** Gives the lanes that startup has found their turns, oldest first. Returns them in that order. */
+  /** Gives the lanes their turns, and returns them in that order. The checkpoint's lanes precede the others, oldest first. */
   start(): Lane[] {
-    const lanes = [...this.#levels.keys()].flatMap(queue => [...this.of(queue)])
-    lanes.sort((a, b) => (a.list.lowerBound < b.list.lowerBound ? -1 : 1))
+    const others = [...this.#levels.keys()]
+      .flatMap(queue => [...this.of(queue)])
+      .filter(lane => !this.#incomplete.has(lane))
+      .sort((a, b) => (a.list.lowerBound < b.list.lowerBound ? -1 : 1))
+    const lanes = [...this.#incomplete.keys(), ...others]
     this.#hasStarted = true
     for (const lane of lanes) this.#attach(lane)
+    this.scanAdvanced(this.#scannedUntil)
     return lanes
   }
 
   resized(lane: Lane, by: number): void {
     const dispatcher = this.#parts.dispatcher()
     this.taskCount += by
+    // An incomplete lane can be empty in between, and nothing else would make the reader return to a shared lane.
+    if (by > 0 && lane.size === by && this.#hasStarted) this.requestRefill(lane)
     if (by > 0) return dispatcher.hold(lane.name, by)
-    if (lane.size === 0) this.#remove(lane)
+    if (lane.size === 0 && !this.#incomplete.has(lane)) this.#remove(lane)
     dispatcher.release(lane.name, -by)
+  }
+
+  #newKeyOf(queue: string, priority: number, tenant: string): Lane['key'] {
+    const hasRoom =
+      this.count < this.#max ||
+      (this.#levels.get(queue)?.get(priority)?.size ?? 0) < GUARANTEED_LANES ||
+      this.#parts.dispatcher().isTenantPaused(queue, tenant)
+    return hasRoom ? tenant : sharedKeyOf(tenant)
+  }
+
+  #add(queue: string, priority: number, key: Lane['key']): Lane {
+    const levels = this.#levels.get(queue) ?? new Map<number, Level>()
+    const level: Level = levels.get(priority) ?? new Map()
+    if (level.has(key)) throw new InvariantError(`a new lane of "${queue}" would replace an existing lane`)
+    const lane = new Lane(this, queue, priority, key)
+    this.#levels.set(queue, levels.set(priority, level.set(key, lane)))
+    this.count++
+    return lane
   }
 
   #attach(lane: Lane): void {

@@ -34,6 +34,8 @@ interface Batch {
 const BATCH_WEIGHT_MAX = 2048
 /** Reading ahead skips at most this many lanes of a handler whose next entries are still in the store. */
 const UNREAD_LANES_MAX = 128
+/** The scan at startup needs most of the memory for reading ahead. Each handler gets this fraction meanwhile. */
+const SCAN_READ_AHEAD_FRACTION = 1 / 16
 
 export class BacklogReader {
   readonly #readAheadMax: number
@@ -74,7 +76,7 @@ export class BacklogReader {
     const { lists, store, dispatcher } = this.#parts
     let room = dispatcher().roomFor(lane.name, lane.tenant || undefined) / 3
     let count = 0
-    for (let entry = lane.list.at(0); entry !== undefined && room > 0; entry = lane.list.at(++count)) {
+    for (let entry = lane.at(0); entry !== undefined && room > 0; entry = lane.at(++count)) {
       if (store.inMemory(idOfEntry(entry)) === undefined) break
       room -= weightOfEntry(entry)
     }
@@ -88,9 +90,15 @@ export class BacklogReader {
     await this.#read
   }
 
-  #roomFor({ name }: Lane): number {
+  #roomFor({ name, lastWeight }: Lane): number {
     const { store, dispatcher } = this.#parts
-    return store.isOverloaded ? 0 : dispatcher().readAheadRoomFor(name, this.#readAheadMax)
+    if (store.isOverloaded) return 0
+    const room = dispatcher().readAheadRoomFor(name, this.#readAheadMax)
+    if (!this.#parts.lanes.isAnyIncomplete) return room
+    return Math.min(
+      room,
+      this.#readAheadMax * SCAN_READ_AHEAD_FRACTION - dispatcher().waiting(name) * lastWeight,
+    )
   }
 
   #readAhead(lanes: ReadonlySet<Lane>, batch: Batch): void {
@@ -109,13 +117,13 @@ export class BacklogReader {
     }
   }
 
-  /** Takes at least one task from the lane. Returns false if the lane's next entry is still in the store. */
+  /** Takes at least one task from the lane. Returns false if the lane's next entry is not known yet. */
   #take(lane: Lane, room: number, batch: Batch): boolean {
     const { lists, store } = this.#parts
     const wanted = Math.min(room, BATCH_WEIGHT_MAX, this.#parts.lanes.window - lane.queued * lane.lastWeight)
     let count = 0
     let weight = 0
-    for (let entry = lane.list.at(0); entry !== undefined; entry = lane.list.at(count)) {
+    for (let entry = lane.at(0); entry !== undefined; entry = lane.at(count)) {
       lane.lastWeight = weightOfEntry(entry)
       weight += lane.lastWeight
       count++

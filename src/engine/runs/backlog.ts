@@ -12,8 +12,10 @@
 import { InvariantError } from '../../errors.ts'
 import { ChurnMap } from '../../lib/fast-maps.ts'
 import { type PayloadWeigher, weightOf } from '../../model/task/payload-weight.ts'
+import { NEVER } from '../../model/task/record.ts'
 import type { DueSummary } from '../store/due-summary.ts'
 import type { ByteString } from '../store/sorted-lists.ts'
+import type { BacklogCheckpoint } from './backlog-checkpoint.ts'
 import { type Lane, type LaneKey, Lanes } from './backlog-lanes.ts'
 import { BacklogReader, type BacklogReaderParts } from './backlog-reader.ts'
 import type { LiveRecord } from './live-run.ts'
@@ -39,6 +41,8 @@ interface Place {
 
 /** The share of `backlogMax` for the records that stay in memory while they wait. */
 const RESIDENT_SHARE = 1 / 4
+/** The number of IDs that startup remembers for each unit of `backlogMax`. It covers the tasks of a full journal. */
+const ADDED_BEFORE_SCAN_FACTOR = 8
 
 export class Backlog {
   readonly #residentWeightMax: number
@@ -49,14 +53,16 @@ export class Backlog {
   #residentWeight = 0
   /**
    * The tasks that got an entry during startup, although the scan had not reached them. The scan can add any other task
-   * without looking for an earlier entry in the store. Undefined after startup.
+   * without looking for an earlier entry in the store. Undefined after the first scan, and if there were too many.
    */
   #addedBeforeScan: Set<string> | undefined = new Set()
+  readonly #addedBeforeScanMax: number
   /** The task whose turn has come, while it passes through the lifecycle. */
   #admitted: string | undefined
 
   constructor(backlogMax: number, parts: BacklogParts) {
     this.#residentWeightMax = backlogMax * RESIDENT_SHARE
+    this.#addedBeforeScanMax = backlogMax * ADDED_BEFORE_SCAN_FACTOR
     this.#parts = parts
     this.#lanes = new Lanes(backlogMax, parts)
     this.#reader = new BacklogReader(backlogMax, {
@@ -107,7 +113,7 @@ export class Backlog {
     const entry = this.#entryOf(record)
     const lane = this.#lanes.find(definition) ?? this.#lanes.create(definition, weightOfEntry(entry))
     this.#places.set(record.id, { lane, entry, wasAdded: true })
-    this.#addedBeforeScan?.add(record.id)
+    if ((this.#addedBeforeScan?.add(record.id).size ?? 0) > this.#addedBeforeScanMax) this.rescanning()
     this.#residentWeight += weightOfEntry(entry)
     // The lane may still have this entry, if the task's range was deleted and then copied here again.
     this.#parts.lists.add(lane.list, entry, false, requeueTagOf(entry, requeueTimeOf(record)))
@@ -171,13 +177,38 @@ export class Backlog {
     return this.#parts.isRead(record.range, record.dueAt) && place.entry === this.#entryOf(record)
   }
 
+  restore(checkpoint: BacklogCheckpoint): void {
+    this.#lanes.restore(checkpoint)
+  }
+
+  /** Returns true if the checkpoint lists the task, until the first scan has ended. */
+  isListed({ id }: LiveRecord): boolean {
+    return this.#lanes.listed.size > 0 && this.#lanes.listed.has(id)
+  }
+
+  scanAdvanced(until: number): void {
+    this.#lanes.scanAdvanced(until)
+  }
+
+  /** A scan that has run out of memory also ends. The lanes must not wait for it, because only their runs free memory. */
+  firstScanEnded(): void {
+    const { store } = this.#parts
+    const { listed } = this.#lanes
+    this.#addedBeforeScan = undefined
+    this.#lanes.listed = new Set()
+    this.#lanes.scanAdvanced(NEVER)
+    for (const id of listed) {
+      const record = store.inMemory(id)
+      if (record !== undefined) store.release(record)
+    }
+  }
+
   refill(): void {
     this.#reader.refill()
   }
 
-  /** Queues the first tasks of every lane. Called once the tasks that were due at startup have been sorted. */
+  /** Queues the first tasks of every lane. Called once those tasks are known. */
   start(): void {
-    this.#addedBeforeScan = undefined
     for (const lane of this.#lanes.start()) this.#reader.admitLoaded(lane)
   }
 

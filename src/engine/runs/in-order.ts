@@ -53,6 +53,7 @@ import { TimedReloads } from './timed-reloads.ts'
 
 interface OrderedTasksParts {
   readonly horizon: OrderHorizon
+  readonly hasLoaded: () => boolean
   readonly lists: SortedLists
   readonly store: Pick<
     TaskStore<LiveRun>,
@@ -331,8 +332,8 @@ export class OrderedTasks {
   /** Activates the next task of each sequence that has capacity. Called at the end of each turn. */
   next(): void {
     this.pager.releaseBlockedCallers()
-    // No task is activated during startup, and checking every sequence after each lookup would slow the scan.
-    if (this.pager.isPaging && !this.#parts.horizon.hasStarted) return
+    // Checking every sequence after each lookup would slow the first scan.
+    if (this.pager.isPaging && !this.#parts.hasLoaded()) return
     if (this.#sequencesToAdvance.size > 0) this.#activate()
     this.pager.resumeScanned(this.#loading)
     this.#scheduleWakeTimer()

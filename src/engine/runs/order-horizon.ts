@@ -104,10 +104,6 @@ export class OrderHorizon {
     this.#lastScan = scan
   }
 
-  get hasStarted(): boolean {
-    return this.#hasStarted
-  }
-
   /** Returns true if no index scan is still searching the range for earlier tasks. */
   isScanned(range: number): boolean {
     return this.#hasStarted && !this.#scans.has(range)

@@ -3,7 +3,6 @@
  * backlog, and can then be evicted. Records that are due beyond the due loader's lookahead exist only on disk.
  */
 
-import { readSortableF64 } from '../../lib/bytes.ts'
 import { hash64Hex } from '../../lib/hash.ts'
 import { type PayloadWeigher, weightOf } from '../../model/task/payload-weight.ts'
 import { NEVER } from '../../model/task/record.ts'
@@ -11,13 +10,13 @@ import { recordKind } from '../../model/task/record-kind.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import { hasStaleStart } from '../store/counts/group.ts'
-import { decodeDueSummary } from '../store/due-summary.ts'
-import { rangeOfKey, taskIdOfDueKey } from '../store/keys.ts'
 import { SortedLists } from '../store/sorted-lists.ts'
-import { DUE_TIME_OFFSET, DueLoader, type DueLoaderOptions } from '../timers/due-loader.ts'
+import type { DueLoader, DueLoaderOptions } from '../timers/due-loader.ts'
 import type { RecordTimers } from '../timers/record-timers.ts'
 import { Backlog } from './backlog.ts'
+import type { BacklogCheckpoint } from './backlog-checkpoint.ts'
 import type { EngineContext } from './context.ts'
+import { DueScans } from './due-scans.ts'
 import { OrderedTasks } from './in-order.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import { isPostponed, type LiveRecord, type LiveRun, startDeadlineOf } from './live-run.ts'
@@ -54,6 +53,7 @@ const LEFTOVER_DELAY_MS = 600_000
 
 export class RecordCache {
   readonly #parts: RecordCacheParts
+  readonly #scans: DueScans
   readonly #dueLoader: DueLoader<LiveRun>
   readonly #lists: SortedLists
   readonly backlog: Backlog
@@ -67,15 +67,16 @@ export class RecordCache {
   readonly #horizon: OrderHorizon
   /** With more records than this in memory, due records that other nodes own are evicted. */
   readonly #replicaEvictionSize: number
-  /** For each range, the earliest due time of a record that was evicted after the due loader had read past it. */
-  readonly #earliestEvictedDue = new Map<number, number>()
   readonly #overdueMs: number
   /** The record that `mustStayInMemory` has just found between attempts. A second check could read a later time. */
   #toReload: LiveRecord | undefined
-  /** True once the records that were due at startup are loaded. */
+  /** True once the first tasks of the backlog are known, so that runs can start. */
   hasStarted = false
+  /** True once all records that were due at startup have been scanned. */
+  hasLoaded = false
   /** True once the markers of the `when` tasks are loaded, which can be much earlier. */
   hasMarkers = false
+  readonly #markers = Promise.withResolvers<void>()
   #isStopped = false
 
   constructor(options: RecordCacheOptions, parts: RecordCacheParts) {
@@ -102,19 +103,14 @@ export class RecordCache {
     this.backlog = new Backlog(options.backlogMax, { ...shared, weigh: parts.weigh, adopt: adoptNow })
     this.#startDeadlines = new TimedReloads({ ...shared, adopt: adoptNow })
     this.#overdueMs = options.overdueMs
-    this.#dueLoader = new DueLoader<LiveRun>({ store, clock }, options.dueLoader, {
-      loaded: record => {
-        lifecycle.adopt(record)
-        this.backlog.scanned(record)
-      },
-      residentCount: () => lifecycle.when.marks,
-      extraWeight: () => parts.recordTimers.extraWeight,
-      weightOf: record => weightOf(record.definition, parts.weigh),
-      tryQueue: (key, value) => this.#tryQueueStored(key, value),
+    const markersLoaded = (): void => this.#onMarkersLoaded()
+    this.#scans = new DueScans(options.dueLoader, {
+      ...parts,
+      backlog: this.backlog,
       backpressure,
-      rangeRead: range => store.counts.overdue.rangeRead(range),
-      firstPagesRead: () => this.#onMarkersLoaded(),
+      markersLoaded,
     })
+    this.#dueLoader = this.#scans.main
     const adopt = (record: LiveRecord): void => {
       // Delay a FIFO task until the range's pending Raft commits finish, because its predecessor's end may be among
       // them. A task that needs Raft itself can proceed, because its start commits after that end anyway.
@@ -139,6 +135,7 @@ export class RecordCache {
       clock,
       adopt,
       horizon: this.#horizon,
+      hasLoaded: () => this.hasLoaded,
     })
   }
 
@@ -166,6 +163,11 @@ export class RecordCache {
     return this.#dueLoader.loadedUntil
   }
 
+  /** True while the backlog lacks tasks that the scan after a restart or a takeover has yet to find. */
+  get isCatchingUp(): boolean {
+    return !this.hasLoaded || this.#scans.isCatchingUp
+  }
+
   /** True if due records that other nodes own must be evicted. */
   get #isCrowded(): boolean {
     return this.#parts.store.size + this.#parts.recordTimers.extraWeight > this.#replicaEvictionSize
@@ -182,36 +184,45 @@ export class RecordCache {
     this.#parts.store.counts.overdue.scan = this.#dueLoader
   }
 
-  /** Sets the timers of the records replayed from the journal, and loads the indexed records that are due soon. */
-  async start(): Promise<void> {
+  /**
+   * Sets the timers of the records replayed from the journal, and loads the indexed records that are due soon. Resolves
+   * when tasks can start. With a checkpoint, that is before the scan ends.
+   */
+  async start(checkpoint: BacklogCheckpoint | undefined): Promise<{ readonly loaded: Promise<void> }> {
+    const { recordTimers, store, lifecycle } = this.#parts
     // Starting the timers rereads the clock, which matters after a long journal replay.
-    this.#parts.recordTimers.start()
-    for (const record of [...this.#parts.store.records()]) this.#parts.lifecycle.adopt(record)
-    await this.#dueLoader.advance(this.#parts.clock.now())
-    if (this.#isStopped) return
-    await this.#horizon.start(this.#parts.store.identity.meta.ranges)
+    recordTimers.start()
+    for (const record of [...store.records()]) lifecycle.adopt(record)
+    const knowsFirstTasks = checkpoint !== undefined && (await this.#scans.loadCheckpoint(checkpoint))
+    const scan = this.#scans.startMain()
+    await (knowsFirstTasks ? Promise.race([this.#markers.promise, scan]) : scan)
+    if (!this.#isStopped) await this.#horizon.start(store.identity.meta.ranges)
+    if (this.#isStopped) return { loaded: scan }
     this.hasStarted = true
     this.backlog.start()
     this.#onMarkersLoaded()
+    return { loaded: scan.then(() => this.#onLoaded()) }
+  }
+
+  #onLoaded(): void {
+    if (this.#isStopped) return
+    this.hasLoaded = true
+    this.backlog.firstScanEnded()
   }
 
   #onMarkersLoaded(): void {
     if (this.hasMarkers) return
     this.hasMarkers = true
+    this.#markers.resolve()
     this.#parts.lifecycle.attempts.heldOutcomes.releaseResolved()
   }
 
   async stop(): Promise<void> {
     this.#isStopped = true
     await Promise.all(
-      [
-        this.orderedTasks,
-        this.#dueLoader,
-        this.#horizon,
-        this.backlog,
-        this.#startDeadlines,
-        this.#lists,
-      ].map(part => part.stop()),
+      [this.orderedTasks, this.#scans, this.#horizon, this.backlog, this.#startDeadlines, this.#lists].map(
+        part => part.stop(),
+      ),
     )
   }
 
@@ -326,19 +337,13 @@ export class RecordCache {
   /** Called after the records of newly owned ranges were adopted. Makes room, and reloads the evicted due records. */
   acquired(ranges: readonly number[]): void {
     const { store } = this.#parts
-    let isBehind = false
     for (const range of ranges) {
       this.#releasedRanges.delete(range)
       if (this.#isCrowded)
         for (const record of store.rangeRecords(range)) this.evictIfBlocked(store.workingCopyOf(record))
       this.#horizon.acquired(range)
-      const due = this.#earliestEvictedDue.get(range)
-      if (due === undefined) continue
-      this.#earliestEvictedDue.delete(range)
-      this.#dueLoader.rewind(range, due)
-      isBehind = true
     }
-    if (isBehind) this.advance(this.#parts.recordTimers.wall.now())
+    this.#scans.acquired(ranges)
   }
 
   /** Sets the timer of a blocked record to its `startWithin` deadline, or clears the timer if it has none. */
@@ -352,6 +357,8 @@ export class RecordCache {
   /** Returns true if the record must stay in memory even though it is indexed. Otherwise, the caller may evict it. */
   mustStayInMemory(record: LiveRecord): boolean {
     if (recordKind(record.definition) === 'marker' || hasStaleStart(record)) return true
+    // The node may acquire the task's range long before the scan reaches the task.
+    if (this.backlog.isListed(record)) return true
     let isOpen = false
     for (const run of record.runs) {
       if (run.place !== 'idle') return true
@@ -369,11 +376,9 @@ export class RecordCache {
     if (this.#toReload !== undefined || (holdsSequence && this.backlog.isEvictable(record))) return false
     if (this.#isActiveBeyondLookahead(record)) return true
     if (this.#isEvictableWhileDue(record)) return false
-    if (!isOpen && (!this.#dueLoader.covers(record.range, record.dueAt, record.id) || this.#isAsleep(record)))
-      return false
+    if (!isOpen && (!this.#scans.covers(record) || this.#isAsleep(record))) return false
     // Replication has read this record of another owner's backlog. Without a timer, its payload counts towards no limit.
-    if (record.timer < 0 && this.#earliestEvictedDue.has(record.range) && this.#isDueElsewhere(record))
-      return false
+    if (record.timer < 0 && this.#scans.hasEvicted(record.range) && this.#isDueElsewhere(record)) return false
     return !this.#isCrowded || !(this.#isDueElsewhere(record) || this.#tryPostpone(record))
   }
 
@@ -383,7 +388,7 @@ export class RecordCache {
     if (record.definition.policy.inOrder === true && this.orderedTasks.isActive(record)) return false
     // The precautions for a run that is suspected of a crash exist only in memory.
     if (record.runs.some(({ precaution }) => precaution !== 'none')) return false
-    return this.#dueLoader.tryPostpone(record.range, record.dueAt, this.#parts.recordTimers.wall.now())
+    return this.#scans.tryPostpone(record, this.#parts.recordTimers.wall.now())
   }
 
   /**
@@ -459,30 +464,13 @@ export class RecordCache {
     if (record.timer >= 0 && this.#isEvictableWhileDue(record) && this.#parts.ownership().ownsTask(record))
       this.#startDeadlines.add(record.id, earliestStartDeadline(record), weight)
     this.#parts.recordTimers.disarm(record)
-    const { range, indexedDue } = record
-    if (this.#dueLoader.covers(range, indexedDue, record.id)) this.#notePassed(range, indexedDue)
+    this.#scans.evicted(record)
     if (record === this.#toReload) this.orderedTasks.scheduleReload(record, reloadTimeOf(record), weight)
     else if (this.#isAsleep(record)) this.orderedTasks.scheduleReload(record, nextAttemptAt(record), weight)
     // A dropped task no longer waits, so it must not leave an entry behind.
     if (record.gone) return this.backlog.remove(record)
     this.backlog.evicted(record)
     if (record.definition.policy.inOrder === true) this.orderedTasks.evicted(record)
-  }
-
-  #notePassed(range: number, due: number): void {
-    if (due < (this.#earliestEvictedDue.get(range) ?? NEVER)) this.#earliestEvictedDue.set(range, due)
-  }
-
-  /** Has the same effect as loading and evicting a task that only waits. Returns false if the record is needed. */
-  #tryQueueStored(key: Uint8Array, value: Uint8Array): boolean {
-    const { store, ownership, recordTimers } = this.#parts
-    const summary = decodeDueSummary(value, store.identity.meta)
-    if (summary === undefined) return false
-    const [range, due, id] = [rangeOfKey(key), readSortableF64(key, DUE_TIME_OFFSET), taskIdOfDueKey(key)]
-    if (due > recordTimers.wall.now() || store.peek(id) !== undefined) return false
-    this.#notePassed(range, due)
-    if (ownership().owns(range)) this.backlog.addStored(id, due, summary)
-    return true
   }
 
   /** Moves waiting tasks to the dispatcher's queues. Called at the end of each turn. */
@@ -496,12 +484,8 @@ export class RecordCache {
   }
 
   advance(now: number): void {
-    const { clock, requestTurnEnd, failed } = this.#parts
-    if (clock.monotonic() >= this.#deleteLeftoversAt) this.#lists.deleteLeftovers()
-    const scan = this.#dueLoader.advance(now)
-    if (scan === undefined) return
-    this.backlog.rescanning()
-    scan.then(requestTurnEnd, failed)
+    if (this.#parts.clock.monotonic() >= this.#deleteLeftoversAt) this.#lists.deleteLeftovers()
+    this.#scans.advance(now)
   }
 }
 

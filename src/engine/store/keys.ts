@@ -4,6 +4,7 @@
  * - `m`: the store ID, the boot number and the start of the journal.
  * - `mr`: present if the next startup must take a new store ID.
  * - `ma`: since when the unreachable members have been absent (engine/mesh/ranges/absences.ts).
+ * - `mb`: the checkpoint of a large backlog (engine/runs/backlog-checkpoint.ts).
  * - `md`: the header of the task counts (counts/stored-counts.ts).
  * - `me`: whether the latest boot shut down cleanly.
  * - `ms`: the clients that may be running attempts.
@@ -61,6 +62,7 @@ export const ARCHIVE_KEYS = {
   gte: Uint8Array.of(0x6d, 0x63, 0x2f),
   lt: Uint8Array.of(0x6d, 0x63, 0x30),
 } as const
+export const BACKLOG_CHECKPOINT_KEY = Uint8Array.of(0x6d, 0x62)
 export const COUNTS_HEADER_KEY = Uint8Array.of(0x6d, 0x64)
 export const SHUTDOWN_MARKER_KEY = Uint8Array.of(0x6d, 0x65)
 export const REGISTRATIONS_KEY = Uint8Array.of(0x6d, 0x73)

@@ -86,6 +86,12 @@ export class SortedList {
     return this.at(0) ?? this.storedFrom
   }
 
+  /** No entry is above this value. Undefined if the list is empty. */
+  get upperBound(): ByteString | undefined {
+    const last = this.inMemory.at(-1)
+    return this.storedCount > 0 && (last === undefined || last < this.storedTo) ? this.storedTo : last
+  }
+
   /** No entry without a tag is below this value. Undefined if all entries have tags. */
   get untaggedBound(): ByteString | undefined {
     if (this.tags === undefined) return this.lowerBound

@@ -43,7 +43,7 @@ export interface DueLoaderOptions {
 /** The part of the task store that the due loader uses. */
 export interface DueLoaderStore<R extends Run> {
   readonly size: number
-  readonly nextDue: NextDueBounds
+  readonly nextDue: Pick<NextDueBounds, 'of' | 'lowerBound' | 'resetBound'>
   /** Resolves when the flush batch in flight is written. */
   flushBatchWritten(): Promise<void>
   /** Opens a cursor on the range's due-time index. */
@@ -53,22 +53,22 @@ export interface DueLoaderStore<R extends Run> {
   release(record: TaskRecord<R>): void
 }
 
-interface DueLoaderHost<R extends Run> {
-  /** Called for each record that the scan loads or finds in memory. */
-  loaded(record: TaskRecord<R>): void
+export interface DueLoaderHost<R extends Run> {
+  /** Called for each record that the scan loads or finds in memory. `due` is the time of its index entry. */
+  loaded(record: TaskRecord<R>, due: number): void
   /** Returns the number of records that are never evicted. They do not count towards `loadedMax`. */
   residentCount?(): number
   /** Returns how much the weight of the records with a timer exceeds their number (payload-weight.ts). */
   extraWeight?(): number
   weightOf?(record: TaskRecord<R>): number
-  /** Returns true if the index entry alone was enough to put the task in the backlog. */
-  tryQueue?(key: Uint8Array, value: Uint8Array): boolean
+  /** Returns true if the record need not be loaded, for example because the entry alone put the task in the backlog. */
+  tryQueue?(key: Uint8Array, value: Uint8Array, isFirstPage: boolean): boolean
   /** Returns a promise if the scan must wait before it reads another page. */
   backpressure?(): Promise<void> | undefined
   /** Called when a read of the range has ended, and its position is final. */
   rangeRead?(range: number): void
-  /** May be called before a scan ends, once all entries with `LOAD_FIRST_DUE_TIME` are loaded. */
-  firstPagesRead?(): void
+  /** Called whenever a scan has advanced all ranges. All entries with `LOAD_FIRST_DUE_TIME` are loaded by then. */
+  roundEnded?(): void
 }
 
 interface Position {
@@ -87,7 +87,9 @@ export const LOAD_FIRST_DUE_TIME = -8_640_000_000_000_000
 
 /** The byte offset of the timestamp in a due-time key. */
 export const DUE_TIME_OFFSET = 3
-const PAGES_PER_ROUND = 8
+const PAGES_PER_ROUND_MAX = 8
+/** Each round reads this many times more entries than the last. Short first rounds find the oldest tasks of all ranges early. */
+const ROUND_GROWTH = 3
 /** The first page is small, because most ranges have few entries that are due soon. */
 const FIRST_PAGE_MAX = 32
 /** A scan that hit the memory limit resumes when this fraction of `loadedMax` is free. */
@@ -98,20 +100,22 @@ export const SHORT_LOOKAHEAD_FRACTION = 1 / 6
  * The extra capacity for tasks within the short lookahead, as a fraction of `loadedMax`. Those tasks are evicted only
  * beyond twice this reserve, so that a scan does not evict the page that it has just loaded.
  */
-const RESERVE_FRACTION = 1 / 4
+export const RESERVE_FRACTION = 1 / 4
 
 export class DueLoader<R extends Run> {
   readonly #store: DueLoaderStore<R>
+  readonly #nextDue: DueLoaderStore<R>['nextDue']
   readonly #clock: Clock
   readonly #options: DueLoaderOptions
   readonly #host: DueLoaderHost<R>
   readonly #readQuota: ReadQuota | undefined
   #positions: Position[] = []
   #scanInFlight: Promise<void> | undefined
-  /** The ranges whose position has been raised, but whose entries are still loading. */
-  readonly #rangesBeingRead = new Set<number>()
+  /** The ranges whose position has been raised, but whose entries are still loading, with their previous positions. */
+  readonly #rangesBeingRead = new Map<number, Position>()
   /** For each rewound range, the due time from which it must be read again. */
   readonly #rewindTimeByRange = new Map<number, number>()
+  #mustRestartScan = false
   #isWaitingForRoom = false
   /** Set when `loadedMax` is reached, and cleared when RESUME_FREE_FRACTION of it is free again. */
   #isFull = false
@@ -123,11 +127,12 @@ export class DueLoader<R extends Run> {
   loadedUntil = BEFORE_ALL_TIMES
 
   constructor(
-    ports: { store: DueLoaderStore<R>; clock: Clock },
+    ports: { store: DueLoaderStore<R>; clock: Clock; nextDue?: DueLoaderStore<R>['nextDue'] },
     options: DueLoaderOptions,
     host: DueLoaderHost<R>,
   ) {
     this.#store = ports.store
+    this.#nextDue = ports.nextDue ?? ports.store.nextDue
     this.#clock = ports.clock
     this.#options = options
     this.#host = host
@@ -137,8 +142,8 @@ export class DueLoader<R extends Run> {
         : new ReadQuota(options.readBytesMax, Number.POSITIVE_INFINITY)
   }
 
-  start(ranges: number): void {
-    this.#positions = Array.from({ length: ranges }, () => ({ due: BEFORE_ALL_TIMES, id: '' }))
+  start(ranges: number, from: number = BEFORE_ALL_TIMES): void {
+    this.#positions = Array.from({ length: ranges }, () => ({ due: from, id: '' }))
   }
 
   /** Whether the loader has passed this index entry. If so, the record must stay in memory. */
@@ -159,8 +164,17 @@ export class DueLoader<R extends Run> {
 
   /** Whether all of the range's entries up to `due` have been loaded. */
   isRead(range: number, due: number): boolean {
-    const isLoading = this.#rangesBeingRead.has(range) || (this.#rewindTimeByRange.get(range) ?? NEVER) <= due
-    return !isLoading && (this.#positions[range] as Position).due > due
+    return this.#readUntilOf(range) > due
+  }
+
+  /** All entries that are due before this time have been loaded. Unlike `loadedUntil`, it advances during a scan. */
+  get readUntil(): number {
+    return this.#positions.reduce((until, _, range) => Math.min(until, this.#readUntilOf(range)), NEVER)
+  }
+
+  #readUntilOf(range: number): number {
+    const { due } = this.#rangesBeingRead.get(range) ?? (this.#positions[range] as Position)
+    return Math.min(due, this.#rewindTimeByRange.get(range) ?? NEVER)
   }
 
   /** Makes the loader read the range again from `due`, because those records were evicted. */
@@ -168,6 +182,12 @@ export class DueLoader<R extends Run> {
     if (Number.isNaN(due))
       throw new InvariantError(`a record of range ${range} was evicted without a due time in the index`)
     this.#rewindTimeByRange.set(range, Math.min(due, this.#rewindTimeByRange.get(range) ?? due))
+  }
+
+  /** Like `rewind`, but does not wait for the end of the current scan. */
+  rewindNow(range: number, due: number): void {
+    this.rewind(range, due)
+    this.#mustRestartScan = true
   }
 
   /** Returns true if memory is too full for a record that is due later. The loader then reads its entry again in time. */
@@ -189,12 +209,7 @@ export class DueLoader<R extends Run> {
     this.#isFull = free <= (this.#isFull ? loadedMax * RESUME_FREE_FRACTION : 0)
     this.#isShortScan = this.#isFull
     const aheadMs = this.#options.aheadMs * (this.#isShortScan ? SHORT_LOOKAHEAD_FRACTION : 1)
-    for (const [range, due] of this.#rewindTimeByRange) {
-      this.loadedUntil = Math.min(this.loadedUntil, due)
-      this.#store.nextDue.lowerBound(range, due)
-      if ((this.#positions[range] as Position).due >= due) this.#positions[range] = { due, id: '' }
-    }
-    this.#rewindTimeByRange.clear()
+    this.#applyRewinds()
     const isNeeded = this.#isWaitingForRoom
       ? this.#freeRecordCapacity > loadedMax * RESUME_FREE_FRACTION
       : this.loadedUntil < now + aheadMs / 2
@@ -221,20 +236,28 @@ export class DueLoader<R extends Run> {
     return this.#isFull ? 0 : loadedMax - this.#weight
   }
 
+  /** Must not be called while a range is being read. */
+  #applyRewinds(): void {
+    for (const [range, due] of this.#rewindTimeByRange) {
+      this.loadedUntil = Math.min(this.loadedUntil, due)
+      this.#nextDue.lowerBound(range, due)
+      if ((this.#positions[range] as Position).due >= due) this.#positions[range] = { due, id: '' }
+    }
+    this.#rewindTimeByRange.clear()
+    this.#mustRestartScan = false
+  }
+
   /** Advances all ranges to `target` round-robin, so that one range's backlog does not delay the others. */
   async #advanceAll(target: number): Promise<void> {
     const { rangesAtOnce = 1 } = this.#options
     let behind = this.#positions.map((_, range) => range)
     // Start with the range at which the last scan hit the memory limit.
     behind = [...behind.slice(this.#nextRange), ...behind.slice(0, this.#nextRange)]
-    if (rangesAtOnce > 1 && this.#freeRecordCapacity >= behind.length * FIRST_PAGE_MAX) {
-      const reachedTarget = await Promise.all(behind.map(range => this.#advanceRange(range, target, 1)))
-      behind = behind.filter((_, i) => reachedTarget[i] === false)
-      this.#host.firstPagesRead?.()
-    }
-    while (behind.length > 0 && !this.#stopped) {
+    const readsAllFirstPages = rangesAtOnce > 1 && this.#freeRecordCapacity >= behind.length * FIRST_PAGE_MAX
+    for (let round = 0; behind.length > 0; round++) {
+      const atOnce = round === 0 && readsAllFirstPages ? behind.length : rangesAtOnce
       const rest: number[] = []
-      for (let i = 0; i < behind.length; i += rangesAtOnce) {
+      for (let i = 0; i < behind.length; i += atOnce) {
         if (this.#stopped) return
         const range = behind[i] as number
         if (this.#freeRecordCapacity <= 0 && (this.#positions[range] as Position).due > LOAD_FIRST_DUE_TIME) {
@@ -243,13 +266,16 @@ export class DueLoader<R extends Run> {
           this.#nextRange = range
           return
         }
-        if (rangesAtOnce === 1) {
-          if (!(await this.#advanceRange(range, target))) rest.push(range)
-          continue
-        }
-        const some = behind.slice(i, i + rangesAtOnce)
-        const reachedTarget = await Promise.all(some.map(each => this.#advanceRange(each, target)))
+        const some = behind.slice(i, i + atOnce)
+        const reachedTarget = await Promise.all(some.map(each => this.#advanceRange(each, target, round)))
         rest.push(...some.filter((_, k) => reachedTarget[k] === false))
+        // The first round must be completed, because it loads the entries with LOAD_FIRST_DUE_TIME.
+        if (this.#mustRestartScan && round > 0) break
+      }
+      this.#host.roundEnded?.()
+      if (this.#mustRestartScan) {
+        this.#applyRewinds()
+        return this.#advanceAll(target)
       }
       behind = rest
     }
@@ -259,19 +285,19 @@ export class DueLoader<R extends Run> {
   }
 
   /** Reads a range towards `target`. Returns false if it stopped early at the page or memory limit. */
-  async #advanceRange(range: number, target: number, pages = PAGES_PER_ROUND): Promise<boolean> {
+  async #advanceRange(range: number, target: number, round: number): Promise<boolean> {
     const from = this.#positions[range] as Position
     if (from.due >= target) return true
     this.#positions[range] = { due: target, id: '' }
-    const { nextDue } = this.#store
+    const nextDue = this.#nextDue
     // Skip the read if nothing on disk is due before the target. Records that are flushed later and due before it stay
     // in memory.
     if (nextDue.of(range) >= target) return true
     nextDue.resetBound(range)
-    this.#rangesBeingRead.add(range)
+    this.#rangesBeingRead.set(range, from)
     let reached: ScanResult = { position: from, next: BEFORE_ALL_TIMES }
     try {
-      reached = await this.#read(range, from, target, pages)
+      reached = await this.#read(range, from, target, round)
     } finally {
       this.#rangesBeingRead.delete(range)
       this.#positions[range] = reached.position
@@ -282,29 +308,34 @@ export class DueLoader<R extends Run> {
   }
 
   /** Loads the entries after `from` and before `target`, as long as memory is free. */
-  async #read(range: number, from: Position, target: number, pages: number): Promise<ScanResult> {
+  async #read(range: number, from: Position, target: number, round: number): Promise<ScanResult> {
     await this.#store.flushBatchWritten()
     const cursor = this.#store.dueCursor(range, keyAfter(range, from))
     let position = from
     let pageMax = Math.min(FIRST_PAGE_MAX, this.#options.pageMax)
+    let left = pageMax * ROUND_GROWTH ** round
     try {
-      for (let page = 0; page < pages || position.due <= LOAD_FIRST_DUE_TIME; page++) {
-        const max = Math.min(pageMax, Math.max(1, this.#freeRecordCapacity))
+      for (
+        let page = 0;
+        (left > 0 && page < PAGES_PER_ROUND_MAX) || position.due <= LOAD_FIRST_DUE_TIME;
+        page++
+      ) {
+        const max = Math.min(pageMax, Math.max(FIRST_PAGE_MAX, left), Math.max(1, this.#freeRecordCapacity))
+        left -= max
         const entries = await cursor.next(max)
         const keys = entries.map(([key]) => key)
         const later = keys.findIndex(key => readSortableF64(key, DUE_TIME_OFFSET) >= target)
-        // The first page is always loaded, because a replica needs a record to notice that the range is overdue.
         const toLoad = (later < 0 ? entries : entries.slice(0, later))
-          .filter(([key, value]) => page === 0 || this.#host.tryQueue?.(key, value) !== true)
+          .filter(([key, value]) => this.#host.tryQueue?.(key, value, round + page === 0) !== true)
           .map(([key]) => key)
         let heaviest = 1
         const adopt = (loaded: ReadonlyArray<{ readonly record: TaskRecord<R> | undefined }>): number => {
           let bytes = 0
-          for (const { record } of loaded) {
+          for (const [i, { record }] of loaded.entries()) {
             if (record === undefined) continue
             bytes += memoryOf(record)
             heaviest = Math.max(heaviest, this.#host.weightOf?.(record) ?? 1)
-            this.#host.loaded(record)
+            this.#host.loaded(record, readSortableF64(toLoad[i] as Uint8Array, DUE_TIME_OFFSET))
             this.#store.release(record)
           }
           return bytes

@@ -111,11 +111,13 @@ export function localQueues(
         .filter(([queue]) => isWanted(queue))
         .map(([queue, { window }]) => [queue, window]),
       rates: limits.rateUsage(handlers.flatMap(handler => limits.namesOf(handler))),
-      isPartial: queues.some(
-        queue =>
-          recordCache.orderedTasks.pager.pages.hasTasksOf(queue) ||
-          [...recordCache.backlog.lanesOf(queue)].some(lane => lane.isShared),
-      ),
+      isPartial:
+        recordCache.isCatchingUp ||
+        queues.some(
+          queue =>
+            recordCache.orderedTasks.pager.pages.hasTasksOf(queue) ||
+            [...recordCache.backlog.lanesOf(queue)].some(lane => lane.isShared),
+        ),
     },
   }
 }
