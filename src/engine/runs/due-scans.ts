@@ -6,7 +6,7 @@
 import { readSortableF64 } from '../../lib/bytes.ts'
 import { type PayloadWeigher, weightOf } from '../../model/task/payload-weight.ts'
 import { NEVER } from '../../model/task/record.ts'
-import { decodeDueSummary } from '../store/due-summary.ts'
+import { decodeDueSummary, hasDueSummary } from '../store/due-summary.ts'
 import { rangeOfKey, taskIdOfDueKey } from '../store/keys.ts'
 import {
   DUE_TIME_OFFSET,
@@ -66,6 +66,13 @@ export class DueScans {
         if (due === record.dueAt) backlog.scanned(record)
       },
       tryQueue: (key, value, isFirstPage) => this.#tryQueueStored(key, value, isFirstPage),
+      watchIndex: () => {
+        const mayHaveChanged = store.watchFlushes()
+        return page =>
+          !mayHaveChanged(() =>
+            page.flatMap(([key, value]) => (hasDueSummary(value) ? { id: taskIdOfDueKey(key) } : [])),
+          )
+      },
       rangeRead: range => store.counts.overdue.rangeRead(range),
       roundEnded: () => {
         backlog.scanAdvanced(this.main.readUntil)
@@ -139,7 +146,7 @@ export class DueScans {
 
   /** Reads the evicted due records of newly owned ranges again. */
   acquired(ranges: readonly number[]): void {
-    const { store, backlog, recordTimers } = this.#parts
+    const { backlog, recordTimers } = this.#parts
     const behind = ranges.filter(range => this.hasEvicted(range))
     if (behind.length === 0 || this.#isStopped) return
     for (const range of behind) {
@@ -149,8 +156,7 @@ export class DueScans {
     backlog.rescanning()
     const now = recordTimers.wall.now()
     // A task with a summary belongs to the backlog, and would overtake the older tasks of its lane.
-    const tryQueue = (_: Uint8Array, value: Uint8Array): boolean =>
-      decodeDueSummary(value, store.identity.meta) !== undefined
+    const tryQueue = (_: Uint8Array, value: Uint8Array): boolean => hasDueSummary(value)
     this.#startRecent(now - FAILURE_DETECTION_MS, { ...this.#host, tryQueue })
     this.advance(now)
   }

@@ -41,9 +41,13 @@ export function encodeDueSummary(out: ByteWriter, record: TaskRecord, { boot }: 
   return Buffer.from(out.view())
 }
 
+export function hasDueSummary(value: Uint8Array): boolean {
+  return value.length > CHECKSUM_BYTES
+}
+
 /** Returns undefined if the summary is absent, corrupt or possibly outdated. The record must be read then. */
 export function decodeDueSummary(value: Uint8Array, { summariesFrom }: StoreMeta): DueSummary | undefined {
-  if (value.length <= CHECKSUM_BYTES || summariesFrom === undefined) return undefined
+  if (!hasDueSummary(value) || summariesFrom === undefined) return undefined
   const reader = new ByteReader(value)
   if (reader.u32le() !== crc32(value.subarray(CHECKSUM_BYTES))) return undefined
   return tryDecode(() => (reader.varuint() < summariesFrom ? undefined : readFields(reader)))

@@ -555,6 +555,15 @@ export class TaskStore<R extends Run> {
     return this.#flusher.batchWritten()
   }
 
+  /** Returns a function that checks whether a flush may have written any of the tasks since this call. */
+  watchFlushes(): (tasks: () => ReadonlyArray<{ readonly id: string }>) => boolean {
+    const { count } = this.#flusher
+    return tasks => {
+      const candidates = count === this.#flusher.count ? [] : tasks()
+      return candidates.length > 0 && this.#flusher.mayHaveChanged(count, candidates)
+    }
+  }
+
   /** Resolves when no flush is running. */
   flushesIdle(): Promise<void> {
     return this.#flusher.idle()

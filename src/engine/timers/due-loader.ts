@@ -63,6 +63,8 @@ export interface DueLoaderHost<R extends Run> {
   weightOf?(record: TaskRecord<R>): number
   /** Returns true if the record need not be loaded, for example because the entry alone put the task in the backlog. */
   tryQueue?(key: Uint8Array, value: Uint8Array, isFirstPage: boolean): boolean
+  /** Called when a cursor opens. The returned function checks whether `tryQueue` can still trust a page's values. */
+  watchIndex?(): (page: ReadonlyArray<readonly [key: Uint8Array, value: Uint8Array]>) => boolean
   /** Returns a promise if the scan must wait before it reads another page. */
   backpressure?(): Promise<void> | undefined
   /** Called when a read of the range has ended, and its position is final. */
@@ -310,6 +312,7 @@ export class DueLoader<R extends Run> {
   /** Loads the entries after `from` and before `target`, as long as memory is free. */
   async #read(range: number, from: Position, target: number, round: number): Promise<ScanResult> {
     await this.#store.flushBatchWritten()
+    const isCurrent = this.#host.watchIndex?.()
     const cursor = this.#store.dueCursor(range, keyAfter(range, from))
     let position = from
     let pageMax = Math.min(FIRST_PAGE_MAX, this.#options.pageMax)
@@ -323,10 +326,15 @@ export class DueLoader<R extends Run> {
         const max = Math.min(pageMax, Math.max(FIRST_PAGE_MAX, left), Math.max(1, this.#freeRecordCapacity))
         left -= max
         const entries = await cursor.next(max)
+        const isOutdated = isCurrent?.(entries) === false
+        // The next round reads the page again. The records of a small first page are loaded, so that the scan advances.
+        if (isOutdated && page > 0 && position.due > LOAD_FIRST_DUE_TIME) break
         const keys = entries.map(([key]) => key)
         const later = keys.findIndex(key => readSortableF64(key, DUE_TIME_OFFSET) >= target)
         const toLoad = (later < 0 ? entries : entries.slice(0, later))
-          .filter(([key, value]) => this.#host.tryQueue?.(key, value, round + page === 0) !== true)
+          .filter(
+            ([key, value]) => isOutdated || this.#host.tryQueue?.(key, value, round + page === 0) !== true,
+          )
           .map(([key]) => key)
         let heaviest = 1
         const adopt = (loaded: ReadonlyArray<{ readonly record: TaskRecord<R> | undefined }>): number => {

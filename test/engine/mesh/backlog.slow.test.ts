@@ -143,16 +143,16 @@ test('an attempt that was lost during a backlog is retried after its range has m
 
 test('a recurring task stays punctual while its new owner scans a backlog', async () => {
   const bed = await StrictFixture.start({}, OPTIONS)
-  const ids = idsOf('task', 600 * RANGES).filter(id => rangeOf(id, RANGES) === rangeOf('tick', RANGES))
+  const ids = idsOf('task', 600 * RANGES).filter(id => bed.ownerOf(id) === bed.ownerOf('tick'))
   for (let at = 0; at < ids.length; at += 50)
     await bed.done(bed.api.schedule(ids.slice(at, at + 50).map(id => ({ id, name: 'work' }))))
   let ticks = 0
   for (const { api } of bed.up) api.handle('tick', () => void ticks++)
   await bed.done(bed.api.schedule({ id: 'tick', name: 'tick', every: '1s' }))
   await bed.advance(40_000)
-  for (const { disk } of bed.up) disk.latencyMs = call => (call === 'read' ? 500 : 0.2)
+  for (const { disk } of bed.up) disk.latencyMs = call => (call === 'read' ? 200 : 0.2)
   bed.ownerOf('tick').crash()
-  await bed.advance(20_000)
+  await bed.advance(14_000)
   ticks = 0
   await bed.advance(8000)
   expect(bed.ownerOf('tick').engine.queueFigures().isLoading).toBe(true)
