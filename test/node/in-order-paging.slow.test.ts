@@ -44,10 +44,10 @@ async function play(seed: number, options: typeof SHORT_SEGMENTS): Promise<objec
   let count = 0
   bed.handle('work', async run => {
     const { n, kind } = run.payload
-    starts[run.tenant] = [
-      ...(starts[run.tenant] ?? []),
-      `${n}.${run.attempt} in round ${Math.floor(bed.now / ROUND_MS)}`,
-    ]
+    // The clean-up of a cancelled workflow is a task of its own, which runs beside the tenant's next tasks.
+    const isCleanUp = !bed.engine.execution.running().some(({ record }) => record.id === run.taskId)
+    const key = isCleanUp ? `clean-up of ${n}` : run.tenant
+    starts[key] = [...(starts[key] ?? []), `${n}.${run.attempt} in round ${Math.floor(bed.now / ROUND_MS)}`]
     const delayMs = (1.5 + (n % 4)) * ROUND_MS - (bed.now % ROUND_MS)
     if (kind === 'retry' && run.attempt === 1) throw new Error('not yet')
     if (kind === 'sleep') await run.sleep(delayMs)
