@@ -7,13 +7,9 @@
 
 import { BACKLOG_CHECKPOINT_KEY } from '../store/keys.ts'
 import { ValueWriter } from '../store/value-writer.ts'
-import {
-  type BacklogCheckpoint,
-  type BacklogSource,
-  decodeCheckpoint,
-  describeBacklog,
-} from './backlog-checkpoint.ts'
+import { type BacklogCheckpoint, decodeCheckpoint } from './backlog-checkpoint.ts'
 import type { EngineContext } from './context.ts'
+import { type BacklogSource, describeBacklog } from './describe-backlog.ts'
 import type { RecordCache } from './record-cache.ts'
 
 interface CheckpointWriterParts extends BacklogSource, Pick<EngineContext, 'store' | 'clock' | 'failed'> {
