@@ -186,12 +186,7 @@ export class IndexFlusher<R extends Run> {
     const { clearing, store } = this.#parts
     while (clearing.isDue && !this.#stopped) {
       const ranges = clearing.pending
-      // A repair may skip the deletion. Without a marker, the old version vector would make the tasks appear finished.
-      const markers = Array.from(
-        ranges,
-        ([range, seq]): StoreOp => ({ type: 'put', key: rangeDeletionKey(range), value: journalKey(seq) }),
-      )
-      await this.#writeRunHistory(markers)
+      await this.#writeRunHistory(Array.from(ranges, ([range, seq]) => deletionMarker(range, seq)))
       await clearing.clearRanges(ranges, store, () => this.#onBatchWritten())
     }
   }
@@ -407,6 +402,14 @@ export class PendingRangeDeletions {
       changed()
     }
   }
+}
+
+/**
+ * Write this marker before a range is cleared. A repair may skip the deletion in blob `seq`, and the old version vector
+ * would then make the range's tasks appear finished.
+ */
+export function deletionMarker(range: number, seq: number): StoreOp {
+  return { type: 'put', key: rangeDeletionKey(range), value: journalKey(seq) }
 }
 
 /** Deletes a range's tasks, due times, dead letters and recent results from the index. */

@@ -17,7 +17,7 @@ import { changesOf } from '../../protocols/replication/change-batch.ts'
 import type { RangeState } from '../../protocols/replication/replica-host.ts'
 import { decodeState } from '../../protocols/replication/state-codec.ts'
 import { type ChangeApplier, recordRequests } from './change-applier.ts'
-import { clearRange } from './index-flush.ts'
+import { clearRange, deletionMarker } from './index-flush.ts'
 import { REPLAYED_SEGMENT } from './journal.ts'
 import { type Blob, type BlobEntry, FINISHED_RUNS_ONLY, JOURNAL_ENTRY_KIND } from './journal-blob.ts'
 import { numberFromKey, rangeDeletionKey } from './keys.ts'
@@ -80,7 +80,7 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
     const steps = this.#prefetched.get(blob.seq) ?? this.#decodeSteps(blob, actor)
     for (const step of steps) {
       if (this.#records.needsLoad(step)) await this.#records.load(step)
-      if (step.kind === 'records deleted') await this.#deleteRecords(step.range)
+      if (step.kind === 'records deleted') await this.#deleteRecords(step.range, blob.seq)
       else this.#applyStep(step, hasGap)
     }
     return steps.length
@@ -92,7 +92,7 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
     const keys = Array.from({ length: identity.meta.ranges }, (_, range) => rangeDeletionKey(range))
     for (const [range, marker] of (await store.getMany(keys)).entries()) {
       const seq = marker && numberFromKey(marker)
-      if (seq !== undefined && seq >= from && seq <= to) await this.#deleteRecords(range)
+      if (seq !== undefined && seq >= from && seq <= to) await this.#deleteRecords(range, seq)
     }
   }
 
@@ -221,11 +221,12 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
     recordRequests(this.#input.requests, change, dot, isOutbox, this.#input.now)
   }
 
-  async #deleteRecords(range: number): Promise<void> {
+  async #deleteRecords(range: number, seq: number): Promise<void> {
     // A repair may have skipped the deletion of the version vector. The range's tasks would then appear finished.
     this.states.deleted(range)
     this.#applier.deleteRange(range)
     for (const key of this.missingRecords) if (key.startsWith(`${range} `)) this.missingRecords.delete(key)
+    await this.#input.store.write([deletionMarker(range, seq)], { sync: false })
     await clearRange(this.#input.store, range)
   }
 }

@@ -3,6 +3,7 @@
 import { describe, expect, test, vi } from 'vitest'
 import { UNFETCHED_RANGES_KEY } from '../../../src/engine/store/history/history-format.ts'
 import { RUN_HISTORY_DEFAULTS } from '../../../src/engine/store/history/options.ts'
+import { rangeDeletionKey } from '../../../src/engine/store/keys.ts'
 import type { TaskStoreOptions } from '../../../src/engine/store/task-store-contract.ts'
 import { ByteWriter } from '../../../src/lib/bytes.ts'
 import { type Run, TaskRecord } from '../../../src/model/task/record.ts'
@@ -510,7 +511,8 @@ describe('a replicated journal with a corrupt blob', () => {
   test.each([
     ['corrupt', Uint8Array.of(1, 2, 3), {}],
     ['missing', undefined, { past: RUN_HISTORY_DEFAULTS }],
-  ])('has no version vector for a cleared range if both deletions are %s', async (_, damage, options) => {
+    ['missing after a replay', undefined, {}],
+  ])('has no version vector for a cleared range if both deletions are %s', async (how, damage, options) => {
     const bed = await meshBed({ ...options, journal: { ...OPTIONS.journal, segmentChangesMax: 1 } })
     const range = bed.tasks.rangeOf('a')
     new TaskDriver(bed).carryOut('create', 'a', false, 0)
@@ -527,6 +529,11 @@ describe('a replicated journal with a corrupt blob', () => {
     await bed.settle()
     expect(await bed.dump('t')).toEqual([])
     bed.crash()
+    if (how.endsWith('replay')) {
+      await bed.overwrite(rangeDeletionKey(range), undefined)
+      await bed.open()
+      bed.crash({ powerCut: false })
+    }
     for (const [key] of blobs) await bed.overwrite(key, damage)
     await bed.open({ repair: true })
     expect(bed.started.states.has(range)).toBe(false)
