@@ -59,6 +59,7 @@ export class Replication {
   #view: ReplicationView | undefined
   #lastExchangeNumber: number
   #isLeaving = false
+  #isStopping = false
   /** True while this node avoids ownership because its clock is wrong. */
   #hasClockSkew = false
   readonly #syncSummaries: SyncSummaries
@@ -287,11 +288,16 @@ export class Replication {
       if (replica.role === 'replica') replica.digestExchange.sendDigests()
       if (replica.role !== 'owner') replica.updateRole(now)
     }
-    this.#handOverIfSkewed(now)
+    this.#handOverIfUnfit(now)
   }
 
-  #handOverIfSkewed(now: number): void {
-    if (!this.#hasClockSkew) return
+  /** Hands over the remaining ranges as soon as they have a successor, because this member starts no more runs. */
+  keepHandingOver(): void {
+    this.#isStopping = true
+  }
+
+  #handOverIfUnfit(now: number): void {
+    if (!this.#hasClockSkew && !this.#isStopping) return
     for (const replica of this.#replicas.values())
       if (replica.role === 'owner' && !replica.handover.isSealed && replica.handover.begin(now))
         this.#parts.touch(replica)
@@ -357,7 +363,7 @@ export class Replication {
       for (const replica of this.#replicas.values())
         if (replica.role === 'replica' && replica.hasData) replica.outgoing.askAboutOverdue()
     }
-    this.#handOverIfSkewed(now)
+    this.#handOverIfUnfit(now)
     this.#followUpDelivery.tick(this.#replicas.values(), now)
     this.#syncSummaries.tick(now)
     this.flush()

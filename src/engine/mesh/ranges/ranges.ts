@@ -424,10 +424,12 @@ export class Ranges {
   }
 
   /**
-   * Hands over all owned ranges, so that the next owners need not wait for failure detection. Gives up after `limitMs`.
+   * Hands over all owned ranges, so that the next owners need not wait for failure detection. Stops waiting after
+   * `limitMs`. A range without a successor is handed over when another replica returns.
    */
-  handOver(limitMs: number): Promise<void> {
-    return this.#waitUntil(limitMs, () => this.#replication?.handOver() !== true)
+  async handOver(limitMs: number): Promise<void> {
+    await this.#waitUntil(limitMs, () => this.#replication?.handOver() !== true)
+    this.#replication?.keepHandingOver()
   }
 
   /**
