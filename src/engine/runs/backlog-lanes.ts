@@ -193,7 +193,7 @@ export class Lanes {
     for (const level of this.#levels.get(queue)?.values() ?? []) yield* level.values()
   }
 
-  /** Gives the lanes their turns, and returns them in that order. The checkpoint's lanes precede the others, oldest first. */
+  /** Gives the lanes their turns, and returns them in that order. The checkpoint's lanes come first. The others follow by age. */
   start(): Lane[] {
     const others = [...this.#levels.keys()]
       .flatMap(queue => [...this.of(queue)])

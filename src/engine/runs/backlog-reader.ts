@@ -34,7 +34,7 @@ interface Batch {
 const BATCH_WEIGHT_MAX = 2048
 /** Reading ahead skips at most this many lanes of a handler whose next entries are still in the store. */
 const UNREAD_LANES_MAX = 128
-/** The scan at startup needs most of the memory for reading ahead. Each handler gets this fraction meanwhile. */
+/** While the scan at startup needs memory, each handler reads ahead only this fraction of `readAheadMax`. */
 const SCAN_READ_AHEAD_FRACTION = 1 / 16
 
 export class BacklogReader {

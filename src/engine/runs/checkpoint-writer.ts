@@ -86,7 +86,7 @@ export class CheckpointWriter {
     const { store, clock, recordCache } = this.#parts
     this.#last = { segment: store.journal.segment, size: recordCache.waiting, at: clock.monotonic() }
     this.#unwritten = recordCache.waiting > this.#largeSize ? this.#describe() : null
-    if (this.#isStored || this.#unwritten !== null) this.#writer.save()
+    this.#writer.save()
     this.#isStored = this.#unwritten !== null
   }
 

@@ -191,7 +191,7 @@ export class DueScans {
     const [range, due, id] = [rangeOfKey(key), readSortableF64(key, DUE_TIME_OFFSET), taskIdOfDueKey(key)]
     if (due > recordTimers.wall.now() || store.peek(id) !== undefined) return false
     const isOwned = ownership().owns(range)
-    // A replica needs a record to notice that the range is overdue. A small backlog goes to the dispatcher at once.
+    // A replica needs a record to notice that the range is overdue. The records of a small backlog are needed immediately.
     if (isFirstPage && !(isOwned && this.#recent !== undefined)) return false
     this.#notePassed(range, due)
     if (isOwned) backlog.addStored(id, due, summary)
