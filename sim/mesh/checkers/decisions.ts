@@ -1,19 +1,16 @@
 /** Checks the responses and final states of the decision workload's edited tasks, coalesced keys and probes. */
 
 import { isDeepStrictEqual } from 'node:util'
+import { parseRunId } from '../../../src/model/task/ids.ts'
 import { newTaskLog } from '../../history.ts'
 import type { Reply } from '../audit/audit-history.ts'
 import type { CoalescedKey, EditedTask, TaskCalls } from '../decisions/decision-history.ts'
 import { stateOfView } from '../decisions/edits.ts'
 import type { MeshHistory } from '../history.ts'
+import type { MeshPlan } from '../planner.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
-import {
-  hadAnyFault,
-  mayBothSidesHaveDecided,
-  mayHaveSplitBrain,
-  wasOverloaded,
-  wasPaused,
-} from './fault-queries.ts'
+import { wasOverloaded, wasPaused } from './fault-queries.ts'
+import { hadFault, mayBothSidesHaveDecided, mayHaveSplitBrain, type TaskScope } from './task-faults.ts'
 import { formatTimeline, mayBeDelayedByClockReset, replyLines, type TimelineEntry } from './task-log.ts'
 
 /** Without a fault, an acknowledged creation reaches its last replica within this time. */
@@ -28,9 +25,7 @@ export const finalStateChecker: MeshChecker = {
   name: 'final-state',
   check(history, plan, fail) {
     for (const task of history.tasks?.decisions?.edited ?? []) {
-      const span = spanOf(task)
-      const hadTwoOwners =
-        mayHaveSplitBrain(history, ...span) || mayBothSidesHaveDecided(history, plan, ...span)
+      const hadTwoOwners = mayHaveHadTwoOwners(history, plan, task, [])
       const hadWrongClock = history.tasks?.skews.some(({ at }) => at <= task.progressAt)
       if (task.guarantee === 'at-least-once' && hadTwoOwners && hadWrongClock) continue
       history.count('final states')
@@ -56,14 +51,15 @@ export const existenceChecker: MeshChecker = {
   name: 'existence',
   check(history, plan, fail) {
     for (const task of history.tasks?.decisions?.edited ?? []) {
-      const denial = denialsOf(task).find(({ sentAt, at }) => {
+      const denial = denialsOf(task).find(({ sentAt, at, node }) => {
+        const scope = scopeOfCalls(task, [{ node }])
         const creation = task.calls.findLast(
           (call, index) => call.sentAt <= sentAt && (task.calls[index - 1]?.method ?? 'cancel') === 'cancel',
         )
         const createdAt = creation?.replies.find(({ error }) => error === undefined)?.at ?? at
         const mayBeUnknown =
-          hadAnyFault(history, createdAt, createdAt + REPLICATION_MS) &&
-          mayBothSidesHaveDecided(history, plan, sentAt, at)
+          hadFault(history, scope, createdAt, createdAt + REPLICATION_MS) &&
+          mayBothSidesHaveDecided(history, plan, scope, sentAt, at)
         return !mayBeUnknown
       })
       if (denial === undefined) continue
@@ -95,9 +91,8 @@ export const coalescingChecker: MeshChecker = {
   name: 'coalescing',
   check(history, plan, fail) {
     for (const key of history.tasks?.decisions?.keys ?? []) {
-      const span = spanOf(key)
-      const hadTwoOwners =
-        mayHaveSplitBrain(history, ...span) || mayBothSidesHaveDecided(history, plan, ...span)
+      const id = parseRunId(key.starts[0]?.runId ?? '')?.taskId ?? key.id
+      const hadTwoOwners = mayHaveHadTwoOwners(history, plan, { ...key, id }, key.starts)
       const mayRepeat = key.guarantee === 'at-least-once' && hadTwoOwners
       const violation = (mayRepeat ? undefined : findRepeatedPayload(key)) ?? findLostPayload(history, key)
       history.count('coalesced runs', key.starts.length)
@@ -148,9 +143,25 @@ export const deadlineChecker: MeshChecker = {
   },
 }
 
-/** The time from the first call about a task to the last response. */
-function spanOf({ calls, progressAt }: TaskCalls): readonly [since: number, until: number] {
-  return [calls[0]?.sentAt ?? progressAt, progressAt]
+/** Covers the time from the first call about the task to the last response. */
+function mayHaveHadTwoOwners(
+  history: MeshHistory,
+  plan: MeshPlan,
+  task: TaskCalls,
+  starts: CoalescedKey['starts'],
+): boolean {
+  const scope = scopeOfCalls(task, starts)
+  const span = [task.calls[0]?.sentAt ?? task.progressAt, task.progressAt] as const
+  return mayHaveSplitBrain(history, scope, ...span) || mayBothSidesHaveDecided(history, plan, scope, ...span)
+}
+
+/** The participants are the nodes of the task's calls and of `events`. */
+export function scopeOfCalls(
+  { id, guarantee, calls }: TaskCalls,
+  events: ReadonlyArray<{ readonly node: number }>,
+): TaskScope {
+  const participants = [...calls.flatMap(({ replies }) => replies), ...events].map(({ node }) => node)
+  return { id, participants, isStrict: guarantee !== 'at-least-once' }
 }
 
 /** Formats a violation with the timeline of the task's calls. */

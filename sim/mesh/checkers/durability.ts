@@ -13,10 +13,11 @@ import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
 import { FORWARDING_MS_MAX, ownersOf, replicationDeadline } from './duplicate-causes.ts'
-import { hadAnyFault, mayHaveDelayedMessages, wasNodeRunning, wasOverloaded } from './fault-queries.ts'
+import { mayHaveDelayedMessages, wasNodeRunning, wasOverloaded } from './fault-queries.ts'
 import { isLostManualRun, mayBeLostWithDisk } from './manual-runs.ts'
 import { clockCaughtUpAt } from './own-clock.ts'
 import { findUnjustifiedPoisonRuns, isPoison } from './poison.ts'
+import { hadFault } from './task-faults.ts'
 import {
   type FinalTaskState,
   finalStateOf,
@@ -26,6 +27,7 @@ import {
   hasFinished,
   hasPoisonRun,
   poisonRuns,
+  scopeOf,
   unknownRunsOf,
 } from './task-log.ts'
 import { COLLISION_SHIFT_MS, SETTLE_MS } from './timeliness.ts'
@@ -103,7 +105,7 @@ function findLostOneOffTask(
   if (unknownRunsOf(tasks, taskLog).some(isThisRun)) return undefined
   if (finalState.isPaused || due > history.endedAt + 5000) {
     if (attempts.length > 0 || isOnAllReplicas(tasks, taskLog.id)) return undefined
-    if (mayHaveMisfired(history, tasks, finalState, instant)) return undefined
+    if (mayHaveMisfired(history, tasks, taskLog, finalState, instant)) return undefined
     return `${taskLog.id} was acknowledged at ${formatSeconds(finalState.ackAt)} and is not due yet, but ${describeReplicas(tasks, taskLog.id)}`
   }
   if (due > history.endedAt - END_MARGIN_MS) return undefined
@@ -115,9 +117,12 @@ function findLostOneOffTask(
   const misfire = op.spec?.policy.misfire
   // A task that is resumed after its misfire threshold also counts as missed.
   const isMissed = misfire !== undefined && due > tasks.toMonotonic(instant) + misfire.afterMs
-  if (misfire?.kind === 'skip' && (isMissed || hadAnyFault(history, due - SETTLE_MS, due + misfire.afterMs)))
+  if (
+    misfire?.kind === 'skip' &&
+    (isMissed || hadFault(history, scopeOf(taskLog), due - SETTLE_MS, due + misfire.afterMs))
+  )
     return undefined
-  if (mayHaveMisfired(history, tasks, finalState, instant)) return undefined
+  if (mayHaveMisfired(history, tasks, taskLog, finalState, instant)) return undefined
   if (
     poisonRuns(history).some(({ id, task }) => task === taskLog.id && isThisRun(id)) &&
     isOnAllReplicas(tasks, taskLog.id)
@@ -138,6 +143,7 @@ function lastAttemptEndedAt(tasks: TaskHistory, attempts: MeshTaskLog['attempts'
 function mayHaveMisfired(
   history: MeshHistory,
   tasks: TaskHistory,
+  taskLog: MeshTaskLog,
   finalState: FinalTaskState,
   instant: number,
 ): boolean {
@@ -145,7 +151,8 @@ function mayHaveMisfired(
   const misfire = op.spec?.policy.misfire
   if (misfire?.kind !== 'skip' || (isPaused && isPauseFirm)) return false
   const lateAt = tasks.toMonotonic(instant + misfire.afterMs)
-  if (isPaused && lateAt < history.endedAt && hadAnyFault(history, lateAt, history.endedAt)) return true
+  if (isPaused && lateAt < history.endedAt && hadFault(history, scopeOf(taskLog), lateAt, history.endedAt))
+    return true
   return tasks.skews.some(({ at, node, ms }, i) => {
     const until = tasks.skewEnd(i) ?? history.endedAt
     const since = Math.max(at, op.sentAt, lateAt - ms)
@@ -280,7 +287,7 @@ function mayHaveLostOutcome(history: MeshHistory, attempt: Attempt): boolean {
   const until = replicationDeadline(history, endedAt)
   const died = history.ends.some(({ node, at }) => nodes.includes(node) && at >= receivedAt && at <= until)
   const isDelayed =
-    (nodes.length > 1 && mayHaveDelayedMessages(history, endedAt, endedAt + FORWARDING_MS_MAX)) ||
+    (nodes.length > 1 && mayHaveDelayedMessages(history, nodes, endedAt, endedAt + FORWARDING_MS_MAX)) ||
     nodes.some(node => wasOverloaded(history, node, endedAt, endedAt))
   return died || isDelayed || mayBeLostWithDisk(history, attempt)
 }

@@ -12,7 +12,7 @@ import type { MeshPlan } from '../planner.ts'
 /** Faults that partition the network. */
 const PARTITION_FAULTS = ['halves', 'isolate', 'flip-flop', 'one-way', 'bridge', 'upgrade', 'lone-wipe']
 /** Faults that delay messages, which nodes may mistake for a partition. */
-const DELAY_FAULTS = ['clog', 'swizzle', 'loss', 'slow-links']
+export const DELAY_FAULTS = ['clog', 'swizzle', 'loss', 'slow-links']
 /** Faults that isolate one node from all others. */
 const ISOLATION_FAULTS = ['isolate', 'lone-wipe']
 const CONGESTION_FAULTS = ['clog', 'swizzle']
@@ -24,58 +24,35 @@ const OVERLOAD_DELAY_MS_MAX = 8000
 const RESTART_CATCH_UP_MS = 5000
 /** Faults that stop so many nodes that the remaining ones may lack acknowledged changes. */
 const MASS_OUTAGE_FAULTS = ['mass-crash', 'restart-all']
+/** Faults after which two nodes may have acted without each other's changes. */
+export const SEPARATION_FAULTS: readonly string[] = [...PARTITION_FAULTS, ...MASS_OUTAGE_FAULTS, 'pause']
 /** With this many nodes down, a range with three replicas may have lost its quorum. */
 const QUORUM_LOSS_COUNT = 2
 
-function overlaps({ from, to }: InjectedFault, since: number, until: number, healMs = CATCH_UP_MS): boolean {
+export function overlaps(
+  { from, to }: InjectedFault,
+  since: number,
+  until: number,
+  healMs = CATCH_UP_MS,
+): boolean {
   return from <= until && to + healMs >= since
 }
 
-/** Whether messages between any two nodes may have been lost or delayed in the interval. */
-export function mayHaveDelayedMessages(history: MeshHistory, since: number, until: number): boolean {
-  const kinds = [...PARTITION_FAULTS, ...DELAY_FAULTS, ...MASS_OUTAGE_FAULTS, 'pause']
-  return history.injectedFaults.some(each => kinds.includes(each.fault) && overlaps(each, since, until))
-}
-
-/**
- * Whether two independent owners may have changed the same task in the interval. Lost or delayed packets qualify only
- * after a node has declared a running node unreachable, or has started without hearing from its peers.
- */
-export function mayHaveSplitBrain(history: MeshHistory, since: number, until: number): boolean {
-  const kinds = [...PARTITION_FAULTS, ...MASS_OUTAGE_FAULTS, 'pause']
-  return history.injectedFaults.some(each => {
-    if (!overlaps(each, since, until)) return false
-    if (!DELAY_FAULTS.includes(each.fault)) return kinds.includes(each.fault)
-    const isDuring = ({ at }: { readonly at: number }): boolean => at <= until && overlaps(each, at, at)
-    return (
-      history.starts.some(isDuring) ||
-      history.alarms.some(
-        alarm => isDuring(alarm) && wasNodeRunning(history, alarm.about, alarm.at, alarm.at),
-      )
-    )
-  })
+/** Whether messages of one of the nodes may have been lost or delayed in the interval. */
+export function mayHaveDelayedMessages(
+  history: MeshHistory,
+  nodes: readonly number[],
+  since: number,
+  until: number,
+): boolean {
+  return faultsAffecting(history, nodes, since, until).some(
+    ({ fault }) => SEPARATION_FAULTS.includes(fault) || DELAY_FAULTS.includes(fault),
+  )
 }
 
 /** Whether the mesh lets both sides of a partition change named tasks and advance workflows. */
 export function decidesOnBothSides({ partitions, nodes }: MeshPlan): boolean {
   return partitions === 'available' || nodes.filter(({ isReserve }) => isReserve !== true).length < 3
-}
-
-/** Whether two groups of nodes may have decided without each other's changes, either concurrently or in turn. */
-export function mayBothSidesHaveDecided(
-  history: MeshHistory,
-  plan: MeshPlan,
-  since: number,
-  until: number,
-): boolean {
-  if (!decidesOnBothSides(plan)) return false
-  return (
-    mayHaveSplitBrain(history, since, until) ||
-    wereSeveralDown(history, since, until) ||
-    history.alarms.some(
-      ({ at, about }) => at <= until && wasOverloaded(history, about, since - CATCH_UP_MS, at),
-    )
-  )
 }
 
 /** Whether the node was partitioned or paused during or shortly before the interval. */
@@ -162,18 +139,6 @@ export function latestDeliveryAt(history: MeshHistory, since: number, until: num
 /** Faults that affect only time zone data (see calendars.ts). */
 const TIME_ZONE_FAULTS = ['old-zones']
 
-/** Whether there was any fault, restart or view change in the interval. */
-export function hadAnyFault(history: MeshHistory, since: number, until: number): boolean {
-  return (
-    history.injectedFaults.some(
-      each => !TIME_ZONE_FAULTS.includes(each.fault) && overlaps(each, since, until),
-    ) ||
-    hasEventIn(history.ends, since, until) ||
-    hasEventIn(history.starts, since, until) ||
-    hasEventIn(history.views, since, until)
-  )
-}
-
 /** Returns the faults that affected one of the nodes in the interval or shortly before it. */
 export function faultsAffecting(
   history: MeshHistory,
@@ -184,7 +149,9 @@ export function faultsAffecting(
   return history.injectedFaults.filter(each => {
     if (TIME_ZONE_FAULTS.includes(each.fault) || !overlaps(each, since, until)) return false
     const isMeshWide = each.nodes.length === 0 || DELAY_FAULTS.includes(each.fault)
-    return isMeshWide || [...each.nodes, ...each.others].some(node => affected.includes(node))
+    // The nodes across from an isolated node still reach each other.
+    const struck = ISOLATION_FAULTS.includes(each.fault) ? each.nodes : [...each.nodes, ...each.others]
+    return isMeshWide || struck.some(node => affected.includes(node))
   })
 }
 
@@ -261,11 +228,16 @@ function wasReplica(history: MeshHistory, node: number, range: number, at: numbe
   )
 }
 
+const placements = new WeakMap<MemberView, Placement>()
+
 /** Returns the member IDs of the range's replicas. */
-export function replicasOf({ stores, ranges, replicas, isKeptOnce }: MemberView, range: number): string[] {
-  return new Placement(stores, { ranges, replicas, ownership: ownershipModeOf(ranges), isKeptOnce })
-    .list(range)
-    .map(({ store }) => store)
+export function replicasOf(view: MemberView, range: number): string[] {
+  const { stores, ranges, replicas, isKeptOnce } = view
+  const placement =
+    placements.get(view) ??
+    new Placement(stores, { ranges, replicas, ownership: ownershipModeOf(ranges), isKeptOnce })
+  placements.set(view, placement)
+  return placement.list(range).map(({ store }) => store)
 }
 
 /** Returns the time of the first process exit after which the node did not return with the same disk and member ID. */
@@ -275,8 +247,4 @@ export function firstMemberLossAt({ starts, ends }: MeshHistory): number | undef
     const after = starts.find(start => start.node === node && start.at > at)
     return before !== undefined && (after?.disk !== before.disk || after.store !== before.store)
   })?.at
-}
-
-function hasEventIn(reports: ReadonlyArray<{ readonly at: number }>, since: number, until: number): boolean {
-  return reports.some(({ at }) => at >= since && at <= until)
 }

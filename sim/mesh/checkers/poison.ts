@@ -11,6 +11,7 @@ import type { TaskHistory } from '../tasks/task-history.ts'
 import { TIMED_HANDLER } from '../timing/timing-history.ts'
 import { FORWARDING_MS_MAX } from './duplicate-causes.ts'
 import { mayHaveDelayedMessages } from './fault-queries.ts'
+import { nodesOfTask } from './task-faults.ts'
 import { poisonRuns } from './task-log.ts'
 
 /** A run is isolated only after this long without a crash. The value allows for clock drift. */
@@ -23,8 +24,9 @@ export function isPoison(history: MeshHistory, runId: string): boolean {
 /** Describes each run that the history lists as poison without cause. */
 export function* findUnjustifiedPoisonRuns(history: MeshHistory, tasks: TaskHistory): Iterable<string> {
   for (const run of poisonRuns(history)) {
-    const starts = handlerStartTimes(tasks, run)
-    if (starts === undefined) continue
+    const invocations = invocationsOf(tasks, run)
+    if (invocations === undefined) continue
+    const starts = invocations.map(({ at }) => at)
     history.count('poison runs')
     if (starts.length === 0) {
       yield `${run.id} failed as poison, but its handler was never invoked`
@@ -39,9 +41,14 @@ export function* findUnjustifiedPoisonRuns(history: MeshHistory, tasks: TaskHist
     ]
       .map(({ at }) => at)
       .sort((a, b) => a - b)
+    const scope = { id: run.task, participants: invocations.map(({ node }) => node), isStrict: false }
+    const nodes = nodesOfTask(history, scope, since, history.endedAt)
     const wasUnreachable =
-      mayHaveDelayedMessages(history, since, history.endedAt) ||
-      history.injectedFaults.some(({ fault, to }) => fault === 'busy-machine' && to >= since)
+      mayHaveDelayedMessages(history, nodes, since, history.endedAt) ||
+      history.injectedFaults.some(
+        each =>
+          each.fault === 'busy-machine' && each.to >= since && each.nodes.some(node => nodes.includes(node)),
+      )
     // The task's previous poison run counts as the first crash.
     const isSecond = poisonRuns(history).some(
       each => each.task === run.task && each.scheduledAt < run.scheduledAt,
@@ -67,16 +74,15 @@ function crashDetectedAt({ starts, views }: MeshHistory, node: number, crashedAt
   return first?.at ?? crashedAt
 }
 
-/** When the run's handler was invoked. Undefined if the run belongs to another workload. */
-function handlerStartTimes(
+/** The invocations of the run's handler. Undefined if the run belongs to another workload. */
+function invocationsOf(
   { stories, flow, timing }: TaskHistory,
   { id, task, name }: RunView,
-): number[] | undefined {
-  if (name === TIMED_HANDLER) return timing?.entries.filter(({ run }) => run === id).map(({ at }) => at)
-  if (FLOW_CONTROL_HANDLER_NAMES.includes(name))
-    return flow?.entries.filter(({ taskId }) => taskId === task).map(({ at }) => at)
+): Array<{ readonly at: number; readonly node: number }> | undefined {
+  if (name === TIMED_HANDLER) return timing?.entries.filter(({ run }) => run === id)
+  if (FLOW_CONTROL_HANDLER_NAMES.includes(name)) return flow?.entries.filter(({ taskId }) => taskId === task)
   return stories
     .get(task)
     ?.attempts.filter(({ runId }) => runId === id)
-    .map(({ startedAt }) => startedAt)
+    .map(({ startedAt, client }) => ({ at: startedAt, node: client }))
 }

@@ -15,8 +15,8 @@ import { Calendars } from './calendars.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
 import { explainSplitBrain } from './duplicate-causes.ts'
 import { END_MARGIN_MS } from './durability.ts'
-import { hadAnyFault } from './fault-queries.ts'
 import { mayBeManualRun, wallClockUpperBound } from './manual-runs.ts'
+import { hadFault, type TaskScope } from './task-faults.ts'
 import {
   type FinalTaskState,
   finalStateOf,
@@ -25,6 +25,7 @@ import {
   hasFinished,
   pausedByPoisonAt,
   poisonRuns,
+  scopeOf,
   unknownRunsOf,
 } from './task-log.ts'
 import { COLLISION_SHIFT_MS, SETTLE_MS, START_DELAY_MS_MAX } from './timeliness.ts'
@@ -89,8 +90,9 @@ function findMissedOccurrence(
   const { op, ackAt, resumedAt, isPaused, schedule } = finalState
   if (isPaused) return undefined
   const until = history.endedAt - END_MARGIN_MS
+  const scope = scopeOf(taskLog)
   // With `max`, the expected occurrences depend on how many were skipped during faults.
-  if (schedule.max !== undefined && hadAnyFault(history, op.sentAt - SETTLE_MS, until)) return undefined
+  if (schedule.max !== undefined && hadFault(history, scope, op.sentAt - SETTLE_MS, until)) return undefined
   // Runs of an earlier definition also count towards `max`.
   if (schedule.max !== undefined && taskLog.ops.find(({ method }) => method === 'schedule') !== op)
     return undefined
@@ -117,16 +119,16 @@ function findMissedOccurrence(
     const due = tasks.toMonotonic(instant)
     if (due < from || instant <= reached) continue
     const isCaughtUp = kind === 'all' && resumedAt === undefined && occurrenceSpanMs(all, at, max) > awayMs
-    const hadFault =
-      hadAnyFault(history, due - SETTLE_MS, due + START_DELAY_MS_MAX) ||
+    const wasDisturbed =
+      hadFault(history, scope, due - SETTLE_MS, due + START_DELAY_MS_MAX) ||
       wasSkippedByClockJump(history, tasks, due, policy.misfire.afterMs)
-    if (hadFault && !isCaughtUp) continue
+    if (wasDisturbed && !isCaughtUp) continue
     let hasRun =
       !calendars.isInAllCalendars(instant) &&
-      !areAllAlternativesMissing(history, tasks, calendars, { instant, from, ran })
+      !areAllAlternativesMissing(history, tasks, scope, calendars, { instant, from, ran })
     for (let by = 0; by <= COLLISION_SHIFT_MS; by++) hasRun ||= ran.has(instant + by)
     if (!hasRun && instant < pausedFrom) {
-      const how = hadFault ? 'never caught up' : 'skipped'
+      const how = wasDisturbed ? 'never caught up' : 'skipped'
       return `${taskLog.id} was due at ${formatSeconds(due)}, but that occurrence was ${how}; its schedule is ${JSON.stringify(schedule)}`
     }
   }
@@ -167,6 +169,7 @@ function previousSchedulePosition(
 function areAllAlternativesMissing(
   history: MeshHistory,
   tasks: TaskHistory,
+  scope: TaskScope,
   calendars: Calendars,
   {
     instant,
@@ -178,7 +181,12 @@ function areAllAlternativesMissing(
   if (span === undefined || tasks.toMonotonic(span[0]) < from) return false
   const [before, after] = span
   if (
-    hadAnyFault(history, tasks.toMonotonic(before) - SETTLE_MS, tasks.toMonotonic(after) + START_DELAY_MS_MAX)
+    hadFault(
+      history,
+      scope,
+      tasks.toMonotonic(before) - SETTLE_MS,
+      tasks.toMonotonic(after) + START_DELAY_MS_MAX,
+    )
   )
     return false
   return ![...ran].some(at => at > before && at < after)

@@ -17,10 +17,10 @@ import type { MeshHistory } from '../history.ts'
 import type { MeshPlan } from '../planner.ts'
 import { lastProgressAt, type StepEvent, type WorkflowInvocation } from '../steps/step-history.ts'
 import type { MeshChecker } from './checker.ts'
-import { describeCalls } from './decisions.ts'
+import { describeCalls, scopeOfCalls } from './decisions.ts'
 import { FORWARDING_MS_MAX, ownersOf, replicationDeadline } from './duplicate-causes.ts'
-import { hadAnyFault, mayBothSidesHaveDecided } from './fault-queries.ts'
 import { failureKindOf, invocationLines, UNFINISHED_MESSAGE } from './steps.ts'
+import { hadFault, mayBothSidesHaveDecided, type TaskScope } from './task-faults.ts'
 import { hasPoisonRun, mayBeDelayedByClockReset } from './task-log.ts'
 
 export const rollbackChecker: MeshChecker = {
@@ -37,7 +37,7 @@ export const rollbackChecker: MeshChecker = {
       const hasReturned = entries.some(
         ({ taskId, notes }) => taskId === checkout.id && notes.some(({ kind }) => kind === 'returns'),
       )
-      const hasCompletedCopy = hasReturned && wasCreatedOnBothSides(history, plan, answeredAt, entries)
+      const hasCompletedCopy = hasReturned && wasCreatedOnBothSides(log, answeredAt, entries)
       const violation =
         findStepsAfterRollback(log) ??
         (hasCompletedCopy ? undefined : findCompletionAfterRollback(log)) ??
@@ -54,8 +54,7 @@ export const rollbackChecker: MeshChecker = {
  * undo a copy that has completed. `answeredAt` has the time of each response to the creation and its retries.
  */
 function wasCreatedOnBothSides(
-  history: MeshHistory,
-  plan: MeshPlan,
+  { history, hadTwoSides }: CheckoutLog,
   answeredAt: readonly number[],
   entries: readonly WorkflowInvocation[],
 ): boolean {
@@ -65,14 +64,14 @@ function wasCreatedOnBothSides(
     ({ taskId, node, attempt, notes }) =>
       taskId === first.taskId && node !== first.node && attempt === 1 && notes[0]?.kind !== 'given',
   )
-  if (!startsOver || !answeredAt.slice(1).some(at => mayBothSidesHaveDecided(history, plan, at, at)))
-    return false
+  if (!startsOver || !answeredAt.slice(1).some(hadTwoSides)) return false
   history.count('known bug: one of two copies of a saga completes')
   return true
 }
 
 interface CheckoutLog extends Checkout {
   readonly history: MeshHistory
+  readonly scope: TaskScope
   /** The handler's events, without those of compensations. */
   readonly notes: ReadonlyArray<StepEvent & { readonly node: number }>
   readonly undos: readonly StepEvent[]
@@ -90,14 +89,16 @@ function logOf(
 ): CheckoutLog {
   const all = entries.flatMap(({ node, notes }) => notes.map(note => ({ ...note, node })))
   const undos = all.filter(({ key }) => key.startsWith('undo '))
+  const scope = scopeOfCalls(checkout, entries)
   return {
     ...checkout,
     history,
+    scope,
     notes: all.filter(note => !undos.includes(note)),
     undos,
     rolledBackAt: Math.min(...undos.map(({ at }) => at)),
     hadTwoSides: at =>
-      checkout.guarantee === 'at-least-once' && mayBothSidesHaveDecided(history, plan, at, at),
+      checkout.guarantee === 'at-least-once' && mayBothSidesHaveDecided(history, plan, scope, at, at),
   }
 }
 
@@ -117,6 +118,7 @@ function findCompletionAfterRollback(log: CheckoutLog): string | undefined {
 
 function findStepsAfterRollback({
   history,
+  scope,
   notes,
   rolledBackAt,
   hadTwoSides,
@@ -124,7 +126,7 @@ function findStepsAfterRollback({
   const late = notes.filter(({ kind, at }) => kind === 'begins' && at > rolledBackAt && !hadTwoSides(at))
   for (const [node, steps] of Map.groupBy(late, step => step.node)) {
     const keys = [...new Set(steps.map(({ key }) => key))]
-    if (keys.length > (hadAnyFault(history, rolledBackAt, rolledBackAt) ? 1 : 0))
+    if (keys.length > (hadFault(history, scope, rolledBackAt, rolledBackAt) ? 1 : 0))
       return `n${node} executes ${keys.join(' and ')} after a compensation`
   }
   return undefined

@@ -9,7 +9,7 @@ import { INDETERMINATE_CODES } from '../tasks/mesh-client.ts'
 import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { formatSeconds } from './checker.ts'
-import { mayHaveSplitBrain } from './fault-queries.ts'
+import { mayHaveSplitBrain, type TaskScope } from './task-faults.ts'
 
 /** A response that takes at least this long probably waited for unreachable peers. */
 const SLOW_RESPONSE_MS = 1000
@@ -40,8 +40,9 @@ export function finalStateOf(
     const before = changes[at - 1]
     // The changes of a strict task form one linear history, whatever faults occur.
     if (before !== undefined && guaranteeOf(taskLog) === 'at-least-once') {
-      if (mayLoseToEarlierChange(history, op, before)) return 'unknown'
-      if (mayBeConcurrent(history, op, before) && isAmbiguous(op, finalState)) return 'unknown'
+      const isConcurrent = mayBeConcurrent(history, scopeOf(taskLog), op, before)
+      if (mayLoseToEarlierChange(history, op, before, isConcurrent)) return 'unknown'
+      if (isConcurrent && isAmbiguous(op, finalState)) return 'unknown'
     }
     const isRepeated = op.sendCount - op.answers.filter(({ code }) => code === 'NOT_OWNER').length > 1
     const { ackAt } = op
@@ -76,9 +77,9 @@ function isAmbiguous({ method, outcome, answer }: MeshOp, state: FinalTaskState 
 }
 
 /** Whether two different owners may have executed the two calls independently. The later call then wins the merge. */
-function mayBeConcurrent(history: MeshHistory, op: MeshOp, before: MeshOp): boolean {
+function mayBeConcurrent(history: MeshHistory, task: TaskScope, op: MeshOp, before: MeshOp): boolean {
   const mayBeSplit = ({ sentAt, ackAt = history.endedAt }: MeshOp): boolean =>
-    mayHaveSplitBrain(history, sentAt, ackAt + SLOW_RESPONSE_MS)
+    mayHaveSplitBrain(history, task, sentAt, ackAt + SLOW_RESPONSE_MS)
   if (!mayBeSplit(op)) return false
   // If no fault affected the earlier call, it reached every replica. Only a temporary owner without the record can then
   // have missed it, and that owner responds with `created`.
@@ -89,13 +90,18 @@ function mayBeConcurrent(history: MeshHistory, op: MeshOp, before: MeshOp): bool
  * Whether the earlier change may win the merge because a fast clock timestamped it. That requires that an isolated node
  * executed `op`, which shows as a fault, or as a slow or indeterminate response.
  */
-function mayLoseToEarlierChange(history: MeshHistory, op: MeshOp, before: MeshOp): boolean {
+function mayLoseToEarlierChange(
+  history: MeshHistory,
+  op: MeshOp,
+  before: MeshOp,
+  isConcurrent: boolean,
+): boolean {
   const { tasks } = history
   const { sends, answers, ackAt: until = Number.POSITIVE_INFINITY } = op
   if (tasks === undefined || before.ackAt === undefined) return false
   const sentAt = sends.findLast(({ at }) => at <= until)?.at ?? until
   const wasOpen = answers.some(({ at, code }) => at < until && INDETERMINATE_CODES.has(code))
-  if (!wasOpen && until - sentAt < SLOW_RESPONSE_MS && !mayBeConcurrent(history, op, before)) return false
+  if (!wasOpen && until - sentAt < SLOW_RESPONSE_MS && !isConcurrent) return false
   const shown = tasks.highestWall(before.ackAt)
   return sends.some(
     ({ at, node }) => (op.isRouted ? tasks.lowestWall(at, at) : tasks.wallClockOf(node, at)) <= shown,
@@ -151,6 +157,16 @@ export function unknownRunsOf({ accepted, pastRuns = [] }: TaskHistory, taskLog:
 export function guaranteeOf({ ops, parent }: MeshTaskLog): string {
   const spec = ops.find(each => each.spec !== undefined)?.spec ?? parent?.spec
   return spec?.policy.guarantee ?? 'at-least-once'
+}
+
+export function scopeOf(taskLog: MeshTaskLog): TaskScope {
+  const { id, ops, attempts } = taskLog
+  const gateways = ops.flatMap(({ sends }) => sends.map(({ node }) => node))
+  return {
+    id,
+    participants: [...new Set([...gateways, ...attempts.map(({ client }) => client)])],
+    isStrict: guaranteeOf(taskLog) !== 'at-least-once',
+  }
 }
 
 /** The longest sleep or delay of any simulated handler, with a margin. */

@@ -12,9 +12,10 @@ import type { MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
-import { hadAnyFault, isGraceful } from './fault-queries.ts'
+import { faultsAffecting, isGraceful } from './fault-queries.ts'
 import { faultsDelaying } from './start-dependencies.ts'
-import { formatTimeline } from './task-log.ts'
+import { hadFault, nodesOfTask } from './task-faults.ts'
+import { formatTimeline, scopeOf } from './task-log.ts'
 
 /** Maximum start delay without faults. Tasks have a precision of one second. */
 export const START_DELAY_MS_MAX = 1500
@@ -87,8 +88,9 @@ function findLateStart(
 
 /**
  * Whether the run waited for an earlier run of its task in quarantine. That run restarts after a minute without a
- * crash, and is isolated for up to a minute. The wait is a known bug. It is accepted only shortly after a fault, or for
- * a task that was paused, resumed, cancelled or retried.
+ * crash, and is isolated for up to a minute. The wait is a known bug. A failure of one of the task's nodes must have
+ * interrupted the earlier run. The wait is accepted only shortly after a fault of those nodes, or for a task that was
+ * paused, resumed, cancelled or retried.
  */
 function waitedForQuarantine(
   history: MeshHistory,
@@ -97,15 +99,24 @@ function waitedForQuarantine(
   due: number,
 ): boolean {
   const wasChanged = taskLog.ops.some(({ method }) => method !== 'schedule' && method !== 'trigger')
-  if (!wasChanged && !hadAnyFault(history, due - SETTLE_MS, first.startedAt)) return false
-  return [...runsOf(taskLog).values()].some(attempts =>
+  const hadFailure = (since: number, until: number): boolean =>
+    faultsAffecting(history, nodesOfTask(history, scopeOf(taskLog), since, until), since, until).some(
+      fault => !isGraceful(history, fault),
+    )
+  const hasWaited = [...runsOf(taskLog).values()].some(attempts =>
     attempts.some(({ instant, startedAt }, i) => {
       const waitingSince = attempts[i - 1]?.startedAt ?? history.tasks?.toMonotonic(instant) ?? startedAt
       const isJustBefore =
         startedAt <= first.startedAt && first.startedAt <= startedAt + SUSPICION_MS + START_DELAY_MS_MAX
-      return instant < first.instant && isJustBefore && startedAt - waitingSince >= SUSPICION_MS
+      return (
+        instant < first.instant &&
+        isJustBefore &&
+        startedAt - waitingSince >= SUSPICION_MS &&
+        hadFailure(waitingSince, startedAt)
+      )
     }),
   )
+  return hasWaited && (wasChanged || hadFault(history, scopeOf(taskLog), due - SETTLE_MS, first.startedAt))
 }
 
 /** Whether the task's range had yet to get its first owner. The nodes were then still joining. */

@@ -215,9 +215,9 @@ describe('durability', () => {
     expect(judged(durabilityChecker)).toEqual([expect.stringContaining('after 2 crashes')])
     // An earlier crash counts only if it was noticed after the run became due.
     history.ends[1] = { at: 14_000, node: 1 }
-    history.views[0] = { at: 15_000, node: 0, view: { stores: [] } as never }
+    history.views[0] = { at: 15_000, node: 0, view: { stores: [], ranges: 16, replicas: 3 } as never }
     expect(judged(durabilityChecker)).toEqual([expect.stringContaining('after 2 crashes')])
-    history.views[0] = { at: 20_000, node: 0, view: { stores: [] } as never }
+    history.views[0] = { at: 20_000, node: 0, view: { stores: [], ranges: 16, replicas: 3 } as never }
     expect(judged(durabilityChecker)).toEqual([])
   })
 

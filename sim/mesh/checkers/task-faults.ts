@@ -1,0 +1,92 @@
+/** Queries about the faults of one task. A fault counts only if it affected a replica of the task, or a participant. */
+
+import { rangeOf } from '../../../src/lib/hash.ts'
+import { RANGES } from '../engine-node.ts'
+import type { MeshHistory } from '../history.ts'
+import type { MeshPlan } from '../planner.ts'
+import {
+  CATCH_UP_MS,
+  DELAY_FAULTS,
+  decidesOnBothSides,
+  faultsAffecting,
+  overlaps,
+  replicasOf,
+  SEPARATION_FAULTS,
+  wasNodeRunning,
+  wasOverloaded,
+  wereSeveralDown,
+} from './fault-queries.ts'
+
+export interface TaskScope {
+  readonly id: string
+  /** The nodes that received a call about the task, or invoked its handler. */
+  readonly participants: readonly number[]
+  /** A strict task also needs the voters, and any node can be a voter. */
+  readonly isStrict: boolean
+}
+
+/** Returns the participants, and the nodes that any view listed as replicas during or shortly before the interval. */
+export function nodesOfTask(history: MeshHistory, task: TaskScope, since: number, until: number): number[] {
+  const range = rangeOf(task.id, RANGES)
+  const earlier = history.views.filter(({ at }) => at < since - CATCH_UP_MS)
+  const views = [
+    ...new Map(earlier.map(report => [report.node, report])).values(),
+    ...history.views.slice(earlier.length).filter(({ at }) => at <= until),
+  ]
+  const stores = new Set(views.flatMap(({ view }) => replicasOf(view, range)))
+  const replicas = history.starts.filter(({ store }) => task.isStrict || stores.has(store))
+  return [...new Set([...task.participants, ...replicas.map(({ node }) => node)])]
+}
+
+/** Whether one of the task's nodes had a fault, started, exited or was declared unreachable in the interval. */
+export function hadFault(history: MeshHistory, task: TaskScope, since: number, until: number): boolean {
+  const nodes = nodesOfTask(history, task, since, until)
+  const isRelevant = (node: number, at: number): boolean => at >= since && at <= until && nodes.includes(node)
+  return (
+    faultsAffecting(history, nodes, since, until).length > 0 ||
+    [...history.ends, ...history.starts].some(({ node, at }) => isRelevant(node, at)) ||
+    history.alarms.some(({ about, at }) => isRelevant(about, at))
+  )
+}
+
+/**
+ * Whether two independent owners may have changed the task in the interval. Lost or delayed packets qualify only after
+ * one of the task's nodes was declared unreachable while it was running, or has started without hearing from its peers.
+ */
+export function mayHaveSplitBrain(
+  history: MeshHistory,
+  task: TaskScope,
+  since: number,
+  until: number,
+): boolean {
+  const nodes = nodesOfTask(history, task, since, until)
+  return faultsAffecting(history, nodes, since, until).some(each => {
+    if (!DELAY_FAULTS.includes(each.fault)) return SEPARATION_FAULTS.includes(each.fault)
+    const isRelevant = (node: number, at: number): boolean =>
+      nodes.includes(node) && at <= until && overlaps(each, at, at)
+    return (
+      history.starts.some(({ node, at }) => isRelevant(node, at)) ||
+      history.alarms.some(({ about, at }) => isRelevant(about, at) && wasNodeRunning(history, about, at, at))
+    )
+  })
+}
+
+/** Whether two groups of nodes may have decided without each other's changes, either concurrently or in turn. */
+export function mayBothSidesHaveDecided(
+  history: MeshHistory,
+  plan: MeshPlan,
+  task: TaskScope,
+  since: number,
+  until: number,
+): boolean {
+  if (!decidesOnBothSides(plan)) return false
+  const nodes = nodesOfTask(history, task, since, until)
+  return (
+    mayHaveSplitBrain(history, task, since, until) ||
+    wereSeveralDown(history, since, until, rangeOf(task.id, RANGES)) ||
+    history.alarms.some(
+      ({ at, about }) =>
+        at <= until && nodes.includes(about) && wasOverloaded(history, about, since - CATCH_UP_MS, at),
+    )
+  )
+}
