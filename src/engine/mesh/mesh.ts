@@ -334,7 +334,7 @@ export class Mesh implements MeshCalls {
         ...peers,
         router,
         rejection,
-        isOwnerBusy: error => hasHealthyDatabase() && error instanceof BusyOwnerError,
+        isOwnerBusy: error => store.writesBlockedBy === undefined && error instanceof BusyOwnerError,
         isWorking: node =>
           hasHealthyDatabase() &&
           this.membership.view.stores.some(each => each.node === node && each.state === 'live'),
