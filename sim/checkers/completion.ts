@@ -106,9 +106,6 @@ export function exemptionFor(
   if (attempts.some(each => each.attempt >= limitOf(each))) return 'out of attempts'
   if (taskLog.ends.some(end => end.state === 'failed' && attempts[0]?.runId === end.runId)) return 'failed'
   if (isStillWaiting(history, taskLog, version, due)) return 'its handler is overloaded'
-  if (attempts.length === 0 && history.hasSmallQueue && policy.misfire.kind === 'skip') {
-    if (taskLog.missed > 0 || taskLog.ends.some(end => end.state === 'missed')) return 'found no room in time'
-  }
   return undefined
 }
 
@@ -148,6 +145,12 @@ function checkManualRetries(history: History, taskLog: TaskLog, fail: (text: str
     )
     const spec = lastSpecOf(taskLog)
     if (isWithdrawn || spec === undefined || taskLog.attempts.some(({ startedAt }) => startedAt >= sentAt))
+      continue
+    // A retry does not resume a paused task.
+    if (
+      spec.schedule.kind === 'at' &&
+      versionsOf(taskLog).versions.at(-1)?.pauses.at(-1)?.to === Number.POSITIVE_INFINITY
+    )
       continue
     const isClaimLost =
       spec.policy.guarantee === 'at-most-once' &&

@@ -24,6 +24,7 @@ import {
   mayHaveReplacedTask,
   poisonedAt,
   runsOf,
+  specOf,
   type TaskVersion,
   versionsOf,
 } from './task-log.ts'
@@ -140,6 +141,8 @@ function belongsToVersion(attempt: Attempt, version: TaskVersion): boolean {
 }
 
 interface DueOccurrence {
+  /** The scheduled time of the following occurrence. */
+  readonly next: number
   readonly instant: number
   readonly due: number
   /** The time by which the node must have processed the occurrence. */
@@ -194,7 +197,7 @@ function checkCalendar(
       history.hadFault(due - 2000, handled, 'clock-jump')
     if (late) missedSome = true
     const batch = batches.get(handled)
-    const each = { instant, due, handled, late }
+    const each = { instant, due, handled, late, next: instants[i + 1] ?? upTo }
     if (batch === undefined) batches.set(handled, [each])
     else batch.push(each)
   }
@@ -246,12 +249,11 @@ function checkOccurrenceBatch(
       )
     return
   }
-  // A run that waited too long for space in the queue counts as a misfire.
-  if (history.hasSmallQueue && taskLog.missed > 0) return
   for (const each of batch) {
     const attempts = runsOfOccurrence(taskLog, each.instant).flat()
     const why = exemptionFor(history, taskLog, attempts, version, each.due)
     if (why !== undefined || isExemptByOverlap(history, taskLog, version, each, attempts)) continue
+    if (attempts.length === 0 && taskLog.missed > 0 && waitedInFullQueue(history, version, each)) continue
     // A quarantine skips the occurrence, or delays it until the misfire policy applies.
     const mayBeSkipped = attempts.length === 0 && (policy.overlap !== 'allow' || taskLog.missed > 0)
     if (mayBeSkipped && quarantineEndFor(history, taskLog, each.instant, each.due) !== undefined) continue
@@ -259,6 +261,26 @@ function checkOccurrenceBatch(
       `${taskLog.id}@${each.instant} was due at ${formatTime(each.due)}, and has not completed: ${describeAttempts(attempts)}; its schedule is ${JSON.stringify(version.spec.schedule)}`,
     )
   }
+}
+
+/**
+ * Whether runs ahead of the occurrence were still waiting when the next occurrence became due. A recurring task holds one
+ * place in a full queue, because its open runs would otherwise need unbounded memory.
+ */
+function waitedInFullQueue(
+  history: History,
+  { spec }: TaskVersion,
+  { instant, due, next }: DueOccurrence,
+): boolean {
+  const isAhead = (attempt: Attempt): boolean => {
+    const other = specOf(attempt)
+    if (other?.name !== spec.name || attempt.startedAt < due + next - instant) return false
+    return (
+      attempt.instant <= (other.policy.priority > spec.policy.priority ? next : instant) &&
+      attempt.attempt === 1
+    )
+  }
+  return history.hasSmallQueue && [...history.stories.values()].some(({ attempts }) => attempts.some(isAhead))
 }
 
 /** Checks that the task ran at most `max` occurrences. */

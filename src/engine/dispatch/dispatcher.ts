@@ -96,6 +96,7 @@ export type RunDispatcher<R extends DueRun> = Pick<
   | 'attachTail'
   | 'detachTail'
   | 'hasWorker'
+  | 'withoutWorkerUntil'
   | 'isForbidden'
   | 'forbiddenUntil'
   | 'hold'
@@ -108,6 +109,7 @@ export type RunDispatcher<R extends DueRun> = Pick<
 
 export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   readonly #parts: DispatcherParts<R>
+  readonly #clock: Clock
   readonly #queues: HandlerQueues<R>
   readonly #attempts: InFlightAttempts<R>
   readonly #recovery: AttemptRecovery<R>
@@ -132,6 +134,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   constructor(ports: { clock: Clock }, options: DispatcherOptions, parts: DispatcherParts<R>) {
     this.#parts = parts
+    this.#clock = ports.clock
     this.workers = new Workers<R>(options.inFlightBytesMax)
     this.reconciler = new AttemptReconciler({
       clock: ports.clock,
@@ -232,6 +235,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   /** True if a worker runs this handler, here or at another node. */
   hasWorker(name: string): boolean {
     return this.workers.hasHandler(name)
+  }
+
+  /** Returns when the handler's waiting tasks were last without a worker, in epoch ms. */
+  withoutWorkerUntil(name: string): number {
+    return this.#queues.withoutWorkerUntil(name)
   }
 
   isForbidden(run: R): boolean {
@@ -593,7 +601,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     for (const name of connection.credits.keys()) {
       this.#declareDefaults(name)
       this.#declareLimit(name)
-      if (connection.hasHandler(name)) this.#queues.workerAdded(name)
+      if (connection.hasHandler(name)) this.#queues.workerAdded(name, this.#clock.now())
       else this.#queues.workerRemoved(name)
     }
   }

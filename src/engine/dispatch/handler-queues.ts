@@ -164,8 +164,9 @@ export class HandlerQueues<R extends DueRun> {
   }
 
   /** A worker has announced the handler. */
-  workerAdded(name: string): void {
+  workerAdded(name: string, now: number): void {
     const queue = this.#queues.get(name)
+    if (queue !== undefined) queue.withoutWorkerUntil = Math.min(queue.withoutWorkerUntil, now)
     if (queue?.reportedNoWorker !== true) return
     queue.reportedNoWorker = false
     this.#joinRotation(queue)
@@ -175,7 +176,13 @@ export class HandlerQueues<R extends DueRun> {
   /** A worker no longer runs the handler. A queue that is in the rotation is checked on its next turn. */
   workerRemoved(name: string): void {
     const queue = this.#queues.get(name)
-    if (queue !== undefined && !queue.inRotation && !queue.reportedNoWorker) this.#leaveRotation(queue)
+    if (queue === undefined) return
+    if (!this.#workers.hasHandler(name)) queue.withoutWorkerUntil = Number.POSITIVE_INFINITY
+    if (!queue.inRotation && !queue.reportedNoWorker) this.#leaveRotation(queue)
+  }
+
+  withoutWorkerUntil(name: string): number {
+    return this.#queues.get(name)?.withoutWorkerUntil ?? Number.POSITIVE_INFINITY
   }
 
   withoutWorker(): Array<{ name: string; waiting: number }> {
@@ -232,6 +239,7 @@ export class HandlerQueues<R extends DueRun> {
     let queue = this.#queues.get(name)
     if (queue === undefined) {
       queue = new RunQueue<R>(name)
+      if (!this.#workers.hasHandler(name)) queue.withoutWorkerUntil = Number.POSITIVE_INFINITY
       this.#queues.set(name, queue)
     }
     return queue

@@ -51,6 +51,8 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
   inRotation = false
   /** True if the user has been warned that no worker has this handler. */
   reportedNoWorker = false
+  /** When the queue was last without a worker, in epoch ms. Infinity while it has none. */
+  withoutWorkerUntil = Number.NEGATIVE_INFINITY
   /** Parked runs still count as waiting, and use the queue's capacity. */
   parked: ParkedRuns<R> | undefined = undefined
 

@@ -174,7 +174,14 @@ export class Backlog {
     if (place === undefined) return false
     if (place.wasAdded) return this.#residentWeight > this.#residentWeightMax
     // The due loader expects the records that it has yet to adopt to stay in memory.
-    return this.#parts.isRead(record.range, record.dueAt) && place.entry === this.#entryOf(record)
+    return this.hasWaited(record)
+  }
+
+  /** Returns true if the task has been in a lane since its last change. */
+  hasWaited(record: LiveRecord): boolean {
+    const place = this.#places.get(record.id)
+    if (place?.entry !== this.#entryOf(record)) return false
+    return place.wasAdded || this.isTurnOf(record) || this.#parts.isRead(record.range, record.dueAt)
   }
 
   restore(checkpoint: BacklogCheckpoint): void {

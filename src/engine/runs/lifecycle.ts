@@ -156,7 +156,9 @@ export class Lifecycle implements FeatureLifecycle {
     const now = this.context.now()
     // A follow-up in the outbox starts only after delivery to its own range.
     if (record.gone || record.outbox) return
-    host.recordCache.backlog.remove(record)
+    const { backlog } = host.recordCache
+    const hasWaited = record.definition.policy.misfire.kind === 'skip' && backlog.hasWaited(record)
+    backlog.remove(record)
     if (isProtocolState(recordKind(record.definition))) return host.recordCache.rearm(record)
     if (!ownership().ownsTask(record)) return host.takeover.notOwned(record)
     if (this.hooks.tryHandleRecord(record, now)) return
@@ -172,11 +174,13 @@ export class Lifecycle implements FeatureLifecycle {
     if (record.gone) return
     const dueBy = this.hooks.dueBy(record, now, isPastDeadline)
     if (dueBy === undefined) return
-    if (record.dueAt <= dueBy && !isPastDeadline && !this.#canCreateRun(record, dueBy))
+    const isMissed = isPastDeadline || (!hasWaited && this.occurrences.isTooLate(record, dueBy))
+    if (record.dueAt <= dueBy && !isMissed && !this.#canCreateRun(record, dueBy))
       return host.recordCache.defer(record)
 
     if (!record.paused && record.nextAt <= dueBy) {
-      this.occurrences.openDueRuns(record, dueBy)
+      if (hasWaited) this.occurrences.openAfterBacklog(record, dueBy)
+      else this.occurrences.openDueRuns(record, dueBy)
       if (isPastDeadline || record.runs.length > 1) this.startRules.endExpired(record, now)
       if (record.gone) return
       if (isTaskFinished(record)) return this.expiry.dropWhenExpired(record, now)

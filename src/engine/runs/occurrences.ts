@@ -37,6 +37,8 @@ interface OccurrenceParts {
   readonly exceptions: TaskCalendarRules
   /** Returns true if any worker has this handler. */
   readonly hasWorker: (name: string) => boolean
+  /** Returns when the handler's waiting tasks were last without a worker, in epoch ms. */
+  readonly withoutWorkerUntil: (name: string) => number
   /** Returns true if no worker allows the run's shell command. */
   readonly isForbidden: (run: LiveRun) => boolean
   /** Returns true if the occurrence has waited for a graceful change of members or schedulers. */
@@ -97,6 +99,34 @@ export class Occurrences {
     // node has handled since.
     if ((this.#waitingSince.get(record) ?? 0) < record.next) this.#waitingSince.set(record, now)
     return false
+  }
+
+  /**
+   * Returns true if `misfire: 'skip'` drops the task's only due occurrence for being late, although its handler has a
+   * worker. Such a task must not enter the backlog, where it would count as having arrived on time.
+   */
+  isTooLate(record: LiveRecord, now: number): boolean {
+    const { policy, queue, hasExtendedSchedule } = record.definition
+    if (policy.misfire.kind !== 'skip' || hasExtendedSchedule || record.paused) return false
+    if (now - record.nextAt <= policy.misfire.afterMs || !this.#parts.hasWorker(queue)) return false
+    const following = this.#followingOf(record)
+    return following === record.next || following > now
+  }
+
+  /** Like `openDueRuns`, for a task from the backlog. Its wait for busy workers is not downtime. */
+  openAfterBacklog(record: LiveRecord, now: number): void {
+    const { policy, queue, name, tenant } = record.definition
+    const { withoutWorkerUntil, freeze, queuePauseEnd } = this.#parts
+    const downtimeEnd = Math.max(withoutWorkerUntil(queue), freeze()?.until ?? 0, queuePauseEnd(name, tenant))
+    if (downtimeEnd - record.next > policy.misfire.afterMs || !this.isTooLate(record, now))
+      return this.openDueRuns(record, now)
+    this.#waitingSince.delete(record)
+    this.#openRun(record, record.next, this.#followingOf(record))
+  }
+
+  #followingOf(record: LiveRecord): number {
+    const recurrence = this.recurrence(record)
+    return recurrence === undefined ? NEVER : this.#nextAfter(record, recurrence, record.next)
   }
 
   /** Opens or skips the task's occurrences that are due by `now`. */

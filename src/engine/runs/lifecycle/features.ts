@@ -131,6 +131,7 @@ export function createOccurrences(lifecycle: FeatureLifecycle): Occurrences {
     freeze: () => context.host.freeze.latest,
     queuePauseEnd: (name, tenant) => context.host.limits.queuePauses.endOf(name, tenant),
     hasWorker: name => lifecycle.dispatcher.hasWorker(name),
+    withoutWorkerUntil: name => lifecycle.dispatcher.withoutWorkerUntil(name),
     isForbidden: run => lifecycle.dispatcher.isForbidden(run),
     wasDelayedByHandover: (range, instant) =>
       context.ownership().wasDelayedByRebalancing(context.now() - instant) &&

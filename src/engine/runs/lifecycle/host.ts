@@ -67,7 +67,7 @@ export interface RunsAtReplicas {
 
 /** Decides when the lifecycle next processes each record (record-cache.ts). */
 interface RecordScheduler {
-  readonly backlog: { remove(record: LiveRecord): void }
+  readonly backlog: { remove(record: LiveRecord): void; hasWaited(record: LiveRecord): boolean }
   mayQueue(record: LiveRecord, dueBy: number): boolean
   /** True once the records that were due at startup are loaded. */
   readonly hasMarkers: boolean
