@@ -1,6 +1,6 @@
 /**
- * The rejections of an owner that works, but needs more time. On a shared database, the forwarder retries the call
- * without a deadline (docs/internals/instances.md#overload).
+ * The rejections of an owner that works, but needs more time. The forwarder retries the call without a deadline
+ * (docs/internals/instances.md#overload).
  */
 
 import { BusyOwnerError } from '../../model/wire/busy-owner-error.ts'

@@ -10,6 +10,7 @@ import { isStrict } from '../../model/task/policy.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { isBulkHandler } from '../../model/task/record-kind.ts'
 import { isTaskFinished } from '../../model/task/transitions.ts'
+import { BusyOwnerError } from '../../model/wire/busy-owner-error.ts'
 import { isPlainTask } from '../../model/wire/inbox-row.ts'
 import { isCoalesced } from '../runs/coalescing.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
@@ -18,6 +19,7 @@ import type { LiveRecord } from '../runs/live-run.ts'
 import type { OwnedTask } from '../runs/ownership.ts'
 import { withExistingJitter } from '../runs/replace-definition.ts'
 import type { DefiningCall } from '../store/history/recent-results.ts'
+import { pauseAging } from '../store/request-log.ts'
 import type { RequestPacer } from '../store/request-pacer.ts'
 import { hasCalendars } from './calendars.ts'
 import { fifoQueueOf, type RetryRound, type TaskCallSequencer } from './call-order.ts'
@@ -228,8 +230,8 @@ export class ScheduleCalls {
     position: LogPosition,
     noQuorum?: CarillonError,
   ): ScheduleResult | undefined {
+    const { store, ownership, now } = this.#parts
     try {
-      const { store, ownership, now } = this.#parts
       const task = ownership().isShared ? this.#taskForOwnershipCheck(definition) : undefined
       if (task !== undefined) {
         const isEarly = !definition.isGenerated && store.isBeingCreated(definition.id)
@@ -262,6 +264,11 @@ export class ScheduleCalls {
     } catch (error) {
       if (isCarillonError(error, 'TOO_OLD')) return this.#resultOfLateRetry(definition, position, error)
       if (isCarillonError(error, 'QUEUE_FULL')) this.#parts.waitedCalls.rejected([definition])
+      if (error instanceof BusyOwnerError) {
+        // The call is retried until the owner is ready. It must neither expire nor be overtaken.
+        pauseAging(store.requests, now())
+        return round.checkChange(store.rangeOf(definition.id), error)
+      }
       if (isCarillonError(error)) return error
       if (error instanceof CorruptBytes) {
         return new CarillonError(

@@ -159,7 +159,7 @@ test('a recurring task stays punctual while its new owner scans a backlog', asyn
   expect(ticks).toBe(8)
 })
 
-test('a call that must check a waiting limit outlasts a long scan at startup', async () => {
+test('a call that must check a waiting limit outlasts a long scan, and is not overtaken', async () => {
   const bed = await StrictFixture.start({}, OPTIONS)
   for (let at = 0; at < 3000; at += 50)
     await bed.done(bed.api.schedule(Array.from({ length: 50 }, () => ({ name: 'work' }))))
@@ -170,12 +170,15 @@ test('a call that must check a waiting limit outlasts a long scan at startup', a
   await bed.restart(owner)
   await bed.settled()
   expect(owner.engine.isLoading).toBe(true)
-  owner.disk.latencyMs = call => (call === 'read' ? 500 : 0.2)
-  owner.api.handle('other', () => undefined, { limit: { waiting: 5 } })
+  owner.disk.latencyMs = call => (call === 'read' ? 800 : 0.2)
+  owner.api.handle('other', () => new Promise(() => undefined), { limit: { waiting: 5 } })
   await bed.advance(100)
-  const outcome = owner.api.schedule({ id: 'last', name: 'other' }).catch(error => error)
-  await bed.advance(45_000)
+  const { api } = bed.up.find(node => node !== owner)
+  const outcome = api.schedule({ id: 'last', name: 'other' }).catch(error => error)
+  const isCancelled = api.cancel('last').catch(error => error)
+  await bed.advance(90_000)
   expect(owner.engine.isLoading).toBe(true)
   owner.disk.latencyMs = () => 0.2
   expect(await bed.done(outcome)).toMatchObject({ status: 'created' })
+  expect(await bed.done(isCancelled)).toBe(true)
 })

@@ -5,7 +5,7 @@
  * - A call is resent unchanged after NOT_OWNER or a lost link. The receiver deduplicates it. Retries end at a deadline,
  *   except for calls that wait for a result. Those calls end only if the owner lacks the task's data for that long.
  * - While ranges move between reachable members, the deadline is extended and NOT_DURABLE is retried too.
- * - On a shared database, no deadline ends while a live owner is loading its tasks or waiting for a slow commit.
+ * - No deadline ends while a live owner is loading its tasks, or waiting for a slow commit to a shared database.
  * - If an earlier try may have succeeded, the caller never gets an error that implies that nothing changed. For
  *   example, a full store could reject the retry of a change that has already taken effect.
  * - Calls from other nodes are never forwarded again (engine/requests/request-router.ts), which prevents loops.
