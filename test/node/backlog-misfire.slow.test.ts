@@ -27,7 +27,7 @@ describe.each([
       serve() {
         bed.handle('work', run => {
           if (run.taskId === SKIPPABLE.id) runs++
-          return new Promise(resolve => bed.clock.setTimer(1000, resolve))
+          return new Promise(resolve => bed.clock.setTimer(run.payload ?? 1000, resolve))
         })
         return bed.clock.advanceBy(10)
       },
@@ -36,7 +36,7 @@ describe.each([
         await fill(30)
       },
     })
-    await bed.clock.advanceBy(120_000)
+    await bed.clock.advanceBy(240_000)
     expect((await bed.done(bed.node.status())).runs.queued).toBe(0)
     await bed.stop()
     return runs
@@ -62,6 +62,14 @@ describe.each([
       await serve()
     })
     expect(runs).toBe(expected)
+  })
+
+  test("an occurrence keeps its place when the task's earlier run ends", async () => {
+    const runs = await runsAfter(async (bed, { serve, schedule }) => {
+      await serve()
+      await schedule({ every: '85s', start: bed.now + 1, max: 2, payload: 45_000, overlap: 'allow' })
+    })
+    expect(runs).toBe(2)
   })
 
   test('a task that is already late when it arrives is skipped', async () => {

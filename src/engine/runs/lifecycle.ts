@@ -156,9 +156,8 @@ export class Lifecycle implements FeatureLifecycle {
     const now = this.context.now()
     // A follow-up in the outbox starts only after delivery to its own range.
     if (record.gone || record.outbox) return
-    const { backlog } = host.recordCache
-    const hasWaited = record.definition.policy.misfire.kind === 'skip' && backlog.hasWaited(record)
-    backlog.remove(record)
+    const hasWaited = this.occurrences.hasWaited(record)
+    host.recordCache.backlog.remove(record)
     if (isProtocolState(recordKind(record.definition))) return host.recordCache.rearm(record)
     if (!ownership().ownsTask(record)) return host.takeover.notOwned(record)
     if (this.hooks.tryHandleRecord(record, now)) return
@@ -175,8 +174,10 @@ export class Lifecycle implements FeatureLifecycle {
     const dueBy = this.hooks.dueBy(record, now, isPastDeadline)
     if (dueBy === undefined) return
     const isMissed = isPastDeadline || (!hasWaited && this.occurrences.isTooLate(record, dueBy))
-    if (record.dueAt <= dueBy && !isMissed && !this.#canCreateRun(record, dueBy))
+    if (record.dueAt <= dueBy && !isMissed && !this.#canCreateRun(record, dueBy)) {
+      this.occurrences.deferred(record, dueBy)
       return host.recordCache.defer(record)
+    }
 
     if (!record.paused && record.nextAt <= dueBy) {
       if (hasWaited) this.occurrences.openAfterBacklog(record, dueBy)

@@ -39,6 +39,8 @@ interface OccurrenceParts {
   readonly hasWorker: (name: string) => boolean
   /** Returns when the handler's waiting tasks were last without a worker, in epoch ms. */
   readonly withoutWorkerUntil: (name: string) => number
+  /** Returns true if the task has been in the backlog since its last change. */
+  readonly isInBacklog: (record: LiveRecord) => boolean
   /** Returns true if no worker allows the run's shell command. */
   readonly isForbidden: (run: LiveRun) => boolean
   /** Returns true if the occurrence has waited for a graceful change of members or schedulers. */
@@ -65,6 +67,8 @@ export class Occurrences {
   readonly #recurrences = new WeakMap<object, Recurrence>()
   /** For each due record whose handler has no worker, the time when this node started waiting for one. */
   readonly #waitingSince = new WeakMap<LiveRecord, number>()
+  /** The occurrence with which a recurring task entered the backlog. The end of an earlier run takes the task out again. */
+  readonly #deferredOccurrence = new WeakMap<LiveRecord, number>()
   /** Runs of recurring tasks that opened while no worker had the handler. */
   readonly #openedWithoutWorker = new WeakSet<DueRun>()
 
@@ -111,6 +115,17 @@ export class Occurrences {
     if (now - record.nextAt <= policy.misfire.afterMs || !this.#parts.hasWorker(queue)) return false
     const following = this.#followingOf(record)
     return following === record.next || following > now
+  }
+
+  /** Returns true if a task with `misfire: 'skip'` has been in the backlog with its next occurrence. */
+  hasWaited(record: LiveRecord): boolean {
+    if (record.definition.policy.misfire.kind !== 'skip') return false
+    return this.#parts.isInBacklog(record) || this.#deferredOccurrence.get(record) === record.next
+  }
+
+  /** Called when the task enters the backlog. */
+  deferred(record: LiveRecord, now: number): void {
+    if (record.runs.length > 0 && record.nextAt <= now) this.#deferredOccurrence.set(record, record.next)
   }
 
   /** Like `openDueRuns`, for a task from the backlog. Its wait for busy workers is not downtime. */

@@ -132,6 +132,7 @@ export function createOccurrences(lifecycle: FeatureLifecycle): Occurrences {
     queuePauseEnd: (name, tenant) => context.host.limits.queuePauses.endOf(name, tenant),
     hasWorker: name => lifecycle.dispatcher.hasWorker(name),
     withoutWorkerUntil: name => lifecycle.dispatcher.withoutWorkerUntil(name),
+    isInBacklog: record => context.host.recordCache.backlog.hasWaited(record),
     isForbidden: run => lifecycle.dispatcher.isForbidden(run),
     wasDelayedByHandover: (range, instant) =>
       context.ownership().wasDelayedByRebalancing(context.now() - instant) &&
