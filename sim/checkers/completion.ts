@@ -7,9 +7,10 @@ import type { TaskView } from '../../src/model/task/views.ts'
 import { type Attempt, type History, lastSpecOf, type TaskLog } from '../history.ts'
 import type { Checker } from './checker.ts'
 import {
+  failuresUpTo,
   formatTime,
   mayHaveReplacedTask,
-  outlasts,
+  mustExistAfter,
   possibleLastChanges,
   runsOf,
   specOf,
@@ -27,6 +28,8 @@ const OVERLOAD_QUEUED_RUNS = 10
 const BUSY_MS = 5000
 /** Lost attempts have their own limit (docs/guides/retries.md). */
 export const LOST_ATTEMPTS_MAX = 10
+/** The fewest crashes that can fail a run without a failure of its handler. */
+const POISON_CRASHES = 3
 /** A run may be discarded if its task is replaced or cancelled within this time after the run became due. */
 export const DISCARD_WINDOW_MS = 40_000
 
@@ -99,11 +102,11 @@ export function exemptionFor(
       : history.faultFreeFrom(last.endedAt ?? history.endedAt, RECOVERY_MS)
   if (policy.misfire.kind === 'skip' && history.hadEngineOrWorkerLoss(last?.receivedAt ?? due, recordedAt))
     return 'lost, and missed'
-  const limitOf = ({ end, abortReason }: Attempt): number =>
-    end === 'failed' || abortReason === 'timeout'
-      ? policy.retry.max
-      : Math.max(policy.retry.max, LOST_ATTEMPTS_MAX)
-  if (attempts.some(each => each.attempt >= limitOf(each))) return 'out of attempts'
+  const isLastAllowed = (each: Attempt): boolean =>
+    each.end === 'failed' || each.abortReason === 'timeout'
+      ? failuresUpTo(each) >= policy.retry.max
+      : each.attempt >= Math.max(policy.retry.max, LOST_ATTEMPTS_MAX)
+  if (attempts.some(isLastAllowed)) return 'out of attempts'
   if (taskLog.ends.some(end => end.state === 'failed' && attempts[0]?.runId === end.runId)) return 'failed'
   if (isStillWaiting(history, taskLog, version, due)) return 'its handler is overloaded'
   return undefined
@@ -144,8 +147,20 @@ function checkManualRetries(history: History, taskLog: TaskLog, fail: (text: str
       op => ['schedule', 'cancel', 'pause'].includes(op.method) && (op.ackAt ?? sentAt) >= sentAt,
     )
     const spec = lastSpecOf(taskLog)
-    if (isWithdrawn || spec === undefined || taskLog.attempts.some(({ startedAt }) => startedAt >= sentAt))
-      continue
+    // The retried run has had an attempt before. A new occurrence does not count.
+    const hasEndedAgain = [...runsOf(taskLog).values()].some(attempts => {
+      const [first, last] = [attempts[0] as Attempt, attempts.at(-1) as Attempt]
+      const isRetried = last.startedAt >= sentAt && (first.startedAt < ackAt || first.attempt > 1)
+      const mayBeOver =
+        last.end !== 'killed' ||
+        spec?.policy.guarantee === 'at-most-once' ||
+        spec?.policy.overlap === 'cancel-old'
+      return (
+        isRetried &&
+        (mayBeOver || taskLog.ends.some(end => end.runId === last.runId && end.at >= last.startedAt))
+      )
+    })
+    if (isWithdrawn || spec === undefined || hasEndedAgain) continue
     // A retry does not resume a paused task.
     if (
       spec.schedule.kind === 'at' &&
@@ -156,7 +171,7 @@ function checkManualRetries(history: History, taskLog: TaskLog, fail: (text: str
       spec.policy.guarantee === 'at-most-once' &&
       history.hadEngineOrWorkerLoss(sentAt, history.faultFreeFrom(ackAt, RECOVERY_MS) + DISCARD_WINDOW_MS)
     if (!isClaimLost && !isStillWaiting(history, taskLog, { spec }, ackAt))
-      fail(`${taskLog.id} was retried manually at ${formatTime(ackAt)}, but no attempt started`)
+      fail(`${taskLog.id} was retried manually at ${formatTime(ackAt)}, but no further attempt has ended`)
   }
 }
 
@@ -170,7 +185,7 @@ function checkUncertainState(
   const candidates = possibleLastChanges(taskLog)
   const wall = history.highestWall(history.endedAt) + END_MARGIN_MS
   if (task === undefined) {
-    if (candidates.every(op => outlasts(op, wall)))
+    if (candidates.every(op => mustExistAfter(taskLog, op, wall)))
       fail(`${taskLog.id} exists in every order of its calls, but is not listed`)
   } else if (!candidates.some(op => op?.spec?.payload === JSON.stringify(task.payload)))
     fail(`${taskLog.id} is listed as ${task.state} with a definition that no order of its calls explains`)
@@ -255,7 +270,8 @@ function checkOneShot(
   // A run can exhaust its attempts without reaching a handler, if every attempt is lost in transit.
   if (
     listed.get(taskLog.id)?.state === 'dead' &&
-    history.hadEngineOrWorkerLoss(version.sentAt, history.endedAt)
+    history.countEngineOrWorkerLosses(version.sentAt, history.endedAt) >=
+      (policy.guarantee === 'at-most-once' ? 1 : POISON_CRASHES)
   )
     return
   fail(

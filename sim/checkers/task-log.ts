@@ -24,8 +24,8 @@ export interface TaskVersion {
 }
 
 /**
- * Returns the task's versions up to the first call that has an unknown effect or overlaps a later call. `isWhole` is
- * true if there is no such call.
+ * Returns the task's certain versions. After a call that has an unknown effect or overlaps another call, the next version
+ * begins with the next certain definition. `isWhole` is true if there is no such call.
  */
 export function versionsOf(taskLog: TaskLog): { versions: TaskVersion[]; isWhole: boolean } {
   const versions: TaskVersion[] = []
@@ -33,22 +33,36 @@ export function versionsOf(taskLog: TaskLog): { versions: TaskVersion[]; isWhole
   let current: TaskVersion | undefined
   let pausedBefore = false
   for (const [i, op] of taskLog.ops.entries()) {
-    if (op.ackAt === undefined || op.unknown || (taskLog.ops[i + 1]?.sentAt ?? op.ackAt) < op.ackAt) {
+    const earlier = taskLog.ops.slice(0, i)
+    const followsOpenCall = earlier.some(({ ackAt }) => ackAt === undefined || ackAt > op.sentAt)
+    if (
+      op.ackAt === undefined ||
+      op.unknown ||
+      followsOpenCall ||
+      (taskLog.ops[i + 1]?.sentAt ?? op.ackAt) < op.ackAt
+    ) {
       // The call may or may not have taken effect, so the current version is certain only up to here.
       if (current !== undefined) current.endedBy ??= op
       isWhole = false
-      break
+      current = undefined
+      continue
     }
     const paused: TaskVersion['pauses'][number] | undefined = current?.pauses.at(-1)
     if (op.method === 'schedule' && op.spec !== undefined) {
       if (op.outcome !== 'created' && op.outcome !== 'replaced') continue
-      const same = current !== undefined && sameContent(current.spec, op.spec)
+      const same = (current === undefined ? earlier : [current]).some(
+        ({ spec }) => spec && op.spec && sameContent(spec, op.spec),
+      )
       if (current !== undefined) current.endedBy ??= op
       if (same && op.sendCount > 1) {
         isWhole = false // The response to a retry does not show whether it created a new generation.
-        break
+        current = undefined
+        continue
       }
-      pausedBefore = paused !== undefined && paused.to === Number.POSITIVE_INFINITY
+      pausedBefore =
+        current === undefined && !isWhole
+          ? earlier.some(({ method }) => method === 'pause')
+          : paused?.to === Number.POSITIVE_INFINITY
       current = { op, spec: op.spec, sentAt: op.sentAt, ackAt: op.ackAt, endedBy: undefined, pauses: [] }
       // Whether a replaced task stays paused is not checked here.
       if (pausedBefore) current.pauses.push({ from: op.sentAt, to: Number.POSITIVE_INFINITY })
@@ -87,12 +101,36 @@ export function possibleLastChanges({ ops }: TaskLog, isOrdered = true): Array<O
 }
 
 /** Whether the call defines a task that cannot have finished by the given wall-clock time. */
-export function outlasts(op: Op | undefined, wall: number): boolean {
+function outlasts(op: Op | undefined, wall: number): boolean {
   const schedule = op?.spec?.schedule
   if (schedule === undefined) return false
   return schedule.kind === 'at'
     ? schedule.at > wall
     : schedule.max === undefined && schedule.end === undefined
+}
+
+/**
+ * Whether the task must still exist if the call defined it last. That holds if it cannot have finished by the given
+ * wall-clock time, or if it is a one-off task that has not started and that no policy can drop.
+ */
+export function mustExistAfter({ attempts }: TaskLog, op: Op | undefined, wall: number): boolean {
+  if (outlasts(op, wall)) return true
+  if (op?.spec?.schedule.kind !== 'at') return false
+  const { policy, payload } = op.spec
+  if (policy.misfire.kind === 'skip' || policy.guarantee === 'at-most-once') return false
+  return !attempts.some(({ version }) => version?.spec?.payload === payload || policy.overlap !== 'allow')
+}
+
+/** Returns the most failures that the run can have had up to this attempt. An attempt whose worker died is no failure. */
+export function failuresUpTo(last: Attempt): number {
+  const earlier = last.story.attempts.filter(
+    ({ runId, attempt }) => runId === last.runId && attempt < last.attempt,
+  )
+  // A crash can make an engine reuse an attempt's number. An engine can also time out an attempt whose worker has died.
+  const lost = [...Map.groupBy(earlier, ({ attempt }) => attempt).values()].filter(same =>
+    same.every(each => each.end === 'killed' && specOf(each)?.policy.timeoutMs === 0),
+  )
+  return last.attempt - lost.length
 }
 
 /** Whether the version may have replaced another. The response to a retried request does not show that. */

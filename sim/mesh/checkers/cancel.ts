@@ -9,12 +9,23 @@
  * Strict tasks have no exemptions. The retry of an already executed call is never an exemption.
  */
 
+import { rangeOf } from '../../../src/lib/hash.ts'
 import { IN_FLIGHT_MS } from '../../checkers/task-log.ts'
+import type { Attempt } from '../../history.ts'
+import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
 import { explainIgnoredChange, possibleDispatchers } from './duplicate-causes.ts'
-import { wasNodeRunning, wasOverloaded, wasPartitionedOrPaused, wereSeveralDown } from './fault-queries.ts'
+import {
+  linkFaultsOf,
+  overlaps,
+  wasNodeRunning,
+  wasOverloaded,
+  wasPartitionedOrPaused,
+  wasPaused,
+  wereSeveralDown,
+} from './fault-queries.ts'
 import { formatTimeline, guaranteeOf } from './task-log.ts'
 
 /**
@@ -65,7 +76,7 @@ function checkNoStartsAfterCall(
     const reason =
       guaranteeOf(taskLog) !== 'at-least-once'
         ? undefined
-        : mayHaveMissedChange(history, client, op.ackAt as number, startedAt)
+        : mayHaveMissedChange(history, op, attempt)
           ? 'cut off'
           : isFirm && isSettled
             ? undefined
@@ -88,11 +99,26 @@ function checkNoStartsAfterCall(
 }
 
 /**
- * Whether the node is unreachable, or was unreachable at the acknowledgement and several nodes have been down since.
+ * Whether the attempt's node is unreachable, or was unreachable at the acknowledgement and several replicas have been down
+ * since. A partition does not count if the call and the attempt were both on its larger side.
  */
-function mayHaveMissedChange(history: MeshHistory, node: number, ackAt: number, at: number): boolean {
-  if (wasPartitionedOrPaused(history, node, at)) return true
-  return wasPartitionedOrPaused(history, node, ackAt) && wereSeveralDown(history, ackAt, at)
+function mayHaveMissedChange(history: MeshHistory, op: MeshOp, attempt: Attempt): boolean {
+  const { client, startedAt, story } = attempt
+  const ackAt = op.ackAt as number
+  const involved = [op.answers.at(-1)?.node ?? client, client, ...possibleDispatchers(history, attempt)]
+  const cuts = linkFaultsOf(history, client).filter(
+    ({ fault, nodes, others }) =>
+      fault !== 'halves' || nodes.length >= others.length || !involved.every(node => others.includes(node)),
+  )
+  if (
+    wasPaused(history, client, startedAt, startedAt) ||
+    cuts.some(each => overlaps(each, startedAt, startedAt))
+  )
+    return true
+  return (
+    wasPartitionedOrPaused(history, client, ackAt) &&
+    wereSeveralDown(history, ackAt, startedAt, rangeOf(story.id, RANGES))
+  )
 }
 
 /** When a rejected call was retried and may have had an effect. Nodes do not remember a rejection, so the retry is a new request. */
@@ -121,7 +147,9 @@ function hasNoConcurrentChange(history: MeshHistory, taskLog: MeshTaskLog, op: M
   const sends = taskLog.ops.flatMap(each => (each === op ? [] : each.sends))
   const ackAt = op.ackAt as number
   const isAway = ({ at, node }: MeshOp['sends'][number]): boolean =>
-    at <= op.sentAt && wereSeveralDown(history, at, at) && !wasNodeRunning(history, node, ackAt, ackAt)
+    at <= op.sentAt &&
+    wereSeveralDown(history, at, at, rangeOf(taskLog.id, RANGES)) &&
+    !wasNodeRunning(history, node, ackAt, ackAt)
   if (sends.some(isAway)) return false
   return taskLog.ops.every(
     each => !wasPartitionedOrPaused(history, each.answers.at(-1)?.node ?? 0, each.ackAt ?? 0),

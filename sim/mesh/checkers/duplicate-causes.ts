@@ -106,20 +106,23 @@ export function explainInterruption(
 
 /**
  * Returns the fault that may have let two of the nodes run the same task independently, or undefined. A single crash
- * does not qualify, because the next owner receives all committed changes.
+ * does not qualify, because the next owner receives all committed changes. Omit `tasks` only for state that every node
+ * stores.
  */
 export function explainSplitBrain(
   history: MeshHistory,
   nodes: readonly number[],
   since: number,
   until: number,
+  tasks?: readonly string[],
 ): string | undefined {
   if (nodes.some(node => wasUnreachable(history, node, since, until))) return 'partition'
   if (nodes.some(node => wasPaused(history, node, since, until))) return 'pause'
   if (history.alarms.some(each => wasWronglyDeclaredAway(history, each, nodes, since, until)))
     return 'held for away'
   if (nodes.some(node => mayHaveMissedPeerAtStartup(history, node, nodes, until))) return 'out of reach'
-  return wereSeveralDown(history, since, until) ? 'several down' : undefined
+  const ranges = tasks?.map(id => rangeOf(id, RANGES)) ?? [undefined]
+  return ranges.some(range => wereSeveralDown(history, since, until, range)) ? 'several down' : undefined
 }
 
 /** A change of a task, such as a call or an attempt's outcome, and a later action that ignored the change. */

@@ -5,7 +5,7 @@
 
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { parseRunId } from '../../../src/model/task/ids.ts'
-import { IN_FLIGHT_MS, outlasts, possibleLastChanges, runsOf } from '../../checkers/task-log.ts'
+import { IN_FLIGHT_MS, mustExistAfter, possibleLastChanges, runsOf } from '../../checkers/task-log.ts'
 import type { Attempt, Op } from '../../history.ts'
 import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
@@ -83,7 +83,7 @@ function findLostUncertainTask(
   // Wrong clocks can reverse any two calls.
   const candidates = possibleLastChanges(taskLog, tasks.skews.length === 0)
   const isOpen = (op: Op | undefined): boolean =>
-    outlasts(op, tasks.wallOffset + history.endedAt + CLOCK_ERROR_MS_MAX)
+    mustExistAfter(taskLog, op, tasks.wallOffset + history.endedAt + CLOCK_ERROR_MS_MAX)
   if (!candidates.every(isOpen) || isOnAllReplicas(tasks, taskLog.id)) return undefined
   return `${taskLog.id} exists in every order of its calls, but ${describeReplicas(tasks, taskLog.id)}`
 }

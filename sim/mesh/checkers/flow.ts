@@ -99,7 +99,9 @@ function* orderViolations(
       const nodes = [entry, ...entriesOf(id)].map(({ node }) => node)
       const owners = ownersOf(history, rangeOf(id, RANGES), since, entry.at)
       const isStrict = before.story.ops[0]?.spec?.policy.guarantee === 'exactly-once'
-      const reason = isStrict ? undefined : explainSplitBrain(history, [...nodes, ...owners], since, entry.at)
+      const reason = isStrict
+        ? undefined
+        : explainSplitBrain(history, [...nodes, ...owners], since, entry.at, [id])
       history.count(`overtaken: ${reason ?? 'no reason'}`)
       if (reason !== undefined) continue
       yield `${taskLog.id} of ${tenant} began at ${formatSeconds(entry.at)} on n${entry.node}, before its predecessor ${id} had completed\n${formatFlowTimeline(history, flowHistory, [id, taskLog.id])}`

@@ -1,6 +1,8 @@
 /** Identifies manually triggered runs from the recorded calls. */
 
+import { rangeOf } from '../../../src/lib/hash.ts'
 import type { Attempt } from '../../history.ts'
+import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
@@ -27,7 +29,9 @@ export function mayBeManualRun(
     if (answer !== undefined && guaranteeOf(taskLog) !== 'at-least-once') return false
     // While several nodes are down, a node may not recognize the retry and may create another run.
     const isNew = (each: (typeof answers)[number]): boolean =>
-      each.code === 'done' && each.at > (ackAt ?? sentAt) && wereSeveralDown(history, each.at, each.at)
+      each.code === 'done' &&
+      each.at > (ackAt ?? sentAt) &&
+      wereSeveralDown(history, each.at, each.at, rangeOf(taskLog.id, RANGES))
     if (
       answers.some(
         each => isNew(each) && Math.abs(tasks.toMonotonic(instant) - each.at) <= COLLISION_SHIFT_MS,

@@ -223,7 +223,8 @@ function findExcessRuns(history: MeshHistory, tasks: TaskHistory, taskLog: MeshT
       ({ at, isOrderly }) => isOrderly !== true && at >= op.sentAt && at <= until,
     )
     const nodes = taskLog.attempts.map(({ client }) => client)
-    if (hasCrashed || explainSplitBrain(history, nodes, op.sentAt, until) !== undefined) return undefined
+    if (hasCrashed || explainSplitBrain(history, nodes, op.sentAt, until, [taskLog.id]) !== undefined)
+      return undefined
   }
   let count = 0
   for (const [runId, [first]] of runsOf(taskLog)) {

@@ -143,7 +143,11 @@ function findUnfinishedTask({ calls, notes, end, children }: CheckoutLog): strin
 
 function findUncompensatedStep({ id, history, end, notes, undos }: CheckoutLog): string | undefined {
   if (end?.state === 'completed') return undefined
-  const losses = [...history.ends, ...(history.tasks?.workerLosses ?? [])]
+  const isAbrupt = ({ node, at, isOrderly }: MeshHistory['ends'][number]): boolean => {
+    const stop = history.stops.findLast(each => each.node === node && each.at <= at)
+    return isOrderly !== true || stop === undefined || at >= stop.at + stop.graceMs
+  }
+  const losses = [...history.ends.filter(isAbrupt), ...(history.tasks?.workerLosses ?? [])]
   // Only the step's worker and the task's owner have a result that is not confirmed yet.
   const mayHaveLostResult = ({ node, at: endedAt }: CheckoutLog['notes'][number]): boolean => {
     const until = replicationDeadline(history, endedAt)

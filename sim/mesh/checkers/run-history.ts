@@ -3,6 +3,7 @@
  * happen. It must be sorted by end time and have no duplicates. `explain()` must agree with it.
  */
 
+import { parseRunId } from '../../../src/model/task/ids.ts'
 import type { RunView } from '../../../src/model/task/views.ts'
 import { runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
@@ -15,8 +16,10 @@ import type { TaskHistory } from '../tasks/task-history.ts'
 import { TIMED_HANDLER } from '../timing/timing-history.ts'
 import type { MeshChecker } from './checker.ts'
 import { replicationDeadline } from './duplicate-causes.ts'
+import { CATCH_UP_MS } from './fault-queries.ts'
 import { mayBeLostWithDisk } from './manual-runs.ts'
 import { isWorkflowRun } from './steps.ts'
+import { hadFault } from './task-faults.ts'
 import { formatTimeline, guaranteeOf, hasCompleted } from './task-log.ts'
 
 export const runHistoryChecker: MeshChecker = {
@@ -85,6 +88,8 @@ export const runHistoryChecker: MeshChecker = {
     for (const [run, states] of listed)
       if (states.has('completed') && !startedRuns.has(withoutGeneration(run)))
         fail(`${run} is listed as completed, but no handler was invoked for it`)
+    for (const id of unlistedCompletions(history, tasks))
+      fail(`${id} completed, but is not listed in the run history`)
     history.count('past runs', tasks.pastRuns.length)
   },
 }
@@ -93,6 +98,35 @@ export const runHistoryChecker: MeshChecker = {
 function isOfOtherWorkload(run: RunView): boolean {
   const names = [...FLOW_CONTROL_HANDLER_NAMES, TIMED_HANDLER, ...AUDIT_HANDLERS, ...DECISION_HANDLERS]
   return isWorkflowRun(run) || names.includes(run.name)
+}
+
+/** Returns the runs or tasks of the other workloads that completed without a fault, but have no entry in the history. */
+function unlistedCompletions(
+  history: MeshHistory,
+  { flow, timing, steps, pastRuns = [] }: TaskHistory,
+): string[] {
+  const listed = new Set(pastRuns.flatMap(({ id, task }) => [withoutGeneration(id), task]))
+  const completions = [
+    ...(flow?.entries ?? []).flatMap(({ taskId, node, endedAt, isCompleted }) =>
+      isCompleted ? { key: taskId, id: taskId, node, at: endedAt } : [],
+    ),
+    ...(timing?.entries ?? []).map(({ run, task, node, completedAt }) => ({
+      key: withoutGeneration(run),
+      id: parseRunId(run)?.taskId ?? task,
+      node,
+      at: completedAt,
+    })),
+    ...(steps?.entries ?? []).flatMap(({ taskId, node, notes }) =>
+      notes.flatMap(({ kind, at }) => (kind === 'returns' ? { key: taskId, id: taskId, node, at } : [])),
+    ),
+  ]
+  return completions
+    .filter(({ key, at }) => !listed.has(key) && at + CATCH_UP_MS < history.endedAt)
+    .filter(
+      ({ id, node, at }) =>
+        !hadFault(history, { id, participants: [node], isStrict: false }, at, at + CATCH_UP_MS),
+    )
+    .map(({ key }) => key)
 }
 
 /** Returns undefined for the audit workload, whose `results` checker makes this comparison. */

@@ -73,7 +73,13 @@ class SagaLog {
       node,
       ...ownersOf(history, rangeOf(taskId, RANGES), since, until),
     ])
-    const reason = explainSplitBrain(history, [...new Set(nodes)], since, until)
+    const reason = explainSplitBrain(
+      history,
+      [...new Set(nodes)],
+      since,
+      until,
+      entries.map(({ taskId }) => taskId),
+    )
     history.count(`sagas, otherwise: ${reason ?? 'no reason'}`)
     return reason === undefined ? what : undefined
   }

@@ -141,7 +141,7 @@ function explainRepeatedStep(
   const transitMs = FORWARDING_MS_MAX + overloadDelayMs(history, again.node, note.at, again.at)
   if (again.at - transitMs <= note.at && again.node !== entry.node) return 'under way'
   const owners = ownersOf(history, rangeOf(entry.taskId, RANGES), entry.at, again.at)
-  return explainSplitBrain(history, [entry.node, again.node, ...owners], entry.at, again.at)
+  return explainSplitBrain(history, [entry.node, again.node, ...owners], entry.at, again.at, [entry.taskId])
 }
 
 /** Returns all values that the `work` steps of child tasks produced. */
@@ -193,7 +193,7 @@ function checkOutcome(
     if (guaranteeOf(taskLog) !== 'at-least-once') return false
     const span = [earlier.sentAt, later.ackAt ?? history.endedAt] as const
     const owners = ownersOf(history, rangeOf(taskLog.id, RANGES), ...span)
-    return owners.length > 1 && explainSplitBrain(history, owners, ...span) !== undefined
+    return owners.length > 1 && explainSplitBrain(history, owners, ...span, [taskLog.id]) !== undefined
   }
   return checkMessageDelivery(sent, (result as ReceivedMessages).messages, mayBeUnordered)
 }

@@ -49,6 +49,21 @@ export function hadFault(history: MeshHistory, task: TaskScope, since: number, u
   )
 }
 
+/** Counts the crashes, worker losses and false alarms of the task's nodes. Each can make an owner count an attempt as lost. */
+export function countLosses(history: MeshHistory, task: TaskScope, since: number, until: number): number {
+  const nodes = nodesOfTask(history, task, since, until)
+  const deaths = [
+    ...history.ends.filter(({ isOrderly }) => isOrderly !== true),
+    ...(history.tasks?.workerLosses ?? []),
+  ]
+  const falseAlarms = history.alarms
+    .filter(({ about, at }) => wasNodeRunning(history, about, at, at))
+    .map(({ about, at }) => ({ node: about, at }))
+  return [...deaths, ...falseAlarms].filter(
+    ({ node, at }) => nodes.includes(node) && at >= since - CATCH_UP_MS && at <= until,
+  ).length
+}
+
 /**
  * Whether two independent owners may have changed the task in the interval. Lost or delayed packets qualify only after
  * one of the task's nodes was declared unreachable while it was running, or has started without hearing from its peers.

@@ -2,6 +2,7 @@
 
 import { parseRunId } from '../../../src/model/task/ids.ts'
 import { LOST_ATTEMPTS_MAX } from '../../checkers/completion.ts'
+import { failuresUpTo } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
 import type { Call } from '../audit/audit-history.ts'
 import type { MeshHistory } from '../history.ts'
@@ -119,7 +120,11 @@ export function hasFinished(attempts: readonly Attempt[]): boolean {
     const isCounted =
       each.end === 'failed' || each.abortReason === 'timeout' || policy?.guarantee === 'at-most-once'
     const max = Math.max(policy?.retry.max ?? 1, isCounted ? 1 : LOST_ATTEMPTS_MAX)
-    return hasCompleted(each) || each.end === 'fatal' || (isFailedOrLost(each) && each.attempt >= max)
+    return (
+      hasCompleted(each) ||
+      each.end === 'fatal' ||
+      (isFailedOrLost(each) && (isCounted ? failuresUpTo(each) : each.attempt) >= max)
+    )
   })
 }
 

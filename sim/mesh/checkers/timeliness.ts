@@ -12,9 +12,9 @@ import type { MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
-import { faultsAffecting, isGraceful } from './fault-queries.ts'
+import { isGraceful } from './fault-queries.ts'
 import { faultsDelaying } from './start-dependencies.ts'
-import { hadFault, nodesOfTask } from './task-faults.ts'
+import { countLosses } from './task-faults.ts'
 import { formatTimeline, scopeOf } from './task-log.ts'
 
 /** Maximum start delay without faults. Tasks have a precision of one second. */
@@ -23,6 +23,7 @@ export const START_DELAY_MS_MAX = 1500
 const HANDOVER_DELAY_MS_MAX = 8000
 /** A misfire policy may still skip a run for this long after a fault, because a takeover may wait for unresponsive nodes. */
 export const SETTLE_MS = 30_000
+const QUARANTINE_LOSSES = 2
 /** Maximum shift of a run's timestamp to avoid a collision with another run, after a trigger or replacement. */
 export const COLLISION_SHIFT_MS = 5
 
@@ -71,7 +72,7 @@ function findLateStart(
     const first = attempts[0] as Attempt
     const due = Math.max(tasks.toMonotonic(first.instant), runKnownSince(taskLog, first))
     const late = first.startedAt - due
-    if (late <= 0 || waitedForQuarantine(history, taskLog, first, due)) continue
+    if (late <= 0 || waitedForQuarantine(history, tasks, taskLog, first)) continue
     const faults = faultsDelaying(history, taskLog, first, due)
     if (faults.length === 0 && !wasMeshForming(history, taskLog, due)) {
       history.recordMax('lateness max, ms', Math.ceil(late))
@@ -81,42 +82,43 @@ function findLateStart(
       history.recordMax('lateness max in a graceful operation, ms', Math.ceil(late))
       if (late > HANDOVER_DELAY_MS_MAX)
         return `${runId} started ${late.toFixed(0)} ms late during a graceful operation`
+    } else {
+      const afterFaults = first.startedAt - Math.max(due, ...faults.map(({ to }) => to))
+      history.recordMax('lateness max after the last fault, ms', Math.max(0, Math.ceil(afterFaults)))
+      // A run whose time came from a fast clock waits until the corrected clocks have reached that time.
+      const skewMs = Math.max(0, ...tasks.skews.map(({ ms }) => Math.abs(ms)))
+      if (afterFaults > SETTLE_MS + skewMs)
+        return `${runId} started ${afterFaults.toFixed(0)} ms after the last fault had ended`
     }
   }
   return undefined
 }
 
 /**
- * Whether the run waited for an earlier run of its task in quarantine. That run restarts after a minute without a
- * crash, and is isolated for up to a minute. The wait is a known bug. A failure of one of the task's nodes must have
- * interrupted the earlier run. The wait is accepted only shortly after a fault of those nodes, or for a task that was
- * paused, resumed, cancelled or retried.
+ * Whether the run waited in quarantine, or for an earlier run of its task that did. A run is quarantined after two losses.
+ * It restarts after a minute without a crash, and is isolated for up to a minute. Without that wait, a poison task would
+ * crash a process at every occurrence.
  */
 function waitedForQuarantine(
   history: MeshHistory,
+  tasks: TaskHistory,
   taskLog: MeshTaskLog,
   first: Attempt,
-  due: number,
 ): boolean {
-  const wasChanged = taskLog.ops.some(({ method }) => method !== 'schedule' && method !== 'trigger')
-  const hadFailure = (since: number, until: number): boolean =>
-    faultsAffecting(history, nodesOfTask(history, scopeOf(taskLog), since, until), since, until).some(
-      fault => !isGraceful(history, fault),
-    )
-  const hasWaited = [...runsOf(taskLog).values()].some(attempts =>
+  return [...runsOf(taskLog).values()].some(attempts =>
     attempts.some(({ instant, startedAt }, i) => {
-      const waitingSince = attempts[i - 1]?.startedAt ?? history.tasks?.toMonotonic(instant) ?? startedAt
+      const dueAt = Math.min(tasks.toMonotonic(instant), (attempts[0] as Attempt).startedAt)
+      const waitingSince = attempts[i - 1]?.startedAt ?? dueAt
       const isJustBefore =
         startedAt <= first.startedAt && first.startedAt <= startedAt + SUSPICION_MS + START_DELAY_MS_MAX
       return (
-        instant < first.instant &&
+        (instant < first.instant || (attempts[i] === first && first.attempt > 1)) &&
         isJustBefore &&
         startedAt - waitingSince >= SUSPICION_MS &&
-        hadFailure(waitingSince, startedAt)
+        countLosses(history, scopeOf(taskLog), dueAt, startedAt) >= QUARANTINE_LOSSES
       )
     }),
   )
-  return hasWaited && (wasChanged || hadFault(history, scopeOf(taskLog), due - SETTLE_MS, first.startedAt))
 }
 
 /** Whether the task's range had yet to get its first owner. The nodes were then still joining. */

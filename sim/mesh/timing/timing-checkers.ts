@@ -243,7 +243,7 @@ export function* duplicateViolations(
     const reason =
       explainInterruption(history, { client: node, receivedAt: since }, completedAt, again.at) ??
       explainIgnoredChange(history, { task, origin: node, since, settledAt, acting, until: again.at }) ??
-      explainSplitBrain(history, [node, again.node], since, again.at)
+      explainSplitBrain(history, [node, again.node], since, again.at, [task])
     history.count(`begun again: ${reason ?? 'no reason'}`)
     if (reason === undefined) yield `${describeInvocation(again)}, after ${describeInvocation(entries[i])}`
   }
@@ -286,7 +286,13 @@ function reasonForTwoOwners(
     node,
     ...ownersOf(history, rangeOf(parseRunId(run)?.taskId ?? task, RANGES), since, until),
   ])
-  return explainSplitBrain(history, nodes, since, until)
+  return explainSplitBrain(
+    history,
+    nodes,
+    since,
+    until,
+    entries.flatMap(({ run, task }) => [task, parseRunId(run)?.taskId ?? task]),
+  )
 }
 
 function wasRolledBackPastFreeze(history: MeshHistory, { at }: TimedInvocation, frozenAt: number): boolean {

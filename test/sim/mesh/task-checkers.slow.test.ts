@@ -244,7 +244,18 @@ describe('durability', () => {
     ran(op, 20_001, { end: 'killed' })
     ran(op, 21_000, { end: 'failed', attempt: 2 })
     expect(judged(durabilityChecker)).toHaveLength(1)
+    // The lost attempt does not count towards the limit.
     ran(op, 22_000, { end: 'failed', attempt: DEFAULT_POLICY.retry.max })
+    expect(judged(durabilityChecker)).toHaveLength(1)
+    ran(op, 23_000, { end: 'failed', attempt: DEFAULT_POLICY.retry.max + 1 })
+    expect(judged(durabilityChecker)).toEqual([])
+  })
+
+  test('a due task must run or remain stored after a pause with an unknown effect', () => {
+    const op = oneShot('a', 1000, 20_000)
+    call(op.story, 'pause', 2000, { unknown: true })
+    expect(judged(durabilityChecker)).toEqual([expect.stringContaining('exists in every order')])
+    ran(op, 20_001)
     expect(judged(durabilityChecker)).toEqual([])
   })
 
@@ -1109,6 +1120,26 @@ describe('timeliness', () => {
     ])
     tasks.skews.push({ at: 10_000, node: 1, ms: 80 })
     expect(judged(timelinessChecker)).toEqual([])
+  })
+
+  test('a fault excuses a late start only for a limited time after its end', () => {
+    strike('crash', 90_000, 95_000)
+    ran(oneShot('a', 1000, 92_000), 120_000)
+    ran(oneShot('b', 1000, 92_000), 130_000)
+    expect(judged(timelinessChecker)).toEqual(['b@92000 started 35000 ms after the last fault had ended'])
+  })
+
+  test.each([
+    [[0], 1],
+    [[0, 4], 1],
+    [[0, 0], 0],
+  ])("a wait for quarantine needs two losses on the task's nodes: %j", (nodes, count) => {
+    const op = oneShot('a', 1000, 20_000)
+    ran(op, 20_000, { end: 'killed' })
+    ran(op, 85_000, { attempt: 3 })
+    ran(op, 86_000, { instant: 80_000 })
+    tasks.workerLosses.push(...nodes.map((node, i) => ({ node, at: 21_000 + i })))
+    expect(judged(timelinessChecker)).toHaveLength(count)
   })
 
   test('rejects a late start without a recent fault', () => {

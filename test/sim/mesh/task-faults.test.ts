@@ -35,8 +35,8 @@ test.each(['isolate', 'pause'])('the fault "%s" counts only for its own node and
   }
 })
 
-test("packet loss allows two owners only after a false alarm about one of the task's nodes", () => {
-  const history = historyWith('loss', BYSTANDER)
+test("a slow link allows two owners only after a false alarm about one of the task's nodes", () => {
+  const history = historyWith('slow-links', GATEWAY)
   history.alarms.push({ at: 52_000, node: GATEWAY, about: BYSTANDER })
   expect(mayHaveSplitBrain(history, TASK, 55_000, 55_000)).toBe(false)
   history.alarms.push({ at: 53_000, node: GATEWAY, about: REPLICAS[0] })
