@@ -39,6 +39,7 @@ try {
   const others = browser.complaints.filter(each => !expected.test(each))
   assert.deepEqual(others, [])
   await blockedEventLoop(browser)
+  await manyTasks(browser)
 } catch (error) {
   console.error(`FAILED: ${error instanceof Error ? error.stack : String(error)}`)
   process.exitCode = 1
@@ -118,6 +119,30 @@ async function blockedEventLoop(page: Chromium): Promise<void> {
   await expectAccessible(page, 'a blocked event loop')
   await page.evaluate(`document.querySelector('.needs a[href*=nightly]').click()`)
   await holds(page, `text('.why').includes('Handler report blocked the event loop')`)
+}
+
+/** The overview shows an upcoming task and a failing task, although neither is among the first 1,000 tasks. */
+async function manyTasks(page: Chromium): Promise<void> {
+  await using node = await createNode({
+    http: { listen: '127.0.0.1:0', token: SCENE_TOKEN },
+    log: false,
+    handlers: { mail: () => Promise.reject(new Error('down')) },
+  })
+  await node.schedule(
+    Array.from({ length: 1200 }, (_, i) => ({ id: `mail-${i}`, name: 'mail', after: '1d' })),
+  )
+  const [upcoming, failing] = (await Array.fromAsync(node.tasks())).slice(-2).map(({ id }) => id)
+  await node.schedule([
+    { id: upcoming, name: 'mail', every: '1d', anchor: new Date(Date.now() + 1_800_000) },
+    { id: failing, name: 'mail', every: '1d', retry: false },
+  ])
+  await node.result(await node.trigger(failing))
+  // Later failures of other tasks must not hide the failing task.
+  const others = await node.schedule(Array.from({ length: 250 }, () => ({ name: 'mail', retry: false })))
+  await Promise.allSettled(others.map(task => task.result()))
+  await enter(page, { urls: [node.http?.url as string] })
+  await holds(page, `text('.around .names').includes('${upcoming}')`)
+  await holds(page, `text('.needs').includes('${failing}')`)
 }
 
 async function picture(page: Chromium, name: string): Promise<void> {

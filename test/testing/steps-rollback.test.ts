@@ -119,3 +119,32 @@ test('a rollback that fails for more than a day becomes a dead letter that can b
   await mesh.advance('1m')
   expect(did).toEqual(['charge', 'refund', 'release'])
 })
+
+test('a dry run lists no step as kept if only the pending rollback has called an undo function', async () => {
+  let failsAt: 'start' | 'undo' | undefined
+  const did: string[] = []
+  const undo = (): void => {
+    did.push('refund')
+    if (failsAt === 'undo') throw new Error('connection reset')
+  }
+  const order = async (run: Run): Promise<void> => {
+    if (failsAt === 'start') throw new Error('connection refused')
+    await run.step('charge', () => did.push('charge'), { undo })
+    await run.sleep('5s')
+  }
+  const mesh = await meshOf({ nodes: 1, handlers: { order } })
+  await mesh.node.schedule({ id: 'a', name: 'order', retry: false })
+  await mesh.advance('2s')
+  failsAt = 'start'
+  await mesh.advance('20s')
+  failsAt = 'undo'
+  await mesh.until(() => did.includes('refund'))
+  await mesh.advance('1m')
+
+  const plan = await mesh.node.retry('a', { dryRun: true })
+  failsAt = undefined
+  await mesh.node.retry('a')
+  await mesh.advance('10m')
+  expect(did.filter(action => action === 'charge')).toHaveLength(2)
+  expect(plan).toMatchObject({ kept: [] })
+})
