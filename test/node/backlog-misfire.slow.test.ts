@@ -24,6 +24,7 @@ describe.each([
     const fill = count => bed.done(bed.node.schedule(Array.from({ length: count }, () => ({ name: 'work' }))))
     await fill(60)
     await story(bed, {
+      fill,
       serve() {
         bed.handle('work', run => {
           if (run.taskId === SKIPPABLE.id) runs++
@@ -65,11 +66,18 @@ describe.each([
   })
 
   test("an occurrence keeps its place when the task's earlier run ends", async () => {
-    const runs = await runsAfter(async (bed, { serve, schedule }) => {
+    const runs = await runsAfter(async (bed, { serve, schedule, fill }) => {
       await serve()
-      await schedule({ every: '85s', start: bed.now + 1, max: 2, payload: 45_000, overlap: 'allow' })
+      await schedule({
+        every: '85s',
+        start: bed.now + 1000,
+        payload: 45_000,
+        overlap: 'allow',
+      })
+      await bed.clock.advanceBy(70_000)
+      await fill(30)
     })
-    expect(runs).toBe(2)
+    expect(runs).toBe(4)
   })
 
   test('a task that is already late when it arrives is skipped', async () => {

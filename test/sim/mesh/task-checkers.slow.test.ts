@@ -254,6 +254,7 @@ describe('durability', () => {
   test('a due task must run or remain stored after a pause with an unknown effect', () => {
     const op = oneShot('a', 1000, 20_000)
     call(op.story, 'pause', 2000, { unknown: true })
+    tasks.inspections = [looked(0, 0)]
     expect(judged(durabilityChecker)).toEqual([expect.stringContaining('exists in every order')])
     ran(op, 20_001)
     expect(judged(durabilityChecker)).toEqual([])
