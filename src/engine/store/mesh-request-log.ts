@@ -28,6 +28,7 @@ import {
   type Requests,
   tooOldError,
 } from './request-log.ts'
+import { type RequestSpan, RequestSpans } from './request-spans.ts'
 
 interface RememberedRequest {
   readonly caller: string
@@ -618,96 +619,4 @@ export function recordCopiedRequests(
     for (let i = 0; i < count; i++)
       requests.learn(caller, n + i, Math.min(at, now), answer, { ...dot, n: dot.n + i })
   for (const [caller, mark] of marks) requests.raiseMark(caller, mark, now)
-}
-
-// --- Request spans. Most requests only create a task. When they arrive together, both their request numbers and their
-// change numbers are consecutive, so one span represents them all.
-
-interface RequestSpan extends PackedSpan {
-  to: number
-  at: number
-  /** True once the span is stored or discarded. It must not grow after that. */
-  isClosed: boolean
-}
-
-class RequestSpans {
-  /** Sorted by request number. */
-  #spans: RequestSpan[] = []
-
-  get size(): number {
-    return this.#spans.length
-  }
-
-  get isEmpty(): boolean {
-    return this.#spans.length === 0
-  }
-
-  [Symbol.iterator](): IterableIterator<RequestSpan> {
-    return this.#spans.values()
-  }
-
-  find(n: number): RequestSpan | undefined {
-    const span = this.#spans[this.#indexAtOrBefore(n)]
-    return span !== undefined && n <= span.to ? span : undefined
-  }
-
-  /** Adds a request that is in no span. Returns the span if it is a new one. */
-  add(n: number, at: number, { range, actor, n: dotN }: RequestChangeId): RequestSpan | undefined {
-    const i = this.#indexAtOrBefore(n)
-    const last = this.#spans[i]
-    const isNext =
-      last !== undefined && !last.isClosed && last.to === n - 1 && last.dotN + n - last.from === dotN
-    if (isNext && last.range === range && last.actor === actor) {
-      last.to = n
-      last.at = Math.max(last.at, at)
-      return undefined
-    }
-    const span = { from: n, to: n, at, range, actor, dotN, isClosed: false }
-    this.#spans.splice(i + 1, 0, span)
-    return span
-  }
-
-  /** Adds a span that was read from disk. */
-  adopt(span: RequestSpan): void {
-    this.#spans.splice(this.#indexAtOrBefore(span.from) + 1, 0, span)
-  }
-
-  /** Removes the spans that match `isExpired`. Returns their highest request number, or -1. */
-  drop(isExpired: (span: RequestSpan) => boolean): number {
-    let highest = -1
-    const left = this.#spans.filter(span => {
-      if (!isExpired(span)) return true
-      span.isClosed = true
-      highest = Math.max(highest, span.to)
-      return false
-    })
-    if (left.length < this.#spans.length) this.#spans = left
-    return highest
-  }
-
-  /** Removes the spans that lie entirely below `mark`. */
-  dropBelow(mark: number): void {
-    let count = 0
-    for (const span of this.#spans) {
-      if (span.to >= mark) break
-      span.isClosed = true
-      count++
-    }
-    if (count > 0) this.#spans.splice(0, count)
-  }
-
-  /** The index of the last span that begins at `n` or before, or -1. */
-  #indexAtOrBefore(n: number): number {
-    const spans = this.#spans
-    let from = 0
-    let to = spans.length
-    // Check the last span first, because requests usually arrive in order.
-    if (to > 0 && (spans[to - 1] as RequestSpan).from <= n) return to - 1
-    while (from < to) {
-      const middle = (from + to) >> 1
-      if ((spans[middle] as RequestSpan).from <= n) from = middle + 1
-      else to = middle
-    }
-    return from - 1
-  }
 }
