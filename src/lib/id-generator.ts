@@ -89,6 +89,19 @@ export function hashedSuffixStart(id: string): number {
   return isGenerated ? SEPARATOR_INDEX + 1 : 0
 }
 
+/**
+ * Hashes the characters that differ between recently generated IDs. Consecutive IDs get adjacent hashes, so their
+ * buckets share cache lines. Returns 0 for an ID of another length.
+ */
+export function generatedIdHash(id: string): number {
+  if (id.length !== GENERATED_ID_LENGTH) return 0
+  const lastDigit = SEPARATOR_INDEX - 1
+  let hash = id.charCodeAt(CALLER_ID_INDEX)
+  for (let i = TIME_LENGTH - 3; i < lastDigit; i++)
+    hash = Math.imul((hash << 7) ^ hash ^ id.charCodeAt(i), 0x9e3779b1)
+  return (hash >>> 10) + id.charCodeAt(lastDigit)
+}
+
 /** A user's zero-padded number can have the generated format, but it reads as a time before this one. */
 const PLAUSIBLE_TIME_MIN = Date.UTC(2000, 0, 1)
 

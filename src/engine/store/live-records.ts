@@ -1,10 +1,10 @@
 /** The live records in memory, by task ID. */
 
-import { ChurnMap } from '../../lib/fast-maps.ts'
+import { IdMap } from '../../lib/id-map.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 
 export class LiveRecords<R extends Run> {
-  readonly #all = new ChurnMap<string, TaskRecord<R>>()
+  readonly #all = new IdMap<TaskRecord<R>>()
   readonly #recurringOrFailed = new Map<string, TaskRecord<R>>()
 
   get size(): number {

@@ -17,7 +17,8 @@
 
 import type { ByteWriter } from '../../../lib/bytes.ts'
 import { Deque } from '../../../lib/deque.ts'
-import { ChurnMap, LastLookupCachingMap } from '../../../lib/fast-maps.ts'
+import { LastLookupCachingMap } from '../../../lib/fast-maps.ts'
+import { IdMap } from '../../../lib/id-map.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import type { Run, TaskRecord } from '../../../model/task/record.ts'
 import type { RunState, TaskState } from '../../../model/task/states.ts'
@@ -164,7 +165,7 @@ export class RecentResults {
   readonly #options: RecentResultsOptions
   readonly #resultsByHandler = new LastLookupCachingMap<string, HandlerResults>()
   readonly #deadResults: HandlerResults = { dead: true, entries: new Deque(), gone: 0 }
-  readonly #entries = new ChurnMap<string, EndedTaskEntry>()
+  readonly #entries = new IdMap<EndedTaskEntry>()
   /** For each handler, the newest completed tasks, whose entries have not been built yet. */
   readonly #deferredEntries = new LastLookupCachingMap<
     string,
@@ -229,7 +230,7 @@ export class RecentResults {
   }
 
   /** All entries by task ID. Reading this builds the deferred entries. */
-  get #byTask(): ChurnMap<string, EndedTaskEntry> {
+  get #byTask(): IdMap<EndedTaskEntry> {
     this.#buildDeferredEntries()
     return this.#entries
   }
