@@ -152,7 +152,8 @@ export class Occurrences {
     const recurrence = hasExtendedSchedule ? exceptions.recurrence(record) : this.recurrence(record)
     // If an earlier run is still queued because no worker was up, apply the misfire policy to it together with the
     // occurrences missed since.
-    let waitingSince = this.#waitingSince.get(record)
+    const mayHaveWaited = recurrence !== undefined || policy.misfire.kind === 'skip'
+    let waitingSince = mayHaveWaited ? this.#waitingSince.get(record) : undefined
     if (waitingSince !== undefined) this.#waitingSince.delete(record)
     if (waitingSince !== undefined && this.#parts.areWorkersReconnecting() && this.#mayRunLate(record, now))
       waitingSince = undefined

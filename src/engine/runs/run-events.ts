@@ -22,7 +22,7 @@ export class RunEvents {
   readonly #freeze: () => FreezeView | undefined
   readonly #queuePauseEnd: (record: LiveRecord) => number
   /** Rate-limited runs. They are excluded from the lateness statistics, because their delay is intentional. */
-  readonly #rateLimited = new WeakSet<LiveRun>()
+  #rateLimited: WeakSet<LiveRun> | undefined
 
   /** `freeze` returns the most recent freeze. Frozen or paused time counts as neither lateness nor an outage. */
   constructor(
@@ -50,6 +50,7 @@ export class RunEvents {
   }
 
   markRateLimited(run: LiveRun): void {
+    this.#rateLimited ??= new WeakSet()
     this.#rateLimited.add(run)
   }
 
@@ -75,7 +76,7 @@ export class RunEvents {
     handler.lag.record(Math.max(0, startedAt - instant))
     // A task can be scheduled for a time in the past, so lateness counts from its creation at the earliest.
     const dueAt = Math.max(instant, madeAt)
-    if (!this.#rateLimited.has(run)) lateness.record(Math.max(0, startedAt - dueAt))
+    if (!this.#rateLimited?.has(run)) lateness.record(Math.max(0, startedAt - dueAt))
   }
 
   /** Reports a failed attempt that will be retried. */

@@ -54,7 +54,7 @@ export class StepBarrier {
   #releasing: LiveRun | undefined
   /** The handlers that have used steps since this engine started. Their recurring tasks wait for the majority. */
   readonly #workflowHandlers = new Set<string>()
-  readonly #ends = new WeakMap<LiveRun, HeldEnd>()
+  #ends: WeakMap<LiveRun, HeldEnd> | undefined
 
   /** `record` receives the step messages that were held. */
   constructor(
@@ -83,9 +83,11 @@ export class StepBarrier {
     const end: HeldEnd = { at: now(), awaitsMajority: true }
     end.cancelWait = ownership().confirmMajority(() => {
       end.awaitsMajority = false
-      if (this.#ends.get(run) === end) confirmed()
+      if (this.#ends?.get(run) === end) confirmed()
     })
-    if (end.awaitsMajority) this.#ends.set(run, end)
+    if (!end.awaitsMajority) return
+    this.#ends ??= new WeakMap()
+    this.#ends.set(run, end)
   }
 
   /** Also true for a run without steps that may be a workflow on another node. */
@@ -101,13 +103,13 @@ export class StepBarrier {
 
   /** Call when the outcome of an attempt is applied or discarded. */
   outcomeReleased(run: LiveRun): void {
-    this.#ends.get(run)?.cancelWait?.()
-    this.#ends.delete(run)
+    this.#ends?.get(run)?.cancelWait?.()
+    this.#ends?.delete(run)
   }
 
   /** A recurring task without steps keeps running on a minority, so its failure is held only until its next run. */
   #heldEndOf(run: LiveRun): HeldEnd | undefined {
-    const end = this.#ends.get(run)
+    const end = this.#ends?.get(run)
     const { definition } = run.record
     if (end === undefined || !definition.recurring) return end
     if (isAtLeastOnceWorkflow(run) || this.#workflowHandlers.has(definition.name)) return end

@@ -37,7 +37,7 @@ export class WaitedCalls {
   readonly #now: () => number
   readonly #isDeferralUsed: () => boolean
   /** When each deferred task was scheduled, in epoch ms. */
-  readonly #deferredAt = new WeakMap<Definition, number>()
+  #deferredAt: WeakMap<Definition, number> | undefined
   readonly #fresh = new WeakSet<object>()
   readonly #latestByTask: RecentValues<LatestCall>
   /** The temporarily rejected requests, by caller and task. */
@@ -105,6 +105,7 @@ export class WaitedCalls {
     if (!definition.isFromInbox || isPlainTask(definition)) return definition
     const madeAt = Math.max(this.#now(), definition.madeAt)
     const admitted = withRequest(definition, { madeAt, isFromInbox: false })
+    this.#deferredAt ??= new WeakMap()
     this.#deferredAt.set(admitted, definition.madeAt)
     return admitted
   }
@@ -136,7 +137,7 @@ export class WaitedCalls {
   }
 
   #deferredTimeOf(call: Call): number | undefined {
-    return call instanceof Definition ? this.#deferredAt.get(call) : call.deferredAt
+    return call instanceof Definition ? this.#deferredAt?.get(call) : call.deferredAt
   }
 
   #calledAt(call: Call): number {

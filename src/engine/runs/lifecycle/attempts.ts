@@ -34,7 +34,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
   /** The runs with `startWithin` whose handler has never been called. Their deadline still applies if a worker returns them. */
   readonly #uncalled = new WeakSet<LiveRun>()
   /** The resumed runs whose handler had already returned without ending its attempt. */
-  readonly #resumedAfterReturn = new WeakSet<LiveRun>()
+  #resumedAfterReturn: WeakSet<LiveRun> | undefined
   /** The run whose held failure is being applied. */
   #releasedFailure: LiveRun | undefined
 
@@ -61,7 +61,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
   }
 
   starting(run: LiveRun): void {
-    this.#resumedAfterReturn.delete(run)
+    this.#resumedAfterReturn?.delete(run)
     // Skip runs whose start had to be committed before dispatch, because their attempt has already been started.
     if (!run.strict) this.#lifecycle.startAttempt(run)
   }
@@ -74,6 +74,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     run.dispatchedFence = run.fence
     if (run.state === 'running') continueRunning(run)
     else startAttempt(run, this.#context.now())
+    this.#resumedAfterReturn ??= new WeakSet()
     if (reported === 'returned' && !run.isFenced) this.#resumedAfterReturn.add(run)
     else this.#resumedAfterReturn.delete(run)
     this.#lifecycle.writer.writeRunAndTimes(run)
@@ -250,7 +251,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     // A worker also reports an attempt as lost when another engine has resumed it.
     if (host.hasPassedOn(run)) return
     // The worker has left since its report. No handler was running, so no attempt is lost.
-    if (this.#resumedAfterReturn.delete(run)) return requeueUnstarted(this.#lifecycle, run)
+    if (this.#resumedAfterReturn?.delete(run)) return requeueUnstarted(this.#lifecycle, run)
     if (run.record.tenure !== undefined && host.diverts(run, { kind: 'lost', death })) return
     retryLostAttempt(this.#lifecycle, run, {
       why: death ?? 'the worker disconnected while this attempt was running',

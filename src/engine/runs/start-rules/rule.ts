@@ -10,6 +10,7 @@ export interface PendingStart {
   readonly scheduledAt: number
 }
 
+/** A rule with `expires` or `blocks` must agree with `isUnrestricted` in rules.ts. */
 export interface StartRule {
   /** If the run must never start, describes why it is missed. `cause` returns what has delayed the run. */
   readonly expires?: (run: LiveRun, now: number, cause: (run: LiveRun) => string) => string | undefined

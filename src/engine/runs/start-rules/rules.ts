@@ -12,7 +12,13 @@ import { waitsForEarlierCall } from '../coalescing.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import { PAUSED_REASON } from '../lifecycle/missed-runs.ts'
-import { awaitsFirstAttempt, isPostponed, type LiveRun, startDeadlineOf } from '../live-run.ts'
+import {
+  awaitsFirstAttempt,
+  isPostponed,
+  type LiveRecord,
+  type LiveRun,
+  startDeadlineOf,
+} from '../live-run.ts'
 import { isBlockedByOverlap, isDroppedByMisfire } from '../occurrences.ts'
 import { isHeldByCrashes } from '../poison-schedules.ts'
 import { calendarsOfRun, type QuietHours, quietHoursReason } from '../quiet-hours.ts'
@@ -34,6 +40,13 @@ export function createStartRules(lifecycle: FeatureLifecycle, quietHours: QuietH
     quarantine(context),
     limits(context),
   ]
+}
+
+/** Returns true if no rule can expire or block a run of the task. Most tasks therefore skip the rules. */
+export function isUnrestricted({ definition, runs, paused }: LiveRecord): boolean {
+  const { startWithinMs, calendars, misfire } = definition.policy
+  if (runs.length > 1 || paused || definition.recurring) return false
+  return startWithinMs === undefined && calendars === undefined && misfire.kind !== 'skip'
 }
 
 const START_WITHIN: StartRule = {

@@ -9,6 +9,7 @@ import type { GateDecision, RunGate } from '../../dispatch/due-run.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { PendingStart, StartRule } from './rule.ts'
+import { isUnrestricted } from './rules.ts'
 
 /** A forecast checks a wait for closed periods at this interval, which is the resolution of calendars. */
 const FORECAST_STEP_MS = 60_000
@@ -45,13 +46,14 @@ export class StartRules implements RunGate<LiveRun> {
 
   /** Returns true if the run must wait outside its queue, and arranges its next check. */
   tryHold(run: LiveRun): boolean {
-    const rule = this.#blockerOf(run)
+    const rule = isUnrestricted(run.record) ? undefined : this.#blockerOf(run)
     rule?.postpone?.(run)
     return rule !== undefined
   }
 
   /** Returns true if the run must not start now. */
   appliesTo(run: LiveRun): boolean {
+    if (isUnrestricted(run.record)) return false
     return (this.#whyExpired(run, this.#lifecycle.context.now()) ?? this.#blockerOf(run)) !== undefined
   }
 

@@ -121,7 +121,7 @@ export class TaskDependencies {
       if (!outbox) this.#scheduleCheck(this.#markers.update(record))
       return true
     }
-    if (this.#markers.has(id) && dependenciesOf(definition) !== undefined) this.#scheduleCheck(id)
+    if (dependenciesOf(definition) !== undefined && this.#markers.has(id)) this.#scheduleCheck(id)
     return false
   }
 
