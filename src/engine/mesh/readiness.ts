@@ -167,8 +167,14 @@ export class Readiness {
       const addresses = away.flatMap(each => each.addresses)
       return `only ${live} of ${stores.length} nodes ${isOrAre(live)} reachable, but ${needed} ${isOrAre(needed)} required. Unreachable: ${names.join(', ')}${this.#reasons(addresses)}`
     }
-    const unserved = this.#unownedRangeCount
-    return 2 * unserved < ranges ? undefined : unservedText(unserved, ranges)
+    return this.#areMostRangesServed ? undefined : unservedText(this.#unownedRangeCount, ranges)
+  }
+
+  get #areMostRangesServed(): boolean {
+    const { ranges, isServed } = this.#parts
+    for (let range = 0, served = 0; range < ranges; range++)
+      if (isServed(range) && 2 * ++served > ranges) return true
+    return false
   }
 
   get #liveMembersNeeded(): number {

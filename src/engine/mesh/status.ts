@@ -137,12 +137,13 @@ export function countUnderReplicated(parts: RingParts): {
   const enough = defaultAckLevel(view.stores.length) === 'majority' ? placement.quorum : 1
   let [belowReplicas, belowQuorum] = [0, 0]
   for (let range = 0; range < view.ranges; range++) {
+    const here = parts.known(range)
     let live = 0
     let ready = 0
     for (const member of placement.list(range)) {
       if (member.state !== 'live') continue
       live++
-      if (isReady(parts, range, member) !== false) ready++
+      if (isReady(here, member) !== false) ready++
     }
     if (ready < wanted) belowReplicas++
     if (live < enough) belowQuorum++
@@ -159,7 +160,7 @@ function rangeView(parts: RingParts, id: string, range: number): RangeView {
   const owner = ownerOf(parts, range)
   const list = parts.placement.list(range).map(each => {
     const { store, node, state } = each
-    return { store, node, state, acts: store === owner, ready: isReady(parts, range, each) }
+    return { store, node, state, acts: store === owner, ready: isReady(parts.known(range), each) }
   })
   return { id, range, list }
 }
@@ -169,8 +170,7 @@ function ownerOf({ known, placement }: RingParts, range: number): string | undef
   return here === undefined ? placement.owner(range)?.store : here.owner()
 }
 
-function isReady({ known }: RingParts, range: number, { store }: RingMember): boolean | null {
-  const here = known(range)
+function isReady(here: KnownRange | undefined, { store }: RingMember): boolean | null {
   return here?.list.includes(store) === true ? here.isReadyAt(store) : null
 }
 

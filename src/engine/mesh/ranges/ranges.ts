@@ -399,9 +399,8 @@ export class Ranges {
 
   /** The ranges that this member keeps because a replica has different contents. */
   get mismatched(): number[] {
-    return [...(this.#replication?.replicas() ?? [])].flatMap(({ range, contentCheck }) =>
-      contentCheck.isMismatched ? range : [],
-    )
+    const replicas = [...(this.#replication?.replicas() ?? [])]
+    return replicas.filter(({ contentCheck }) => contentCheck.isMismatched).map(({ range }) => range)
   }
 
   #tick(): void {
