@@ -28,6 +28,10 @@ const RETAINED_BUFFER_BYTES = 1 << 20
 const SHORT_STRING_LENGTH_MAX = 16
 /** Strings of at least this length are measured exactly, instead of reserving three bytes per character. */
 const LONG_STRING_LENGTH_MIN = 1024
+/** Up to this length, V8 concatenates strings without building a rope. */
+const FLAT_STRING_LENGTH_MAX = 12
+/** Up to this length, a loop copies bytes faster than a view and `set()`. */
+const SHORT_COPY_BYTES_MAX = 32
 
 const NOT_ASCII_MESSAGE = 'holds a character that is not ASCII'
 
@@ -138,6 +142,12 @@ export class ByteWriter {
 
   /** LEB128 of an integer from 0 to 2^53-1: 1 to 8 bytes. */
   varuint(value: number): void {
+    if ((value & 127) === value) this.u8(value)
+    else this.#longVaruint(value)
+  }
+
+  /** This is a separate method, so that `varuint` is small enough to be inlined. */
+  #longVaruint(value: number): void {
     this.#reserve(8)
     this.#writeVaruintUnchecked(value)
   }
@@ -163,10 +173,8 @@ export class ByteWriter {
 
   /** Writes a varuint length followed by the bytes. */
   lenBytes(bytes: Uint8Array): void {
-    this.#reserve(8 + bytes.length)
-    this.#writeVaruintUnchecked(bytes.length)
-    this.#bytes.set(bytes, this.#position)
-    this.#position += bytes.length
+    this.varuint(bytes.length)
+    if (bytes.length > 0) this.bytes(bytes)
   }
 
   /**
@@ -287,6 +295,16 @@ export function compactBytes(bytes: Uint8Array): Uint8Array {
 const numberBytes = new Uint8Array(8)
 const numberView = new DataView(numberBytes.buffer)
 
+/** Reads a little-endian integer. */
+function int32At(bytes: Uint8Array, at: number): number {
+  return (
+    (bytes[at] as number) |
+    ((bytes[at + 1] as number) << 8) |
+    ((bytes[at + 2] as number) << 16) |
+    ((bytes[at + 3] as number) << 24)
+  )
+}
+
 /** Reads bytes [start, end) of `source`, forwards; every read past the end throws {@link CorruptBytes}. */
 export class ByteReader {
   readonly source: Uint8Array
@@ -318,21 +336,19 @@ export class ByteReader {
   }
 
   u8(): number {
-    return this.source[this.#advance(1)] as number
+    if (this.#position >= this.end) throw this.#endError(1)
+    return this.source[this.#position++] as number
   }
 
   u32le(): number {
-    const { source } = this
-    const at = this.#advance(4)
-    const low =
-      (source[at] as number) | ((source[at + 1] as number) << 8) | ((source[at + 2] as number) << 16)
-    return low + (source[at + 3] as number) * 2 ** 24
+    return int32At(this.source, this.#advance(4)) >>> 0
   }
 
   f64(): number {
     const at = this.#advance(8)
     // Copying is cheaper than creating a DataView of the source, because most messages contain only one or two floats.
-    for (let i = 0; i < 8; i++) numberBytes[i] = this.source[at + i] as number
+    numberView.setInt32(0, int32At(this.source, at), true)
+    numberView.setInt32(4, int32At(this.source, at + 4), true)
     return numberView.getFloat64(0, true)
   }
 
@@ -341,9 +357,12 @@ export class ByteReader {
    * bytes.
    */
   varuint(): number {
-    const source = this.source
-    const first = source[this.#advance(1)] as number
-    if (first < 128) return first
+    const first = this.u8()
+    return first < 128 ? first : this.#longVaruint(first)
+  }
+
+  #longVaruint(first: number): number {
+    const { source } = this
     let value = first & 127
     let scale = 128
     for (let i = 0; i < 7; i++) {
@@ -375,6 +394,17 @@ export class ByteReader {
     return this.bytes(this.#readLength(maxLength))
   }
 
+  /** Like {@link lenBytes}, but returns a copy. Returns undefined if there are no bytes. */
+  copiedLenBytes(maxLength: number): Uint8Array | undefined {
+    const length = this.#readLength(maxLength)
+    if (length === 0) return undefined
+    if (length > SHORT_COPY_BYTES_MAX) return new Uint8Array(this.bytes(length))
+    const start = this.#advance(length)
+    const copy = new Uint8Array(length)
+    for (let i = 0; i < length; i++) copy[i] = this.source[start + i] as number
+    return copy
+  }
+
   /** Like {@link lenBytes}, but returns a reader of the bytes, which is cheaper to create than a view. */
   nested(): ByteReader {
     const start = this.#advance(this.varuint())
@@ -385,11 +415,9 @@ export class ByteReader {
     const length = this.u8()
     const start = this.#advance(length)
     const source = this.source
-    let seen = 0
-    for (let i = start; i < start + length; i++) seen |= source[i] as number
-    if (seen > 127) throw new CorruptBytes(`text ${NOT_ASCII_MESSAGE}`)
+    if (!isAscii(source, start, start + length)) throw new CorruptBytes(`text ${NOT_ASCII_MESSAGE}`)
     if (length === GENERATED_ID_LENGTH) return decodeGeneratedId(source, start)
-    if (length <= 12) return decodeShortAscii(source, start, length)
+    if (length <= FLAT_STRING_LENGTH_MAX) return decodeShortAscii(source, start, length)
     return native.latin1Slice.call(source, start, start + length)
   }
 
@@ -421,24 +449,34 @@ export class ByteReader {
   #advance(byteCount: number): number {
     const start = this.#position
     // Not `byteCount > remaining`, so that NaN fails as well.
-    if (!(byteCount >= 0 && byteCount <= this.end - start)) {
-      throw new CorruptBytes(
-        `expected ${byteCount} bytes at position ${start}, but the data ends at ${this.end}`,
-      )
-    }
+    if (!(byteCount >= 0 && byteCount <= this.end - start)) throw this.#endError(byteCount)
     this.#position = start + byteCount
     return start
+  }
+
+  #endError(byteCount: number): CorruptBytes {
+    return new CorruptBytes(
+      `expected ${byteCount} bytes at position ${this.#position}, but the data ends at ${this.end}`,
+    )
   }
 }
 
 /** Bytes [start, end) as text; throws {@link CorruptBytes} if they are not UTF-8. */
 export function utf8Of(source: Uint8Array, start = 0, end = source.length): string {
+  if (end - start <= FLAT_STRING_LENGTH_MAX && isAscii(source, start, end))
+    return decodeShortAscii(source, start, end - start)
   const text = native.utf8Slice.call(source, start, end)
   // The decoder replaces invalid bytes by U+FFFD, which a valid text may contain, too.
   if (text.includes('\ufffd') && !sameBytes(Buffer.from(text), source, start, end)) {
     throw new CorruptBytes('text is not UTF-8')
   }
   return text
+}
+
+function isAscii(source: Uint8Array, start: number, end: number): boolean {
+  let seen = 0
+  for (let i = start; i < end; i++) seen |= source[i] as number
+  return seen < 128
 }
 
 function sameBytes(bytes: Uint8Array, source: Uint8Array, start: number, end: number): boolean {
@@ -458,7 +496,7 @@ function decodeGeneratedId(b: Uint8Array, i: number): string {
   )
 }
 
-/** Fast path for up to 12 characters. V8 concatenates such short strings without building a rope. */
+/** Fast path for up to FLAT_STRING_LENGTH_MAX characters. */
 function decodeShortAscii(b: Uint8Array, start: number, length: number): string {
   let text = ''
   let i = start

@@ -32,6 +32,8 @@ export interface DeferredBatch extends Pick<ChangeBatch, 'actor' | 'n' | 'count'
   readonly segment: number
   /** The arrival time, in monotonic ms. */
   readonly at: number
+  /** Caches the result of `taskIdsOf`. */
+  taskIds?: readonly string[] | undefined
 }
 
 /** The deferred changes of one task. Each change is located by its batch and the offset of its length prefix. */
@@ -213,13 +215,15 @@ export class DeferredChanges {
 }
 
 /** Returns the task IDs in a batch, skipping unreadable changes. */
-export function taskIdsOf(deferred: DeferredBatch): string[] {
+export function taskIdsOf(deferred: DeferredBatch): readonly string[] {
+  if (deferred.taskIds !== undefined) return deferred.taskIds
   const ids: string[] = []
   for (const reader = new ByteReader(deferred.bytes); reader.remaining > 0; ) {
     const change = reader.nested()
     const id = tryDecode(() => readChangeTaskId(change))
     if (id !== undefined) ids.push(id)
   }
+  deferred.taskIds = ids
   return ids
 }
 
@@ -264,9 +268,9 @@ class DeferredTasks {
     for (let n = deferred.n; reader.remaining > 0 && n <= upTo; n++) {
       const at = reader.position
       const end = reader.varuint() + reader.position
-      const likely = this.all.at(
-        mayEndTask(deferred.bytes[reader.position] ?? 0) ? this.#nextToEnd : this.#nextToStart,
-      )
+      // V8 does not inline `at()` here, and the call costs as much as the rest of this loop.
+      const likely =
+        this.all[mayEndTask(deferred.bytes[reader.position] ?? 0) ? this.#nextToEnd : this.#nextToStart]
       const { id, kind } = readChangeHeader(reader, likely?.id ?? '')
       reader.position = end
       const task = kind !== 'made' && id === likely?.id ? likely : this.#getOrCreate(id)
@@ -281,7 +285,7 @@ class DeferredTasks {
       } else if (kind === 'ended') {
         task.endBatch = deferred
         task.endOffset = at
-        while (this.all.at(this.#nextToEnd)?.endBatch !== undefined) this.#nextToEnd++
+        while (this.all[this.#nextToEnd]?.endBatch !== undefined) this.#nextToEnd++
       }
     }
     return changeTasks
@@ -320,7 +324,15 @@ function withoutFinished(deferred: DeferredBatch, changeTasks: readonly Deferred
   let [from, fromN] = [0, n]
   const add = (end: number, endN: number): void => {
     if (endN > fromN)
-      left.push({ actor, n: fromN, count: endN - fromN, bytes: bytes.subarray(from, end), segment, at })
+      left.push({
+        actor,
+        n: fromN,
+        count: endN - fromN,
+        bytes: bytes.subarray(from, end),
+        segment,
+        at,
+        taskIds: undefined,
+      })
   }
   const reader = new ByteReader(bytes)
   for (let i = 0; i < changeTasks.length; i++) {

@@ -502,7 +502,15 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const { journal, clock } = this.#parts
     journal.beginRemote(range, n, this.#actors.startIdOf(actor), JOURNAL_ENTRY_KIND.remoteBatch).bytes(bytes)
     journal.endEntry()
-    this.#deferred.add(range, { actor, n, count, bytes, segment: journal.segment, at: clock.monotonic() })
+    this.#deferred.add(range, {
+      actor,
+      n,
+      count,
+      bytes,
+      segment: journal.segment,
+      at: clock.monotonic(),
+      taskIds: undefined,
+    })
   }
 
   /**

@@ -386,7 +386,8 @@ export function readChangeHeader(
     return { id: reader.asciiLike(likelyId), kind }
   }
   reader.skip(8)
-  const [firstLife, rev] = [reader.u8(), reader.varuint()]
+  const firstLife = reader.u8()
+  const rev = reader.varuint()
   reader.skip(8)
   reader.varuint()
   const { id, isPlain } = readDefinitionHeader(reader)

@@ -160,7 +160,10 @@ export class Steps {
 
   /** Merges an entry without journaling it. Returns true if it is new or supersedes the entry with the same key. */
   take(entry: StepEntry): boolean {
-    const id = idOf(entry.kind, entry.key)
+    return this.#takeAs(idOf(entry.kind, entry.key), entry)
+  }
+
+  #takeAs(id: string, entry: StepEntry): boolean {
     const known = this.#entries.get(id)
     if (known !== undefined && compareEntries(entry, known) <= 0) return false
     this.#setEntry(id, entry, known)
@@ -416,7 +419,7 @@ export class Steps {
     const { generation } = this
     if (other.generation === generation) {
       this.#trackDivergence(other)
-      for (const entry of other.values()) this.take(entry)
+      for (const [id, entry] of other.#entries) this.#takeAs(id, entry)
       if (generation > 0 && other.get('begin', NOTE.received) !== undefined) this.#pruneRetiredMessages()
       return
     }
@@ -580,8 +583,13 @@ function summarizeBody({ state, body }: StepEntry): Uint8Array {
   return jsonBody({ name: name.slice(0, 50), message: message.slice(0, 150), code })
 }
 
+/** These entries are looked up many times per step, and each newly built string would have to be hashed. */
+const FIXED_BEGIN_IDS: ReadonlyMap<string, string> = new Map(
+  ['', ...Object.values(NOTE)].map(key => [key, `begin ${key}`]),
+)
+
 function idOf(kind: StepKind, key: string): string {
-  return `${kind} ${key}`
+  return (kind === 'begin' ? FIXED_BEGIN_IDS.get(key) : undefined) ?? `${kind} ${key}`
 }
 
 function compareByKey(a: StepEntry, b: StepEntry): number {

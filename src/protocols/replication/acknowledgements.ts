@@ -193,8 +193,11 @@ export function countReplicas(
   { actor, n, copies }: Dot & { readonly copies: AckLevel },
   view: AckView,
 ): number {
-  const counts = (store: string): boolean => copies === 'any' || copies === 'up' || view.isDurable(store)
-  return view.list.filter(store => counts(store) && view.confirmed(store).covers(actor, n)).length
+  const needsDisk = copies !== 'any' && copies !== 'up'
+  let count = 0
+  for (const store of view.list)
+    if (view.confirmed(store).covers(actor, n) && (!needsDisk || view.isDurable(store))) count++
+  return count
 }
 
 function liveReplicasOf({ list, isLive }: AckView): readonly string[] {

@@ -26,15 +26,22 @@ interface Minute {
 export class MinuteCounts {
   readonly #slots: Array<Minute | undefined> = Array(SLOTS).fill(undefined)
   readonly #changedSlots = new Set<number>()
+  /** The latest result of `#countsToChange`, while its slot is marked as changed. Consecutive runs usually share it. */
+  #latest: { readonly number: number; readonly range: number; readonly counts: [number, number] } | undefined
 
   /** `values` belong to MINUTE_KEYS. A corrupt value is ignored, because the reader notices the missing runs. */
   open(values: ReadonlyArray<Uint8Array | undefined>): void {
     for (const value of values) this.merge(tryParseChecksummedJson(value))
-    this.#changedSlots.clear()
+    this.#markUnchanged()
   }
 
   add(range: number, state: RunEnd, endedAt: number, count: number): void {
-    const counts = this.#countsToChange(Math.floor(endedAt / MINUTE_MS), range)
+    const number = Math.floor(endedAt / MINUTE_MS)
+    const latest = this.#latest
+    const counts =
+      latest?.number === number && latest.range === range
+        ? latest.counts
+        : this.#countsToChange(number, range)
     if (counts === undefined) return
     counts[0] += count
     if (state === 'failed' || state === 'unknown' || state === 'missed') counts[1] += count
@@ -64,7 +71,7 @@ export class MinuteCounts {
         value: toChecksummedJson(rowsOf(this.#slots[slot] as Minute)),
       }),
     )
-    this.#changedSlots.clear()
+    this.#markUnchanged()
     return ops
   }
 
@@ -102,7 +109,13 @@ export class MinuteCounts {
       counts = [0, 0]
       minute.byRange.set(range, counts)
     }
+    this.#latest = { number, range, counts }
     return counts
+  }
+
+  #markUnchanged(): void {
+    this.#changedSlots.clear()
+    this.#latest = undefined
   }
 }
 

@@ -196,8 +196,7 @@ export function readEntries(reader: ByteReader): StepEntry[] {
     if (Number.isNaN(at)) throw new CorruptBytes('a step has no timestamp')
     const ms = reader.varuint()
     const tries = reader.varuint()
-    const view = reader.lenBytes(STEP_BYTES_MAX)
-    const body = view.length === 0 ? NO_BODY : new Uint8Array(view)
+    const body = reader.copiedLenBytes(STEP_BYTES_MAX) ?? NO_BODY
     entries.push({
       kind,
       key,
