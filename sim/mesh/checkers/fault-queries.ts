@@ -148,7 +148,8 @@ export function faultsAffecting(
 ): InjectedFault[] {
   return history.injectedFaults.filter(each => {
     if (TIME_ZONE_FAULTS.includes(each.fault) || !overlaps(each, since, until)) return false
-    const isMeshWide = each.nodes.length === 0
+    // A restart of all nodes also stops the nodes that have joined since it was planned.
+    const isMeshWide = each.nodes.length === 0 || each.fault === 'restart-all'
     // The nodes across from an isolated node still reach each other.
     const struck = ISOLATION_FAULTS.includes(each.fault) ? each.nodes : [...each.nodes, ...each.others]
     return isMeshWide || struck.some(node => affected.includes(node))
