@@ -6,6 +6,7 @@
 import { Session } from 'node:inspector'
 import { Deque } from '../../src/lib/deque.ts'
 import { ChurnMap } from '../../src/lib/fast-maps.ts'
+import { IdMap } from '../../src/lib/id-map.ts'
 import { Run, TaskRecord } from '../../src/model/task/record.ts'
 
 /** Entry counts keyed by `Class.#field`, summed over all instances of the class. */
@@ -27,7 +28,13 @@ export function measureCollections(engine: object, isExternal: (each: object) =>
     seen.add(value)
     if (value instanceof TaskRecord || value instanceof Run || ArrayBuffer.isView(value) || isExternal(value))
       return
-    if (value instanceof Map || value instanceof ChurnMap || value instanceof Set || Array.isArray(value)) {
+    if (
+      value instanceof Map ||
+      value instanceof ChurnMap ||
+      value instanceof IdMap ||
+      value instanceof Set ||
+      Array.isArray(value)
+    ) {
       // Do not count empty array slots.
       const entries = [...value.values()].filter(entry => entry !== undefined)
       found.set(name, (found.get(name) ?? 0) + entries.length)
