@@ -38,6 +38,8 @@ export interface OwnersParts {
   readonly strict: () => EpochHolder | undefined
   /** Whether the engine is still loading its tasks. No strict task can change before that load has ended. */
   readonly isLoading: () => boolean
+  /** Keeps a waiting call from becoming too old for the request log. */
+  readonly keepRequests: () => void
   /** Returns true if a strict call may wait for the range without a deadline. The call then cannot become too old. */
   readonly admitWait: (range: number) => boolean
   readonly nodeOf: (store: string) => string | undefined
@@ -187,7 +189,10 @@ export class Owners implements Ownership {
     if (refusal !== undefined || !isStrict(task.definition.policy)) return refusal
     const unavailable = this.#parts.strict()?.refusal(task.range)
     if (unavailable === undefined) return isOutdated(task) ? this.#notOwnerError(undefined) : undefined
-    if (this.#parts.isLoading()) return stillLoadingError()
+    if (this.#parts.isLoading()) {
+      this.#parts.keepRequests()
+      return stillLoadingError()
+    }
     return this.#parts.admitWait(task.range) ? slowCommitError() : unavailable
   }
 

@@ -161,6 +161,7 @@ export class Ranges {
         replication: () => this.#replication,
         strict: () => this.#strict,
         isLoading: () => !this.#parts.strictRuns.hasStarted,
+        keepRequests: () => pauseAging(this.#parts.store.requests, this.#parts.clock.now()),
         admitWait: range => this.#admitWait(range),
         nodeOf,
         detectClockJump: detectClockJump,
