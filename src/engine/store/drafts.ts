@@ -19,7 +19,7 @@ import type { Definition } from '../../model/task/definition.ts'
 import { requestNumberOf } from '../../model/task/derived-ids.ts'
 import { isStrict, type Policy } from '../../model/task/policy.ts'
 import type { OwnershipPeriod, ProposalOutcome, Run, TaskRecord } from '../../model/task/record.ts'
-import type { Actors } from '../../model/task/versions.ts'
+import type { Actors, Dot } from '../../model/task/versions.ts'
 import type { Memtable } from './memtable.ts'
 import { decodeSnapshot, encodeSnapshot } from './record-codec.ts'
 import type { KnownRequest } from './request-log.ts'
@@ -45,6 +45,8 @@ export class Proposal {
   readonly definitions: Definition[] = []
   /** The encoded changes, each prefixed with its length. */
   readonly out = new ByteWriter(256)
+  /** The changes that wrote the staged and other non-strict records that the proposal removes. No earlier commit covers them. */
+  readonly dependencies: Dot[] = []
   waiters: ProposalWaiter[] = []
   readonly requests: Array<KnownRequest & { readonly caller: string; readonly n: number }> = []
   /**
@@ -312,6 +314,7 @@ export class Drafts<R extends Run> {
       throw new InvariantError(
         `task "${record.id}" was changed outside its working copy, which bypasses the Raft commit`,
       )
+    if (isStored) drafts.current.dependencies.push(...given.dots)
     this.#scratch.reset()
     writeUpdate(this.#scratch, record, update, drafts.writer)
     this.#append(drafts, record)

@@ -228,6 +228,8 @@ export class Proposals implements EpochLifecycle {
         `a proposal in epoch ${epoch} of range ${range} starts at change ${proposal.n}, but the next unused number is ${numbering?.nextN}`,
       )
     numbering.nextN = drafts.nextN
+    // The published changes depend on their intent, whichever owner publishes them.
+    this.#parts.replication.writerOf(range).dependOn(proposal.dependencies)
     const parts = this.#intents.write(range, epoch, changesIn(drafts, proposal), this.#parts.clock.now())
     tenure.intents.set(proposal, parts)
     // The tenure's first published change depends on all earlier commits, and every later intent depends on that change.

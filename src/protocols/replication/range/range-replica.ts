@@ -336,19 +336,18 @@ export class RangeReplica implements Replica {
     return this.#writer.nextN(this.actor, this.#appliedVector)
   }
 
-  /**
-   * Queues a journaled local change for replication. `dots` identifies the earlier changes that its record includes.
-   * Any that arrived only in a copied record become dependencies, because receivers need them too.
-   */
+  /** Makes the next local change depend on those changes that arrived only in a copied record, because receivers need them too. */
+  dependOn(dots: readonly Dot[]): void {
+    for (const { actor, n } of dots)
+      if (actor !== this.actor && this.#appliedVector.of(actor) < n) this.#writer.addDependency(actor, n)
+  }
+
+  /** Queues a journaled local change for replication. `dots` identifies the earlier changes that its record includes. */
   wrote(bytes: Uint8Array, dots: readonly Dot[]): void {
     if (this.role === 'deleting')
       throw new InvariantError(`range ${this.range} was changed while its replica was being deleted`)
     const { actor, nextN: n } = this
-    for (let i = 0; i < dots.length; i++) {
-      const dot = dots[i] as Dot
-      if (dot.actor !== actor && this.#appliedVector.of(dot.actor) < dot.n)
-        this.#writer.addDependency(dot.actor, dot.n)
-    }
+    if (dots.length > 0) this.dependOn(dots)
     const after = this.#writer.takeDependencies()
     this.#writer.wrote(n)
     if (!this.isUnshared) this.log.write({ actor, n }, after, bytes)
