@@ -333,11 +333,11 @@ function defaultOccurrence(
 }
 
 /**
- * If `end` never started, returns a completed entry with the same run ID instead, if one exists. Both sides of a
- * partition may have created the task, and only one of them may have run it.
+ * Returns a completed entry with the same run ID as `end`, or else `end`. Both sides of a partition may have created the
+ * task, and only one of them may have completed the run.
  */
 function preferCompleted(end: HistoryRun | undefined, all: readonly HistoryRun[]): HistoryRun | undefined {
-  if (end === undefined || end.ended.run.attempt > 0) return end
+  if (end === undefined) return undefined
   const id = runIdOfHistoryEntry(end.ended)
   return all.find(({ ended }) => ended.run.state === 'completed' && runIdOfHistoryEntry(ended) === id) ?? end
 }
