@@ -11,6 +11,7 @@ import { faultsAffecting, replicasOf } from './fault-queries.ts'
 
 /** A node has executed or rejected a call within this time. */
 const CALL_DEADLINE_MS = 30_000
+const DISK_LOSS_FAULTS = ['wipe', 'lone-wipe']
 
 /** The time from a run's due time until its start. */
 interface Wait {
@@ -62,7 +63,12 @@ function faultsOfAttempt(wait: Wait, { story, client, fence }: Attempt): Injecte
     fence === undefined
       ? [client, ...ownersOf(history, range, since, until)]
       : history.starts.map(({ node }) => node)
-  return [...faultsAffecting(history, nodes, since, until), ...faultsOfTakeover(wait, range)]
+  const faults = faultsAffecting(history, nodes, since, until)
+  // A voter that has lost its disk cannot be replaced while a second voter is down. Its loss lasts as long as that outage.
+  const lostVotes = (fence === undefined ? [] : faults)
+    .flatMap(({ from }) => faultsAffecting(history, nodes, from, until))
+    .filter(({ fault }) => DISK_LOSS_FAULTS.includes(fault))
+  return [...faults, ...lostVotes, ...faultsOfTakeover(wait, range)]
 }
 
 /** A takeover needs the previous owner, a quorum, and the successor, which is the first live replica. */
@@ -73,7 +79,15 @@ function faultsOfTakeover(wait: Wait, range: number): InjectedFault[] {
   const successors = replicaSetsOf(wait, range).flatMap(
     ({ replicas }) => replicas.find(({ isLive }) => isLive) ?? [],
   )
-  const needed = [...previous, ...successors].map(({ node }) => node)
+  // An unreplicated range also needs each member that it was assigned to since its release, which may have the only copy.
+  const last = changes.findLast(({ at }) => at < wait.since)
+  const assignees =
+    last?.acts === false
+      ? replicaSetsOf({ ...wait, since: last.at }, range).flatMap(({ replicas }) =>
+          replicas.length === 1 ? replicas : [],
+        )
+      : []
+  const needed = [...previous, ...successors, ...assignees].map(({ node }) => node)
   return [...faultsOfEngines(wait, needed), ...faultsOfQuorum(wait, range)]
 }
 
