@@ -76,18 +76,13 @@ function faultsOfTakeover(wait: Wait, range: number): InjectedFault[] {
   const changes = wait.history.ownershipChanges.filter(each => each.range === range && each.at <= wait.until)
   if (!changes.some(({ at, acts }) => acts && at >= wait.since)) return []
   const previous = changes.filter(({ at, acts }) => acts && at < wait.since).slice(-1)
-  const successors = replicaSetsOf(wait, range).flatMap(
-    ({ replicas }) => replicas.find(({ isLive }) => isLive) ?? [],
-  )
-  // An unreplicated range also needs each member that it was assigned to since its release, which may have the only copy.
+  // Each successor since the range's release may have become its owner, and must say that it has not.
   const last = changes.findLast(({ at }) => at < wait.since)
-  const assignees =
-    last?.acts === false
-      ? replicaSetsOf({ ...wait, since: last.at }, range).flatMap(({ replicas }) =>
-          replicas.length === 1 ? replicas : [],
-        )
-      : []
-  const needed = [...previous, ...successors, ...assignees].map(({ node }) => node)
+  const since = last?.acts === false ? last.at : wait.since
+  const successors = replicaSetsOf({ ...wait, since }, range).flatMap(
+    ({ replicas }) => replicas.find(({ isLive }) => isLive || replicas.length === 1) ?? [],
+  )
+  const needed = [...previous, ...successors].map(({ node }) => node)
   return [...faultsOfEngines(wait, needed), ...faultsOfQuorum(wait, range)]
 }
 
