@@ -28,6 +28,8 @@ export type Workload =
   | { readonly kind: 'steady'; readonly perSec: number }
   | { readonly kind: 'callers'; readonly callers: number; readonly hasKey: boolean }
   | { readonly kind: 'batches'; readonly size: number }
+  /** Workers start on `perSec` stored tasks for each second of the workload's duration. Storing them is not measured. */
+  | { readonly kind: 'backlog'; readonly perSec: number }
 
 export interface Measurement {
   /** Tasks per second, from the first call until the last handler has returned. */
@@ -64,6 +66,7 @@ interface Report {
 export class Deployment {
   readonly #server: PostgresServer
   readonly #instances: ChildProcess[] = []
+  #database = ''
 
   /** The server must have the extension pg_stat_statements. */
   constructor(server: PostgresServer) {
@@ -72,6 +75,7 @@ export class Deployment {
 
   /** Starts the instances one at a time, because the job queues cannot create their tables concurrently. */
   async start(contender: Contender, url: string): Promise<void> {
+    this.#database = new URL(url).pathname.slice(1)
     for (let i = 1; i <= INSTANCES; i++) {
       const settings = JSON.stringify({
         ...contender,
@@ -87,6 +91,11 @@ export class Deployment {
 
   /** Applies the workload for `ms`, and then waits until every task has run. */
   async measure(workload: Workload, ms: number): Promise<Measurement> {
+    if (workload.kind === 'backlog') {
+      await this.#ask({ workload: { kind: 'store', count: (workload.perSec * ms) / 1000 } })
+      // The job queues need current statistics for their query plans.
+      this.#server.sql('analyze', this.#database)
+    }
     const databaseBefore = this.#databaseCounters()
     const before = await this.#ask({})
     const startedAt = Date.now()
@@ -94,7 +103,7 @@ export class Deployment {
     const draining = await this.#drain()
     const after = draining.slice(-INSTANCES)
     const database = this.#databaseCounters()
-    const tasks = sum(after, 'created') - sum(before, 'created')
+    const tasks = sum(after, 'created') - sum(before, 'finished')
     const { p50Ms, p99Ms } = percentiles(loaded.flatMap(({ latencies }) => latencies))
     const starts = percentiles([...loaded, ...draining].flatMap(({ startDelays }) => startDelays))
     const cpuMs = (sum(after, 'cpuUs') - sum(before, 'cpuUs')) / 1000 / tasks

@@ -12,6 +12,9 @@ const HANDLER_MS = 5
 /** Every library may run this many handlers at a time. */
 const CONCURRENCY = 500
 const RSS_SAMPLE_MS = 100
+/** The warm-up and the measurement each need a queue that has no worker yet. */
+const BACKLOG_QUEUES = ['warm-up-backlog', 'backlog']
+const BACKLOG_BATCH_SIZE = 500
 
 /** The epoch time with fractions of a millisecond, which is comparable between the instances. */
 const now = () => performance.timeOrigin + performance.now()
@@ -41,7 +44,9 @@ const LIBRARIES = {
         }))
     return {
       schedule: (payload, key) => node.schedule({ name: 'work', payload, ...(key && { key }) }),
-      scheduleMany: payloads => node.schedule(payloads.map(payload => ({ name: 'work', payload }))),
+      scheduleMany: (payloads, queue = 'work') =>
+        node.schedule(payloads.map(payload => ({ name: queue, payload }))),
+      serve: queue => node.handle(queue, run => work(run.payload)),
     }
   },
 
@@ -54,14 +59,16 @@ const LIBRARIES = {
     await boss.createQueue('plain', { partition: true })
     await boss.createQueue('keyed', { partition: true, policy: 'exclusive' })
     const options = { batchSize: CONCURRENCY, burstWhenBatchFull: true, pollingIntervalSeconds: 0.5 }
-    for (const queue of ['plain', 'keyed'])
-      await boss.work(queue, options, jobs => Promise.all(jobs.map(job => work(job.data))))
+    for (const queue of BACKLOG_QUEUES) await boss.createQueue(queue, { partition: true })
+    const serve = queue => boss.work(queue, options, jobs => Promise.all(jobs.map(job => work(job.data))))
+    for (const queue of ['plain', 'keyed']) await serve(queue)
     return {
+      serve,
       schedule: (payload, key) =>
         key === undefined ? boss.send('plain', payload) : boss.send('keyed', payload, { singletonKey: key }),
-      scheduleMany: payloads =>
+      scheduleMany: (payloads, queue = 'plain') =>
         boss.insert(
-          'plain',
+          queue,
           payloads.map(data => ({ data })),
         ),
     }
@@ -78,11 +85,14 @@ const LIBRARIES = {
       failJobBatchDelay: 0,
       logger: new Logger(() => (level, line) => level === 'error' && console.error(line)),
     }
-    await run({ preset: { worker }, noHandleSignals: true, taskList: { work } })
+    const serve = queue => run({ preset: { worker }, noHandleSignals: true, taskList: { [queue]: work } })
+    await serve('work')
     const jobs = await makeWorkerUtils({ preset: { worker } })
     return {
       schedule: (payload, key) => jobs.addJob('work', payload, key === undefined ? {} : { jobKey: key }),
-      scheduleMany: payloads => jobs.addJobs(payloads.map(payload => ({ identifier: 'work', payload }))),
+      scheduleMany: (payloads, identifier = 'work') =>
+        jobs.addJobs(payloads.map(payload => ({ identifier, payload }))),
+      serve,
     }
   },
 }
@@ -109,6 +119,8 @@ async function repeatFor(ms, callers, call) {
   )
 }
 
+const unservedQueues = [...BACKLOG_QUEUES]
+
 const WORKLOADS = {
   /** Calls arrive at random times, whether or not earlier calls have returned. Every second call has a key. */
   async steady({ ms, perSec }, latencies) {
@@ -125,6 +137,11 @@ const WORKLOADS = {
   callers: ({ ms, callers, hasKey }) => repeatFor(ms, callers, () => scheduleOne(hasKey)),
   batches: ({ ms, size }) =>
     repeatFor(ms, 1, () => scheduler.scheduleMany(Array.from({ length: size }, nextPayload))),
+  async store({ count }) {
+    for (let stored = 0; stored < count; stored += BACKLOG_BATCH_SIZE)
+      await scheduler.scheduleMany(Array.from({ length: BACKLOG_BATCH_SIZE }, nextPayload), unservedQueues[0])
+  },
+  backlog: () => scheduler.serve(unservedQueues.shift()),
 }
 
 let rssBytesMax = 0

@@ -26,6 +26,7 @@ const WORKLOADS: Readonly<Record<string, TimedWorkload>> = {
   callers: { workload: { kind: 'callers', callers: 16, hasKey: false }, warmUpMs: 4000, ms: 4000 },
   keyed: { workload: { kind: 'callers', callers: 16, hasKey: true }, warmUpMs: 4000, ms: 4000 },
   batches: { workload: { kind: 'batches', size: 500 }, warmUpMs: 3000, ms: 3000 },
+  backlog: { workload: { kind: 'backlog', perSec: 10_000 }, warmUpMs: 1000, ms: 3000 },
 }
 /** These workloads and libraries run only if `--only` names them. */
 const ON_REQUEST = ['long', 'three-schedulers', 'clients']
