@@ -15,6 +15,7 @@
  * With one replica per range, no member can take over before the third step. Tasks then pause while they are copied,
  * and the new owners fetch the run history before the node leaves. The second step would prolong that pause. On a shared
  * database, it therefore does not wait for the attempts that clients or other nodes keep. The new owners resume those attempts.
+ * An `away` member would prolong the pause too, so the first step waits there until every member is reachable.
  *
  * By default, the steps have no time limit. An `away` replica blocks the drain until it returns or becomes `gone`. If
  * the process exits during a drain, it remains a member and gets its ranges back after a restart.
@@ -101,7 +102,7 @@ export class Drain {
     await this.#waitUntil(() => {
       // Announce the drain early, so that the leader can move the vote while the ranges are handed over.
       ranges.voters.announce('leaving')
-      return isKeptOnce() || this.#handOverRanges()
+      return isKeptOnce() ? ranges.replicaSets !== 'unreachable' : this.#handOverRanges()
     }, limitMs)
     pause()
     this.#step = 'runs'

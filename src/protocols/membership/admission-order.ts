@@ -15,9 +15,9 @@ const SILENT_INTERVALS_MAX = 3
 
 /**
  * What a new member would find here. It has nothing to copy from an `empty` member. `copying` means that an earlier change
- * of members is not finished.
+ * of members is not finished. `unreachable` means that the new member could move a range to a member that is down.
  */
-export type ReplicaSetState = 'empty' | 'copying' | 'settled'
+export type ReplicaSetState = 'empty' | 'copying' | 'unreachable' | 'settled'
 
 interface AdmissionOrderParts {
   /** The interval between a node's requests for admission. */

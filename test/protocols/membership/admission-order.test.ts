@@ -11,6 +11,7 @@ test.each([
   ['empty', [true, true]],
   ['settled', [false, true]],
   ['copying', [false, false]],
+  ['unreachable', [false, false]],
 ])('with %s replica sets, the requests of the members b and a get the answers %j', (state, answers) => {
   expect(orderOf(state, ['b', 'a']).ask(1000)).toEqual(answers)
 })

@@ -490,8 +490,13 @@ export class Ranges {
     return this.#sum(({ activeCopies }) => activeCopies.inFlight)
   }
 
-  /** Tells whether a change of members should wait for an earlier one. Without replication, waiting protects no quorum. */
+  /**
+   * Tells whether a change of members should wait. Without replication, waiting protects no quorum. However, each change also
+   * moves ranges between the other members, and an unreplicated range has no owner while its member is down.
+   */
   get replicaSets(): ReplicaSetState {
+    if (this.#view?.isKeptOnce === true && this.#view.stores.some(({ state }) => state === 'away'))
+      return 'unreachable'
     if (this.#replication === undefined || this.#view?.replicas === 1) return 'empty'
     return replicaSetStateOf([...this.#replication.replicas()])
   }
