@@ -10,7 +10,7 @@ import type { CronSchedule, EverySchedule } from '../../../src/model/task/schedu
 import { expectedOccurrences } from '../../checkers/calendar.ts'
 import { outdatedOffsets } from '../outdated-zones.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
-import { wallClockUpperBound } from './manual-runs.ts'
+import { largestErrorMs } from './wrong-clocks.ts'
 
 export class Calendars {
   /** The occurrences according to current time zone data. */
@@ -21,7 +21,7 @@ export class Calendars {
 
   constructor(tasks: TaskHistory, schedule: CronSchedule | EverySchedule, after: number, upTo: number) {
     this.instants = expectedOccurrences(schedule, after, upTo)
-    const skewMs = wallClockUpperBound(tasks, 0) - tasks.wallOffset
+    const skewMs = largestErrorMs(tasks.skews)
     const rules = tasks.outdatedZoneRules.filter(
       ({ rule }) => schedule.kind === 'cron' && schedule.tz === rule.tz,
     )

@@ -31,6 +31,7 @@ import {
   unknownRunsOf,
 } from './task-log.ts'
 import { COLLISION_SHIFT_MS, SETTLE_MS } from './timeliness.ts'
+import { wrongClocksOf } from './wrong-clocks.ts'
 
 /** Tasks that become due within this time of the simulation's end may still be retrying. */
 export const END_MARGIN_MS = 30_000
@@ -81,7 +82,7 @@ function findLostUncertainTask(
   taskLog: MeshTaskLog,
 ): string | undefined {
   // Wrong clocks can reverse any two calls.
-  const candidates = possibleLastChanges(taskLog, tasks.skews.length === 0)
+  const candidates = possibleLastChanges(taskLog, wrongClocksOf(history, taskLog).length === 0)
   const isOpen = (op: Op | undefined): boolean =>
     mustExistAfter(taskLog, op, tasks.wallOffset + history.endedAt + CLOCK_ERROR_MS_MAX)
   if (!candidates.every(isOpen) || isOnAllReplicas(tasks, taskLog.id)) return undefined
@@ -153,10 +154,9 @@ function mayHaveMisfired(
   const lateAt = tasks.toMonotonic(instant + misfire.afterMs)
   if (isPaused && lateAt < history.endedAt && hadFault(history, scopeOf(taskLog), lateAt, history.endedAt))
     return true
-  return tasks.skews.some(({ at, node, ms }, i) => {
-    const until = tasks.skewEnd(i) ?? history.endedAt
-    const since = Math.max(at, op.sentAt, lateAt - ms)
-    return since < until && wasNodeRunning(history, node, since, until)
+  return wrongClocksOf(history, taskLog).some(({ from, to, node, ms }) => {
+    const since = Math.max(from, op.sentAt, lateAt - ms)
+    return since < to && wasNodeRunning(history, node, since, to)
   })
 }
 

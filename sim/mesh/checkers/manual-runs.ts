@@ -10,6 +10,7 @@ import { replicationDeadline } from './duplicate-causes.ts'
 import { latestDeliveryAt, wasNodeRunning, wereSeveralDown } from './fault-queries.ts'
 import { guaranteeOf } from './task-log.ts'
 import { COLLISION_SHIFT_MS } from './timeliness.ts'
+import { largestErrorMs, wrongClocksOf } from './wrong-clocks.ts'
 
 /**
  * Whether a trigger call may have created the run. A retried trigger can create a second run, and the retry of a
@@ -40,16 +41,11 @@ export function mayBeManualRun(
       return true
     if (answer !== undefined && sendCount === 1 && !isRouted) return false
     const at = tasks.toMonotonic(instant)
-    const skewMs = wallClockUpperBound(tasks, 0) - tasks.wallOffset
+    const skewMs = largestErrorMs(wrongClocksOf(history, taskLog))
     const doneAt = outcome === 'done' ? undefined : answers.find(({ code }) => code === 'done')?.at
     const until = latestDeliveryAt(history, sentAt, doneAt ?? ackAt ?? history.endedAt)
     return at >= sentAt - skewMs - COLLISION_SHIFT_MS && at <= until + skewMs + COLLISION_SHIFT_MS
   })
-}
-
-/** Returns an upper bound on any node's wall clock at the monotonic time `at`. */
-export function wallClockUpperBound({ skews, wallOffset }: TaskHistory, at: number): number {
-  return at + wallOffset + Math.max(0, ...skews.map(({ ms }) => Math.abs(ms)))
 }
 
 /**

@@ -4,18 +4,20 @@
  * With `misfire: 'all'`, none may be missing under faults either.
  */
 
+import { rangeOf } from '../../../src/lib/hash.ts'
 import { parseRunId } from '../../../src/model/task/ids.ts'
 import type { CronSchedule, EverySchedule } from '../../../src/model/task/schedule/schedule.ts'
 import { runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
+import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { Calendars } from './calendars.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
-import { explainSplitBrain } from './duplicate-causes.ts'
+import { explainSplitBrain, ownersOf } from './duplicate-causes.ts'
 import { END_MARGIN_MS } from './durability.ts'
-import { mayBeManualRun, wallClockUpperBound } from './manual-runs.ts'
+import { mayBeManualRun } from './manual-runs.ts'
 import { hadFault, type TaskScope } from './task-faults.ts'
 import {
   type FinalTaskState,
@@ -29,6 +31,7 @@ import {
   unknownRunsOf,
 } from './task-log.ts'
 import { COLLISION_SHIFT_MS, SETTLE_MS, START_DELAY_MS_MAX } from './timeliness.ts'
+import { largestErrorMs, type WrongClock, wrongClocksOf } from './wrong-clocks.ts'
 
 /** Longest time for which a range can have no owner. It bounds the number of occurrences to catch up. */
 const OUTAGE_MS_MAX = 300_000
@@ -53,7 +56,8 @@ export const recurrenceChecker: MeshChecker = {
 function findExtraRun(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
   const specs = taskLog.ops.flatMap(op => (op.spec === undefined ? [] : [{ ...op.spec, op }]))
   if (!specs.some(({ schedule }) => schedule.kind !== 'at')) return undefined
-  const upTo = wallClockUpperBound(tasks, history.endedAt) + COLLISION_SHIFT_MS
+  const upTo =
+    tasks.wallOffset + history.endedAt + largestErrorMs(wrongClocksOf(history, taskLog)) + COLLISION_SHIFT_MS
   const known = new Set<number>()
   for (const { schedule, madeAtWall, op } of specs) {
     if (schedule.kind === 'at') {
@@ -110,18 +114,19 @@ function findMissedOccurrence(
   for (const { instant } of unknownRunsOf(tasks, taskLog).flatMap(id => parseRunId(id) ?? []))
     ran.add(instant)
   // A clock that jumps forwards adds to the period that must be caught up.
-  const awayMs = OUTAGE_MS_MAX + Math.max(0, ...tasks.skews.map(({ ms }) => ms))
+  const clocks = wrongClocksOf(history, taskLog)
+  const awayMs = OUTAGE_MS_MAX + Math.max(0, ...clocks.map(({ ms }) => ms))
   // A second poison run pauses its task. Occurrences that were still open then may wait too.
   for (const { task, scheduledAt } of poisonRuns(history)) if (task === taskLog.id) ran.add(scheduledAt)
   const pausedFrom = pausedByPoisonAt(history, taskLog.id) - END_MARGIN_MS
-  const reached = previousSchedulePosition(history, tasks, taskLog, op, ackAt)
+  const reached = previousSchedulePosition(clocks, tasks, taskLog, op, ackAt)
   for (const [at, instant] of all.slice(0, schedule.max).entries()) {
     const due = tasks.toMonotonic(instant)
     if (due < from || instant <= reached) continue
     const isCaughtUp = kind === 'all' && resumedAt === undefined && occurrenceSpanMs(all, at, max) > awayMs
     const wasDisturbed =
       hadFault(history, scope, due - SETTLE_MS, due + START_DELAY_MS_MAX) ||
-      wasSkippedByClockJump(history, tasks, due, policy.misfire.afterMs)
+      wasSkippedByClockJump(history, clocks, due, policy.misfire.afterMs)
     if (wasDisturbed && !isCaughtUp) continue
     let hasRun =
       !calendars.isInAllCalendars(instant) &&
@@ -148,7 +153,7 @@ function occurrenceSpanMs(all: readonly number[], at: number, count: number): nu
  * be in the future if a fast clock was corrected.
  */
 function previousSchedulePosition(
-  history: MeshHistory,
+  clocks: readonly WrongClock[],
   tasks: TaskHistory,
   { attempts, ops }: MeshTaskLog,
   op: MeshOp,
@@ -156,9 +161,9 @@ function previousSchedulePosition(
 ): number {
   const first = ops.find(({ method }) => method === 'schedule')
   if (first === undefined || first === op) return Number.NEGATIVE_INFINITY
-  const shown = tasks.skews.map(({ at, ms }, i) => {
-    const until = Math.min(tasks.skewEnd(i) ?? history.endedAt, ackAt)
-    const isFast = ms > 0 && at < until && until > first.sentAt
+  const shown = clocks.map(({ from, to, ms }) => {
+    const until = Math.min(to, ackAt)
+    const isFast = ms > 0 && from < until && until > first.sentAt
     return isFast ? tasks.wallOffset + until + ms : Number.NEGATIVE_INFINITY
   })
   const before = attempts.filter(({ version, startedAt }) => version !== op && startedAt <= ackAt)
@@ -198,20 +203,20 @@ function areAllAlternativesMissing(
  */
 function wasSkippedByClockJump(
   history: MeshHistory,
-  tasks: TaskHistory,
+  clocks: readonly WrongClock[],
   due: number,
   afterMs: number,
 ): boolean {
-  return tasks.skews.some(({ at, node, ms }, i) => {
+  return clocks.some(({ from: at, to: until, node, ms }) => {
     if (ms < afterMs || at >= due) return false
-    const until = tasks.skewEnd(i) ?? history.endedAt
     const begun = history.ownershipChanges.filter(each => each.acts && each.node === node && each.at < until)
     return [at, ...begun.map(each => each.at)].some(from => from >= at && from < due && due <= from + ms)
   })
 }
 
 /**
- * Reports more runs than `max`. Two owners of an at-least-once task may count separately around a crash or partition.
+ * Reports more runs than `max`. Two owners of an at-least-once task may count separately around a partition, or
+ * around the crash of an owner.
  */
 function findExcessRuns(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
   const finalState = finalRecurringState(history, taskLog)
@@ -219,11 +224,13 @@ function findExcessRuns(history: MeshHistory, tasks: TaskHistory, taskLog: MeshT
   const { op, schedule } = finalState
   if (guaranteeOf(taskLog) === 'at-least-once') {
     const until = taskLog.attempts.at(-1)?.startedAt ?? op.sentAt
-    const hasCrashed = history.ends.some(
-      ({ at, isOrderly }) => isOrderly !== true && at >= op.sentAt && at <= until,
-    )
     const nodes = taskLog.attempts.map(({ client }) => client)
-    if (hasCrashed || explainSplitBrain(history, nodes, op.sentAt, until, [taskLog.id]) !== undefined)
+    const owners = ownersOf(history, rangeOf(taskLog.id, RANGES), op.sentAt, until)
+    const hasOwnerCrashed = history.ends.some(
+      ({ at, node, isOrderly }) =>
+        isOrderly !== true && owners.includes(node) && at >= op.sentAt && at <= until,
+    )
+    if (hasOwnerCrashed || explainSplitBrain(history, nodes, op.sentAt, until, [taskLog.id]) !== undefined)
       return undefined
   }
   let count = 0

@@ -1,13 +1,14 @@
 /** Finds the faults that can delay the start of a run. A fault counts only if the run had to wait for an affected node. */
 
 import { rangeOf } from '../../../src/lib/hash.ts'
+import { ADMISSION_WAIT_MS_MAX } from '../../../src/protocols/membership/admission-order.ts'
 import type { ViewMember } from '../../../src/protocols/membership/view.ts'
 import type { Attempt } from '../../history.ts'
 import { RANGES } from '../engine-node.ts'
 import type { InjectedFault, MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import { ownersOf } from './duplicate-causes.ts'
-import { faultsAffecting, replicasOf } from './fault-queries.ts'
+import { faultsAffecting, overlaps, replicasOf, wasNodeRunning } from './fault-queries.ts'
 
 /** A node has executed or rejected a call within this time. */
 const CALL_DEADLINE_MS = 30_000
@@ -64,11 +65,20 @@ function faultsOfAttempt(wait: Wait, { story, client, fence }: Attempt): Injecte
       ? [client, ...ownersOf(history, range, since, until)]
       : history.starts.map(({ node }) => node)
   const faults = faultsAffecting(history, nodes, since, until)
-  // A voter that has lost its disk cannot be replaced while a second voter is down. Its loss lasts as long as that outage.
-  const lostVotes = (fence === undefined ? [] : faults)
-    .flatMap(({ from }) => faultsAffecting(history, nodes, from, until))
-    .filter(({ fault }) => DISK_LOSS_FAULTS.includes(fault))
+  const lostVotes = fence === undefined ? [] : faults.flatMap(each => diskLossesProlongedBy(history, each))
   return [...faults, ...lostVotes, ...faultsOfTakeover(wait, range)]
+}
+
+/** A voter that has lost its disk cannot be replaced while a second voter is stopped. Its loss lasts as long as that outage. */
+function diskLossesProlongedBy(history: MeshHistory, outage: InjectedFault): InjectedFault[] {
+  const stops = history.ends.filter(
+    ({ node, at }) => outage.nodes.includes(node) && overlaps(outage, at, at, 0),
+  )
+  return history.injectedFaults.filter(
+    loss =>
+      DISK_LOSS_FAULTS.includes(loss.fault) &&
+      stops.some(({ node, at }) => !loss.nodes.includes(node) && overlaps(loss, at, outage.to)),
+  )
 }
 
 /** A takeover needs the previous owner, a quorum, and the successor, which is the first live replica. */
@@ -79,8 +89,13 @@ function faultsOfTakeover(wait: Wait, range: number): InjectedFault[] {
   // Each successor since the range's release may have become its owner, and must say that it has not.
   const last = changes.findLast(({ at }) => at < wait.since)
   const since = last?.acts === false ? last.at : wait.since
+  // A new node waits only for a limited time for an unreachable member of an unreplicated mesh. The join can then move a
+  // range to that member.
+  const outlastedJoin = ({ node }: Replica): boolean =>
+    !wasNodeRunning(wait.history, node, since - ADMISSION_WAIT_MS_MAX, since)
   const successors = replicaSetsOf({ ...wait, since }, range).flatMap(
-    ({ replicas }) => replicas.find(({ isLive }) => isLive || replicas.length === 1) ?? [],
+    ({ replicas }) =>
+      replicas.find(each => each.isLive || (replicas.length === 1 && outlastedJoin(each))) ?? [],
   )
   const needed = [...previous, ...successors].map(({ node }) => node)
   return [...faultsOfEngines(wait, needed), ...faultsOfQuorum(wait, range)]

@@ -49,19 +49,36 @@ export function hadFault(history: MeshHistory, task: TaskScope, since: number, u
   )
 }
 
-/** Counts the crashes, worker losses and false alarms of the task's nodes. Each can make an owner count an attempt as lost. */
+/**
+ * Counts the crashes, worker losses and false alarms of the task's nodes. Each can make an owner count an attempt as lost.
+ * An outage counts once, however many nodes have noticed it.
+ */
 export function countLosses(history: MeshHistory, task: TaskScope, since: number, until: number): number {
   const nodes = nodesOfTask(history, task, since, until)
+  const isRelevant = (node: number, at: number): boolean =>
+    nodes.includes(node) && at >= since - CATCH_UP_MS && at <= until
   const deaths = [
     ...history.ends.filter(({ isOrderly }) => isOrderly !== true),
     ...(history.tasks?.workerLosses ?? []),
-  ]
-  const falseAlarms = history.alarms
-    .filter(({ about, at }) => wasNodeRunning(history, about, at, at))
-    .map(({ about, at }) => ({ node: about, at }))
-  return [...deaths, ...falseAlarms].filter(
-    ({ node, at }) => nodes.includes(node) && at >= since - CATCH_UP_MS && at <= until,
-  ).length
+  ].filter(({ node, at }) => isRelevant(node, at))
+  const falseAlarms = history.alarms.filter(
+    ({ about, at }) =>
+      isRelevant(about, at) && wasNodeRunning(history, about, at, at) && !wasStopping(history, about, at),
+  )
+  let count = deaths.length
+  for (const alarms of Map.groupBy(falseAlarms, ({ about }) => about).values()) {
+    // A member that is declared gone was usually declared away in the same outage.
+    const outages = alarms.filter(({ state }) => state !== 'gone')
+    const byObserver = [...Map.groupBy(outages, ({ node }) => node).values()]
+    count += Math.max(1, ...byObserver.map(({ length }) => length))
+  }
+  return count
+}
+
+/** Whether the node's process had begun a graceful shutdown, in which it announces its own departure. */
+function wasStopping({ starts, stops }: MeshHistory, node: number, at: number): boolean {
+  const startedAt = starts.findLast(each => each.node === node && each.at <= at)?.at ?? 0
+  return stops.some(each => each.node === node && each.at >= startedAt && each.at <= at)
 }
 
 /**

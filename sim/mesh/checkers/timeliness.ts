@@ -1,6 +1,6 @@
 /**
- * Checks that no run starts before some node's clock has reached its due time, and that a run starts promptly unless
- * a fault affects a node that it needs.
+ * Checks that no run starts before the clock of one of its nodes has reached its due time. A run also starts promptly
+ * unless a fault affects a node that it needs.
  */
 
 import { SUSPICION_MS } from '../../../src/engine/runs/crash-marks.ts'
@@ -16,6 +16,7 @@ import { isGraceful } from './fault-queries.ts'
 import { faultsDelaying } from './start-dependencies.ts'
 import { countLosses } from './task-faults.ts'
 import { formatTimeline, scopeOf } from './task-log.ts'
+import { largestErrorMs, type WrongClock, wrongClocksOf } from './wrong-clocks.ts'
 
 /** Maximum start delay without faults. Tasks have a precision of one second. */
 export const START_DELAY_MS_MAX = 1500
@@ -36,7 +37,7 @@ export const timelinessChecker: MeshChecker = {
     const hasSpareNodes =
       plan.isKeptOnce !== true && plan.nodes.filter(each => each.isReserve !== true).length >= 3
     for (const taskLog of tasks.stories.values()) {
-      const early = findEarlyStart(tasks, taskLog)
+      const early = findEarlyStart(history, tasks, taskLog)
       const found = early ?? findLateStart(history, tasks, taskLog, hasSpareNodes)
       if (found !== undefined)
         fail(`${found}\n${formatTimeline(history, taskLog)}`, early === undefined ? 'liveness' : 'safety')
@@ -44,22 +45,20 @@ export const timelinessChecker: MeshChecker = {
   },
 }
 
-function findEarlyStart(tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
+function findEarlyStart(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
   const grace = taskLog.ops.length > 1 ? COLLISION_SHIFT_MS : 0
+  const clocks = wrongClocksOf(history, taskLog)
   for (const { runId, instant, client, startedAt } of taskLog.attempts) {
-    const wall = Math.floor(highestClockReading(tasks, startedAt))
+    const wall = Math.floor(tasks.wallOffset + highestClockReading(clocks, startedAt))
     if (instant > wall + grace)
       return `${runId} started on n${client} at ${formatSeconds(startedAt)}, ${instant - wall} ms before its scheduled time`
   }
   return undefined
 }
 
-/** The latest time that any clock has shown until `at`. A run that became due by a fast clock stays due. */
-function highestClockReading(tasks: TaskHistory, at: number): number {
-  const shown = tasks.skews.map((skew, i) =>
-    skew.at > at ? at : Math.min(tasks.skewEnd(i) ?? at, at) + skew.ms,
-  )
-  return tasks.wallOffset + Math.max(at, ...shown)
+/** The latest time that a clock has shown until `at`. A run that became due by a fast clock stays due. */
+function highestClockReading(clocks: readonly WrongClock[], at: number): number {
+  return Math.max(at, ...clocks.map(({ from, to, ms }) => (from > at ? at : Math.min(to, at) + ms)))
 }
 
 function findLateStart(
@@ -70,9 +69,13 @@ function findLateStart(
 ): string | undefined {
   for (const [runId, attempts] of runsOf(taskLog)) {
     const first = attempts[0] as Attempt
-    const due = Math.max(tasks.toMonotonic(first.instant), runKnownSince(taskLog, first))
+    const due = Math.max(
+      tasks.toMonotonic(first.instant),
+      runKnownSince(taskLog, first),
+      quarantineEndBefore(history, tasks, taskLog, first),
+    )
     const late = first.startedAt - due
-    if (late <= 0 || waitedForQuarantine(history, tasks, taskLog, first)) continue
+    if (late <= 0) continue
     const faults = faultsDelaying(history, taskLog, first, due)
     if (faults.length === 0 && !wasMeshForming(history, taskLog, due)) {
       history.recordMax('lateness max, ms', Math.ceil(late))
@@ -86,7 +89,7 @@ function findLateStart(
       const afterFaults = first.startedAt - Math.max(due, ...faults.map(({ to }) => to))
       history.recordMax('lateness max after the last fault, ms', Math.max(0, Math.ceil(afterFaults)))
       // A run whose time came from a fast clock waits until the corrected clocks have reached that time.
-      const skewMs = Math.max(0, ...tasks.skews.map(({ ms }) => Math.abs(ms)))
+      const skewMs = largestErrorMs(wrongClocksOf(history, taskLog, first.startedAt))
       if (afterFaults > SETTLE_MS + skewMs)
         return `${runId} started ${afterFaults.toFixed(0)} ms after the last fault had ended`
     }
@@ -95,30 +98,29 @@ function findLateStart(
 }
 
 /**
- * Whether the run waited in quarantine, or for an earlier run of its task that did. A run is quarantined after two losses.
- * It restarts after a minute without a crash, and is isolated for up to a minute. Without that wait, a poison task would
- * crash a process at every occurrence.
+ * Returns the end of the last quarantine that the run had to wait for, which is its own or that of an earlier run of its
+ * task. A run is quarantined after two losses. It restarts after a minute without a crash, and is isolated for up to a
+ * minute. Without that wait, a poison task would crash a process at every occurrence.
  */
-function waitedForQuarantine(
+function quarantineEndBefore(
   history: MeshHistory,
   tasks: TaskHistory,
   taskLog: MeshTaskLog,
   first: Attempt,
-): boolean {
-  return [...runsOf(taskLog).values()].some(attempts =>
-    attempts.some(({ instant, startedAt }, i) => {
+): number {
+  const ends = [...runsOf(taskLog).values()].flatMap(attempts =>
+    attempts.flatMap((isolated, i) => {
+      const { instant, attempt, startedAt, end, endedAt } = isolated
+      if (attempt === 1 || startedAt > first.startedAt || (instant >= first.instant && isolated !== first))
+        return []
       const dueAt = Math.min(tasks.toMonotonic(instant), (attempts[0] as Attempt).startedAt)
-      const waitingSince = attempts[i - 1]?.startedAt ?? dueAt
-      const isJustBefore =
-        startedAt <= first.startedAt && first.startedAt <= startedAt + SUSPICION_MS + START_DELAY_MS_MAX
-      return (
-        (instant < first.instant || (attempts[i] === first && first.attempt > 1)) &&
-        isJustBefore &&
-        startedAt - waitingSince >= SUSPICION_MS &&
-        countLosses(history, scopeOf(taskLog), dueAt, startedAt) >= QUARANTINE_LOSSES
-      )
+      if (startedAt - (attempts[i - 1]?.startedAt ?? dueAt) < SUSPICION_MS) return []
+      if (countLosses(history, scopeOf(taskLog), dueAt, startedAt) < QUARANTINE_LOSSES) return []
+      const returnedAt = end === 'completed' || end === 'failed' ? endedAt : undefined
+      return Math.min(startedAt + SUSPICION_MS, returnedAt ?? Number.POSITIVE_INFINITY)
     }),
   )
+  return Math.max(0, ...ends)
 }
 
 /** Whether the task's range had yet to get its first owner. The nodes were then still joining. */

@@ -380,17 +380,19 @@ describe('durability', () => {
     expect(judged(durabilityChecker)).toEqual([])
   })
 
-  test('misfire skip may rely only on the clock of a running node', () => {
+  test('misfire skip may rely only on the clock of a running node of the task', () => {
     const skips: Policy = { ...DEFAULT_POLICY, misfire: { kind: 'skip', max: 100, afterMs: 60_000 } }
     const at = ENDED_AT + 60_000
     const schedule: Schedule = { kind: 'at', at }
-    oneShot('a', 50_000, at, { spec: spec(schedule, { policy: skips }) })
+    const op = oneShot('a', 50_000, at, { spec: spec(schedule, { policy: skips }) })
     tasks.inspections = [looked(0, 3)]
     started(1, 0)
     const wrong = (from: number, to: number, ms: number): void => {
       tasks.skews.splice(0, 9, { at: from, node: 1, ms }, { at: to, node: 1, ms: 0 })
     }
     wrong(100_000, 110_000, at + 60_000 - 105_000)
+    expect(judged(durabilityChecker)).toHaveLength(1)
+    op.sends[0].node = 1
     expect(judged(durabilityChecker)).toEqual([])
     // The clock was not fast enough, was fast only before the call, or was never read.
     wrong(100_000, 110_000, at + 60_000 - 110_001)
@@ -1119,6 +1121,8 @@ describe('timeliness', () => {
     expect(judged(timelinessChecker)).toEqual([
       'b@20000 started on n1 at 19.950 s, 50 ms before its scheduled time',
     ])
+    tasks.skews.push({ at: 10_000, node: 2, ms: 80 })
+    expect(judged(timelinessChecker)).toHaveLength(1)
     tasks.skews.push({ at: 10_000, node: 1, ms: 80 })
     expect(judged(timelinessChecker)).toEqual([])
   })
@@ -1128,6 +1132,10 @@ describe('timeliness', () => {
     ran(oneShot('a', 1000, 92_000), 120_000)
     ran(oneShot('b', 1000, 92_000), 130_000)
     expect(judged(timelinessChecker)).toEqual(['b@92000 started 35000 ms after the last fault had ended'])
+    tasks.skews.push({ at: 10_000, node: 2, ms: 9000 }, { at: 140_000, node: 0, ms: 9000 })
+    expect(judged(timelinessChecker)).toHaveLength(1)
+    tasks.skews.push({ at: 10_000, node: 0, ms: 9000 })
+    expect(judged(timelinessChecker)).toEqual([])
   })
 
   test.each([
@@ -1141,6 +1149,30 @@ describe('timeliness', () => {
     ran(op, 86_000, { instant: 80_000 })
     tasks.workerLosses.push(...nodes.map((node, i) => ({ node, at: 21_000 + i })))
     expect(judged(timelinessChecker)).toHaveLength(count)
+  })
+
+  test('a quarantine excuses no delay after its isolated attempt has completed', () => {
+    const op = oneShot('a', 1000, 20_000)
+    ran(op, 20_000, { end: 'killed' })
+    const isolated = ran(op, 85_000, { attempt: 3 })
+    ran(op, 95_000, { instant: 80_000 })
+    tasks.workerLosses.push({ node: 0, at: 21_000 }, { node: 0, at: 22_000 })
+    expect(judged(timelinessChecker)).toEqual(['a@80000 started 9990 ms late without a recent fault'])
+    isolated.endedAt = 94_900
+    expect(judged(timelinessChecker)).toEqual([])
+  })
+
+  test.each([
+    ['one voter is stopped after another has lost its disk', 1, true, 0],
+    ['the voter that lost its disk is stopped again', 2, true, 1],
+    ['the other voter keeps running', 1, false, 1],
+  ])('a strict run is late while %s', (_, restarted, hasStopped, failures) => {
+    for (const node of [0, 1, 2]) started(node, 0)
+    ran(oneShot('a', 1000, 100_000), 110_000, { fence: 1 })
+    strike('wipe', 70_000, 71_000, [2])
+    strike('restart', 72_000, 110_000, [restarted])
+    if (hasStopped) history.ends.push({ at: 72_100, node: restarted, isOrderly: true })
+    expect(judged(timelinessChecker)).toHaveLength(failures)
   })
 
   test('rejects a late start without a recent fault', () => {
@@ -1333,6 +1365,11 @@ describe('recurrence', () => {
     expect(judged(recurrenceChecker)).toEqual([])
     ran(op, 150_000)
     expect(judged(recurrenceChecker)[0]).toBe('a has 3 occurrences, but its max is 2')
+    history.ownershipChanges.push({ at: 0, node: 0, range: rangeOf('a', RANGES), acts: true })
+    history.ends.push({ at: 120_000, node: 1 })
+    expect(judged(recurrenceChecker)).toHaveLength(1)
+    history.ends[0].node = 0
+    expect(judged(recurrenceChecker)).toEqual([])
   })
 
   test('rejects an off-schedule run unless it was triggered manually', () => {

@@ -2,7 +2,7 @@
 
 import { expect, test } from 'vitest'
 import { replicasOf } from '../../../sim/mesh/checkers/fault-queries.ts'
-import { hadFault, mayHaveSplitBrain } from '../../../sim/mesh/checkers/task-faults.ts'
+import { countLosses, hadFault, mayHaveSplitBrain } from '../../../sim/mesh/checkers/task-faults.ts'
 import { RANGES } from '../../../sim/mesh/engine-node.ts'
 import { MeshHistory } from '../../../sim/mesh/history.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
@@ -41,4 +41,21 @@ test("a slow link allows two owners only after a false alarm about one of the ta
   expect(mayHaveSplitBrain(history, TASK, 55_000, 55_000)).toBe(false)
   history.alarms.push({ at: 53_000, node: GATEWAY, about: REPLICAS[0] })
   expect(mayHaveSplitBrain(history, TASK, 55_000, 55_000)).toBe(true)
+})
+
+test('an outage is one loss, however many nodes notice it', () => {
+  const history = historyWith('isolate', GATEWAY)
+  const losses = () => countLosses(history, TASK, 50_000, 60_000)
+  for (const node of REPLICAS)
+    for (const state of ['away', 'gone']) history.alarms.push({ at: 53_000, node, about: GATEWAY, state })
+  expect(losses()).toBe(1)
+  history.alarms.push({ at: 58_000, node: REPLICAS[0], about: GATEWAY, state: 'away' })
+  expect(losses()).toBe(2)
+})
+
+test('a node that announces its graceful shutdown is no loss', () => {
+  const history = historyWith('restart', GATEWAY)
+  history.stops.push({ at: 50_000, node: GATEWAY, graceMs: 1000 })
+  history.alarms.push({ at: 50_100, node: REPLICAS[0], about: GATEWAY, state: 'away' })
+  expect(countLosses(history, TASK, 50_000, 60_000)).toBe(0)
 })
