@@ -675,6 +675,11 @@ export class RunSteps {
     return this.#waits.suspendIfPostponed()
   }
 
+  /** Called when no engine will receive this attempt's steps any more. */
+  onAbandoned(): void {
+    this.#calls.onAbandoned()
+  }
+
   /** Aborts the attempt, so that no further step starts. */
   abort(): void {
     this.#calls.onAborted()

@@ -79,6 +79,10 @@ export class StepCalls {
     this.#timedOut?.onAborted()
   }
 
+  onAbandoned(): void {
+    this.#timedOut?.reportAll('abandoned')
+  }
+
   #createActiveStep(key: string): ActiveStep {
     return { owner: this, key, followUps: undefined, hasEnded: false }
   }

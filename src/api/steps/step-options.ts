@@ -21,9 +21,11 @@ import type { OutcomeSequencer } from './turns.ts'
 
 export { checkStepName }
 
-/** A step with `undo` that has completed after a timeout. */
+/** A step with `undo` that has completed too late to be stored with its attempt. */
 export interface TimedOutStep {
   readonly name: string
+  /** An attempt is `abandoned` if no engine has resumed it after a lost connection. */
+  readonly cause: 'timeout' | 'abandoned'
   /** The step message with the result. */
   readonly message: Uint8Array
   /** Calls the step's `undo` function once. */

@@ -1,4 +1,7 @@
-/** Detects the results that a timeout keeps out of a run, and passes them to the worker (workers/timed-out-reports.ts). */
+/**
+ * Detects the results that cannot reach their run, and passes them to the worker (workers/timed-out-reports.ts). The cause
+ * is a timeout, or an attempt that no engine has resumed after a lost connection.
+ */
 
 import { AsyncResource } from 'node:async_hooks'
 import { parseEntryBody, type StepEntry } from '../../model/task/steps/entries.ts'
@@ -7,7 +10,7 @@ import { timedOutKeyOf } from '../../model/task/steps/timed-out.ts'
 import { encodeSteps } from '../../model/wire/steps.ts'
 import { ABORT_TEXT } from '../../model/wire/worker-protocol.ts'
 import type { StepLog } from './step-log.ts'
-import type { StepsHost } from './step-options.ts'
+import type { StepsHost, TimedOutStep } from './step-options.ts'
 
 type ResultsHost = Pick<StepsHost, 'signal' | 'now' | 'reportTimedOutStep'>
 export type UndoCall = (result: unknown, tries: number) => Promise<unknown>
@@ -21,7 +24,8 @@ export class TimedOutResults {
   readonly #uncommitted = new Map<string, readonly [StepEntry, UndoCall]>()
   /** The steps that need no further report. All tries of a step share one compensation. */
   readonly #handled = new Set<string>()
-  #hasAttemptTimedOut = false
+  /** Set once no further result of this attempt can reach the run. */
+  #cause: TimedOutStep['cause'] | undefined
 
   constructor(host: ResultsHost, log: StepLog) {
     this.#host = host
@@ -30,7 +34,7 @@ export class TimedOutResults {
 
   /** Called when a step with `undo` returns within its own timeout. */
   returned(entry: StepEntry, undo: UndoCall): void {
-    if (this.#hasAttemptTimedOut) this.report(entry, undo)
+    if (this.#cause !== undefined) this.report(entry, undo)
     else this.#uncommitted.set(entry.key, [entry, undo])
   }
 
@@ -40,8 +44,13 @@ export class TimedOutResults {
   }
 
   onAborted(): void {
-    if ((this.#host.signal.reason as Error | undefined)?.message !== ABORT_TEXT.timeout) return
-    this.#hasAttemptTimedOut = true
+    if ((this.#host.signal.reason as Error | undefined)?.message === ABORT_TEXT.timeout)
+      this.reportAll('timeout')
+  }
+
+  /** Reports the unconfirmed results, and every later result. */
+  reportAll(cause: TimedOutStep['cause']): void {
+    this.#cause ??= cause
     for (const [entry, undo] of this.#uncommitted.values()) this.report(entry, undo)
   }
 
@@ -60,6 +69,7 @@ export class TimedOutResults {
     const entries = [this.#log.beginEntry(), result]
     this.#host.reportTimedOutStep?.({
       name: stepDisplayName(entry),
+      cause: this.#cause ?? 'timeout',
       message: encodeSteps({ now, number: 0, generation, entries, children: [], tried: [] }),
       undo: tries => this.#context.runInAsyncScope(() => undo(parseEntryBody(entry.body), tries)),
     })

@@ -1,6 +1,6 @@
 /**
- * Reports the steps that have completed after a timeout to their tasks' owners (engine/runs/steps/timed-out-steps.ts).
- * If the run's rollback is over, this worker undoes the step. Every step that the worker gives up causes a warning.
+ * Reports the steps that have completed after a timeout, or in an abandoned attempt, to their tasks' owners
+ * (engine/runs/steps/timed-out-steps.ts). If the run's rollback is over, this worker undoes the step. Every step that the worker gives up causes a warning.
  */
 
 import { TaskCallSequencer } from '../../engine/requests/call-order.ts'
@@ -122,6 +122,7 @@ export class TimedOutReports {
 
 /** Uses a process warning, because a client or a dedicated worker has no log. */
 function warn({ run, step }: PendingReport, text: string): void {
-  const line = `Step "${step.name}" of run ${run.id} completed after a timeout. ${text}`
+  const when = step.cause === 'timeout' ? 'after a timeout' : 'after the connection to its node was lost'
+  const line = `Step "${step.name}" of run ${run.id} completed ${when}. ${text}`
   process.emitWarning(printable(line), 'CarillonWarning')
 }

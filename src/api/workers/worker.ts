@@ -358,6 +358,9 @@ export class Worker implements LinkUser, ExecutorHost {
       const run = this.#runs.get(reader.varuint())
       const bytes = reader.lenBytes(STEPS_MESSAGE_BYTES_MAX)
       if (run?.hasSteps === true) run.steps.receiveUpdate(bytes)
+    } else if (type === MESSAGE.left) {
+      const run = this.#runs.get(reader.varuint())
+      if (run?.hasSteps === true) run.steps.onAbandoned()
     } else if (type === MESSAGE.costQuery) void this.#answerCostQuery(...readCostQuery(reader))
     else return this.#annotations.read(type, reader)
     return true

@@ -80,7 +80,8 @@ export const MESSAGE = {
   resume: 42,
   /**
    * Notifies a client that the node it is connected to has lost contact with the task's owner. The client should keep
-   * the attempt running. Field: varuint attempt handle.
+   * the attempt running. From a client's proxy to its worker, the message means that no engine will resume the attempt.
+   * Field: varuint attempt handle.
    */
   left: 43,
   /** The meta of a run in the next `runs` message, if the hello requested it: varuint attempt handle, utf8 JSON. */

@@ -383,17 +383,23 @@ export class ProxiedRuns {
   #detach(attempt: ClientAttempt): void {
     this.#endIfWithheld(attempt)
     this.#attemptsByRemoteHandle.delete(attempt.remoteHandle)
-    if (attempt.isAborted) this.#openAttempts.delete(attempt.number)
+    if (attempt.isAborted) this.#forget(attempt)
     else this.kept.detach(attempt)
     this.isHelloDue = true
   }
 
-  /** Aborts a detached attempt that no engine will resume. Its later reports are dropped. */
+  /** Aborts a detached attempt that no engine will resume. */
   abandon(attempt: ClientAttempt, reason: AbortReason): void {
     if (!this.kept.removeDetached(attempt)) return
-    this.#openAttempts.delete(attempt.number)
+    this.#forget(attempt)
     this.#abort(attempt, reason)
     this.isHelloDue = true
+  }
+
+  /** The attempt's unconfirmed and later reports reach no engine. The worker must report the steps that need compensation. */
+  #forget({ number, outcome }: ClientAttempt): void {
+    this.#openAttempts.delete(number)
+    if (outcome === undefined) writeHead(this.#toWorker, MESSAGE.left, number)
   }
 
   /**
