@@ -49,7 +49,13 @@ function checkNoStartAfterEnd(taskLog: TaskLog, attempt: Attempt, fail: (text: s
   for (const end of taskLog.ends) {
     if (end.runId !== attempt.runId || end.at + IN_FLIGHT_MS >= attempt.startedAt) continue
     // Concurrent calls can replace a one-off task twice, and so restore an occurrence that was cancelled.
-    if (end.state === 'cancelled' && taskLog.hasConcurrentCalls) continue
+    const isRestored = taskLog.ops.some(
+      op =>
+        op.method === 'schedule' &&
+        op.sentAt <= attempt.startedAt &&
+        (op.ackAt ?? end.at) >= end.at - IN_FLIGHT_MS,
+    )
+    if (end.state === 'cancelled' && taskLog.hasConcurrentCalls && isRestored) continue
     if (end.state === 'failed' || end.state === 'unknown') {
       if (mayBeRedriven(taskLog, end.at - 60_000, attempt.startedAt)) continue
     }
@@ -69,7 +75,7 @@ function checkRetryLimit(
 ): void {
   const first = attempts[0] as Attempt
   const spec = specOf(first)
-  if (spec === undefined || taskLog.hasConcurrentCalls || spec.policy.guarantee !== 'at-least-once') return
+  if (spec === undefined || spec.policy.guarantee !== 'at-least-once') return
   if (taskLog.ops.some(op => op.method === 'retry') || attempts.some(each => specOf(each) !== spec)) return
   const counted = attempts.filter(each => each.end === 'failed' && each.abortReason !== 'disconnected')
   const last = attempts.at(-1) as Attempt

@@ -32,14 +32,16 @@ export function versionsOf(taskLog: TaskLog): { versions: TaskVersion[]; isWhole
   let isWhole = true
   let current: TaskVersion | undefined
   let pausedBefore = false
-  for (const [i, op] of taskLog.ops.entries()) {
-    const earlier = taskLog.ops.slice(0, i)
+  // A trigger or a retry changes no definition, so its order does not matter.
+  const changes = taskLog.ops.filter(({ method }) => method !== 'trigger' && method !== 'retry')
+  for (const [i, op] of changes.entries()) {
+    const earlier = changes.slice(0, i)
     const followsOpenCall = earlier.some(({ ackAt }) => ackAt === undefined || ackAt > op.sentAt)
     if (
       op.ackAt === undefined ||
       op.unknown ||
       followsOpenCall ||
-      (taskLog.ops[i + 1]?.sentAt ?? op.ackAt) < op.ackAt
+      (changes[i + 1]?.sentAt ?? op.ackAt) < op.ackAt
     ) {
       // The call may or may not have taken effect, so the current version is certain only up to here.
       if (current !== undefined) current.endedBy ??= op

@@ -1,6 +1,6 @@
 /**
- * The guarantees as users observe them through the public API, checked on the audit workload (sim/mesh/audit). No rule looks at
- * partitions or crashes: each rule depends only on the guarantee of the task.
+ * The guarantees as users observe them through the public API, checked on the audit workload (sim/mesh/audit). Each rule depends on
+ * the guarantee of the task. The only exemptions are a clock that was set back, and `cancel()` on a side that decides alone.
  */
 
 import { isStrict } from '../../../src/model/task/policy.ts'
@@ -11,7 +11,6 @@ import { type AuditedTask, acksOf, type Invocation, type ReportedEnd } from '../
 import type { MeshHistory } from '../history.ts'
 import type { MeshPlan } from '../planner.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
-import { decidesOnBothSides } from './fault-queries.ts'
 import {
   describeEnd,
   fenceViolation,
@@ -19,6 +18,7 @@ import {
   isFailure,
   reportedOutcomesByTask,
 } from './strict-run.ts'
+import { mayBothSidesHaveDecided, scopesOfInvocations, type TaskScope } from './task-faults.ts'
 import { formatTimeline, mayBeDelayedByClockReset, replyLines } from './task-log.ts'
 
 interface TaskObservations {
@@ -126,7 +126,7 @@ function* followUpViolations({ history, task, own, endsOf }: TaskObservations): 
   for (const { taskId, origin } of isStrict(task.job) ? started : [])
     if (origin?.ticket !== end?.result)
       yield `${taskId} follows invocation ${origin?.ticket}, but ${end === undefined ? 'no end is reported' : describeEnd(end)}`
-  if (mayBeDelayedByClockReset(history, task.progressAt)) return
+  if (isDelayedByClock(history, task)) return
   for (const id of own.find(({ ticket }) => ticket === end?.result)?.followUps ?? []) {
     history.count('audited follow-ups')
     const isUnknown = endsOf(id).some(({ state }) => state === 'unknown')
@@ -177,11 +177,7 @@ function* triggerViolations({ history, task, own, endsOf }: TaskObservations): I
   for (const { replies } of requests) {
     const named = [...new Set(replies.flatMap(({ value }) => value ?? []))]
     if (isStrict(task.job) && named.length > 1) yield `one trigger was answered with ${named.join(' and ')}`
-    if (
-      named.length > 0 &&
-      !named.some(run => runs.has(run)) &&
-      !mayBeDelayedByClockReset(history, task.progressAt)
-    )
+    if (named.length > 0 && !named.some(run => runs.has(run)) && !isDelayedByClock(history, task))
       yield `the triggered run ${named[0]} never started`
   }
 }
@@ -199,7 +195,9 @@ function* undoneCallViolations({ history, plan, task, own }: TaskObservations): 
     if (view === null && kind !== 'cancel') yield `n${node} does not know the acknowledged task`
     if (view === null) continue
     if (ack === undefined) {
-      const mustKnowTask = isStrict(task.job) || !decidesOnBothSides(plan)
+      const span = [task.calls[0]?.sentAt ?? 0, acksOf(task, 'cancel').at(-1)?.at ?? 0] as const
+      const mustKnowTask =
+        isStrict(task.job) || !mayBothSidesHaveDecided(history, plan, scopeOfAudited(task), ...span)
       if (mustKnowTask && acksOf(task, 'cancel').length > 0 && view.state !== 'cancelled')
         yield `cancel() returned false, but n${node} reports the task as ${view.state}`
       continue
@@ -225,13 +223,23 @@ function* completionViolations({ history, task, endsOf }: TaskObservations): Ite
   const reads = task.reads.filter(({ isFinal }) => isFinal)
   for (const { error, node } of reads) if (error !== undefined) yield `n${node} answers task() with ${error}`
   if (task.job.kind !== 'lottery' || acksOf(task, 'schedule').length === 0) return
-  if (mayBeDelayedByClockReset(history, task.progressAt)) return
+  if (isDelayedByClock(history, task)) return
   for (const { value } of reads)
     if (value && !FINAL_TASK_STATES.includes(value.state))
       yield `the task is still ${value.state}, without progress since ${formatSeconds(task.progressAt)}`
   // A task that is cancelled before it is due has no run.
   if (endsOf(task.id).length === 0 && !task.calls.some(({ method }) => method === 'cancel'))
     yield 'no end of the acknowledged task is reported'
+}
+
+function scopeOfAudited({ id, job, calls }: AuditedTask): TaskScope {
+  const participants = calls.flatMap(({ replies }) => replies.map(({ node }) => node))
+  return { id, participants, isStrict: isStrict(job) }
+}
+
+function isDelayedByClock(history: MeshHistory, task: AuditedTask): boolean {
+  const scopes = [scopeOfAudited(task), ...scopesOfInvocations(task.invocations)]
+  return mayBeDelayedByClockReset(history, scopes, task.progressAt)
 }
 
 function isCancelled(task: AuditedTask): boolean {

@@ -10,7 +10,13 @@ import type { MeshHistory } from '../history.ts'
 import type { MeshPlan } from '../planner.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
 import { wasOverloaded, wasPaused } from './fault-queries.ts'
-import { hadFault, mayBothSidesHaveDecided, mayHaveSplitBrain, type TaskScope } from './task-faults.ts'
+import {
+  hadFault,
+  mayBothSidesHaveDecided,
+  mayHaveSplitBrain,
+  nodesOfTask,
+  type TaskScope,
+} from './task-faults.ts'
 import { formatTimeline, mayBeDelayedByClockReset, replyLines, type TimelineEntry } from './task-log.ts'
 
 /** Without a fault, an acknowledged creation reaches its last replica within this time. */
@@ -26,7 +32,10 @@ export const finalStateChecker: MeshChecker = {
   check(history, plan, fail) {
     for (const task of history.tasks?.decisions?.edited ?? []) {
       const hadTwoOwners = mayHaveHadTwoOwners(history, plan, task, [])
-      const hadWrongClock = history.tasks?.skews.some(({ at }) => at <= task.progressAt)
+      const nodes = nodesOfTask(history, scopeOfCalls(task, []), task.calls[0]?.sentAt ?? 0, task.progressAt)
+      const hadWrongClock = history.tasks?.skews.some(
+        ({ at, node }) => at <= task.progressAt && nodes.includes(node),
+      )
       if (task.guarantee === 'at-least-once' && hadTwoOwners && hadWrongClock) continue
       history.count('final states')
       for (const { node, error, value = null } of task.finalReads) {
@@ -113,13 +122,13 @@ function findRepeatedPayload({ starts }: CoalescedKey): string | undefined {
   return repeat && `two runs received payload ${repeat.index}`
 }
 
-function findLostPayload(
-  history: MeshHistory,
-  { calls, starts, progressAt }: CoalescedKey,
-): string | undefined {
+function findLostPayload(history: MeshHistory, key: CoalescedKey): string | undefined {
+  const { calls, starts, progressAt } = key
   const last = calls.findLastIndex(({ replies }) => replies.some(({ error }) => error === undefined))
   const isLost = last >= 0 && starts.every(({ index }) => index < last)
-  return isLost && !mayBeDelayedByClockReset(history, progressAt) ? `payload ${last} never ran` : undefined
+  return isLost && !mayBeDelayedByClockReset(history, [scopeOfCalls(key, starts)], progressAt)
+    ? `payload ${last} never ran`
+    : undefined
 }
 
 /** A node that keeps running responds to every call before the probe's timeout, with a result or an error. */

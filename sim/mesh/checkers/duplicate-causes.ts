@@ -27,6 +27,7 @@ import { IN_FLIGHT_MS } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
 import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
+import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import {
   CATCH_UP_MS,
   hadSlowLinks,
@@ -38,7 +39,8 @@ import {
   wereSeparated,
   wereSeveralDown,
 } from './fault-queries.ts'
-import { hasCompleted } from './task-log.ts'
+import { nodesOfTask, type TaskScope } from './task-faults.ts'
+import { hasCompleted, scopeOf } from './task-log.ts'
 
 /** Time within which a completion reaches a write quorum, if the replicas are reachable. */
 const REPLICATION_MS_MAX = 10_000
@@ -63,7 +65,10 @@ export function explainDuplicate(
   const since = before.receivedAt
   const until = again.startedAt
   const endedAt = hasCompleted(before) ? (before.endedAt as number) : Number.POSITIVE_INFINITY
-  const replicatedAt = Math.min(until, replicationDeadline(history, endedAt))
+  const replicatedAt = Math.min(
+    until,
+    replicationDeadline(history, scopeOf(before.story as MeshTaskLog), endedAt),
+  )
   const dispatchers = possibleDispatchers(history, before)
   const involvedNodes = [
     ...dispatchers,
@@ -181,8 +186,29 @@ function wasUnreachable(history: MeshHistory, node: number, since: number, until
 }
 
 /** Returns the time by which a completion must have reached a write quorum. */
-export function replicationDeadline(history: MeshHistory, endedAt: number): number {
-  return latestDeliveryAt(history, endedAt, endedAt + REPLICATION_MS_MAX)
+export function replicationDeadline(history: MeshHistory, task: TaskScope, endedAt: number): number {
+  const until = endedAt + REPLICATION_MS_MAX
+  return latestDeliveryAt(history, nodesOfTask(history, task, endedAt, until), endedAt, until)
+}
+
+/**
+ * Whether a step's result may have been lost before it was replicated. Only the step's worker and the task's owners have
+ * such a result. A shutdown counts only if its grace period has expired.
+ */
+export function mayHaveLostStepResult(
+  history: MeshHistory,
+  task: TaskScope,
+  { node, since, endedAt }: { readonly node: number; readonly since: number; readonly endedAt: number },
+): boolean {
+  const isAbrupt = ({ node, at, isOrderly }: MeshHistory['ends'][number]): boolean => {
+    const stop = history.stops.findLast(each => each.node === node && each.at <= at)
+    return isOrderly !== true || stop === undefined || at >= stop.at + stop.graceMs
+  }
+  const [from, until] = [since - FORWARDING_MS_MAX, replicationDeadline(history, task, endedAt)]
+  const holders = [node, ...ownersOf(history, rangeOf(task.id, RANGES), from, endedAt)]
+  return [...history.ends.filter(isAbrupt), ...(history.tasks?.workerLosses ?? [])].some(
+    loss => holders.includes(loss.node) && loss.at >= from && loss.at <= until,
+  )
 }
 
 /** Returns the attempt's node, and every node that had no worker and so may have forwarded the attempt. */

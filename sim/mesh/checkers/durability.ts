@@ -58,7 +58,7 @@ export const durabilityChecker: MeshChecker = {
 /** Describes the task's lost work, or returns undefined if nothing was lost. */
 function findLostWork(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
   if (taskLog.parent !== undefined) return findLostFollowUp(history, tasks, taskLog)
-  if (taskLog.hasConcurrentCalls) return findLostKeyedTask(history, taskLog)
+  if (taskLog.hasConcurrentCalls) return findLostKeyedTask(history, tasks, taskLog)
   const finalState = finalStateOf(history, taskLog)
   if (finalState === 'nothing') return findLostTrigger(history, tasks, taskLog)
   if (finalState === 'unknown')
@@ -75,7 +75,7 @@ function findLostWork(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTas
   return findLostTrigger(history, tasks, taskLog)
 }
 
-/** Reports a missing task that exists whichever of its calls took effect, and in whichever order. */
+/** Reports a task that is missing or has not run, whichever of its calls took effect, and in whichever order. */
 function findLostUncertainTask(
   history: MeshHistory,
   tasks: TaskHistory,
@@ -85,8 +85,17 @@ function findLostUncertainTask(
   const candidates = possibleLastChanges(taskLog, wrongClocksOf(history, taskLog).length === 0)
   const isOpen = (op: Op | undefined): boolean =>
     mustExistAfter(taskLog, op, tasks.wallOffset + history.endedAt + CLOCK_ERROR_MS_MAX)
-  if (!candidates.every(isOpen) || isOnAllReplicas(tasks, taskLog.id)) return undefined
-  return `${taskLog.id} exists in every order of its calls, but ${describeReplicas(tasks, taskLog.id)}`
+  if (!candidates.every(isOpen)) return undefined
+  if (!isOnAllReplicas(tasks, taskLog.id))
+    return `${taskLog.id} exists in every order of its calls, but ${describeReplicas(tasks, taskLog.id)}`
+  if (taskLog.ops.some(({ method }) => method === 'pause') || hasPoisonRun(history, taskLog)) return undefined
+  const isOverdue = (op: Op | undefined): boolean =>
+    op?.spec?.schedule.kind === 'at' &&
+    Math.max(tasks.toMonotonic(op.spec.schedule.at), op.ackAt ?? history.endedAt, clockCaughtUpAt(history)) <
+      history.endedAt - END_MARGIN_MS
+  return candidates.every(isOverdue)
+    ? `${taskLog.id} is overdue in every order of its calls, but was not executed`
+    : undefined
 }
 
 function findLostOneOffTask(
@@ -179,26 +188,26 @@ function findLostTrigger(history: MeshHistory, tasks: TaskHistory, taskLog: Mesh
 }
 
 /** Reports a task with a deduplication key that was acknowledged as created and never ran. */
-function findLostKeyedTask(history: MeshHistory, taskLog: MeshTaskLog): string | undefined {
-  const creation = taskLog.ops.find(
-    ({ outcome, ackAt, spec }) =>
-      outcome === 'created' && ackAt !== undefined && spec?.policy.misfire.kind !== 'skip',
-  )
-  if (creation?.spec?.schedule.kind !== 'at' || creation.ackAt === undefined) return undefined
-  const { tasks } = history
-  if (tasks === undefined || unknownRunsOf(tasks, taskLog).length > 0) return undefined
-  const due = Math.max(
-    tasks.toMonotonic(creation.spec.schedule.at),
-    creation.ackAt,
-    lastAttemptEndedAt(tasks, taskLog.attempts),
-  )
-  if (
-    due > history.endedAt - END_MARGIN_MS ||
-    hasFinished(taskLog.attempts) ||
-    hasPoisonRun(history, taskLog)
-  )
-    return undefined
-  return `${taskLog.id} was created at ${formatSeconds(creation.ackAt)}, but was never executed`
+function findLostKeyedTask(
+  history: MeshHistory,
+  tasks: TaskHistory,
+  taskLog: MeshTaskLog,
+): string | undefined {
+  if (unknownRunsOf(tasks, taskLog).length > 0 || hasPoisonRun(history, taskLog)) return undefined
+  for (const op of taskLog.ops) {
+    const { outcome, sentAt, ackAt, spec } = op
+    if (outcome !== 'created' || ackAt === undefined || spec?.schedule.kind !== 'at') continue
+    if (spec.policy.misfire.kind === 'skip') continue
+    // Two owners can each create the task, and the merge keeps only one of the tasks.
+    const mayBeMerged = hadFault(history, scopeOf(taskLog), sentAt, ackAt)
+    const attempts = taskLog.attempts.filter(
+      ({ version, startedAt }) => mayBeMerged || version === op || startedAt >= sentAt,
+    )
+    const due = Math.max(tasks.toMonotonic(spec.schedule.at), ackAt, lastAttemptEndedAt(tasks, attempts))
+    if (due <= history.endedAt - END_MARGIN_MS && !hasFinished(attempts))
+      return `${taskLog.id} was created at ${formatSeconds(ackAt)}, but was never executed`
+  }
+  return undefined
 }
 
 /**
@@ -284,7 +293,7 @@ function mayHaveLostOutcome(history: MeshHistory, attempt: Attempt): boolean {
   const { client, story: taskLog, receivedAt, endedAt = 0 } = attempt
   const owners = ownersOf(history, rangeOf(taskLog.id, RANGES), receivedAt - FORWARDING_MS_MAX, receivedAt)
   const nodes = owners.includes(client) ? [client] : [client, ...owners]
-  const until = replicationDeadline(history, endedAt)
+  const until = replicationDeadline(history, scopeOf(taskLog as MeshTaskLog), endedAt)
   const died = history.ends.some(({ node, at }) => nodes.includes(node) && at >= receivedAt && at <= until)
   const isDelayed =
     (nodes.length > 1 && mayHaveDelayedMessages(history, nodes, endedAt, endedAt + FORWARDING_MS_MAX)) ||

@@ -10,7 +10,15 @@ import type { InjectedFault, MeshHistory } from '../history.ts'
 import type { MeshPlan } from '../planner.ts'
 
 /** Faults that partition the network. */
-const PARTITION_FAULTS = ['halves', 'isolate', 'flip-flop', 'one-way', 'bridge', 'upgrade', 'lone-wipe']
+export const PARTITION_FAULTS = [
+  'halves',
+  'isolate',
+  'flip-flop',
+  'one-way',
+  'bridge',
+  'upgrade',
+  'lone-wipe',
+]
 /** Faults that delay messages, which nodes may mistake for a partition. */
 export const DELAY_FAULTS = ['clog', 'swizzle', 'loss', 'slow-links']
 /** Faults that isolate one node from all others. */
@@ -124,12 +132,17 @@ export function overloadDelayMs(history: MeshHistory, node: number, since: numbe
 }
 
 /**
- * Returns the latest time at which a message from the interval may still be processed. Partitions, pauses and
- * congestion can all delay it.
+ * Returns the latest time at which a message between these nodes from the interval may still be processed. Partitions,
+ * pauses and congestion can all delay it.
  */
-export function latestDeliveryAt(history: MeshHistory, since: number, until: number): number {
+export function latestDeliveryAt(
+  history: MeshHistory,
+  nodes: readonly number[],
+  since: number,
+  until: number,
+): number {
   const kinds = [...PARTITION_FAULTS, ...CONGESTION_FAULTS, 'pause']
-  const strikes = history.injectedFaults.filter(
+  const strikes = faultsAffecting(history, nodes, since, until).filter(
     each => kinds.includes(each.fault) && overlaps(each, since, until, 0),
   )
   const jams = history.congestionPeriods.filter(({ from, to }) => from <= until && to >= since)

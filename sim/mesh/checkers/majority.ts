@@ -77,7 +77,7 @@ export const progressChecker: MeshChecker = {
     for (const { id, method, node, sentAt, at, error } of probes) {
       if (method !== 'schedule' || minority.includes(node) || sentAt < since || sentAt > until) continue
       history.count('probes of the majority')
-      const doneAt = Math.max(at, probeStarts?.get(id) ?? Number.POSITIVE_INFINITY)
+      const doneAt = Math.max(at, probeStarts?.get(id)?.at ?? Number.POSITIVE_INFINITY)
       if (error === undefined && doneAt <= sentAt + PROGRESS_MS_MAX) continue
       const outcome = error === undefined ? 'did not run in time' : `failed with ${error}`
       fail(

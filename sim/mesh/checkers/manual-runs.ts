@@ -8,7 +8,8 @@ import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { replicationDeadline } from './duplicate-causes.ts'
 import { latestDeliveryAt, wasNodeRunning, wereSeveralDown } from './fault-queries.ts'
-import { guaranteeOf } from './task-log.ts'
+import { nodesOfTask } from './task-faults.ts'
+import { guaranteeOf, scopeOf } from './task-log.ts'
 import { COLLISION_SHIFT_MS } from './timeliness.ts'
 import { largestErrorMs, wrongClocksOf } from './wrong-clocks.ts'
 
@@ -43,7 +44,13 @@ export function mayBeManualRun(
     const at = tasks.toMonotonic(instant)
     const skewMs = largestErrorMs(wrongClocksOf(history, taskLog))
     const doneAt = outcome === 'done' ? undefined : answers.find(({ code }) => code === 'done')?.at
-    const until = latestDeliveryAt(history, sentAt, doneAt ?? ackAt ?? history.endedAt)
+    const answeredAt = doneAt ?? ackAt ?? history.endedAt
+    const until = latestDeliveryAt(
+      history,
+      nodesOfTask(history, scopeOf(taskLog), sentAt, answeredAt),
+      sentAt,
+      answeredAt,
+    )
     return at >= sentAt - skewMs - COLLISION_SHIFT_MS && at <= until + skewMs + COLLISION_SHIFT_MS
   })
 }
@@ -60,8 +67,8 @@ export function isLostManualRun(history: MeshHistory, tasks: TaskHistory, attemp
 }
 
 /** Whether a disk was lost before the attempt's outcome had to be replicated, or before any other node was running. */
-export function mayBeLostWithDisk(history: MeshHistory, { endedAt = 0 }: Attempt): boolean {
-  const until = replicationDeadline(history, endedAt)
+export function mayBeLostWithDisk(history: MeshHistory, { story, endedAt = 0 }: Attempt): boolean {
+  const until = replicationDeadline(history, scopeOf(story as MeshTaskLog), endedAt)
   const nodes = new Set(history.starts.map(({ node }) => node))
   return history.starts.some(({ at, node, disk }) => {
     if (at < endedAt) return false

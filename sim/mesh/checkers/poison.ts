@@ -1,6 +1,6 @@
 /**
  * Checks runs that failed as poison, meaning that they are suspected of crashing their process. That is allowed only if
- * the handler was invoked, the run was interrupted twice, and a process died at least a minute later. A partition can
+ * the handler was invoked, the run was interrupted twice, and one of the task's processes died at least a minute later. A partition can
  * explain the first two interruptions, but not the last.
  */
 
@@ -38,9 +38,7 @@ export function* findUnjustifiedPoisonRuns(history: MeshHistory, tasks: TaskHist
         ({ at, node, isOrderly }) => isOrderly !== true && crashDetectedAt(history, node, at) >= since,
       ),
       ...tasks.workerLosses.filter(({ at }) => at >= since),
-    ]
-      .map(({ at }) => at)
-      .sort((a, b) => a - b)
+    ].sort((a, b) => a.at - b.at)
     const scope = { id: run.task, participants: invocations.map(({ node }) => node), isStrict: false }
     const nodes = nodesOfTask(history, scope, since, history.endedAt)
     const wasUnreachable =
@@ -53,8 +51,9 @@ export function* findUnjustifiedPoisonRuns(history: MeshHistory, tasks: TaskHist
     const isSecond = poisonRuns(history).some(
       each => each.task === run.task && each.scheduledAt < run.scheduledAt,
     )
-    const quarantinedAt = wasUnreachable ? since : (crashes[isSecond ? 0 : 1] ?? Number.POSITIVE_INFINITY)
-    if (!crashes.some(at => at >= Math.max(quarantinedAt + STABLE_MS, ...starts.slice(0, 1))))
+    const quarantinedAt = wasUnreachable ? since : (crashes[isSecond ? 0 : 1]?.at ?? Number.POSITIVE_INFINITY)
+    const isolatedAt = Math.max(quarantinedAt + STABLE_MS, ...starts.slice(0, 1))
+    if (!crashes.some(({ at, node }) => at >= isolatedAt && nodes.includes(node)))
       yield `${run.id} failed as poison after ${crashes.length} crashes, none of them in isolation`
   }
 }

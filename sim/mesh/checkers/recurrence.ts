@@ -42,7 +42,7 @@ export const recurrenceChecker: MeshChecker = {
     const { tasks } = history
     if (tasks === undefined) return
     for (const taskLog of tasks.stories.values()) {
-      if (taskLog.hasConcurrentCalls || taskLog.parent !== undefined) continue
+      if (taskLog.parent !== undefined) continue
       const found =
         findExtraRun(history, tasks, taskLog) ??
         findMissedOccurrence(history, tasks, taskLog) ??

@@ -9,18 +9,16 @@
  * Two known bugs of meshes in which both sides decide (docs/reference/known-bugs.md) are counted instead of reported.
  */
 
-import { rangeOf } from '../../../src/lib/hash.ts'
 import { FINAL_TASK_STATES } from '../../../src/model/task/states.ts'
 import type { Checkout } from '../decisions/decision-history.ts'
-import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshPlan } from '../planner.ts'
 import { lastProgressAt, type StepEvent, type WorkflowInvocation } from '../steps/step-history.ts'
 import type { MeshChecker } from './checker.ts'
 import { describeCalls, scopeOfCalls } from './decisions.ts'
-import { FORWARDING_MS_MAX, ownersOf, replicationDeadline } from './duplicate-causes.ts'
+import { mayHaveLostStepResult } from './duplicate-causes.ts'
 import { failureKindOf, invocationLines, UNFINISHED_MESSAGE } from './steps.ts'
-import { hadFault, mayBothSidesHaveDecided, type TaskScope } from './task-faults.ts'
+import { hadFault, mayBothSidesHaveDecided, scopesOfInvocations, type TaskScope } from './task-faults.ts'
 import { hasPoisonRun, mayBeDelayedByClockReset } from './task-log.ts'
 
 export const rollbackChecker: MeshChecker = {
@@ -31,7 +29,9 @@ export const rollbackChecker: MeshChecker = {
       const log = logOf(history, plan, checkout, entries)
       // A delayed saga can resume after its outcome was read, while the final reads wait for a child.
       const progressAt = lastProgressAt(entries.filter(({ at }) => at <= (checkout.readAt ?? at)))
-      const mustBeOver = !mayBeDelayedByClockReset(history, progressAt) && !hasPoisonRun(history, checkout)
+      const mustBeOver =
+        !mayBeDelayedByClockReset(history, [log.scope, ...scopesOfInvocations(entries)], progressAt) &&
+        !hasPoisonRun(history, checkout)
       history.count(`checkouts ${checkout.end?.state ?? 'without a result'}`)
       const answeredAt = checkout.calls[0]?.replies.map(({ at }) => at) ?? []
       const hasReturned = entries.some(
@@ -141,21 +141,10 @@ function findUnfinishedTask({ calls, notes, end, children }: CheckoutLog): strin
   return orphan && `is ${end?.state}, but its child ${orphan.id} is still ${orphan.state}`
 }
 
-function findUncompensatedStep({ id, history, end, notes, undos }: CheckoutLog): string | undefined {
+function findUncompensatedStep({ history, scope, end, notes, undos }: CheckoutLog): string | undefined {
   if (end?.state === 'completed') return undefined
-  const isAbrupt = ({ node, at, isOrderly }: MeshHistory['ends'][number]): boolean => {
-    const stop = history.stops.findLast(each => each.node === node && each.at <= at)
-    return isOrderly !== true || stop === undefined || at >= stop.at + stop.graceMs
-  }
-  const losses = [...history.ends.filter(isAbrupt), ...(history.tasks?.workerLosses ?? [])]
-  // Only the step's worker and the task's owner have a result that is not confirmed yet.
-  const mayHaveLostResult = ({ node, at: endedAt }: CheckoutLog['notes'][number]): boolean => {
-    const until = replicationDeadline(history, endedAt)
-    const holders = [node, ...ownersOf(history, rangeOf(id, RANGES), endedAt - FORWARDING_MS_MAX, endedAt)]
-    return losses.some(
-      loss => holders.includes(loss.node) && loss.at >= endedAt - FORWARDING_MS_MAX && loss.at <= until,
-    )
-  }
+  const mayHaveLostResult = ({ node, at }: CheckoutLog['notes'][number]): boolean =>
+    mayHaveLostStepResult(history, scope, { node, since: at, endedAt: at })
   const step = notes.find(
     note =>
       (note.kind === 'given' || (note.kind === 'ends' && !mayHaveLostResult(note))) &&

@@ -20,7 +20,7 @@ import { CATCH_UP_MS } from './fault-queries.ts'
 import { mayBeLostWithDisk } from './manual-runs.ts'
 import { isWorkflowRun } from './steps.ts'
 import { hadFault } from './task-faults.ts'
-import { formatTimeline, guaranteeOf, hasCompleted } from './task-log.ts'
+import { formatTimeline, guaranteeOf, hasCompleted, scopeOf } from './task-log.ts'
 
 export const runHistoryChecker: MeshChecker = {
   name: 'past-runs',
@@ -103,7 +103,7 @@ function isOfOtherWorkload(run: RunView): boolean {
 /** Returns the runs or tasks of the other workloads that completed without a fault, but have no entry in the history. */
 function unlistedCompletions(
   history: MeshHistory,
-  { flow, timing, steps, pastRuns = [] }: TaskHistory,
+  { flow, timing, steps, decisions, pastRuns = [] }: TaskHistory,
 ): string[] {
   const listed = new Set(pastRuns.flatMap(({ id, task }) => [withoutGeneration(id), task]))
   const completions = [
@@ -116,6 +116,13 @@ function unlistedCompletions(
       node,
       at: completedAt,
     })),
+    // A probe's handler returns immediately.
+    ...[...(decisions?.probeStarts ?? [])].map(([id, { node, at }]) => ({ key: id, id, node, at })),
+    ...(decisions?.keys ?? []).flatMap(({ id, starts }) =>
+      starts.flatMap(({ runId, node, endedAt }) =>
+        endedAt === undefined ? [] : { key: withoutGeneration(runId), id, node, at: endedAt },
+      ),
+    ),
     ...(steps?.entries ?? []).flatMap(({ taskId, node, notes }) =>
       notes.flatMap(({ kind, at }) => (kind === 'returns' ? { key: taskId, id: taskId, node, at } : [])),
     ),
@@ -160,7 +167,7 @@ function mayHaveCompleted({ end }: Attempt): boolean {
 /** Whether the attempt's outcome must have reached the owner and been replicated. */
 function mustBeRecorded(history: MeshHistory, attempt: Attempt): boolean {
   const { client, endedAt = 0, abortReason } = attempt
-  const until = replicationDeadline(history, endedAt)
+  const until = replicationDeadline(history, scopeOf(attempt.story as MeshTaskLog), endedAt)
   if (abortReason !== undefined || until > history.endedAt) return false
   const died = history.ends.some(({ node, at }) => node === client && at >= attempt.startedAt && at <= until)
   // Cancelling or replacing the task may have ended the run first.

@@ -5,8 +5,8 @@
  * block, and nothing is booked afterwards. A `batch` receives each child's own result and finishes. A retried child
  * does not repeat its completed step.
  *
- * Exceptions must be explained by a fault, as in steps.ts. A step is not compensated if a crash or failover happens
- * before its result is stored.
+ * Exceptions must be explained by a fault, as in steps.ts. A step is not compensated if its worker or its owner
+ * crashes before its result is stored.
  */
 
 import { rangeOf } from '../../../src/lib/hash.ts'
@@ -15,8 +15,9 @@ import type { MeshHistory } from '../history.ts'
 import { itemKey } from '../steps/sagas.ts'
 import type { BatchSaga, SagaTask, StepEvent, TripSaga, WorkflowInvocation } from '../steps/step-history.ts'
 import type { MeshChecker } from './checker.ts'
-import { explainSplitBrain, ownersOf, replicationDeadline } from './duplicate-causes.ts'
+import { explainSplitBrain, mayHaveLostStepResult, ownersOf } from './duplicate-causes.ts'
 import { failureKindOf, formatStepTimeline, UNFINISHED_MESSAGE } from './steps.ts'
+import { scopesOfInvocations } from './task-faults.ts'
 import { mayBeDelayedByClockReset } from './task-log.ts'
 
 export const sagasChecker: MeshChecker = {
@@ -84,12 +85,23 @@ class SagaLog {
     return reason === undefined ? what : undefined
   }
 
-  /** Whether any process or worker was lost, or the task changed its owner, in the interval. */
-  hadCrashOrFailover(from: number, to: number): boolean {
+  /** Whether a crash may have lost the result of the step that began at `since`. */
+  mayHaveLostResult(done: StepEvent, since: number): boolean {
     const { history, entries } = this
-    const losses = [...history.ends, ...(history.tasks?.workerLosses ?? [])]
-    const owners = ownersOf(history, rangeOf((entries[0] as WorkflowInvocation).taskId, RANGES), from, to)
-    return owners.length > 1 || losses.some(({ at }) => at >= from && at <= to)
+    const {
+      taskId: id,
+      node,
+      isStrict,
+    } = entries.find(({ notes }) => notes.includes(done)) as WorkflowInvocation
+    return mayHaveLostStepResult(
+      history,
+      { id, participants: [node], isStrict },
+      { node, since, endedAt: done.at },
+    )
+  }
+
+  mayBeDelayedByClockReset(since: number): boolean {
+    return mayBeDelayedByClockReset(this.history, scopesOfInvocations(this.entries), since)
   }
 }
 
@@ -98,7 +110,7 @@ function checkTripSaga(log: SagaLog, { story }: SagaTask, { bookings }: TripSaga
   if (log.notes('begins', 'ship').length > 0) return 'has shipped'
   const cancel = story.ops.find(({ answer }) => answer?.cancelled === true)
   const cancelledAt = cancel?.ackAt ?? Number.POSITIVE_INFINITY
-  if (cancel === undefined || mayBeDelayedByClockReset(history, cancelledAt) || log.failedByCrashes)
+  if (cancel === undefined || log.mayBeDelayedByClockReset(cancelledAt) || log.failedByCrashes)
     return undefined
   history.count('sagas, cancelled')
   const [firstUndo] = log.notes('begins', /^undo /)
@@ -113,13 +125,7 @@ function checkTripSaga(log: SagaLog, { story }: SagaTask, { bookings }: TripSaga
     if (done === undefined) continue
     const isGiven = log.notes('given', key).length > 0
     const since = (log.notes('begins', key).at(-1) as StepEvent).at
-    // A partition delays the commit of the step, so a later crash or failover can still lose the step.
-    if (
-      undone === undefined &&
-      !isGiven &&
-      log.hadCrashOrFailover(since, replicationDeadline(history, done.at))
-    )
-      continue
+    if (undone === undefined && !isGiven && log.mayHaveLostResult(done, since)) continue
     if (undone === undefined) return `has not compensated ${key}`
     if (before === undefined && at === bookings.length - 1)
       return log.unlessExplainedBySplitBrain('has not unlocked', undone.at)
@@ -154,6 +160,6 @@ function checkBatchSaga(
   const lastAt = Math.max(...entries.map(({ at }) => at))
   if (returned.length > 0) history.count('sagas, batches')
   if (wasStuck && history.injectedFaults.length === 0) return 'did not resume after manual retries'
-  const isLate = mayBeDelayedByClockReset(history, lastAt)
+  const isLate = log.mayBeDelayedByClockReset(lastAt)
   return returned.length > 0 || isLate || log.failedByCrashes ? undefined : UNFINISHED_MESSAGE
 }

@@ -29,7 +29,14 @@ import type { MeshOp } from '../tasks/mesh-op.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
 import { explainSplitBrain, FORWARDING_MS_MAX, ownersOf } from './duplicate-causes.ts'
 import { overloadDelayMs } from './fault-queries.ts'
-import { formatTimeline, guaranteeOf, mayBeDelayedByClockReset, type TimelineEntry } from './task-log.ts'
+import { scopesOfInvocations } from './task-faults.ts'
+import {
+  formatTimeline,
+  guaranteeOf,
+  mayBeDelayedByClockReset,
+  scopeOf,
+  type TimelineEntry,
+} from './task-log.ts'
 
 export const UNFINISHED_MESSAGE = 'has not ended'
 
@@ -179,8 +186,9 @@ function checkOutcome(
   if (taskLog.ops[0]?.outcome !== 'created') return undefined
   history.count('runs with steps')
   if (run === undefined) {
-    const progressAt = lastProgressAt(history.tasks?.steps?.invocationsWithChildren(taskLog.id) ?? [])
-    if (mayBeDelayedByClockReset(history, progressAt)) return undefined
+    const entries = history.tasks?.steps?.invocationsWithChildren(taskLog.id) ?? []
+    const scopes = [scopeOf(taskLog), ...scopesOfInvocations(entries)]
+    if (mayBeDelayedByClockReset(history, scopes, lastProgressAt(entries))) return undefined
     return hasReturned ? 'has returned, but is not in the run history' : UNFINISHED_MESSAGE
   }
   const { state, error, result } = run

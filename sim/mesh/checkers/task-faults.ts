@@ -10,10 +10,12 @@ import {
   decidesOnBothSides,
   faultsAffecting,
   overlaps,
+  PARTITION_FAULTS,
   replicasOf,
   SEPARATION_FAULTS,
   wasNodeRunning,
   wasOverloaded,
+  wereSeparated,
   wereSeveralDown,
 } from './fault-queries.ts'
 
@@ -23,6 +25,13 @@ export interface TaskScope {
   readonly participants: readonly number[]
   /** A strict task also needs the voters, and any node can be a voter. */
   readonly isStrict: boolean
+}
+
+/** Returns the scope of each invocation of a workflow, its children or its follow-ups. */
+export function scopesOfInvocations(
+  invocations: ReadonlyArray<{ readonly taskId: string; readonly node: number }>,
+): TaskScope[] {
+  return invocations.map(({ taskId, node }) => ({ id: taskId, participants: [node], isStrict: false }))
 }
 
 /** Returns the participants, and the nodes that any view listed as replicas during or shortly before the interval. */
@@ -92,7 +101,9 @@ export function mayHaveSplitBrain(
   until: number,
 ): boolean {
   const nodes = nodesOfTask(history, task, since, until)
+  if (wereSeparated(history, nodes, nodes, since, until)) return true
   return faultsAffecting(history, nodes, since, until).some(each => {
+    if (PARTITION_FAULTS.includes(each.fault)) return false
     if (!DELAY_FAULTS.includes(each.fault)) return SEPARATION_FAULTS.includes(each.fault)
     const isRelevant = (node: number, at: number): boolean =>
       nodes.includes(node) && at <= until && overlaps(each, at, at)

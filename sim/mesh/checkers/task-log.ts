@@ -10,7 +10,7 @@ import { INDETERMINATE_CODES } from '../tasks/mesh-client.ts'
 import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { formatSeconds } from './checker.ts'
-import { mayHaveSplitBrain, type TaskScope } from './task-faults.ts'
+import { mayHaveSplitBrain, nodesOfTask, type TaskScope } from './task-faults.ts'
 
 /** A response that takes at least this long probably waited for unreachable peers. */
 const SLOW_RESPONSE_MS = 1000
@@ -35,6 +35,21 @@ export function finalStateOf(
   taskLog: MeshTaskLog,
 ): FinalTaskState | 'nothing' | 'unknown' {
   const changes = taskLog.ops.filter(({ method }) => method !== 'trigger' && method !== 'retry')
+  const state = stateAfter(history, taskLog, changes)
+  if (state !== 'unknown') return state
+  // A later definition overrides the ambiguous calls, unless it can inherit a pause or a wrong clock can reverse them.
+  const at = changes.findLastIndex(({ outcome }) => outcome === 'created' || outcome === 'replaced')
+  const isOverridden = ({ method, unknown, sends }: MeshOp): boolean =>
+    method !== 'pause' && !unknown && sends.every(send => send.at < (changes[at] as MeshOp).sentAt)
+  const isCertain = at > 0 && history.tasks?.skews.length === 0 && changes.slice(0, at).every(isOverridden)
+  return isCertain ? stateAfter(history, taskLog, changes.slice(at)) : 'unknown'
+}
+
+function stateAfter(
+  history: MeshHistory,
+  taskLog: MeshTaskLog,
+  changes: readonly MeshOp[],
+): FinalTaskState | 'nothing' | 'unknown' {
   let finalState: FinalTaskState | undefined
   for (const [at, op] of changes.entries()) {
     if (op.ackAt === undefined || op.unknown) return 'unknown'
@@ -179,12 +194,19 @@ const HANDLER_WAIT_MS_MAX = 30_000
 
 /**
  * Whether a wait that began at `since` may outlast the simulation. That happens if its deadline came from a clock that
- * was ahead and was later set back.
+ * was ahead and was later set back. The clock must belong to a node of one of the tasks.
  */
-export function mayBeDelayedByClockReset({ tasks, endedAt }: MeshHistory, since: number): boolean {
-  return (tasks?.skews ?? []).some(({ ms }, index) => {
+export function mayBeDelayedByClockReset(
+  history: MeshHistory,
+  scopes: readonly TaskScope[],
+  since: number,
+): boolean {
+  const { tasks, endedAt } = history
+  return (tasks?.skews ?? []).some(({ at, node, ms }, index) => {
     const until = tasks?.skewEnd(index) ?? endedAt
-    return ms > 0 && until >= since - HANDLER_WAIT_MS_MAX && until + ms + HANDLER_WAIT_MS_MAX > endedAt
+    if (ms <= 0 || until < since - HANDLER_WAIT_MS_MAX || until + ms + HANDLER_WAIT_MS_MAX <= endedAt)
+      return false
+    return scopes.some(scope => nodesOfTask(history, scope, at, until).includes(node))
   })
 }
 

@@ -9,7 +9,7 @@ import { runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
 import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
-import type { MeshTaskLog } from '../tasks/mesh-op.ts'
+import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
 import { isGraceful } from './fault-queries.ts'
@@ -135,6 +135,12 @@ function runKnownSince(taskLog: MeshTaskLog, first: Attempt): number {
     const ends = taskLog.parent.attempts.map(({ endedAt }) => endedAt ?? 0)
     return Math.max(...ends)
   }
-  const known = taskLog.ops.flatMap(({ ackAt, sends }) => [ackAt ?? 0, ...sends.map(({ at }) => at)])
+  const mayRelease = ({ method, answer, sendCount }: MeshOp): boolean =>
+    method === 'trigger'
+      ? answer === undefined || answer.run === first.runId || sendCount > 1
+      : method !== 'pause' && method !== 'cancel'
+  const known = taskLog.ops
+    .filter(mayRelease)
+    .flatMap(({ ackAt, sends }) => [ackAt ?? 0, ...sends.map(({ at }) => at)])
   return Math.max(0, ...known.filter(at => at <= first.startedAt))
 }

@@ -4,7 +4,7 @@ import type { Run } from '../../../src/api/handlers/run.ts'
 import type { Handlers } from '../../../src/api/types.ts'
 import { childGuarantee, type HandlerPorts, runRecordedStep } from '../steps/step-handlers.ts'
 import type { WorkflowInvocation } from '../steps/step-history.ts'
-import type { DecisionHistory } from './decision-history.ts'
+import type { CoalescedKey, DecisionHistory } from './decision-history.ts'
 
 export const DECISION_HANDLERS: readonly string[] = ['checkout', 'courier', 'coalesced', 'probe']
 
@@ -54,11 +54,13 @@ export function decisionHandlers(ports: HandlerPorts, seen: DecisionHistory, now
       await run.waitFor('never')
     },
     coalesced: async ({ id: runId, payload: { key, index, ms } }: Run<CoalescedPayload>) => {
-      seen.keys[key]?.starts.push({ at: now(), node, runId, index })
+      const start: CoalescedKey['starts'][number] = { at: now(), node, runId, index }
+      seen.keys[key]?.starts.push(start)
       await sleep(ms)
+      start.endedAt = now()
     },
     probe: ({ taskId }: Run) => {
-      if (!seen.probeStarts.has(taskId)) seen.probeStarts.set(taskId, now())
+      if (!seen.probeStarts.has(taskId)) seen.probeStarts.set(taskId, { at: now(), node })
     },
   }
 }

@@ -33,6 +33,7 @@ export interface CoalescedKey extends TaskCalls<'schedule'> {
     readonly node: number
     readonly runId: string
     readonly index: number
+    endedAt?: number
   }[]
 }
 
@@ -57,8 +58,8 @@ export class DecisionHistory {
   readonly keys: CoalescedKey[] = []
   readonly checkouts: Checkout[] = []
   readonly probes: Probe[] = []
-  /** When each task that a probe created first started. */
-  readonly probeStarts = new Map<string, number>()
+  /** The first start of each task that a probe created. */
+  readonly probeStarts = new Map<string, { readonly at: number; readonly node: number }>()
 
   get tasks(): readonly TaskCalls[] {
     return [...this.edited, ...this.keys, ...this.checkouts]

@@ -238,7 +238,8 @@ export function* duplicateViolations(
   yield* strictViolations(history, entries)
   for (const [i, again] of entries.slice(1).entries()) {
     const { task, node, at: since, completedAt } = entries[i] as TimedInvocation
-    const settledAt = Math.min(again.at, replicationDeadline(history, completedAt))
+    const scope = { id: task, participants: [node], isStrict: again.fence !== undefined }
+    const settledAt = Math.min(again.at, replicationDeadline(history, scope, completedAt))
     const acting = possibleDispatchers(history, { client: again.node, receivedAt: again.at })
     const reason =
       explainInterruption(history, { client: node, receivedAt: since }, completedAt, again.at) ??

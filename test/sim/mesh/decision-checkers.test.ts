@@ -131,11 +131,15 @@ test.each<Violation>([
     ['rollbacks'],
     () => Object.assign(checkout, { end: { state: 'completed' } }),
   ],
-  ['false from cancel()', ['existence'], () => edited.calls.push(call('cancel', 30_000, false))],
+  [
+    'false from cancel()',
+    ['existence'],
+    () => edited.calls.push(call('cancel', 30_000, false, { node: MINORITY_NODE })),
+  ],
   [
     'NOT_FOUND',
     ['existence'],
-    () => edited.calls.push(call('pause', 30_000, undefined, { error: 'NOT_FOUND' })),
+    () => edited.calls.push(call('pause', 30_000, undefined, { error: 'NOT_FOUND', node: MINORITY_NODE })),
   ],
   [
     'a change in the minority',

@@ -210,6 +210,8 @@ describe('durability', () => {
     history.ends[2] = { at: 50_000, node: 2 }
     expect(judged(durabilityChecker)).toEqual([expect.stringContaining('none of them in isolation')])
     history.ends[2] = { at: 82_000, node: 2 }
+    expect(judged(durabilityChecker)).toEqual([expect.stringContaining('none of them in isolation')])
+    history.ends[2] = { at: 82_000, node: 0 }
     expect(judged(durabilityChecker)).toEqual([])
     history.ends[1] = { at: 21_000, node: 1, isOrderly: true }
     expect(judged(durabilityChecker)).toEqual([expect.stringContaining('after 2 crashes')])
@@ -291,13 +293,33 @@ describe('durability', () => {
     expect(judged(durabilityChecker)).toEqual([])
   })
 
+  test('a stored task must run if it is overdue whichever definition took effect', () => {
+    const op = oneShot('a', 1000, 20_000)
+    oneShot('a', 2000, 30_000, { unknown: true, outcome: 'NOT_DURABLE' })
+    tasks.inspections = [looked(0, rangeOf('a', RANGES), { records: new Map([['a', '']]) })]
+    expect(judged(durabilityChecker)).toEqual([
+      'a is overdue in every order of its calls, but was not executed',
+    ])
+    ran(op, 20_000)
+    expect(judged(durabilityChecker)).toEqual([])
+  })
+
+  test('a definition that follows an ambiguous call is checked again', () => {
+    const { story } = oneShot('a', 1000, 2000)
+    call(story, 'cancel', 3000, { answer: { cancelled: false }, sendCount: 2 })
+    ran(oneShot('a', 5000, 20_000), 20_000, { end: 'killed' })
+    expect(judged(durabilityChecker)).toEqual([
+      expect.stringContaining('due at 20.000 s, but was not executed'),
+    ])
+  })
+
   test('a cancel that found nothing to cancel excuses nothing', () => {
     call(oneShot('a', 1000, 20_000).story as MeshTaskLog, 'cancel', 2000, { answer: { cancelled: false } })
     expect(judged(durabilityChecker)).toHaveLength(1)
   })
 
   test('the later change of two separated owners holds, unless a clock was wrong', () => {
-    const op = oneShot('a', 1000, 20_000)
+    const op = oneShot('a', 1000, 20_000, { sends: [{ at: 1000, node: 1 }] })
     call(op.story as MeshTaskLog, 'schedule', 8000, { spec: op.spec, outcome: 'replaced' })
     expect(judged(durabilityChecker)).toHaveLength(1)
     strike('halves', 7000, 9000, [0], [1, 2])
@@ -846,8 +868,8 @@ describe('duplicates', () => {
     heldForAway(0, 1)
     history.stops.push({ at: 20_100, node: 0, graceMs: 10_000 })
     expect(judged(duplicatesChecker)).toHaveLength(1)
-    const stores = [{ store: 's0', boot: 1, state: 'live' }]
-    history.views.push({ at: 21_500, node: 1, view: { stores } as never })
+    const stores = [{ store: 's0', boot: 1, state: 'live', zone: '', weight: 1 }]
+    history.views.push({ at: 21_500, node: 1, view: { stores, ranges: RANGES, replicas: 3 } as never })
     expect(judged(duplicatesChecker)).toEqual([])
   })
 
@@ -895,6 +917,10 @@ describe('duplicates', () => {
     history.ends.push({ at: 55_000, node: 0 })
     expect(judged(duplicatesChecker)).toHaveLength(1)
     history.ends.push({ at: 45_000, node: 0 })
+    expect(judged(duplicatesChecker)).toHaveLength(1)
+    started(2, 0)
+    const stores = [{ store: 's2', state: 'live', zone: '', weight: 1 }]
+    history.views.push({ at: 0, node: 0, view: { stores, ranges: RANGES, replicas: 3 } as never })
     expect(judged(duplicatesChecker)).toEqual([])
   })
 
@@ -940,7 +966,15 @@ describe('duplicates', () => {
     ['a stop that gave it the time', () => history.stops.push({ at: 20_005, node: 0, graceMs: 10_000 })],
     ['a stop after it', () => history.stops.push({ at: 20_100, node: 0, graceMs: 0 })],
     ['a stop of who starts it again', () => history.stops.push({ at: 20_005, node: 1, graceMs: 0 })],
-    ['a view that changed', () => history.views.push({ at: 19_900, node: 1, view: {} as never })],
+    [
+      'a view that changed',
+      () =>
+        history.views.push({
+          at: 19_900,
+          node: 1,
+          view: { stores: [], ranges: RANGES, replicas: 3 } as never,
+        }),
+    ],
     ['another that was held for away', () => heldForAway(2, 1)],
     [
       'one that had ended, and was held for away',

@@ -50,8 +50,12 @@ export async function inspectRange(
       // Finished runs are left out, because each replica prunes them at a different time.
       if (record === undefined) continue
       records.set(id, store.mesh.canonical(record, true))
-      versions.set(id, `generation ${record.life}, revision ${record.rev}, paused ${record.paused}`)
-      if (mayBeTrimmed(record)) dots.set(id, named(record.dots))
+      const isTrimmed = mayBeTrimmed(record)
+      if (isTrimmed) dots.set(id, named(record.dots))
+      const changes = isTrimmed ? [] : [...named(record.dots)].sort()
+      const { source, start, end } = record.definition
+      const definition = Buffer.from(source.subarray(start, end)).toString('base64')
+      versions.set(id, JSON.stringify([record.life, record.rev, record.paused, changes, definition]))
       if (owns && record.runs.some(isRequeued)) waiting.add(id)
     }
     more = !isLast
