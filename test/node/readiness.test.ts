@@ -44,6 +44,11 @@ test('readiness reports the expected node count and the reason for each failed a
   )
 })
 
+test('readiness names a remedy if only some of the expected nodes can be connected', () => {
+  const { readiness } = made({ bootstrapProgress: { expect: 4, here: 3 } })
+  expect(readiness.missing).toContain('start one node without `expect`')
+})
+
 test.each([
   { states: ['live'], quorum: 1, missing: undefined },
   { states: ['live', 'live', 'away'], quorum: 2, missing: undefined },

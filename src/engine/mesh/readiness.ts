@@ -277,7 +277,10 @@ function notJoinedText(
   if (bootstrapProgress === undefined)
     return 'this node has not joined a mesh yet (to bootstrap a new mesh, set `expect` to the number of nodes on every node)'
   const { expect, here } = bootstrapProgress
-  return `waiting to bootstrap the mesh: ${here} of ${expect} expected nodes ${isOrAre(here)} connected`
+  // Relays work only once the mesh exists.
+  const remedy =
+    here > 1 ? ' (if no node can connect directly to all the others, start one node without `expect`)' : ''
+  return `waiting to bootstrap the mesh: ${here} of ${expect} expected nodes ${isOrAre(here)} connected${remedy}`
 }
 
 function unservedText(count: number, ranges: number): string {
