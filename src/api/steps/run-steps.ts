@@ -675,6 +675,11 @@ export class RunSteps {
     return this.#waits.suspendIfPostponed()
   }
 
+  /** True if a step with `undo` has returned, but its result is neither committed nor reported. */
+  get hasUnconfirmedUndoableStep(): boolean {
+    return this.#calls.hasUnconfirmedUndoableStep
+  }
+
   /** Called when no engine will receive this attempt's steps any more. */
   onAbandoned(): void {
     this.#calls.onAbandoned()

@@ -79,6 +79,10 @@ export class StepCalls {
     this.#timedOut?.onAborted()
   }
 
+  get hasUnconfirmedUndoableStep(): boolean {
+    return this.#timedOut?.hasUnconfirmed === true
+  }
+
   onAbandoned(): void {
     this.#timedOut?.reportAll('abandoned')
   }

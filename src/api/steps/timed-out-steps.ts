@@ -32,6 +32,10 @@ export class TimedOutResults {
     this.#log = log
   }
 
+  get hasUnconfirmed(): boolean {
+    return this.#cause === undefined && this.#uncommitted.size > 0
+  }
+
   /** Called when a step with `undo` returns within its own timeout. */
   returned(entry: StepEntry, undo: UndoCall): void {
     if (this.#cause !== undefined) this.report(entry, undo)

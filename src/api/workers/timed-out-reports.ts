@@ -18,7 +18,7 @@ import type { TimedOutStep } from '../steps/step-options.ts'
 
 interface ReportParts {
   readonly calls: Pick<EngineCalls, 'call'>
-  readonly clock: Pick<Clock, 'setTimer'>
+  readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   readonly random: Pick<Random, 'float'>
 }
 
@@ -35,6 +35,8 @@ const REPORT_BACKOFF = { firstMs: 250, maxMs: CLEANUP_RETRY.maxDelayMs }
 const UNKNOWN_TRIES_MAX = 9
 /** A dedicated worker is killed without notice, so a report that is pending after this time causes a warning. */
 const SILENT_MS = 2000
+/** A client notices a lost connection well within this time. */
+const ENDED_RETENTION_MS = 60_000
 const CLOSED_CAUSE = 'The worker has closed.'
 
 export class TimedOutReports {
@@ -42,6 +44,8 @@ export class TimedOutReports {
   readonly #pending = new Set<PendingReport>()
   /** The owner accepts one report per task at a time. */
   readonly #order = new TaskCallSequencer()
+  /** The ended attempts whose last steps may be lost in transit, by handle, oldest first. */
+  readonly #ended = new Map<number, { readonly run: HandlerRun; readonly at: number }>()
   #bytes = 0
   #isClosed = false
 
@@ -57,6 +61,23 @@ export class TimedOutReports {
     else if (this.#pending.size > PENDING_MAX || this.#bytes > PENDING_BYTES_MAX)
       this.#end(report, 'Too many such steps are pending.')
     else void this.#deliver(report).then(problem => this.#end(report, problem))
+  }
+
+  /** Retains an attempt that has ended before the commit of a step, in case its connection turns out to be lost. */
+  retainEnded(run: HandlerRun): void {
+    const now = this.#parts.clock.monotonic()
+    for (const [handle, { at }] of this.#ended) {
+      if (now - at < ENDED_RETENTION_MS) break
+      this.#ended.delete(handle)
+    }
+    this.#ended.delete(run.message.handle)
+    this.#ended.set(run.message.handle, { run, at: now })
+  }
+
+  takeEnded(handle: number): HandlerRun | undefined {
+    const run = this.#ended.get(handle)?.run
+    this.#ended.delete(handle)
+    return run
   }
 
   close(): void {

@@ -359,7 +359,8 @@ export class Worker implements LinkUser, ExecutorHost {
       const bytes = reader.lenBytes(STEPS_MESSAGE_BYTES_MAX)
       if (run?.hasSteps === true) run.steps.receiveUpdate(bytes)
     } else if (type === MESSAGE.left) {
-      const run = this.#runs.get(reader.varuint())
+      const handle = reader.varuint()
+      const run = this.#runs.get(handle) ?? this.#timedOutReports.takeEnded(handle)
       if (run?.hasSteps === true) run.steps.onAbandoned()
     } else if (type === MESSAGE.costQuery) void this.#answerCostQuery(...readCostQuery(reader))
     else return this.#annotations.read(type, reader)
@@ -432,6 +433,7 @@ export class Worker implements LinkUser, ExecutorHost {
       kind === 'completed' ? followUps : NO_FOLLOW_UPS,
     )
     this.#runs.delete(handle)
+    if (run.hasSteps && run.steps.hasUnconfirmedUndoableStep) this.#timedOutReports.retainEnded(run)
     this.#spans.ended(handle, kind, body)
     const handler = this.#handlerAt(index)
     const { prefetch } = handler

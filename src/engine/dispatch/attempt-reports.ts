@@ -47,6 +47,10 @@ export class AttemptReports {
     return this.#steps.reduce((sum, { bytes }) => sum + bytes.length, this.#bufferedLogChars)
   }
 
+  get hasUnacknowledgedSteps(): boolean {
+    return this.#steps.length > 0
+  }
+
   log(json: string): void {
     this.#lines ??= new Deque()
     this.#lines.push(json)

@@ -40,6 +40,11 @@ export class GatewayCheck {
     if (start !== undefined) this.#waiting.push({ lastPing: this.#sentPings + PINGS_MAX, start })
   }
 
+  /** Calls `done` once the gateway has received every message that was written so far. */
+  afterDelivery(done: () => void): void {
+    this.#session.ping(this.#clock.monotonic(), done)
+  }
+
   /** Starts the runs whose wait is over. Call it after a whole frame, in which aborts follow the responses. */
   frameReceived(): void {
     if (!this.#hasNewRuns && this.#waiting.length === 0) return

@@ -66,6 +66,8 @@ export class ProxiedRuns {
   /** Attempts whose outcome has not been sent to an engine, by local number. */
   readonly #openAttempts = new ChurnMap<number, ClientAttempt>()
   readonly #attemptsByRemoteHandle = new ChurnMap<number, ClientAttempt>()
+  /** The local numbers of the aborted attempts that have ended, but whose last steps may not have reached the gateway. */
+  readonly #stepsInTransit = new Set<number>()
   readonly kept: KeptAttempts<ClientAttempt>
   /** Trace contexts for the next `runs` message, by gateway handle. */
   readonly #traces = new Map<number, string>()
@@ -321,6 +323,14 @@ export class ProxiedRuns {
       this.#attemptsByRemoteHandle.delete(attempt.remoteHandle)
       this.#onOutcomeSent(attempt, now)
     }
+    for (const attempt of sent) if (attempt.isAborted) this.#trackLastSteps(attempt)
+  }
+
+  /** An aborted attempt ends without waiting for the commit of its steps, and is never resumed. */
+  #trackLastSteps({ number, reports }: ClientAttempt): void {
+    if (this.gatewayCheck === undefined || reports?.hasUnacknowledgedSteps !== true) return
+    this.#stepsInTransit.add(number)
+    this.gatewayCheck.afterDelivery(() => this.#stepsInTransit.delete(number))
   }
 
   /** Ends the attempts of a worker that has exited. If the worker reports its starts, the other attempts never began. */
@@ -371,6 +381,8 @@ export class ProxiedRuns {
       this.#detach(attempt)
       if (!this.#gatewayReconciles) this.abandon(attempt, 'elsewhere')
     }
+    for (const number of this.#stepsInTransit) writeHead(this.#toWorker, MESSAGE.left, number)
+    this.#stepsInTransit.clear()
     this.#gatewayReconciles = false
     this.gatewayCheck = undefined
     this.kept.forgetQueries()

@@ -30,11 +30,12 @@ async function cutOffDuringCharge({ shape, guarantee, stepMs, isDeclined = false
   await bed.clock.runUntil(() => effects.length > 0, 20_000)
   await bed.advance(1500)
   const cancel = async () => expect(await bed.done(world.user.api.cancel('order'), 30_000)).toBe(true)
-  const heal = bed.switch.partition(
-    [client.host],
-    bed.nodes.map(({ host }) => host),
-  )
-  return { bed, client, effects, cancel, heal }
+  const cut = () =>
+    bed.switch.partition(
+      [client.host],
+      bed.nodes.map(({ host }) => host),
+    )
+  return { bed, client, effects, cancel, cut, heal: cut() }
 }
 
 const CASES = ['at-least-once', 'exactly-once'].flatMap(guarantee =>
@@ -93,6 +94,23 @@ test('a step is refunded if the gateway crashes between the cancellation and the
   await cancel()
   await bed.advance(2000)
   bed.nodes.find(({ host }) => host.name === client.proxy.gateway).crash()
+  await bed.advance(150_000)
+  expect(effects).toEqual(['begin', 'charge', 'refund'])
+})
+
+test.each([
+  ['is cut off', true],
+  ['stays connected', false],
+])('a step is refunded once if its client %s after the cancellation has arrived', async (_, isCutOff) => {
+  const story = { guarantee: 'at-least-once', shape: 'copies', stepMs: 4000 }
+  const { bed, effects, cancel, cut, heal } = await cutOffDuringCharge(story)
+  heal()
+  await cancel()
+  await bed.advance(1500)
+  expect(effects).toEqual(['begin'])
+  const healAgain = isCutOff ? cut() : () => undefined
+  await bed.advance(30_000)
+  healAgain()
   await bed.advance(150_000)
   expect(effects).toEqual(['begin', 'charge', 'refund'])
 })
