@@ -21,16 +21,23 @@ describe.each([
     const bed = new NodeFixture(options, { concurrency: 1 })
     await bed.start()
     let runs = 0
+    const work = run => {
+      if (run.taskId === SKIPPABLE.id) runs++
+      return new Promise(resolve => bed.clock.setTimer(run.payload ?? 1000, resolve))
+    }
     const fill = count => bed.done(bed.node.schedule(Array.from({ length: count }, () => ({ name: 'work' }))))
     await fill(60)
     await story(bed, {
       fill,
       serve() {
-        bed.handle('work', run => {
-          if (run.taskId === SKIPPABLE.id) runs++
-          return new Promise(resolve => bed.clock.setTimer(run.payload ?? 1000, resolve))
-        })
+        bed.handle('work', work)
         return bed.clock.advanceBy(10)
+      },
+      async serveFor(ms) {
+        const { cut } = bed.attach({ work })
+        await bed.clock.advanceBy(ms)
+        cut()
+        await bed.clock.advanceBy(10)
       },
       async schedule(task = {}) {
         await bed.done(bed.node.schedule({ ...SKIPPABLE, ...task }))
@@ -65,6 +72,92 @@ describe.each([
     expect(runs).toBe(expected)
   })
 
+  test.each([
+    ['before the worker leaves', '1s', 1],
+    ['long before the worker returns', '10s', 0],
+    ['shortly before the worker returns', '30s', 1],
+  ])('a task that becomes due %s (after %s) has %i runs', async (_, after, expected) => {
+    const runs = await runsAfter(async (bed, { serve, serveFor, schedule }) => {
+      await schedule({ after })
+      await serveFor(5000)
+      await bed.clock.advanceBy(30_000)
+      await serveFor(5000)
+      await bed.clock.advanceBy(30_000)
+      await serve()
+    })
+    expect(runs).toBe(expected)
+  })
+
+  test('a task that arrives after the worker has left is skipped, although it was due before', async () => {
+    const runs = await runsAfter(async (bed, { serve, serveFor, schedule }) => {
+      const at = bed.clock.now() + 1000
+      await serveFor(3000)
+      await schedule({ at })
+      await bed.clock.advanceBy(30_000)
+      await serve()
+    })
+    expect(runs).toBe(0)
+  })
+
+  const iso = at => new Date(at).toISOString()
+  /** Each schedule has one occurrence during the test, at the full minute `at`. */
+  const EXTENDED = {
+    'an RRULE': at => ({ rrule: 'FREQ=HOURLY', start: at }),
+    'Quartz day syntax': at => ({ cron: `${new Date(at).getUTCMinutes()} * 1W * *` }),
+    'a calendar': at => ({ every: '1h', start: at, except: 'distant' }),
+    'a calendar that closes during the wait': at => ({ every: '1h', start: at, except: 'soon' }),
+    'a skipped time': at => ({ every: '1h', start: at }),
+  }
+  describe.each(Object.keys(EXTENDED))('an occurrence of a schedule with %s', kind => {
+    async function scheduleExtended(bed, { serve, schedule, fill }) {
+      const at = Math.ceil(bed.clock.now() / 60_000 + 0.1) * 60_000
+      const closed = `${iso(at + 60_000).slice(0, 16)}..${iso(at + 1_800_000).slice(11, 16)}`
+      await bed.done(bed.node.calendars.set('distant', { dates: ['2090-01-01'] }))
+      await bed.done(bed.node.calendars.set('soon', { dates: [closed] }))
+      await serve()
+      await fill(70)
+      await schedule({ tz: 'UTC', ...EXTENDED[kind](at) })
+      if (kind === 'a skipped time') await bed.done(bed.node.skip(SKIPPABLE.id, at + 3_600_000))
+      return at
+    }
+
+    test('runs if it waits only for a busy worker', async () => {
+      expect(await runsAfter(scheduleExtended)).toBe(1)
+    })
+
+    test('is skipped if it becomes due during downtime', async () => {
+      const runs = await runsAfter(async (bed, steps) => {
+        const at = await scheduleExtended(bed, steps)
+        await bed.stop()
+        await bed.clock.advanceBy(at + 20_000 - bed.clock.now())
+        await bed.start()
+      })
+      expect(runs).toBe(0)
+    })
+  })
+
+  test.each(['skip', 'once', 'all'])(
+    "an occurrence that waits for a busy worker until after the schedule's end runs (misfire: '%s')",
+    async kind => {
+      const runs = await runsAfter(async (bed, { serve, schedule }) => {
+        await serve()
+        const misfire = { kind, after: '10s' }
+        await schedule({ every: '10s', start: bed.clock.now() + 1000, end: bed.clock.now() + 5000, misfire })
+      })
+      expect(runs).toBe(1)
+    },
+  )
+
+  test('a waiting occurrence runs if its task gets another schedule', async () => {
+    const runs = await runsAfter(async (bed, { serve, schedule }) => {
+      await serve()
+      await schedule({ every: '1h', start: bed.clock.now() + 1000 })
+      await bed.clock.advanceBy(20_000)
+      await schedule({ every: '2h', start: bed.clock.now() + 3_600_000 })
+    })
+    expect(runs).toBe(1)
+  })
+
   test("an occurrence keeps its place when the task's earlier run ends", async () => {
     const runs = await runsAfter(async (bed, { serve, schedule, fill }) => {
       await serve()
@@ -84,7 +177,7 @@ describe.each([
     const runs = await runsAfter(async (bed, { serve, schedule }) => {
       await serve()
       await bed.clock.advanceBy(20_000)
-      await schedule({ at: bed.now - 15_000 })
+      await schedule({ at: bed.clock.now() - 15_000 })
     })
     expect(runs).toBe(0)
   })
@@ -95,6 +188,11 @@ describe.each([
       'a queue pause',
       bed => bed.done(bed.node.pauseQueue('work')),
       bed => bed.done(bed.node.resumeQueue('work')),
+    ],
+    [
+      'a freeze',
+      bed => bed.done(bed.node.freeze({ for: '1h', wait: false })),
+      bed => bed.done(bed.node.thaw()),
     ],
     [
       'its own pause',

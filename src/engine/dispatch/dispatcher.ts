@@ -237,9 +237,9 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return this.workers.hasHandler(name)
   }
 
-  /** Returns when the handler's waiting tasks were last without a worker, in epoch ms. */
-  withoutWorkerUntil(name: string): number {
-    return this.#queues.withoutWorkerUntil(name)
+  /** If the handler's waiting tasks had no worker at `at`, returns when they got one, or Infinity. In epoch ms. */
+  withoutWorkerUntil(name: string, at: number): number | undefined {
+    return this.#queues.withoutWorkerUntil(name, at)
   }
 
   isForbidden(run: R): boolean {
@@ -602,7 +602,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
       this.#declareDefaults(name)
       this.#declareLimit(name)
       if (connection.hasHandler(name)) this.#queues.workerAdded(name, this.#clock.now())
-      else this.#queues.workerRemoved(name)
+      else this.#queues.workerRemoved(name, this.#clock.now())
     }
   }
 
@@ -629,7 +629,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     for (const name of connection.credits.keys()) {
       this.#declareDefaults(name)
       this.#declareLimit(name)
-      this.#queues.workerRemoved(name)
+      this.#queues.workerRemoved(name, this.#clock.now())
       this.workersChanged(name)
     }
   }

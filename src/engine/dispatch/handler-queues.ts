@@ -10,6 +10,7 @@ import type { PayloadWeigher } from '../../model/task/payload-weight.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
 import type { DueRun, HandlerQueue, OwnRunsHost, QueueTail } from './due-run.ts'
 import { RunQueue } from './run-queue.ts'
+import { WorkerGaps } from './worker-gaps.ts'
 import type { Workers } from './workers.ts'
 
 /** Maximum runs of one handler that are dispatched before the next handler's turn. */
@@ -166,7 +167,7 @@ export class HandlerQueues<R extends DueRun> {
   /** A worker has announced the handler. */
   workerAdded(name: string, now: number): void {
     const queue = this.#queues.get(name)
-    if (queue !== undefined) queue.withoutWorkerUntil = Math.min(queue.withoutWorkerUntil, now)
+    queue?.workerGaps?.end(now)
     if (queue?.reportedNoWorker !== true) return
     queue.reportedNoWorker = false
     this.#joinRotation(queue)
@@ -174,15 +175,22 @@ export class HandlerQueues<R extends DueRun> {
   }
 
   /** A worker no longer runs the handler. A queue that is in the rotation is checked on its next turn. */
-  workerRemoved(name: string): void {
+  workerRemoved(name: string, now: number): void {
     const queue = this.#queues.get(name)
     if (queue === undefined) return
-    if (!this.#workers.hasHandler(name)) queue.withoutWorkerUntil = Number.POSITIVE_INFINITY
+    this.#beginGapIfUnserved(queue, now)
     if (!queue.inRotation && !queue.reportedNoWorker) this.#leaveRotation(queue)
   }
 
-  withoutWorkerUntil(name: string): number {
-    return this.#queues.get(name)?.withoutWorkerUntil ?? Number.POSITIVE_INFINITY
+  #beginGapIfUnserved(queue: RunQueue<R>, from: number): void {
+    if (this.#workers.hasHandler(queue.name)) return
+    queue.workerGaps ??= new WorkerGaps()
+    queue.workerGaps.begin(from)
+  }
+
+  withoutWorkerUntil(name: string, at: number): number | undefined {
+    const queue = this.#queues.get(name)
+    return queue === undefined ? Number.POSITIVE_INFINITY : queue.workerGaps?.endOf(at)
   }
 
   withoutWorker(): Array<{ name: string; waiting: number }> {
@@ -239,7 +247,7 @@ export class HandlerQueues<R extends DueRun> {
     let queue = this.#queues.get(name)
     if (queue === undefined) {
       queue = new RunQueue<R>(name)
-      if (!this.#workers.hasHandler(name)) queue.withoutWorkerUntil = Number.POSITIVE_INFINITY
+      this.#beginGapIfUnserved(queue, Number.NEGATIVE_INFINITY)
       this.#queues.set(name, queue)
     }
     return queue

@@ -13,6 +13,7 @@
 import type { DueRun, HandlerQueue, QueueTail } from './due-run.ts'
 import { ParkedRuns } from './parked-runs.ts'
 import { type AdmissionCheck, type StaleEntryCounter, TenantQueues } from './tenant-queues.ts'
+import type { WorkerGaps } from './worker-gaps.ts'
 
 /** The queue is compacted when stale entries outnumber live entries by more than this. */
 const EXCESS_STALE_ENTRIES_MAX = 64
@@ -51,8 +52,8 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
   inRotation = false
   /** True if the user has been warned that no worker has this handler. */
   reportedNoWorker = false
-  /** When the queue was last without a worker, in epoch ms. Infinity while it has none. */
-  withoutWorkerUntil = Number.NEGATIVE_INFINITY
+  /** Undefined if the queue has always had a worker. */
+  workerGaps: WorkerGaps | undefined = undefined
   /** Parked runs still count as waiting, and use the queue's capacity. */
   parked: ParkedRuns<R> | undefined = undefined
 

@@ -156,11 +156,11 @@ export class Lifecycle implements FeatureLifecycle {
     const now = this.context.now()
     // A follow-up in the outbox starts only after delivery to its own range.
     if (record.gone || record.outbox) return
-    const hasWaited = this.occurrences.hasWaited(record)
+    const wasOnTime = this.occurrences.wasOnTime(record)
     host.recordCache.backlog.remove(record)
     if (isProtocolState(recordKind(record.definition))) return host.recordCache.rearm(record)
     if (!ownership().ownsTask(record)) return host.takeover.notOwned(record)
-    if (this.hooks.tryHandleRecord(record, now)) return
+    if (this.hooks.tryHandleRecord(record, now, wasOnTime)) return
     if (isTaskFinished(record)) return this.expiry.dropWhenExpired(record, now)
     // A replayed or replicated retry reopens a finished task without clearing its expiry.
     record.expiresAt = NEVER
@@ -173,15 +173,14 @@ export class Lifecycle implements FeatureLifecycle {
     if (record.gone) return
     const dueBy = this.hooks.dueBy(record, now, isPastDeadline)
     if (dueBy === undefined) return
-    const isMissed = isPastDeadline || (!hasWaited && this.occurrences.isTooLate(record, dueBy))
+    const isMissed = isPastDeadline || (!wasOnTime && this.occurrences.isTooLate(record, dueBy))
     if (record.dueAt <= dueBy && !isMissed && !this.#canCreateRun(record, dueBy)) {
       this.occurrences.deferred(record, dueBy)
       return host.recordCache.defer(record)
     }
 
     if (!record.paused && record.nextAt <= dueBy) {
-      if (hasWaited) this.occurrences.openAfterBacklog(record, dueBy)
-      else this.occurrences.openDueRuns(record, dueBy)
+      this.occurrences.openDueRuns(record, dueBy, wasOnTime)
       if (isPastDeadline || record.runs.length > 1) this.startRules.endExpired(record, now)
       if (record.gone) return
       if (isTaskFinished(record)) return this.expiry.dropWhenExpired(record, now)

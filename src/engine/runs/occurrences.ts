@@ -37,8 +37,8 @@ interface OccurrenceParts {
   readonly exceptions: TaskCalendarRules
   /** Returns true if any worker has this handler. */
   readonly hasWorker: (name: string) => boolean
-  /** Returns when the handler's waiting tasks were last without a worker, in epoch ms. */
-  readonly withoutWorkerUntil: (name: string) => number
+  /** If the handler's waiting tasks had no worker at `at`, returns when they got one, or Infinity. In epoch ms. */
+  readonly withoutWorkerUntil: (name: string, at: number) => number | undefined
   /** Returns true if the task has been in the backlog since its last change. */
   readonly isInBacklog: (record: LiveRecord) => boolean
   /** Returns true if no worker allows the run's shell command. */
@@ -106,21 +106,27 @@ export class Occurrences {
   }
 
   /**
-   * Returns true if `misfire: 'skip'` drops the task's only due occurrence for being late, although its handler has a
-   * worker. Such a task must not enter the backlog, where it would count as having arrived on time.
+   * Returns true if `misfire: 'skip'` drops the task's only due occurrence for being late. Such a task must not enter the
+   * backlog, where it would count as having arrived on time.
    */
   isTooLate(record: LiveRecord, now: number): boolean {
-    const { policy, queue, hasExtendedSchedule } = record.definition
-    if (policy.misfire.kind !== 'skip' || hasExtendedSchedule || record.paused) return false
-    if (now - record.nextAt <= policy.misfire.afterMs || !this.#parts.hasWorker(queue)) return false
+    const { misfire } = record.definition.policy
+    if (misfire.kind !== 'skip' || record.paused || now - record.nextAt <= misfire.afterMs) return false
     const following = this.#followingOf(record)
     return following === record.next || following > now
   }
 
-  /** Returns true if a task with `misfire: 'skip'` has been in the backlog with its next occurrence. */
-  hasWaited(record: LiveRecord): boolean {
-    if (record.definition.policy.misfire.kind !== 'skip') return false
-    return this.#parts.isInBacklog(record) || this.#deferredOccurrence.get(record) === record.next
+  /**
+   * Returns true if a task with `misfire: 'skip'` is in the backlog, and a queue with room would have opened its next
+   * occurrence in time. The start rules then apply freezes and pauses to the run, as they do to any queued run.
+   */
+  wasOnTime(record: LiveRecord): boolean {
+    const { definition, next } = record
+    const { misfire } = definition.policy
+    if (misfire.kind !== 'skip') return false
+    if (!this.#parts.isInBacklog(record) && this.#deferredOccurrence.get(record) !== next) return false
+    const servedAt = this.#parts.withoutWorkerUntil(definition.queue, Math.max(next, definition.madeAt))
+    return (servedAt ?? next) - next <= misfire.afterMs
   }
 
   /** Called when the task enters the backlog. */
@@ -128,28 +134,26 @@ export class Occurrences {
     if (record.runs.length > 0 && record.nextAt <= now) this.#deferredOccurrence.set(record, record.next)
   }
 
-  /** Like `openDueRuns`, for a task from the backlog. Its wait for busy workers is not downtime. */
-  openAfterBacklog(record: LiveRecord, now: number): void {
-    const { policy, queue, name, tenant } = record.definition
-    const { withoutWorkerUntil, freeze, queuePauseEnd } = this.#parts
-    const downtimeEnd = Math.max(withoutWorkerUntil(queue), freeze()?.until ?? 0, queuePauseEnd(name, tenant))
-    if (downtimeEnd - record.next > policy.misfire.afterMs || !this.isTooLate(record, now))
-      return this.openDueRuns(record, now)
-    this.#waitingSince.delete(record)
-    this.#openRun(record, record.next, this.#followingOf(record))
-  }
-
   #followingOf(record: LiveRecord): number {
-    const recurrence = this.recurrence(record)
+    const recurrence = this.#effectiveRecurrence(record)
     return recurrence === undefined ? NEVER : this.#nextAfter(record, recurrence, record.next)
   }
 
-  /** Opens or skips the task's occurrences that are due by `now`. */
-  openDueRuns(record: LiveRecord, now: number): void {
+  #effectiveRecurrence(record: LiveRecord): Recurrence | undefined {
+    const { exceptions } = this.#parts
+    return record.definition.hasExtendedSchedule ? exceptions.recurrence(record) : this.recurrence(record)
+  }
+
+  /** Opens or skips the task's occurrences that are due by `now`. If the task `wasOnTime`, its wait is not downtime. */
+  openDueRuns(record: LiveRecord, now: number, wasOnTime: boolean): void {
     const { policy, hasExtendedSchedule } = record.definition
     const { exceptions } = this.#parts
-    if (hasExtendedSchedule && !exceptions.isDue(record, now)) return
-    const recurrence = hasExtendedSchedule ? exceptions.recurrence(record) : this.recurrence(record)
+    if (hasExtendedSchedule && !exceptions.isDue(record, now, wasOnTime)) return
+    if (wasOnTime && this.isTooLate(record, now)) {
+      this.#waitingSince.delete(record)
+      return this.#openRun(record, record.next, this.#followingOf(record))
+    }
+    const recurrence = this.#effectiveRecurrence(record)
     // If an earlier run is still queued because no worker was up, apply the misfire policy to it together with the
     // occurrences missed since.
     const mayHaveWaited = recurrence !== undefined || policy.misfire.kind === 'skip'

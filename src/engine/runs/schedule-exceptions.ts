@@ -254,7 +254,7 @@ export class TaskCalendarRules {
    * Updates the schedule position of a record that this node owns. Returns true if the lifecycle must not process the
    * record now.
    */
-  tryHandleRecord(record: LiveRecord, now: number): boolean {
+  tryHandleRecord(record: LiveRecord, now: number, wasOnTime: boolean): boolean {
     this.#endSkippedRuns(record)
     if (record.gone) return true
     const { definition, next, lastAt, paused } = record
@@ -264,7 +264,7 @@ export class TaskCalendarRules {
     if (!needsRepair && (paused || record.nextAt > now)) return false
     if (this.#calendarsFor(definition) === undefined) return this.#waitForCalendars(record)
     if (needsRepair) this.#repairLegacyRun(record, unstarted)
-    if (!record.gone && !paused && record.nextAt <= now) this.isDue(record, now)
+    if (!record.gone && !paused && record.nextAt <= now) this.isDue(record, now, wasOnTime)
     return record.gone
   }
 
@@ -317,9 +317,9 @@ export class TaskCalendarRules {
 
   /**
    * Checks a task whose `next` time has arrived. If an occurrence is due, sets `next` to it and returns true.
-   * Otherwise, sets `next` to the next check.
+   * Otherwise, sets `next` to the next check. An occurrence that `wasOnTime` is no misfire, however late it is now.
    */
-  isDue(record: LiveRecord, exactly: number): boolean {
+  isDue(record: LiveRecord, exactly: number, wasOnTime = false): boolean {
     const now = Math.floor(exactly)
     const { definition } = record
     const schedule = scheduleOf(definition)
@@ -340,7 +340,8 @@ export class TaskCalendarRules {
       return this.#postpone(record, now >= (schedule.end ?? NEVER) ? NEVER : at)
     }
     if (due > now) return this.#skipExcluded(record, exceptions, now)
-    const opensAt = now - due > definition.policy.misfire.afterMs ? exceptions.opensAt(now) : now
+    const isMisfire = !wasOnTime && now - due > definition.policy.misfire.afterMs
+    const opensAt = isMisfire ? exceptions.opensAt(now) : now
     if (opensAt > now) return this.#postpone(record, Math.min(opensAt, now + recheckDelayMs(opensAt - now)))
     record.next = due
     this.#moveEarlyRunIfNeeded(record)

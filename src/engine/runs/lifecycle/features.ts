@@ -53,7 +53,7 @@ export class Features implements RunHooks {
       host.recordCache.admitOrdered(record, now())
   }
 
-  tryHandleRecord(record: LiveRecord, now: number): boolean {
+  tryHandleRecord(record: LiveRecord, now: number, wasOnTime: boolean): boolean {
     const { definition } = record
     if (definition.hasExtendedSchedule || definition.policy.calendars !== undefined)
       this.exceptions.calendars.warnIfMissing(definition)
@@ -62,7 +62,7 @@ export class Features implements RunHooks {
     return (
       this.steps.barrier.tryPostpone(record, now) ||
       this.steps.tryHandleRecord(record) ||
-      (record.definition.hasExtendedSchedule && this.exceptions.tryHandleRecord(record, now))
+      (record.definition.hasExtendedSchedule && this.exceptions.tryHandleRecord(record, now, wasOnTime))
     )
   }
 
@@ -131,7 +131,7 @@ export function createOccurrences(lifecycle: FeatureLifecycle): Occurrences {
     freeze: () => context.host.freeze.latest,
     queuePauseEnd: (name, tenant) => context.host.limits.queuePauses.endOf(name, tenant),
     hasWorker: name => lifecycle.dispatcher.hasWorker(name),
-    withoutWorkerUntil: name => lifecycle.dispatcher.withoutWorkerUntil(name),
+    withoutWorkerUntil: (name, at) => lifecycle.dispatcher.withoutWorkerUntil(name, at),
     isInBacklog: record => context.host.recordCache.backlog.hasWaited(record),
     isForbidden: run => lifecycle.dispatcher.isForbidden(run),
     wasDelayedByHandover: (range, instant) =>

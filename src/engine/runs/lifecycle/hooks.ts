@@ -7,8 +7,11 @@ import type { LiveRecord, LiveRun } from '../live-run.ts'
 export interface RunHooks {
   /** Called when this node loads a task that it does not own, so that features can prepare for a takeover. */
   unownedTaskLoaded(record: LiveRecord): void
-  /** Lets a feature process the record first. Returns true if the lifecycle must skip its normal processing for now. */
-  tryHandleRecord(record: LiveRecord, now: number): boolean
+  /**
+   * Lets a feature process the record first. Returns true if the lifecycle must skip its normal processing for now.
+   * `wasOnTime` is true if the task's next occurrence has only waited for room in its queue.
+   */
+  tryHandleRecord(record: LiveRecord, now: number, wasOnTime: boolean): boolean
   /** The time up to which the task's occurrences are due. Undefined if the task must wait for other tasks. */
   dueBy(record: LiveRecord, now: number, isPastDeadline: boolean): number | undefined
   /** Returns false if the queued run must not be dispatched to a worker yet. */
