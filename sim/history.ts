@@ -143,6 +143,8 @@ export interface Attempt {
   readonly client: number
   /** Number of the engine incarnation that dispatched the attempt. */
   readonly boot: number
+  /** When the attempt took a place in its worker's window. It may then wait for the handler's concurrency. */
+  readonly heldSince?: number | undefined
   readonly receivedAt: number
   readonly startedAt: number
   readonly startedWall: number
@@ -203,6 +205,8 @@ export class History extends SimulationHistory {
   status: StatusView | undefined
   /** The engine's queue, or its memory, is so small that due runs may wait until they count as missed. */
   hasSmallQueue = false
+  /** The number of attempts that each client accepts at a time, by client number. */
+  readonly workerWindows: number[] = []
 
   constructor(clock: VirtualClock) {
     super(clock)

@@ -77,6 +77,7 @@ export class SimulatedWorker {
   #connectionCount = 0
   #isFlushing = false
   readonly #queued: RunMessage[] = []
+  readonly #heldSince = new WeakMap<RunMessage, number>()
   readonly #running = new Map<number, RunningAttempt>()
 
   constructor(ports: WorkerPorts, options: WorkerOptions, process: () => SimulatedProcess) {
@@ -165,6 +166,7 @@ export class SimulatedWorker {
       return this.#history.fault(`handle ${run.handle} was sent twice`)
     }
     this.#queued.push(run)
+    this.#heldSince.set(run, this.#clock.monotonic())
     const unanswered = this.#queued.length + this.#running.size
     if (unanswered > this.#options.window) {
       this.#history.fault(
@@ -212,6 +214,7 @@ export class SimulatedWorker {
       fence: run.fence,
       client: this.#options.number,
       boot: this.#history.boot?.number ?? 0,
+      heldSince: this.#heldSince.get(run),
       receivedAt: this.#clock.monotonic(),
       startedAt: this.#clock.monotonic(),
       startedWall: this.#clock.now(),

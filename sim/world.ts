@@ -115,6 +115,7 @@ class StandaloneWorld implements World {
       const handlers = HANDLERS.filter((_, i) => number === 0 || draw.float() < 0.7 || i === 0)
       const repeatShare = draw.float() * 0.15
       const window = 20 + Math.floor(draw.float() * 60)
+      history.workerWindows.push(window)
       return new SimulatedClient(
         { clock, random, history, trace },
         { number, handlers, window, events: true, repeatShare },

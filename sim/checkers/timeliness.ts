@@ -1,6 +1,6 @@
 /**
  * Checks timing. No run starts before its due time, and no retry starts before its backoff has elapsed. After all
- * faults have ended, due runs start promptly.
+ * faults have ended, due runs start promptly while a worker has room.
  */
 
 import type { Attempt, History } from '../history.ts'
@@ -87,8 +87,38 @@ function checkStartDelay(history: History, attempt: Attempt, fail: (text: string
   const madeAt = attempt.story.parent?.attempts.find(each => each.end === 'completed')?.endedAt ?? 0
   const due = Math.max(madeAt, history.whenWallClockReached(attempt.instant, history.healedAt))
   if (due < history.healedAt + SETTLE_MS || due > history.endedAt || attempt.startedAt < due) return
-  const late = attempt.startedAt - (quarantineEndFor(history, attempt.story, attempt.instant, due) ?? due)
+  const from = quarantineEndFor(history, attempt.story, attempt.instant, due) ?? due
+  const waited = attempt.startedAt - from
+  const late = waited > LATE_MS_MAX ? longestWaitWithRoom(history, attempt, from) : waited
   history.recordMax('lateness max', Math.ceil(late))
   if (late > LATE_MS_MAX)
     fail(`${attempt.runId} started ${late.toFixed(0)} ms late, long after all faults ended`)
+}
+
+/**
+ * Returns the longest part of the run's wait in which one worker had room throughout, or already held the run. Every
+ * worker has the `quick` handler.
+ */
+function longestWaitWithRoom(history: History, waiting: Attempt, from: number): number {
+  const { startedAt: until, heldSince = until } = waiting
+  const attempts = [...history.stories.values()].flatMap(each => each.attempts)
+  let longest = until - Math.max(from, heldSince)
+  for (const [client, window] of history.workerWindows.entries()) {
+    const changes = attempts
+      .filter(each => each.client === client && each !== waiting && (each.endedAt ?? until) > from)
+      .flatMap(each => [
+        { at: Math.max(from, each.heldSince ?? each.startedAt), by: 1 },
+        { at: each.endedAt ?? until, by: -1 },
+      ])
+      .filter(({ at }) => at < until)
+      .sort((a, b) => a.at - b.at || a.by - b.by)
+    let held = 0
+    let freeSince = from
+    for (const { at, by } of [...changes, { at: until, by: 0 }]) {
+      if (held < window) longest = Math.max(longest, at - freeSince)
+      else freeSince = at
+      held += by
+    }
+  }
+  return longest
 }
