@@ -83,6 +83,7 @@ export class Application {
       guarantee,
       durationMs,
       dueAt: history.now + after,
+      caller: host.name,
       invocations: [],
     }
     const identity = pickOf(random, [{}, { id: `t${number}` }, { key: `t${number}` }])
@@ -160,7 +161,7 @@ export class Application {
   ): Promise<string> {
     const { history, trace } = this.#ports
     const task = history.tasks[Number(payload)] as ObservedTask
-    const invocation = this.#begin(host, limit)
+    const invocation = this.#begin(host, limit, attempt)
     trace.note(`${host.name} runs t${task.number}, attempt ${attempt}, for ${task.durationMs} ms`)
     history.count('attempts')
     task.invocations.push(invocation)
@@ -169,10 +170,13 @@ export class Application {
     return host.name
   }
 
-  async #executeOccurrence(host: InstanceProcess, { payload, scheduledAt, signal }: Run): Promise<void> {
+  async #executeOccurrence(
+    host: InstanceProcess,
+    { payload, scheduledAt, attempt, signal }: Run,
+  ): Promise<void> {
     const { history, trace } = this.#ports
     const { guarantee, invocations } = history.schedules[payload as number] as ObservedSchedule
-    const invocation = this.#begin(host, undefined)
+    const invocation = this.#begin(host, undefined, attempt)
     trace.note(
       `${host.name} runs the ${guarantee} occurrence at ${Math.round(scheduledAt - history.clock.wallOffset)}`,
     )
@@ -182,9 +186,9 @@ export class Application {
     signal.throwIfAborted()
   }
 
-  #begin({ name }: InstanceProcess, limit: string | undefined): Invocation {
+  #begin({ name }: InstanceProcess, limit: string | undefined, attempt?: number): Invocation {
     const { history } = this.#ports
-    const invocation = { ...history.begin(), instance: name, limit, isAborted: false }
+    const invocation = { ...history.begin(), instance: name, attempt, limit, isAborted: false }
     history.invocations.push(invocation)
     return invocation
   }

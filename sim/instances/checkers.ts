@@ -50,7 +50,11 @@ export function checkTask(history: InstancesHistory, task: ObservedTask, runs: r
   const { tasks, gapsAt } = history.watched
   if (hasResult && !tasks.has(id) && !gapsAt.some(at => at >= dueAt))
     fail('events', 'is missing in watch() without a gap')
-  if (handler === 'plain' && first !== undefined && isLate(disturbancesOf(history), dueAt, first.from))
+  if (
+    handler === 'plain' &&
+    first !== undefined &&
+    isLate(delaysOf(history, first, task.caller), dueAt, first.from)
+  )
     fail('progress', 'started late')
   if (disturbancesOf(history).some(each => overlap(each, life))) return
   const notified = history.notified.get(id) ?? []
@@ -105,7 +109,7 @@ export function checkSchedule(
     if (isExcusedAsUnknown(history, { guarantee, dueAt, invocations }, run)) continue
     if (first === undefined || run?.state !== 'completed') fail('recurrence', `is ${run?.state ?? 'missing'}`)
     else if (first.from < dueAt - 1) fail('recurrence', 'started early')
-    else if (isLate(disturbancesOf(history), dueAt, first.from)) fail('recurrence', 'started late')
+    else if (isLate(delaysOf(history, first), dueAt, first.from)) fail('recurrence', 'started late')
   }
 }
 
@@ -141,6 +145,16 @@ function lifetimeOf({ clock }: InstancesHistory, dueAt: number, { endedAt }: Run
 
 function disturbancesOf({ injectedFaults, downtimes }: InstancesHistory): Period[] {
   return [...injectedFaults, ...downtimes]
+}
+
+/**
+ * Returns the disturbances that can have delayed the first handler call of a run without a limit. A standby delays only
+ * a run that it scheduled, that it started, or that lost an earlier attempt before any handler saw that attempt.
+ */
+function delaysOf(history: InstancesHistory, { instance, attempt }: Invocation, caller?: string): Period[] {
+  const mayDelay = ({ part, victims }: Fault): boolean =>
+    part !== 'standby' || victims.some(name => name === caller || name === instance || attempt !== 1)
+  return [...history.injectedFaults.filter(mayDelay), ...history.downtimes]
 }
 
 /** Whether a wait took too long. The wait starts over at the end of each disturbance that begins in time. */

@@ -24,6 +24,8 @@ export interface ObservedTask {
   readonly guarantee: Guarantee
   readonly durationMs: number
   readonly dueAt: number
+  /** The instance that scheduled the task. */
+  readonly caller: string
   /** Set once the task is acknowledged. */
   id?: string
   readonly invocations: Invocation[]
@@ -40,6 +42,8 @@ export interface ObservedSchedule {
 /** One call of a handler, a step or a function under `withLimit()`. */
 export interface Invocation extends Period {
   readonly instance: string
+  /** The attempt's number. Undefined under `withLimit()`. */
+  readonly attempt: number | undefined
   /** The concurrency limit that applies. */
   readonly limit: string | undefined
   isAborted: boolean
