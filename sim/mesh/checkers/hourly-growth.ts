@@ -25,20 +25,36 @@ const GROWS_WITH_STARTS = /^Actors\b/
 
 /** Returns a message for each collection that appears to leak. */
 export function findLeaks(hours: readonly HourlySample[]): string[] {
-  const hadRestarts = hours.some(({ node, boot }) =>
-    hours.some(each => each.node === node && each.boot !== boot),
-  )
   return [...longLivedProcesses(hours)].flatMap(([life, own]) => {
     const names = new Set(own.flatMap(({ collections }) => [...collections.keys()]))
     return [...names].flatMap(name => {
       const counts = own.map(({ collections }) => collections.get(name) ?? 0)
+      const growth = (counts.at(-1) as number) - (counts[0] as number)
       const mayGrow =
-        ALLOWED_TO_GROW.some(pattern => pattern.test(name)) || (hadRestarts && GROWS_WITH_STARTS.test(name))
+        ALLOWED_TO_GROW.some(pattern => pattern.test(name)) ||
+        (GROWS_WITH_STARTS.test(name) && growth <= newActorsMax(hours, own) + TOLERATED_ENTRY_GROWTH)
       return mayGrow || !growsSteadily(counts)
         ? []
         : [`${life} has more ${name} from hour to hour: ${counts.join(' ')}`]
     })
   })
+}
+
+/**
+ * Returns how many actors the process starts between the first and the last of the `own` samples can add. A new process
+ * writes under two actors. Each other node can discard a strict proposal because of the restart, which adds one more.
+ */
+function newActorsMax(hours: readonly HourlySample[], own: readonly HourlySample[]): number {
+  const [from, to] = [(own[0] as HourlySample).at, (own.at(-1) as HourlySample).at]
+  const bootOf = new Map<number, number>()
+  let starts = 0
+  for (const { at, node, boot } of hours) {
+    const before = bootOf.get(node) ?? 0
+    bootOf.set(node, boot)
+    // A wiped disk counts its boots from 1 again.
+    if (at > from && at <= to) starts += boot < before ? boot : boot - before
+  }
+  return starts * (2 + bootOf.size - 1)
 }
 
 /** Groups the samples by process, omitting processes with too few samples. */

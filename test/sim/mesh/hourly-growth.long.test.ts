@@ -50,11 +50,17 @@ test('findLeaks exempts the listed collections but not similarly named ones', ()
     expect(findLeaks(held(name, counts))).toHaveLength(1)
 })
 
-test('findLeaks lets the table of actors grow only if a process has restarted', () => {
-  const actors = held('Actors.#names', [10, 100, 200, 300, 400])
+test('findLeaks lets the table of actors grow only in proportion to the process starts', () => {
+  const actors = held('Actors.#names', [10, 20, 30, 40, 50])
+  const withBoots = (...boots: number[]): HourlySample[] => [
+    ...actors,
+    ...held('Other.#map', [1, 1, 1, 1, 1], boots).map(sample => ({ ...sample, node: 2 })),
+  ]
   expect(findLeaks(actors)).toHaveLength(1)
-  const restarts = held('Other.#map', [1, 1], [1, 2]).map(sample => ({ ...sample, node: 2 }))
-  expect(findLeaks([...actors, ...restarts])).toEqual([])
+  expect(findLeaks(withBoots(1, 2, 2, 2, 2))).toHaveLength(1)
+  expect(findLeaks(withBoots(20, 20, 20, 20, 20))).toHaveLength(1)
+  expect(findLeaks(withBoots(1, 4, 7, 10, 13))).toEqual([])
+  expect(findLeaks(withBoots(1, 4, 7, 3, 6))).toEqual([])
 })
 
 test('the limits checker reports hourly growth', () => {
