@@ -148,12 +148,17 @@ describe.each([
     },
   )
 
-  test('a waiting occurrence runs if its task gets another schedule', async () => {
+  test.each([
+    ['another schedule', (bed, task) => bed.node.schedule({ ...task, start: task.start + 3_000_000 })],
+    ['another payload', (bed, task) => bed.node.schedule({ ...task, payload: 500 })],
+    ['a later skip', (bed, task) => bed.node.skip(task.id, task.start + 3_600_000)],
+  ])('a waiting occurrence runs if its task gets %s', async (_, change) => {
     const runs = await runsAfter(async (bed, { serve, schedule }) => {
+      const task = { ...SKIPPABLE, every: '1h', start: bed.clock.now() + 1000 }
       await serve()
-      await schedule({ every: '1h', start: bed.clock.now() + 1000 })
+      await schedule(task)
       await bed.clock.advanceBy(20_000)
-      await schedule({ every: '2h', start: bed.clock.now() + 3_600_000 })
+      await bed.done(change(bed, task))
     })
     expect(runs).toBe(1)
   })

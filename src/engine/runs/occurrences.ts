@@ -67,7 +67,7 @@ export class Occurrences {
   readonly #recurrences = new WeakMap<object, Recurrence>()
   /** For each due record whose handler has no worker, the time when this node started waiting for one. */
   readonly #waitingSince = new WeakMap<LiveRecord, number>()
-  /** The occurrence with which a recurring task entered the backlog. The end of an earlier run takes the task out again. */
+  /** The occurrence with which a task entered the backlog. A new definition or an earlier run's end takes the task out. */
   readonly #deferredOccurrence = new WeakMap<LiveRecord, number>()
   /** Runs of recurring tasks that opened while no worker had the handler. */
   readonly #openedWithoutWorker = new WeakSet<DueRun>()
@@ -132,6 +132,11 @@ export class Occurrences {
   /** Called when the task enters the backlog. */
   deferred(record: LiveRecord, now: number): void {
     if (record.runs.length > 0 && record.nextAt <= now) this.#deferredOccurrence.set(record, record.next)
+  }
+
+  /** Called before the task gets a new definition, which the backlog would not recognize. */
+  redefining(record: LiveRecord): void {
+    if (this.wasOnTime(record)) this.#deferredOccurrence.set(record, record.next)
   }
 
   #followingOf(record: LiveRecord): number {

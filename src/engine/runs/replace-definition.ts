@@ -53,7 +53,7 @@ export function replaceTask(
 ): boolean {
   const { store, lifecycle, now } = parts
   const before = record.definition
-  const wasOnTime = lifecycle.occurrences.wasOnTime(record)
+  lifecycle.occurrences.redefining(record)
   const definition = withSkipsOf(
     record,
     given,
@@ -66,7 +66,7 @@ export function replaceTask(
   const continues = keepsOccurrences(record, definition)
   const isMoved = !continues && !before.recurring && !definition.recurring
   if (!continues && !isMoved && !record.paused && record.nextAt <= now()) {
-    lifecycle.occurrences.openDueRuns(record, now(), wasOnTime)
+    lifecycle.occurrences.openDueRuns(record, now(), lifecycle.occurrences.wasOnTime(record))
     if (record.gone || (record.nextAt === NEVER && !record.hasOpenRun)) return false
   }
   // Journal unwritten runs first. The new version marks their occurrences as reached, so a crash would otherwise lose

@@ -27,6 +27,7 @@ export function setSkips(
     ...(record.definition.schedule as RecurringSchedule),
     skips: skips.length === 0 ? undefined : skips,
   }
+  lifecycle.occurrences.redefining(record)
   const definition = withSchedule(record.definition, schedule)
   // While a task has skips, `next` may be only the time of the next check. After the last skip is removed, `next` must
   // be a real occurrence again.
