@@ -83,6 +83,67 @@ describe.each(['shutdown', 'crash'])('after a %s', how => {
     await bed.stop()
   })
 
+  describe('a lower priority does not overtake', () => {
+    const urgent = (payload, tenant = 'a') => ({ payload, tenant, priority: 5, inOrder: true })
+    const plain = count => times(count, () => ({ payload: 'plain' }))
+
+    test('a stored inOrder task, and starts once the scan has passed that task', async () => {
+      const bed = await started()
+      await fill(bed, [...plain(1000), urgent('urgent'), ...plain(4000)])
+      await restart(bed, how)
+      const [work, other] = [record(bed), record(bed, 'other')]
+      await fill(bed, [{ name: 'other', payload: 'new' }])
+      await bed.clock.advanceBy(100)
+      expect([work, other]).toEqual([[], ['new']])
+      while (work.length < 2 && bed.engine.isLoading) await bed.clock.advanceBy(50)
+      expect(work.slice(0, 2)).toEqual(['urgent', 'plain'])
+      expect(bed.engine.isLoading).toBe(true)
+      await bed.stop()
+    })
+
+    test('a new inOrder task', async () => {
+      const bed = await started()
+      await fill(bed, plain(2000))
+      await restart(bed, how)
+      await fill(bed, [urgent('urgent')])
+      const work = record(bed)
+      await bed.clock.advanceBy(30_000)
+      expect([work.indexOf('urgent'), work.length]).toEqual([0, 2001])
+      await bed.stop()
+    })
+
+    test('an inOrder task that the scan finds long after its predecessor', async () => {
+      const bed = await started()
+      await fill(bed, [urgent('first'), ...plain(2000), urgent('second'), ...plain(1000)])
+      await restart(bed, how)
+      const work = record(bed)
+      await bed.clock.advanceBy(30_000)
+      expect(work.slice(0, 3)).toEqual(['first', 'second', 'plain'])
+      await bed.stop()
+    })
+
+    test('inOrder tasks whose sequences do not fit in memory', async () => {
+      const bed = await started()
+      await fill(bed, [...plain(1000), ...times(300, i => urgent('urgent', `t${i}`)), ...plain(1000)])
+      await restart(bed, how)
+      const work = record(bed)
+      await bed.clock.advanceBy(60_000)
+      expect([work[0], work.length]).toEqual(['urgent', 2300])
+      await bed.stop()
+    })
+  })
+
+  test('an inOrder task that waits for the scan does not delay its own priority', async () => {
+    const bed = await started()
+    await fill(bed, [...times(2000), { inOrder: true, tenant: 'a' }])
+    await restart(bed, how)
+    const work = record(bed)
+    await bed.clock.advanceBy(100)
+    expect(work.length).toBeGreaterThan(5)
+    expect(bed.engine.isLoading).toBe(true)
+    await bed.stop()
+  })
+
   test('recurring and delayed tasks start on time during the scan', async () => {
     const bed = await started()
     bed.handle('timed')
@@ -206,6 +267,7 @@ const WRONG = {
   at: 9e15,
   ids: ['gone'],
   levels: [{ queue: 'work', priority: 7, lanes: [['a', 9e15], [3, 0], ['a']] }],
+  fifoLevels: [{ queue: 'work', priority: 9, lastAt: 9e15 }],
 }
 
 test.each([

@@ -208,7 +208,7 @@ export class Execution implements LifecycleHost {
     for (const [queue, each] of this.#storedDefaults.start(defaults))
       this.dispatcher.defaults.declare(queue, each)
     const checkpoint = this.checkpoints.start(backlog)
-    if (checkpoint !== undefined) this.recordCache.backlog.restore(checkpoint)
+    if (checkpoint !== undefined) this.recordCache.restore(checkpoint)
     return checkpoint
   }
 

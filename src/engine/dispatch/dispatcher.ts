@@ -95,6 +95,7 @@ export type RunDispatcher<R extends DueRun> = Pick<
   | 'waiting'
   | 'attachTail'
   | 'detachTail'
+  | 'setPriorityFloors'
   | 'hasWorker'
   | 'withoutWorkerUntil'
   | 'isForbidden'
@@ -230,6 +231,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   detachTail(tail: QueueTail): void {
     this.#queues.detachTail(tail)
+  }
+
+  /** Makes this engine's runs wait if their priority is below the floor of their queue. Replaces the earlier floors. */
+  setPriorityFloors(floors: ReadonlyMap<string, number>): void {
+    this.#queues.setPriorityFloors(floors)
   }
 
   /** True if a worker runs this handler, here or at another node. */

@@ -30,6 +30,7 @@ export class HandlerQueues<R extends DueRun> {
   readonly #queues = new LastLookupCachingMap<string, RunQueue<R>>()
   /** The non-empty queues whose handler has a worker, in round-robin order. */
   readonly #rotation = new Deque<RunQueue<R>>()
+  #priorityFloors: ReadonlyMap<string, number> = new Map()
   #queuedCount = 0
   #queuedWeight = 0
 
@@ -87,6 +88,15 @@ export class HandlerQueues<R extends DueRun> {
     const queue = this.#queueOf(tail.name)
     queue.detachTail(tail)
     if (!queue.inRotation && !this.#workers.hasHandler(queue.name)) this.#deleteIfEmpty(queue.name)
+  }
+
+  setPriorityFloors(floors: ReadonlyMap<string, number>): void {
+    const names = [...this.#priorityFloors.keys(), ...floors.keys()]
+    this.#priorityFloors = floors
+    for (const name of names) {
+      const queue = this.#queues.get(name)
+      if (queue !== undefined) queue.priorityFloor = floors.get(name)
+    }
   }
 
   hold(name: string, count: number): void {
@@ -239,6 +249,7 @@ export class HandlerQueues<R extends DueRun> {
     let queue = this.#queues.get(name)
     if (queue === undefined) {
       queue = new RunQueue<R>(name)
+      queue.priorityFloor = this.#priorityFloors.get(name)
       if (!this.#workers.hasHandler(name)) queue.withoutWorkerUntil = Number.POSITIVE_INFINITY
       this.#queues.set(name, queue)
     }

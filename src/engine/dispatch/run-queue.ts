@@ -53,6 +53,8 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
   reportedNoWorker = false
   /** When the queue was last without a worker, in epoch ms. Infinity while it has none. */
   withoutWorkerUntil = Number.NEGATIVE_INFINITY
+  /** This engine's runs of a lower priority wait, because a task of this priority may be about to join the queue. */
+  priorityFloor: number | undefined = undefined
   /** Parked runs still count as waiting, and use the queue's capacity. */
   parked: ParkedRuns<R> | undefined = undefined
 
@@ -177,8 +179,9 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     if (this.#forwardedWaiting === 0) return this.shiftOwn(admit)
     const levels = this.#levelsToServe(true)
     let isOwnBlocked = false
-    for (const { own, forwarded } of levels) {
-      const startable = isOwnBlocked ? undefined : own
+    for (const { priority, own, forwarded } of levels) {
+      const isBelowFloor = this.#isBelowFloor(priority)
+      const startable = isOwnBlocked || isBelowFloor ? undefined : own
       const run = this.#lastRunWasForwarded
         ? (startable?.take(admit) ?? forwarded.take())
         : (forwarded.take() ?? startable?.take(admit))
@@ -186,7 +189,7 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
         this.#countDispatch(levels)
         return this.#recordDequeued(run)
       }
-      if (own.head() === undefined) continue
+      if (isBelowFloor || own.head() === undefined) continue
       // The level waits for a tail or a permit. Forwarded runs may hold that permit, so only they can go ahead.
       if (admit === undefined) break
       isOwnBlocked = true
@@ -196,12 +199,13 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
 
   /** Removes and returns the next run that this engine owns. */
   shiftOwn(admit?: AdmissionCheck): R | undefined {
-    if (this.#priorities.length === 1) {
+    if (this.#priorities.length === 1 && this.priorityFloor === undefined) {
       const run = (this.#priorities[0] as PriorityLevel<R>).own.take(admit)
       return run === undefined ? undefined : this.#recordDequeued(run)
     }
     const levels = this.#levelsToServe(false)
-    for (const { own } of levels) {
+    for (const { priority, own } of levels) {
+      if (this.#isBelowFloor(priority)) continue
       const run = own.take(admit)
       if (run !== undefined) {
         this.#countDispatch(levels)
@@ -221,6 +225,10 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
       this.#priorities = []
       this.#staleEntries.count = 0
     } else if (this.#staleEntries.count > this.#waiting + EXCESS_STALE_ENTRIES_MAX) this.#clearWithdrawn()
+  }
+
+  #isBelowFloor(priority: number): boolean {
+    return this.priorityFloor !== undefined && priority < this.priorityFloor
   }
 
   /** Returns the priority levels in the order in which to try them for this dispatch. */

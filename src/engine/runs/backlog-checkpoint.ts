@@ -15,6 +15,15 @@ export interface BacklogCheckpoint {
   readonly at: number
   readonly ids: readonly string[]
   readonly levels: readonly StoredLevel[]
+  readonly fifoLevels: readonly FifoLevel[]
+}
+
+/** A handler and priority whose `inOrder` tasks wait for their predecessors. Such tasks are in no lane. */
+export interface FifoLevel {
+  readonly queue: string
+  readonly priority: number
+  /** No waiting task has a later sort time, in epoch ms. */
+  readonly lastAt: number
 }
 
 /** The lanes of one handler and priority, in the order of their turns. */
@@ -34,6 +43,7 @@ const CHECKPOINT: Shape<BacklogCheckpoint> = object({
   levels: list(
     object({ queue: string, priority: number, lanes: list(matching<StoredLane>('a lane', isStoredLane)) }),
   ),
+  fifoLevels: list(object({ queue: string, priority: number, lastAt: number })),
 })
 
 /** Returns undefined if the checkpoint is absent or corrupt, or if version 0.5.0 has opened the store since. */

@@ -13,7 +13,7 @@ import { type BacklogSource, describeBacklog } from './describe-backlog.ts'
 import type { RecordCache } from './record-cache.ts'
 
 interface CheckpointWriterParts extends BacklogSource, Pick<EngineContext, 'store' | 'clock' | 'failed'> {
-  readonly recordCache: Pick<RecordCache, 'waiting' | 'isCatchingUp'>
+  readonly recordCache: Pick<RecordCache, 'waiting' | 'isCatchingUp' | 'orderedTasks'>
   /** Returns when the next timer of a task is due, in epoch ms. */
   readonly nextDueAt: () => number
 }
@@ -91,9 +91,11 @@ export class CheckpointWriter {
   }
 
   #describe(): BacklogCheckpoint {
-    const { store, clock, nextDueAt } = this.#parts
+    const { store, clock, recordCache, nextDueAt } = this.#parts
     const now = clock.now()
     const { ids, levels } = describeBacklog(this.#parts, this.#listedWeight, now)
-    return { boot: store.identity.meta.boot, at: Math.floor(Math.min(now, nextDueAt())), ids, levels }
+    const at = Math.floor(Math.min(now, nextDueAt()))
+    const fifoLevels = recordCache.orderedTasks.waitingLevels()
+    return { boot: store.identity.meta.boot, at, ids, levels, fifoLevels }
   }
 }

@@ -22,12 +22,13 @@ import { Heap } from '../../lib/heap.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import { rangeOfSequence } from '../../model/task/ids.ts'
 import { DEFAULT_POLICY } from '../../model/task/policy.ts'
-import { NEVER, TaskRecord } from '../../model/task/record.ts'
+import { BEFORE_ALL_TIMES, NEVER, TaskRecord } from '../../model/task/record.ts'
 import { CLOCK_SKEW_TOLERANCE_MS, type Clock } from '../../ports/clock.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { SortedLists } from '../store/sorted-lists.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { DueLoader } from '../timers/due-loader.ts'
+import type { FifoLevel } from './backlog-checkpoint.ts'
 import {
   compare,
   concurrencyOf,
@@ -43,6 +44,7 @@ import {
   tailFor,
   waitingCountOf,
 } from './fifo-sequence.ts'
+import { FifoPriorities } from './in-order-priorities.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import { isImmediate, type OrderHorizon } from './order-horizon.ts'
 import { idOfEntry, stampOfEntry, timeOfEntry } from './queue-entry.ts'
@@ -53,7 +55,8 @@ import { TimedReloads } from './timed-reloads.ts'
 
 interface OrderedTasksParts {
   readonly horizon: OrderHorizon
-  readonly hasLoaded: () => boolean
+  /** Returns the due time that the scan at startup has reached: undefined before runs can start, and NEVER after the scan. */
+  readonly scannedUntil: () => number | undefined
   readonly lists: SortedLists
   readonly store: Pick<
     TaskStore<LiveRun>,
@@ -70,7 +73,7 @@ interface OrderedTasksParts {
   /** Returns the current time in epoch ms. */
   readonly now: () => number
   readonly isRead: DueLoader<LiveRun>['isRead']
-  readonly dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release'>
+  readonly dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release' | 'setPriorityFloors'>
   /** Passes a newly active record to the run lifecycle. */
   readonly adopt: (record: LiveRecord) => void
   /** Schedules a flush after records have been loaded. */
@@ -89,6 +92,7 @@ export class OrderedTasks {
   /** The active tasks that were evicted while they sleep or wait for a retry. */
   readonly #sleepers: TimedReloads
   readonly #earliestTimer: EarliestTimer
+  readonly #priorities: FifoPriorities
   readonly pager: SequencePager
   /** The number of active tasks whose records are being read. */
   #loading = 0
@@ -100,6 +104,7 @@ export class OrderedTasks {
     this.#parts = parts
     this.#earliestTimer = new EarliestTimer(parts.clock, parts.requestTurnEnd)
     this.#sleepers = new TimedReloads(parts)
+    this.#priorities = new FifoPriorities(floors => parts.dispatcher().setPriorityFloors(floors))
     this.pager = new SequencePager(Math.floor(inMemoryMax / 2), {
       ...parts,
       sequences: this.#sequences,
@@ -143,6 +148,17 @@ export class OrderedTasks {
   *queuedTimes(): Generator<readonly [queue: string, since: number]> {
     for (const sequence of this.#sequences.values()) yield* queuedTimesOf(sequence)
     yield* this.pager.pages.queuedTimes()
+  }
+
+  /** Describes the waiting tasks for a checkpoint. */
+  waitingLevels(): FifoLevel[] {
+    const queues = new Set(Array.from(this.queuedTimes(), ([queue]) => queue))
+    return [...queues].flatMap(queue => this.#priorities.levelsOf(queue))
+  }
+
+  /** Takes over the `waitingLevels` of the previous engine. */
+  restoreLevels(levels: readonly FifoLevel[]): void {
+    for (const { queue, priority, lastAt } of levels) this.#priorities.add(queue, priority, lastAt)
   }
 
   /** Counts the waiting tasks that are ahead of this task. Returns undefined if the task is not waiting. */
@@ -332,9 +348,14 @@ export class OrderedTasks {
   /** Activates the next task of each sequence that has capacity. Called at the end of each turn. */
   next(): void {
     this.pager.releaseBlockedCallers()
+    const scannedUntil = this.#parts.scannedUntil()
     // Checking every sequence after each lookup would slow the first scan.
-    if (this.pager.isPaging && !this.#parts.hasLoaded()) return
-    if (this.#sequencesToAdvance.size > 0) this.#activate()
+    const waitsForWholeScan = this.pager.isPaging && scannedUntil !== NEVER
+    if (!waitsForWholeScan && this.#sequencesToAdvance.size > 0) this.#activate()
+    if (!this.#priorities.isFinished && scannedUntil !== undefined)
+      this.#priorities.advance(waitsForWholeScan ? BEFORE_ALL_TIMES : scannedUntil)
+    if (waitsForWholeScan) return
+    if (this.#waiting === 0) this.#priorities.clear()
     this.pager.resumeScanned(this.#loading)
     this.#scheduleWakeTimer()
     this.#sleepers.check()
@@ -416,7 +437,9 @@ export class OrderedTasks {
     const ids = [...wanted.keys()]
     this.#loading += ids.length
     for (const sequence of wanted.values()) sequence.loading++
+    this.#priorities.readStarted(wanted)
     const records = await store.loadForEngine(ids)
+    this.#priorities.readEnded(wanted)
     this.#loading -= ids.length
     for (const sequence of wanted.values()) sequence.loading--
     for (const [i, id] of ids.entries()) {
@@ -485,6 +508,7 @@ export class OrderedTasks {
       }
       horizon.raiseMaxTimestamp(range, Math.round(entry.at * 1000))
     }
+    this.#priorities.add(entry.queue, definition.policy.priority, entry.at)
     this.#addWaiting(sequence, entry)
   }
 

@@ -135,7 +135,7 @@ export class RecordCache {
       clock,
       adopt,
       horizon: this.#horizon,
-      hasLoaded: () => this.hasLoaded,
+      scannedUntil: () => (this.hasLoaded ? NEVER : this.hasStarted ? this.#dueLoader.readUntil : undefined),
     })
   }
 
@@ -182,6 +182,12 @@ export class RecordCache {
   prepare(ranges: number): void {
     this.#dueLoader.start(ranges)
     this.#parts.store.counts.overdue.scan = this.#dueLoader
+  }
+
+  /** Applies the previous engine's checkpoint. Call this before any task is adopted. */
+  restore(checkpoint: BacklogCheckpoint): void {
+    this.backlog.restore(checkpoint)
+    this.orderedTasks.restoreLevels(checkpoint.fifoLevels)
   }
 
   /**

@@ -73,6 +73,17 @@ test('entries of withdrawn runs stay bounded with forwarded runs too', () => {
   expect(queue.waiting).toBe(0)
 })
 
+test('a priority floor holds back only the own runs of lower priorities', () => {
+  const queue = new RunQueue<TestRun>('a')
+  queue.priorityFloor = 5
+  const low = queued(queue, 1)
+  expect(queue.shift()).toBeUndefined()
+  const allowed = [queued(queue, 2, 5), queued(queue, 3, 0, true)]
+  expect([queue.shift(), queue.shift(), queue.shift()]).toEqual([...allowed, undefined])
+  queue.priorityFloor = undefined
+  expect(queue.shift()).toBe(low)
+})
+
 test('tenants are served round-robin, each in FIFO order', () => {
   const queue = new RunQueue<TestRun>('a')
   let handle = 0

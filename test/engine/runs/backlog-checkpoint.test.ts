@@ -4,12 +4,19 @@ import { expect, test } from 'vitest'
 import { below, pickOf, SeededRandom } from '../../../sim/seeded-random.ts'
 import { decodeCheckpoint } from '../../../src/engine/runs/backlog-checkpoint.ts'
 import { Lanes } from '../../../src/engine/runs/backlog-lanes.ts'
+import { FifoPriorities } from '../../../src/engine/runs/in-order-priorities.ts'
 import { toChecksummedJson } from '../../../src/lib/checksum.ts'
 import { NEVER } from '../../../src/model/task/record.ts'
 
 const META = { reportsFrom: 1 }
 const LEVEL = { queue: 'work', priority: 0, lanes: [['a', 900], [3, 800], ['']] }
-const CHECKPOINT = { boot: 2, at: 1000, ids: ['x', 'y'], levels: [LEVEL, { ...LEVEL, priority: 5 }] }
+const CHECKPOINT = {
+  boot: 2,
+  at: 1000,
+  ids: ['x', 'y'],
+  levels: [LEVEL, { ...LEVEL, priority: 5 }],
+  fifoLevels: [{ queue: 'work', priority: 5, lastAt: 900.5 }],
+}
 const ODD_VALUES = [undefined, null, true, -1, 0, 0.5, 1e300, '', 'a', [], [[]], [null], {}, LEVEL]
 
 test('a changed byte invalidates the checkpoint', () => {
@@ -21,7 +28,7 @@ test('a changed byte invalidates the checkpoint', () => {
   }
 })
 
-test('no lane of a fuzzed checkpoint outlasts the scan', () => {
+test('no lane or priority floor of a fuzzed checkpoint outlasts the scan', () => {
   const random = new SeededRandom('checkpoints')
   const dispatcher = { isTenantPaused: () => false, attachTail() {}, detachTail() {} }
   const outcomes = new Set()
@@ -37,6 +44,11 @@ test('no lane of a fuzzed checkpoint outlasts the scan', () => {
     lanes.start()
     lanes.scanAdvanced(NEVER)
     expect(lanes.count).toBe(0)
+    const floorCounts = []
+    const priorities = new FifoPriorities(floors => floorCounts.push(floors.size))
+    for (const { queue, priority, lastAt } of checkpoint.fifoLevels) priorities.add(queue, priority, lastAt)
+    priorities.advance(NEVER)
+    expect(floorCounts).toEqual([0])
   }
   expect(outcomes.size).toBe(2)
 })
