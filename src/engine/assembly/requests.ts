@@ -159,6 +159,7 @@ export class Requests {
       waitedCalls: this.#waitedCalls,
       order: this.#order,
       refusal: () => this.#engine.writeRefusal,
+      hasLoaded: () => recordCache.hasLoaded,
       withQueueCounts: (tasks, use) => this.#withQueueCounts(tasks, use),
       queueRefusal: ({ name, tenant }) =>
         limits.rejectionOf(name, tenant, recordCache.hasLoaded ? waitingOf : rejectWhileLoading),
@@ -281,5 +282,5 @@ export class Requests {
 
 /** The length of a queue is unknown until its tasks are loaded. A call that depends on that length is retried. */
 function rejectWhileLoading(): never {
-  throw stillLoadingError()
+  throw stillLoadingError('call')
 }

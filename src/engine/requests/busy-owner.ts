@@ -5,8 +5,8 @@
 
 import { BusyOwnerError } from '../../model/wire/busy-owner-error.ts'
 
-export function stillLoadingError(): BusyOwnerError {
-  return new BusyOwnerError('The responsible node is still loading its tasks. Retry the call.')
+export function stillLoadingError(scope?: BusyOwnerError['scope']): BusyOwnerError {
+  return new BusyOwnerError('The responsible node is still loading its tasks. Retry the call.', scope)
 }
 
 export function slowCommitError(): BusyOwnerError {

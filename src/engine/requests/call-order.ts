@@ -21,6 +21,14 @@ export function fifoQueueOf({
   return policy.inOrder === true ? `${name}\0${tenant}` : undefined
 }
 
+/** Returns the keys by which later calls must stay in order with the scheduling of this task. */
+export function orderKeysOfTask(definition: Definition): string[] {
+  const queue = fifoQueueOf(definition)
+  // No other call can refer to a generated ID before the call returns.
+  const keys = definition.isGenerated ? [] : [definition.id]
+  return queue === undefined ? keys : [...keys, queue]
+}
+
 export class TaskCallSequencer {
   /** The latest pending change, by task ID. */
   readonly #lastChangeByTask = new Map<string, Promise<unknown>>()
@@ -72,6 +80,10 @@ export class TaskCallSequencer {
 //
 // A rejection that only preserves order is not recorded, so it cannot cause more rejections. The state is one number
 // per range and session. The cost is an occasional retry of an unrelated task in the same range.
+//
+// A batch that waits for the scan at startup is rejected in every round, so the unrelated tasks would never get through.
+// Such a rejection therefore holds only the batch's keys, which are its task IDs and FIFO queues. A batch that is
+// rejected because of a held key holds its own keys too. The keys are forgotten after the scan.
 
 /** Whether the forwarder resends a call after this rejection, to the same node or another. */
 export function isRetryableRejection(rejection: unknown): boolean {
@@ -82,9 +94,11 @@ export function isRetryableRejection(rejection: unknown): boolean {
 export class RejectedRounds {
   /** For each range, the latest round in which a change was rejected. */
   readonly #rejectedRounds = new Map<number, RejectedRound>()
+  /** For each task ID and FIFO queue, the latest round that holds it. */
+  readonly #heldKeys = new Map<string, HeldKey>()
 
   at(number: number): RetryRound {
-    return new NumberedRound(this.#rejectedRounds, number)
+    return new NumberedRound(this.#rejectedRounds, this.#heldKeys, number)
   }
 }
 
@@ -100,6 +114,15 @@ export interface RetryRound {
   checkChange(range: number, rejection: CarillonError | undefined): CarillonError | undefined
   /** Returns the error for a query, or undefined if it may execute. A query must not overtake a rejected change. */
   checkQuery(range: number, rejection: CarillonError | undefined): CarillonError | undefined
+  /** Returns this round for a call about one task. Its checks also reject the call if the task's ID is held. */
+  about(id: string): RetryRound
+  readonly hasHeldKeys: boolean
+  /** Rejects the round's later calls about this key. */
+  hold(range: number, key: string, reason: CarillonError): void
+  /** Returns the error for a call about this key, or undefined if the key is not held. */
+  checkKey(key: string): CarillonError | undefined
+  /** Forgets the held keys. Their rounds are rejected for the whole range instead, which costs one more retry. */
+  releaseKeys(): void
 }
 
 /**
@@ -109,6 +132,11 @@ export interface RetryRound {
 export const NO_RETRY_ROUND: RetryRound = {
   checkChange: (_, rejection) => rejection,
   checkQuery: (_, rejection) => rejection,
+  about: () => NO_RETRY_ROUND,
+  hasHeldKeys: false,
+  hold: () => undefined,
+  checkKey: () => undefined,
+  releaseKeys: () => undefined,
 }
 
 interface RejectedRound {
@@ -118,13 +146,50 @@ interface RejectedRound {
   laterCallError?: CarillonError
 }
 
+interface HeldKey extends RejectedRound {
+  readonly range: number
+}
+
 class NumberedRound implements RetryRound {
   readonly #rejectedRounds: Map<number, RejectedRound>
+  readonly #heldKeys: Map<string, HeldKey>
   readonly #number: number
+  readonly #id: string | undefined
 
-  constructor(rejectedRounds: Map<number, RejectedRound>, number: number) {
+  constructor(
+    rejectedRounds: Map<number, RejectedRound>,
+    heldKeys: Map<string, HeldKey>,
+    number: number,
+    id?: string,
+  ) {
     this.#rejectedRounds = rejectedRounds
+    this.#heldKeys = heldKeys
     this.#number = number
+    this.#id = id
+  }
+
+  about(id: string): RetryRound {
+    return new NumberedRound(this.#rejectedRounds, this.#heldKeys, this.#number, id)
+  }
+
+  get hasHeldKeys(): boolean {
+    return this.#heldKeys.size > 0
+  }
+
+  hold(range: number, key: string, reason: CarillonError): void {
+    if (this.checkKey(key) === undefined) this.#heldKeys.set(key, { number: this.#number, reason, range })
+  }
+
+  checkKey(key: string): CarillonError | undefined {
+    const held = this.hasHeldKeys ? this.#heldKeys.get(key) : undefined
+    return held !== undefined && this.#number <= held.number ? held.reason : undefined
+  }
+
+  releaseKeys(): void {
+    for (const held of this.#heldKeys.values())
+      if (held.number > (this.#rejectedRounds.get(held.range)?.number ?? -1))
+        this.#rejectedRounds.set(held.range, held)
+    this.#heldKeys.clear()
   }
 
   checkChange(range: number, rejection: CarillonError | undefined): CarillonError | undefined {
@@ -135,8 +200,9 @@ class NumberedRound implements RetryRound {
   }
 
   checkQuery(range: number, rejection: CarillonError | undefined): CarillonError | undefined {
-    const earlier = rejection === undefined ? this.#rejectionIn(range) : undefined
-    if (earlier === undefined) return rejection
+    if (rejection !== undefined) return rejection
+    const earlier = this.#rejectionIn(range)
+    if (earlier === undefined) return this.#id === undefined ? undefined : this.checkKey(this.#id)
     earlier.laterCallError ??= laterCallErrorOf(earlier.reason)
     return earlier.laterCallError
   }

@@ -25,7 +25,7 @@ export class Calls {
   }
 
   /** Handles a call. The response may be sent after the promise resolves. A thrown error becomes the error response. */
-  async handle(responder: Responder, call: number, request: CallRequest, round: RetryRound): Promise<void> {
+  async handle(responder: Responder, call: number, request: CallRequest, given: RetryRound): Promise<void> {
     const { method } = request
     const kind = callDefinitionOf(method)?.kind
     if (kind === undefined)
@@ -34,6 +34,7 @@ export class Calls {
         `This node does not support the method "${method}". Check that it runs the same Carillon version as the caller.`,
         { field: 'method' },
       )
+    const round = isTaskRequest(request) ? given.about(toTaskId(request.id)) : given
     if (method === 'result' || method === 'end')
       return this.#services.results.answer(responder, call, request.id, method === 'result', round)
     if (isCommand(request)) {

@@ -10,7 +10,7 @@ import { isStrict } from '../../model/task/policy.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { isBulkHandler } from '../../model/task/record-kind.ts'
 import { isTaskFinished } from '../../model/task/transitions.ts'
-import { BusyOwnerError } from '../../model/wire/busy-owner-error.ts'
+import { delaysOnlyCall } from '../../model/wire/busy-owner-error.ts'
 import { isPlainTask } from '../../model/wire/inbox-row.ts'
 import { isCoalesced } from '../runs/coalescing.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
@@ -22,7 +22,7 @@ import type { DefiningCall } from '../store/history/recent-results.ts'
 import { pauseAging } from '../store/request-log.ts'
 import type { RequestPacer } from '../store/request-pacer.ts'
 import { hasCalendars } from './calendars.ts'
-import { fifoQueueOf, type RetryRound, type TaskCallSequencer } from './call-order.ts'
+import { fifoQueueOf, orderKeysOfTask, type RetryRound, type TaskCallSequencer } from './call-order.ts'
 import { journalOvertaken } from './journal-response.ts'
 import { outboxReceiptIdOf, writeOutboxReceipt } from './schedule/outbox-receipts.ts'
 import { EXISTS, findRequest, REPLACED, type ScheduleResult } from './schedule/results.ts'
@@ -33,6 +33,8 @@ interface ScheduleCallsParts extends TaskUpsertParts {
   readonly pacer: RequestPacer
   /** Calls `use` once the queue lengths that `queueRefusal` needs for these tasks are in memory. */
   readonly withQueueCounts: <T>(tasks: readonly Definition[], use: () => T | Promise<T>) => T | Promise<T>
+  /** Returns true once the scan at startup has ended. */
+  readonly hasLoaded: () => boolean
   readonly hasOlderMember: () => boolean
   /** Returns an error if the node currently accepts no new work. */
   readonly refusal: () => CarillonError | undefined
@@ -156,6 +158,7 @@ export class ScheduleCalls {
     const { ownership, commitLog } = this.#parts
     const noQuorum = ownership().quorumRejection()
     const undecidable = this.#undecidableRanges(definitions)
+    let held = round.hasHeldKeys ? this.#heldRanges(definitions, round) : undefined
     const position = commitLog().position()
     const { isShared } = ownership()
     const { requests } = this.#parts.store
@@ -166,9 +169,12 @@ export class ScheduleCalls {
     for (let i = 0; i < definitions.length; i++) {
       const definition = definitions[i] as Definition
       const n = definition.requestNumber
-      const refusal = undecidable?.get(this.#parts.store.rangeOf(definition.id)) ?? noQuorum
-      const result = this.#scheduleOne(definition, caller, round, position, refusal)
+      const refusal = undecidable?.get(this.#rangeOf(definition)) ?? noQuorum
+      const result =
+        held?.get(this.#rangeOf(definition)) ??
+        this.#scheduleOne(definition, caller, round, position, refusal)
       if (result !== undefined) {
+        if (delaysOnlyCall(result)) held = (held ?? new Map()).set(this.#rangeOf(definition), result)
         results ??= new Array<ScheduleResult | undefined>(definitions.length).fill(undefined)
         results[i] = result
       }
@@ -186,10 +192,40 @@ export class ScheduleCalls {
       }
     }
     if (from >= 0) requests.add(caller, from, to, at, answer)
+    if (held !== undefined) this.#holdKeys(definitions, held, round)
     // A few new tasks among many duplicates would keep whole frames alive, which no journal segment accounts for.
     if (results !== undefined && 2 * results.filter(isStored).length < results.length)
       for (const [i, definition] of definitions.entries()) if (isStored(results[i])) definition.releaseFrame()
     return { results: results ?? ALL_CREATED, position }
+  }
+
+  #rangeOf({ id }: Definition): number {
+    return this.#parts.store.rangeOf(id)
+  }
+
+  /** Returns the error for each range in which the batch must stay behind a call that waits for the scan. */
+  #heldRanges(definitions: readonly Definition[], round: RetryRound): Map<number, CarillonError> {
+    const errors = new Map<number, CarillonError>()
+    if (this.#parts.hasLoaded()) round.releaseKeys()
+    for (const definition of definitions)
+      for (const key of orderKeysOfTask(definition)) {
+        const error = round.checkKey(key)
+        if (error !== undefined) errors.set(this.#rangeOf(definition), error)
+      }
+    return errors
+  }
+
+  /** The tasks of one range are retried together, so even the keys of the accepted tasks are held. */
+  #holdKeys(
+    definitions: readonly Definition[],
+    errors: ReadonlyMap<number, CarillonError>,
+    round: RetryRound,
+  ): void {
+    for (const definition of definitions) {
+      const range = this.#rangeOf(definition)
+      const error = errors.get(range)
+      if (error !== undefined) for (const key of orderKeysOfTask(definition)) round.hold(range, key, error)
+    }
   }
 
   /**
@@ -264,11 +300,8 @@ export class ScheduleCalls {
     } catch (error) {
       if (isCarillonError(error, 'TOO_OLD')) return this.#resultOfLateRetry(definition, position, error)
       if (isCarillonError(error, 'QUEUE_FULL')) this.#parts.waitedCalls.rejected([definition])
-      if (error instanceof BusyOwnerError) {
-        // The call is retried until the owner is ready. It must neither expire nor be overtaken.
-        pauseAging(store.requests, now())
-        return round.checkChange(store.rangeOf(definition.id), error)
-      }
+      // The call is retried until the owner is ready, so it must not expire.
+      if (delaysOnlyCall(error)) pauseAging(store.requests, now())
       if (isCarillonError(error)) return error
       if (error instanceof CorruptBytes) {
         return new CarillonError(

@@ -150,7 +150,7 @@ export function wireError(error: unknown): WireError {
       code: error.code,
       field: error.field,
       owner: error.owner,
-      ...(error instanceof BusyOwnerError && { isOwnerBusy: true }),
+      ...(error instanceof BusyOwnerError && { busyScope: error.scope }),
       stack: error.stack,
     }
   }
@@ -159,8 +159,9 @@ export function wireError(error: unknown): WireError {
 }
 
 /** Rebuilds a CarillonError from its serialized form. */
-export function fromWireError(error: WireError & { readonly isOwnerBusy?: unknown }): CarillonError {
-  if (error.code === 'NOT_OWNER' && error.isOwnerBusy === true) return new BusyOwnerError(error.message)
+export function fromWireError(error: WireError & { readonly busyScope?: unknown }): CarillonError {
+  if (error.code === 'NOT_OWNER' && (error.busyScope === 'range' || error.busyScope === 'call'))
+    return new BusyOwnerError(error.message, error.busyScope)
   return new CarillonError((error.code ?? 'ENGINE_STOPPED') as ErrorCode, error.message, {
     field: error.field,
     owner: error.owner,

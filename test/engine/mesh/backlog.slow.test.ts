@@ -1,8 +1,11 @@
 /** A backlog that does not fit in memory moves between the nodes together with its ranges. */
 
 import { expect, test, vi } from 'vitest'
+import { SimulatedStore } from '../../../sim/simulated-store.ts'
 import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
+import { BACKLOG_CHECKPOINT_KEY } from '../../../src/engine/store/keys.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
+import { rangeOfSequence } from '../../../src/model/task/ids.ts'
 import { RANGES } from './fixture.ts'
 import { EXACTLY_ONCE, idsOf, StrictFixture } from './strict-fixture.ts'
 
@@ -159,7 +162,8 @@ test('a recurring task stays punctual while its new owner scans a backlog', asyn
   expect(ticks).toBe(8)
 })
 
-test('a call that must check a waiting limit outlasts a long scan, and is not overtaken', async () => {
+/** Restarts the owner of the task `last`, slows down its scan, and gives the handler `other` a waiting limit. */
+async function scanningOwner() {
   const bed = await StrictFixture.start({}, OPTIONS)
   for (let at = 0; at < 3000; at += 50)
     await bed.done(bed.api.schedule(Array.from({ length: 50 }, () => ({ name: 'work' }))))
@@ -173,6 +177,11 @@ test('a call that must check a waiting limit outlasts a long scan, and is not ov
   owner.disk.latencyMs = call => (call === 'read' ? 800 : 0.2)
   owner.api.handle('other', () => new Promise(() => undefined), { limit: { waiting: 5 } })
   await bed.advance(100)
+  return { bed, owner }
+}
+
+test('a call that must check a waiting limit outlasts a long scan, and is not overtaken', async () => {
+  const { bed, owner } = await scanningOwner()
   const { api } = bed.up.find(node => node !== owner)
   const outcome = api.schedule({ id: 'last', name: 'other' }).catch(error => error)
   const isCancelled = api.cancel('last').catch(error => error)
@@ -181,4 +190,80 @@ test('a call that must check a waiting limit outlasts a long scan, and is not ov
   owner.disk.latencyMs = () => 0.2
   expect(await bed.done(outcome)).toMatchObject({ status: 'created' })
   expect(await bed.done(isCancelled)).toBe(true)
+})
+
+test.each(['the owner', 'another node'])(
+  'only related calls through %s wait behind a call that must check a waiting limit',
+  async via => {
+    const { bed, owner } = await scanningOwner()
+    const { api } = via === 'the owner' ? owner : bed.up.find(node => node !== owner)
+    const neighbours = Array.from({ length: 1000 }, (_, i) => `n${i}`).filter(
+      id => rangeOf(id, RANGES) === rangeOf('last', RANGES),
+    )
+    const answered = []
+    const track = (label, call) => call.finally(() => answered.push(label))
+    const related = [
+      track('schedule', api.schedule({ id: 'last', name: 'other' })),
+      track('get', api.task('last')),
+      track('cancel', api.cancel('last')),
+    ]
+    const unrelated = [track('unrelated', api.task(neighbours[0]))]
+    for (const id of neighbours.slice(1, 6)) {
+      await bed.advance(1130)
+      unrelated.push(track('unrelated', api.schedule({ id, name: 'work', after: '1h' })))
+    }
+    await bed.advance(5000)
+    expect(owner.engine.isLoading).toBe(true)
+    expect(answered).toEqual(unrelated.map(() => 'unrelated'))
+    owner.disk.latencyMs = () => 0.2
+    expect(await bed.done(Promise.all(related))).toMatchObject([{ status: 'created' }, { id: 'last' }, true])
+  },
+)
+
+test('a FIFO queue stays in order behind a call that must check a waiting limit', async () => {
+  const { bed, owner } = await scanningOwner()
+  const [{ api }] = bed.othersThan(owner)
+  const tenant = idsOf('t', 1000).find(
+    each => rangeOfSequence('other', each, RANGES) === rangeOf('last', RANGES),
+  )
+  const task = { name: 'other', tenant, inOrder: true }
+  const answered = []
+  // Only the first task is due, so the later calls need no count.
+  const calls = [
+    () => api.schedule(task),
+    () => api.schedule({ ...task, key: 'second', after: '1h' }),
+    () => api.schedule({ ...task, after: '1h' }),
+  ].map(async (call, i) => {
+    await new Promise(resolve => bed.clock.setTimer(i / 100, resolve))
+    answered.push((await call()).status)
+  })
+  await bed.advance(10_000)
+  expect([owner.engine.isLoading, answered]).toEqual([true, []])
+  owner.disk.latencyMs = () => 0.2
+  await bed.done(Promise.all(calls))
+  expect(answered).toEqual(['created', 'created', 'created'])
+})
+
+test('a strict call outlasts a startup that waits for a long scan', async () => {
+  const bed = await StrictFixture.start({}, OPTIONS)
+  for (let at = 0; at < 3000; at += 50)
+    await bed.done(bed.api.schedule(Array.from({ length: 50 }, () => ({ name: 'work' }))))
+  await bed.advance(6000)
+  const owner = bed.ownerOf('last')
+  owner.crash()
+  const store = new SimulatedStore(owner.disk)
+  await bed.done(store.open())
+  await bed.done(store.write([{ type: 'del', key: BACKLOG_CHECKPOINT_KEY }], { sync: true }))
+  await bed.done(store.close())
+  owner.disk.latencyMs = call => (call === 'read' ? 30 : 0.2)
+  const restarted = owner.start({ join: bed.nodes.map(({ host }) => host.address) })
+  await bed.until(() => owner.engine.mesh?.ranges.owners.owns(rangeOf('last', RANGES)) === true)
+  owner.disk.latencyMs = call => (call === 'read' ? 800 : 0.2)
+  const [{ api }] = bed.othersThan(owner)
+  const outcome = api.schedule({ id: 'last', name: 'other', ...EXACTLY_ONCE }).catch(error => error)
+  await bed.advance(90_000)
+  expect(owner.engine.hasStarted).toBe(false)
+  owner.disk.latencyMs = () => 0.2
+  await bed.done(restarted)
+  expect(await bed.done(outcome)).toMatchObject({ status: 'created' })
 })

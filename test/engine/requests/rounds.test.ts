@@ -34,3 +34,17 @@ test('a rejected query does not block changes', () => {
   expect(refusalEpochs.at(1).checkQuery(7, NOT_OWNER)).toBe(NOT_OWNER)
   expect(refusalEpochs.at(1).checkChange(7, undefined)).toBeUndefined()
 })
+
+test('a held key blocks only the calls about that key, until it is released', () => {
+  const rounds = new RejectedRounds()
+  rounds.at(3).hold(7, 'held', NOT_OWNER)
+  rounds.at(2).hold(7, 'held', NOT_OWNER)
+  expect(rounds.at(3).about('held').checkChange(7, undefined)).toBe(NOT_OWNER)
+  expect(rounds.at(3).about('held').checkQuery(7, undefined)).toBe(NOT_OWNER)
+  expect(rounds.at(3).about('other').checkChange(7, undefined)).toBeUndefined()
+  expect(rounds.at(4).about('held').checkChange(7, undefined)).toBeUndefined()
+  rounds.at(4).releaseKeys()
+  expect(rounds.at(4).hasHeldKeys).toBe(false)
+  expect(rounds.at(3).about('held').checkQuery(7, undefined)?.code).toBe('NOT_OWNER')
+  expect(rounds.at(4).about('held').checkChange(7, undefined)).toBeUndefined()
+})

@@ -61,11 +61,18 @@ export interface CallPart {
   /** Set while the owner keeps responding that it may lack the task. `since` is in monotonic ms. */
   missingData: { readonly error: CarillonError; readonly since: number } | undefined
   isSettled: boolean
-  /**
-   * `before` lists earlier pending changes to the same tasks. `followers` lists later parts that wait for this part.
-   */
-  before: readonly CallPart[]
+  /** The part's position among the pending changes to each of its tasks and FIFO queues. */
+  positions: readonly OrderPosition[]
+  /** The later parts that wait for this part. */
   readonly followers: CallPart[]
+}
+
+interface OrderPosition {
+  /** A task ID or a FIFO queue. */
+  readonly key: string
+  readonly part: CallPart
+  /** The previous change with this key. It can settle before its own predecessor, for example if it fails. */
+  previous: OrderPosition | undefined
 }
 
 export class ForwardedCall {
@@ -111,7 +118,7 @@ export class ForwardedCall {
       unresponsiveNode: undefined,
       missingData: undefined,
       isSettled: false,
-      before: EMPTY_LIST,
+      positions: EMPTY_LIST,
       followers: [],
     }))
     this.pendingParts = this.parts.length
@@ -177,10 +184,6 @@ export class ForwardedCall {
    */
   release(): void {
     if (this.request.method === 'schedule') this.request = { ...this.request, definitions: EMPTY_LIST }
-  }
-
-  get isReleased(): boolean {
-    return this.request.method === 'schedule' && this.request.definitions === EMPTY_LIST
   }
 
   /** Settles all parts without responding to the client. */
@@ -396,50 +399,59 @@ export class CallLimits {
 export class ClientCalls {
   readonly byNumber = new Map<number, ForwardedCall>()
   /** The latest unsettled change, by task ID or FIFO queue. */
-  readonly #lastChangeByTask = new Map<string, CallPart>()
+  readonly #lastChangeByTask = new Map<string, OrderPosition>()
 
   add(call: ForwardedCall): void {
     this.byNumber.set(call.number, call)
     for (const part of call.parts) {
-      const before = new Set<CallPart>()
+      const positions: OrderPosition[] = []
       for (const index of part.indexes) {
         const queue = call.fifoQueueOf(index)
-        if (queue !== undefined) this.#append(part, queue, before)
-        if (!call.hasGeneratedId(index)) this.#append(part, call.taskId(index), before)
+        if (queue !== undefined) this.#append(part, queue, positions)
+        if (!call.hasGeneratedId(index)) this.#append(part, call.taskId(index), positions)
       }
-      part.before = [...before]
+      part.positions = positions
     }
   }
 
-  #append(part: CallPart, key: string, before: Set<CallPart>): void {
-    const last = this.#lastChangeByTask.get(key)
-    if (last !== undefined && last !== part) before.add(last)
-    if (part.call.isChange) this.#lastChangeByTask.set(key, part)
+  #append(part: CallPart, key: string, positions: OrderPosition[]): void {
+    const previous = this.#lastChangeByTask.get(key)
+    if (previous?.part === part) return
+    const position = { key, part, previous }
+    positions.push(position)
+    if (part.call.isChange) this.#lastChangeByTask.set(key, position)
   }
 
   /** Stops tracking a settled part. */
   settled(part: CallPart): void {
     const { call } = part
     if (call.pendingParts === 0 && this.byNumber.get(call.number) === call) this.byNumber.delete(call.number)
-    // Break the chain, which would otherwise keep all earlier calls about the task in memory.
-    part.before = []
-    // Skip the cleanup if the call has already dropped its task definitions. That can happen when responses arrive
-    // after the call timed out.
-    if (this.#lastChangeByTask.size === 0 || call.isReleased) return
-    for (const index of part.indexes) {
-      this.#remove(part, call.taskId(index))
-      this.#remove(part, call.fifoQueueOf(index))
+    for (const position of part.positions) {
+      const pending = pendingBefore(position)
+      if (this.#lastChangeByTask.get(position.key) !== position) continue
+      if (pending === undefined) this.#lastChangeByTask.delete(position.key)
+      else this.#lastChangeByTask.set(position.key, pending)
     }
-  }
-
-  #remove(part: CallPart, key: string | undefined): void {
-    if (key !== undefined && this.#lastChangeByTask.get(key) === part) this.#lastChangeByTask.delete(key)
+    part.positions = EMPTY_LIST
   }
 }
 
+/** Returns the latest unsettled change before this position. Unlinks the settled ones, so that they can leave memory. */
+function pendingBefore(position: OrderPosition): OrderPosition | undefined {
+  while (position.previous?.part.isSettled === true) position.previous = position.previous.previous
+  return position.previous
+}
+
 /** Returns the first earlier change that prevents sending the part to this node in this round. */
-export function findBlockingChange({ before }: CallPart, node: string, round: number): CallPart | undefined {
-  return before.find(
-    ({ isSettled, inFlight }) => !isSettled && (inFlight?.node !== node || inFlight.round !== round),
-  )
+export function findBlockingChange(
+  { positions }: CallPart,
+  node: string,
+  round: number,
+): CallPart | undefined {
+  for (const position of positions) {
+    const earlier = pendingBefore(position)?.part
+    if (earlier !== undefined && (earlier.inFlight?.node !== node || earlier.inFlight.round !== round))
+      return earlier
+  }
+  return undefined
 }

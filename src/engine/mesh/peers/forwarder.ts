@@ -17,6 +17,7 @@
 
 import { CarillonError, isCarillonError, isTransientStoreError } from '../../../errors.ts'
 import type { Definition } from '../../../model/task/definition.ts'
+import { delaysOnlyCall } from '../../../model/wire/busy-owner-error.ts'
 import type { TaskRequest } from '../../../model/wire/calls.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import { isRetryableRejection, RejectedRounds } from '../../requests/call-order.ts'
@@ -42,6 +43,7 @@ import {
   OwnerRedirects,
   type RetryBackoffOptions,
   WaitingCalls,
+  type WaitingCallsHost,
 } from './owner-lookup.ts'
 
 export interface ForwarderOptions extends CallLimitsOptions, RetryBackoffOptions {}
@@ -75,6 +77,8 @@ export class Forwarder {
   readonly #owners: OwnerRedirects
   readonly #limits: CallLimits
   readonly #waiting: WaitingCalls
+  /** The parts that their owner cannot execute yet, although it accepts other calls. New calls do not queue behind them. */
+  readonly #delayed: WaitingCalls
   /** Keeps locally executed calls in order after a rejection. */
   readonly #rejectedRounds = new RejectedRounds()
   /**
@@ -96,11 +100,13 @@ export class Forwarder {
     this.#options = options
     this.#owners = new OwnerRedirects(parts)
     this.#limits = new CallLimits({ ...parts, expired: calls => this.#expire(calls) }, options)
-    this.#waiting = new WaitingCalls(parts.clock, options, {
+    const host: WaitingCallsHost = {
       probe: ({ call, range, indexes }, onResult) =>
         this.#probeOwner(range, call.taskId(indexes[0] as number), onResult),
       route: part => this.#route([part]),
-    })
+    }
+    this.#waiting = new WaitingCalls(parts.clock, options, host)
+    this.#delayed = new WaitingCalls(parts.clock, options, host)
   }
 
   /** The number of calls that await a response. */
@@ -161,12 +167,14 @@ export class Forwarder {
   /** Retries the queued calls. Called when this node gains ranges or a link opens. */
   retryNow(): void {
     this.#waiting.retryNow()
+    this.#delayed.retryNow()
   }
 
   stop(): void {
     for (const client of [...this.#clients.keys()]) this.gone(client)
     this.#limits.stop()
     this.#waiting.stop()
+    this.#delayed.stop()
   }
 
   // --- routing
@@ -201,11 +209,11 @@ export class Forwarder {
   }
 
   /** Queues a part behind the change `before`, or else until a node accepts calls for its range. */
-  #enqueue(part: CallPart, before?: CallPart, why?: string): void {
+  #enqueue(part: CallPart, before?: CallPart, why?: string, queue = this.#waiting): void {
     const full = this.#limits.add(part.call)
     if (full !== undefined) this.#rejectAtLimit(part, full)
     else if (before !== undefined) before.followers.push(part)
-    else this.#waiting.add(part, why)
+    else queue.add(part, why)
   }
 
   /** A call that ran on this node first is counted only when it is retried. The limit's error would hide that try. */
@@ -367,7 +375,10 @@ export class Forwarder {
       const isRedirected = this.#owners.recordRejection(part.range, node, error?.owner)
       // Follow only the first redirect immediately, because two nodes may redirect to each other.
       if (isRedirected && part.tries === 0) redirected.push(part)
-      else this.#enqueue(part, undefined, error && lastResponseText(node, error))
+      else {
+        const queue = delaysOnlyCall(error) ? this.#delayed : this.#waiting
+        this.#enqueue(part, undefined, error && lastResponseText(node, error), queue)
+      }
       part.tries++
     }
     this.#route(redirected)
@@ -389,7 +400,10 @@ export class Forwarder {
       for (const part of call.parts) {
         if (part.isSettled) continue
         part.unresponsiveNode = part.inFlight?.node ?? part.unresponsiveNode
-        const why = this.#describeMissingLink(part.range) ?? this.#waiting.why(part.range)
+        const why =
+          this.#describeMissingLink(part.range) ??
+          this.#waiting.why(part.range) ??
+          this.#delayed.why(part.range)
         const reason = part.unresponsiveNode ?? why
         const error = errors.get(reason) ?? timeoutError(part, why, waitedMs, this.#parts.rejection())
         errors.set(reason, error)
@@ -428,6 +442,7 @@ export class Forwarder {
     const { call } = part
     part.inFlight = undefined
     this.#waiting.remove(part)
+    this.#delayed.remove(part)
     this.#clients.get(call.client)?.settled(part)
     if (call.pendingParts === 0) this.#limits.remove(call)
     this.#routeFollowers(part)

@@ -72,7 +72,7 @@ export class OwnerRedirects {
 // A range is unavailable if it has no connected owner, or if a call to it was rejected or lost. One probe per range,
 // repeated with backoff, detects when all of its calls can continue.
 
-interface WaitingCallsHost {
+export interface WaitingCallsHost {
   /**
    * Probes the range's owner. `onResult` receives undefined if the owner accepts calls, or else the reason. It may
    * never be called.
