@@ -463,7 +463,9 @@ export class ByteReader {
 
 /** Bytes [start, end) as text; throws {@link CorruptBytes} if they are not UTF-8. */
 export function utf8Of(source: Uint8Array, start = 0, end = source.length): string {
-  if (end - start <= FLAT_STRING_LENGTH_MAX && isAscii(source, start, end))
+  // Only the native decoder throws for a range that is out of bounds.
+  const isInBounds = start >= 0 && start <= end && end <= source.length
+  if (end - start <= FLAT_STRING_LENGTH_MAX && isInBounds && isAscii(source, start, end))
     return decodeShortAscii(source, start, end - start)
   const text = native.utf8Slice.call(source, start, end)
   // The decoder replaces invalid bytes by U+FFFD, which a valid text may contain, too.

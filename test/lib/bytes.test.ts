@@ -176,6 +176,8 @@ describe('ByteWriter and ByteReader', () => {
       expect(utf8Of(raw.view())).toBe(text)
     }
     expect(() => utf8Of(new Uint8Array([0x61, 0xff]))).toThrow(CorruptBytes)
+    expect(() => utf8Of(new Uint8Array([0x61, 0x62]), 1, 3)).toThrow(RangeError)
+    expect(() => utf8Of(new Uint8Array([0x61, 0x62]), -1, 1)).toThrow(RangeError)
     expect(() => new ByteReader(new Uint8Array([3, 97, 98, 99])).utf8(2)).toThrow(CorruptBytes)
     expect(() => new ByteReader(new Uint8Array([3, 97, 98, 99])).lenBytes(2)).toThrow(CorruptBytes)
   })
