@@ -180,7 +180,7 @@ export class Backlog {
   /** Returns true if the task has been in a lane since its last change. */
   hasWaited(record: LiveRecord): boolean {
     const place = this.#places.get(record.id)
-    if (place?.entry !== this.#entryOf(record)) return false
+    if (place === undefined || place.entry !== this.#entryOf(record)) return false
     return place.wasAdded || this.isTurnOf(record) || this.#parts.isRead(record.range, record.dueAt)
   }
 
