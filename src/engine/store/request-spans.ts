@@ -6,6 +6,7 @@
  * in its own span. The spans are kept in short chunks, so that an insertion moves only a few of them.
  */
 
+import { upperBound } from '../../lib/upper-bound.ts'
 import type { PackedSpan } from './packed-requests.ts'
 import type { RequestChangeId } from './request-log.ts'
 
@@ -58,7 +59,7 @@ export class RequestSpans {
   }
 
   adopt(span: RequestSpan): void {
-    const index = Math.max(0, countUpTo(this.#chunks, span.from) - 1)
+    const index = Math.max(0, upperBound(this.#chunks, span.from, firstNumberOf) - 1)
     const chunk = this.#chunks[index]
     this.size++
     if (chunk === undefined) {
@@ -66,7 +67,7 @@ export class RequestSpans {
       return
     }
     chunk.from = Math.min(chunk.from, span.from)
-    chunk.spans.splice(countUpTo(chunk.spans, span.from), 0, span)
+    chunk.spans.splice(upperBound(chunk.spans, span.from, firstNumberOf), 0, span)
     if (chunk.spans.length > CHUNK_SPANS_MAX)
       this.#chunks.splice(index + 1, 0, chunkOf(chunk.spans.splice(CHUNK_SPANS_MAX / 2)))
   }
@@ -109,10 +110,10 @@ export class RequestSpans {
 
   /** Returns the last span that begins at `n` or before. */
   #lastUpTo(n: number): RequestSpan | undefined {
-    const count = countUpTo(this.#chunks, n)
+    const count = upperBound(this.#chunks, n, firstNumberOf)
     if (count === 0) return undefined
     const { spans } = this.#chunks[count - 1] as Chunk
-    return spans[countUpTo(spans, n) - 1]
+    return spans[upperBound(spans, n, firstNumberOf) - 1]
   }
 }
 
@@ -120,16 +121,6 @@ function chunkOf(spans: RequestSpan[]): Chunk {
   return { from: (spans[0] as RequestSpan).from, spans }
 }
 
-/** Counts the sorted items that begin at `n` or before. */
-function countUpTo<T extends { readonly from: number }>(items: readonly T[], n: number): number {
-  let from = 0
-  let to = items.length
-  // Check the last item first, because requests usually arrive in order.
-  if (to === 0 || (items[to - 1] as T).from <= n) return to
-  while (from < to) {
-    const middle = (from + to) >> 1
-    if ((items[middle] as T).from <= n) from = middle + 1
-    else to = middle
-  }
+function firstNumberOf({ from }: { readonly from: number }): number {
   return from
 }

@@ -12,6 +12,7 @@
  * queue is acknowledged, so the remaining changes are not examined.
  */
 
+import { upperBound } from '../../lib/upper-bound.ts'
 import type { Dot } from '../../model/task/versions.ts'
 import type { Replica } from './range/replica.ts'
 import type { VersionVector } from './version-vector.ts'
@@ -87,7 +88,7 @@ export class Acknowledgements {
       queue = { actor, copies, waiting: [] }
       this.#queues.set(key, queue)
     }
-    queue.waiting.splice(upperBound(queue.waiting, n), 0, waiting)
+    queue.waiting.splice(upperBound(queue.waiting, n, numberOf), 0, waiting)
     this.#length++
   }
 
@@ -95,7 +96,7 @@ export class Acknowledgements {
     const key = `${waiting.copies} ${waiting.actor}`
     const queue = this.#queues.get(key)
     if (queue === undefined) return
-    let i = upperBound(queue.waiting, waiting.n) - 1
+    let i = upperBound(queue.waiting, waiting.n, numberOf) - 1
     while (i >= 0 && queue.waiting[i] !== waiting && queue.waiting[i]?.n === waiting.n) i--
     if (queue.waiting[i] !== waiting) return
     queue.waiting.splice(i, 1)
@@ -108,7 +109,7 @@ export class Acknowledgements {
     if (this.#length === 0) return
     const callbacks: Array<() => void> = []
     for (const [key, queue] of this.#queues) {
-      const end = upperBound(queue.waiting, confirmedUpTo(queue, view))
+      const end = upperBound(queue.waiting, confirmedUpTo(queue, view), numberOf)
       if (end === 0) continue
       const stillWaiting: WaitingChange[] = []
       for (const each of queue.waiting.slice(0, end)) {
@@ -215,14 +216,6 @@ function confirmedUpTo({ actor, copies }: AckQueue, view: AckView): number {
   return copies === 'majority' ? most : Math.min(most, ...[...view.list, ...view.former].map(reached))
 }
 
-/** Returns the index of the first entry whose sequence number exceeds `n`. */
-function upperBound(waiting: readonly WaitingChange[], n: number): number {
-  let [from, to] = [0, waiting.length]
-  if (to > 0 && (waiting[to - 1] as WaitingChange).n <= n) return to
-  while (from < to) {
-    const middle = (from + to) >> 1
-    if ((waiting[middle] as WaitingChange).n <= n) from = middle + 1
-    else to = middle
-  }
-  return from
+function numberOf({ n }: WaitingChange): number {
+  return n
 }
