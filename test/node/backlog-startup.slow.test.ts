@@ -122,13 +122,17 @@ describe.each(['shutdown', 'crash'])('after a %s', how => {
       await bed.stop()
     })
 
-    test('inOrder tasks whose sequences do not fit in memory', async () => {
+    test('an inOrder task while the sequences do not fit in memory', async () => {
       const bed = await started()
-      await fill(bed, [...plain(1000), ...times(300, i => urgent('urgent', `t${i}`)), ...plain(1000)])
+      await fill(
+        bed,
+        times(300, i => ({ name: 'other', inOrder: true, tenant: `t${i}` })),
+      )
+      await fill(bed, [...plain(500), urgent('urgent'), ...plain(2500)])
       await restart(bed, how)
       const work = record(bed)
-      await bed.clock.advanceBy(60_000)
-      expect([work[0], work.length]).toEqual(['urgent', 2300])
+      await bed.clock.advanceBy(80_000)
+      expect([work[0], work.length]).toEqual(['urgent', 3001])
       await bed.stop()
     })
   })
