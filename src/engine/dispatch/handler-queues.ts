@@ -31,6 +31,7 @@ export class HandlerQueues<R extends DueRun> {
   readonly #queues = new LastLookupCachingMap<string, RunQueue<R>>()
   /** The non-empty queues whose handler has a worker, in round-robin order. */
   readonly #rotation = new Deque<RunQueue<R>>()
+  #priorityFloors: ReadonlyMap<string, number> = new Map()
   #queuedCount = 0
   #queuedWeight = 0
 
@@ -88,6 +89,15 @@ export class HandlerQueues<R extends DueRun> {
     const queue = this.#queueOf(tail.name)
     queue.detachTail(tail)
     if (!queue.inRotation && !this.#workers.hasHandler(queue.name)) this.#deleteIfEmpty(queue.name)
+  }
+
+  setPriorityFloors(floors: ReadonlyMap<string, number>): void {
+    const names = [...this.#priorityFloors.keys(), ...floors.keys()]
+    this.#priorityFloors = floors
+    for (const name of names) {
+      const queue = this.#queues.get(name)
+      if (queue !== undefined) queue.priorityFloor = floors.get(name)
+    }
   }
 
   hold(name: string, count: number): void {
@@ -248,6 +258,7 @@ export class HandlerQueues<R extends DueRun> {
     if (queue === undefined) {
       queue = new RunQueue<R>(name)
       this.#beginGapIfUnserved(queue, Number.NEGATIVE_INFINITY)
+      queue.priorityFloor = this.#priorityFloors.get(name)
       this.#queues.set(name, queue)
     }
     return queue
