@@ -272,7 +272,8 @@ function answeredCalls(bytes: Uint8Array): number[] {
     } else if (type === MESSAGE.abort) {
       reader.varuint()
       reader.u8()
-    } else reader.utf8(JSON_BYTES_MAX)
+    } else if (type === MESSAGE.left) reader.varuint()
+    else reader.utf8(JSON_BYTES_MAX)
   }
   return calls
 }
