@@ -220,6 +220,7 @@ export class HandlerRun implements Run {
         new RunStepsHost(this, this.#host),
         known && decodeRecordedSteps(known, this.#host.now()),
       )
+      if (abandonedRuns.has(this)) this.#steps.onAbandoned()
     }
     return this.#steps
   }
@@ -428,12 +429,20 @@ export class HandlerRun implements Run {
     this.#controller.abort(reason)
     this.#steps?.abort()
   }
+
+  /** Called after the abort if no engine will receive this attempt's steps any more. */
+  abandon(): void {
+    abandonedRuns.add(this)
+    this.#steps?.onAbandoned()
+  }
 }
 
 /** Each run's latest progress, as JSON. This is not a field of the run, because most runs report no progress. */
 const latestProgress = new WeakMap<HandlerRun, string>()
 
 const suspendedRuns = new WeakSet<HandlerRun>()
+
+const abandonedRuns = new WeakSet<HandlerRun>()
 
 /** When the pause after the latest 429 response of an attempt or step ends, in epoch ms. */
 const rateLimitedUntil = new WeakMap<object, number>()

@@ -680,9 +680,10 @@ export class RunSteps {
     return this.#calls.hasUnconfirmedUndoableStep
   }
 
-  /** Called when no engine will receive this attempt's steps any more. */
+  /** Reports the unconfirmed steps to the worker. No further step starts, because its commit would never be confirmed. */
   onAbandoned(): void {
     this.#calls.onAbandoned()
+    this.abort()
   }
 
   /** Aborts the attempt, so that no further step starts. */

@@ -361,7 +361,7 @@ export class Worker implements LinkUser, ExecutorHost {
     } else if (type === MESSAGE.left) {
       const handle = reader.varuint()
       const run = this.#runs.get(handle) ?? this.#timedOutReports.takeEnded(handle)
-      if (run?.hasSteps === true) run.steps.onAbandoned()
+      run?.abandon()
     } else if (type === MESSAGE.costQuery) void this.#answerCostQuery(...readCostQuery(reader))
     else return this.#annotations.read(type, reader)
     return true

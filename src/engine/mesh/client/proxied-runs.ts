@@ -403,8 +403,8 @@ export class ProxiedRuns {
   /** Aborts a detached attempt that no engine will resume. */
   abandon(attempt: ClientAttempt, reason: AbortReason): void {
     if (!this.kept.removeDetached(attempt)) return
-    this.#forget(attempt)
     this.#abort(attempt, reason)
+    this.#forget(attempt)
     this.isHelloDue = true
   }
 

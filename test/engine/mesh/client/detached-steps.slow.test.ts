@@ -8,7 +8,7 @@ beforeEach(() => {
   return () => warnings.mockRestore()
 })
 
-async function cutOffDuringCharge({ shape, guarantee, stepMs, isDeclined = false }) {
+async function cutOffDuringCharge({ shape, guarantee, stepMs, isDeclined = false, loadMs = 0 }) {
   const world = new ClientWorld(1, shape)
   const { bed } = world
   await world.start(0)
@@ -16,6 +16,10 @@ async function cutOffDuringCharge({ shape, guarantee, stepMs, isDeclined = false
   const effects: string[] = []
   await client.open(bed, {
     async order(run) {
+      if (loadMs > 0) {
+        effects.push('load')
+        await client.sleep(loadMs)
+      }
       const charge = async () => {
         effects.push('begin')
         await client.sleep(stepMs)
@@ -113,4 +117,15 @@ test.each([
   healAgain()
   await bed.advance(150_000)
   expect(effects).toEqual(['begin', 'charge', 'refund'])
+})
+
+test('an attempt that was abandoned before its first step starts no step, and ends', async () => {
+  const story = { guarantee: 'at-least-once', shape: 'copies', stepMs: 2000, loadMs: 60_000 }
+  const { bed, client, effects, cancel, heal } = await cutOffDuringCharge(story)
+  await cancel()
+  await bed.advance(30_000)
+  heal()
+  await bed.advance(150_000)
+  expect(effects).toEqual(['load'])
+  await bed.done(client.api.close({ graceMs: 60_000 }), 10_000)
 })
