@@ -39,6 +39,8 @@ interface OccurrenceParts {
   readonly hasWorker: (name: string) => boolean
   /** If the handler's waiting tasks had no worker at `at`, returns when they got one, or Infinity. In epoch ms. */
   readonly withoutWorkerUntil: (name: string, at: number) => number | undefined
+  /** Returns when this node acquired the range, in epoch ms. */
+  readonly ownedSince: (range: number) => number
   /** Returns true if the task has been in the backlog since its last change. */
   readonly isInBacklog: (record: LiveRecord) => boolean
   /** Returns true if no worker allows the run's shell command. */
@@ -125,7 +127,8 @@ export class Occurrences {
     const { misfire } = definition.policy
     if (misfire.kind !== 'skip') return false
     if (!this.#parts.isInBacklog(record) && this.#deferredOccurrence.get(record) !== next) return false
-    const servedAt = this.#parts.withoutWorkerUntil(definition.queue, Math.max(next, definition.madeAt))
+    const arrivedAt = Math.max(next, definition.madeAt, this.#parts.ownedSince(record.range))
+    const servedAt = this.#parts.withoutWorkerUntil(definition.queue, arrivedAt)
     return (servedAt ?? next) - next <= misfire.afterMs
   }
 

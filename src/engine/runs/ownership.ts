@@ -66,6 +66,8 @@ export interface Ownership {
   readonly recentOutageAt: number
   /** Returns true if work that became due `lateMs` ago has waited for ranges to move, while this node was serving. */
   wasDelayedByRebalancing(lateMs: number): boolean
+  /** Returns how long this node has owned the range. Infinity on a standalone node. */
+  ownedForMs(range: number): number
   /** True for a short time after this engine has taken over a database slot from a scheduler that stopped gracefully. */
   readonly areWorkersReconnecting: boolean
   /** Returns the error for a change to a named task, which needs both `mayDecide` and a write quorum. */
@@ -111,6 +113,7 @@ export const STANDALONE_OWNERSHIP: Ownership = {
   hasUnreachableMember: false,
   recentOutageAt: Number.POSITIVE_INFINITY,
   wasDelayedByRebalancing: () => false,
+  ownedForMs: () => Number.POSITIVE_INFINITY,
   areWorkersReconnecting: false,
   decisionRejection: () => undefined,
   quorumRejection: () => undefined,

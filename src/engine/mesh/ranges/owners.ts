@@ -257,6 +257,10 @@ export class Owners implements Ownership {
     return this.#parts.rebalancing.hasDelayed(lateMs)
   }
 
+  ownedForMs(range: number): number {
+    return this.owns(range) ? this.#parts.clock.monotonic() - (this.#ownedSince[range] as number) : 0
+  }
+
   /** True while the strict tasks of an owned range are not adopted yet, so their attempts are unknown. */
   get isAcquiringEpochs(): boolean {
     return this.#parts.strict()?.isAcquiring === true

@@ -132,6 +132,7 @@ export function createOccurrences(lifecycle: FeatureLifecycle): Occurrences {
     queuePauseEnd: (name, tenant) => context.host.limits.queuePauses.endOf(name, tenant),
     hasWorker: name => lifecycle.dispatcher.hasWorker(name),
     withoutWorkerUntil: (name, at) => lifecycle.dispatcher.withoutWorkerUntil(name, at),
+    ownedSince: range => context.now() - context.ownership().ownedForMs(range),
     isInBacklog: record => context.host.recordCache.backlog.hasWaited(record),
     isForbidden: run => lifecycle.dispatcher.isForbidden(run),
     wasDelayedByHandover: (range, instant) =>

@@ -1,0 +1,37 @@
+/** A new owner's backlog applies `misfire: 'skip'` as a queue with room would. */
+
+import { expect, test } from 'vitest'
+import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
+import { StrictFixture } from './strict-fixture.ts'
+
+const TINY = { dispatcher: { ...DEFAULT_OPTIONS.dispatcher, queueMax: 8 }, backlogMax: 8 }
+
+test.each([
+  ['default', {}],
+  ['tiny', TINY],
+])(
+  'with the %s budget, a task that is taken over after its last worker has left is skipped',
+  async (_, engine) => {
+    const bed = await StrictFixture.start({}, { engine })
+    const owner = bed.ownerOf('reminder')
+    const [host] = bed.othersThan(owner)
+    const ran = new Set()
+    const work = run => {
+      ran.add(run.taskId)
+      return host.sleep(1000)
+    }
+    const removeWorker = host.addWorker('first', { work })
+    await bed.done(host.api.schedule(Array.from({ length: 3000 }, (_, i) => ({ id: `t${i}`, name: 'work' }))))
+    const misfire = { kind: 'skip', after: '30s' }
+    await bed.done(host.api.schedule({ id: 'reminder', name: 'work', after: '2s', misfire }))
+    await bed.advance(1000)
+    owner.crash({ powerCut: true })
+    await bed.advance(2000)
+    removeWorker()
+    await bed.advance(120_000)
+    host.addWorker('second', { work: run => void ran.add(run.taskId) })
+    await bed.advance(60_000)
+    expect(ran.size).toBe(3000)
+    expect(ran.has('reminder')).toBe(false)
+  },
+)
