@@ -56,9 +56,13 @@ export function checkTask(history: InstancesHistory, task: ObservedTask, runs: r
     isLate(delaysOf(history, first, task.caller), dueAt, first.from)
   )
     fail('progress', 'started late')
-  if (disturbancesOf(history).some(each => overlap(each, life))) return
+  // A standby receives only the events of its own runs.
+  const mayLoseEvent = (each: Fault): boolean =>
+    overlap(each, life) &&
+    (each.part !== 'standby' || invocations.some(({ instance }) => each.victims.includes(instance)))
+  if (history.injectedFaults.some(mayLoseEvent) || history.downtimes.some(each => overlap(each, life))) return
   const notified = history.notified.get(id) ?? []
-  const mayMissEvent = history.shutdowns.some(each => overlap(each, life))
+  const mayMissEvent = history.shutdowns.some(mayLoseEvent)
   if (notified.length > 1 || (notified.length === 0 && !mayMissEvent))
     fail('events', `was reported to ${notified.length} nodes`)
 }
@@ -141,10 +145,6 @@ function isExcusedAsUnknown(
 
 function lifetimeOf({ clock }: InstancesHistory, dueAt: number, { endedAt }: RunView): Period {
   return { from: dueAt, until: (endedAt ?? Number.POSITIVE_INFINITY) - clock.wallOffset + UNSTORED_MS }
-}
-
-function disturbancesOf({ injectedFaults, downtimes }: InstancesHistory): Period[] {
-  return [...injectedFaults, ...downtimes]
 }
 
 /**

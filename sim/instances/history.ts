@@ -71,7 +71,7 @@ export class InstancesHistory extends SimulationHistory {
   readonly calls: ObservedCall[] = []
   readonly injectedFaults: Fault[] = []
   /** The periods in which instances were closing. */
-  readonly shutdowns: Period[] = []
+  readonly shutdowns: Fault[] = []
   /** The periods in which no node accepted runs. */
   readonly downtimes: Period[] = []
   /** The tasks whose end the client's `watch()` has reported, and when it reported gaps. */

@@ -14,7 +14,7 @@ import { channelPair } from '../channel.ts'
 import { pickOf } from '../seeded-random.ts'
 import { SCHEME } from './backend.ts'
 import { Connection, type DatabaseServer } from './database-server.ts'
-import type { InstancesPorts } from './history.ts'
+import type { Fault, InstancesPorts, Period } from './history.ts'
 import type { InstancesPlan } from './plan.ts'
 import { ProcessWithGlobals } from './virtual-globals.ts'
 
@@ -122,10 +122,18 @@ export class InstanceProcess {
       this.#ports.history.fail('exceptions', `the engine of ${this.name} failed: ${cause.stack}`)
   }
 
+  /** Records the start of a drain or a shutdown. The caller sets its end. */
+  beginShutdown(): Period {
+    const { history } = this.#ports
+    const part = this.isScheduler ? 'scheduler' : 'standby'
+    const shutdown: Fault = { ...history.begin(), part, victims: [this.name] }
+    history.shutdowns.push(shutdown)
+    return shutdown
+  }
+
   async close(graceMs: number): Promise<void> {
     const { history, trace } = this.#ports
-    const shutdown = history.begin()
-    history.shutdowns.push(shutdown)
+    const shutdown = this.beginShutdown()
     this.closing.abort()
     trace.note(`${this.name} closes within ${graceMs} ms`)
     const closed = this.process.run(async () => this.api?.close({ graceMs }))

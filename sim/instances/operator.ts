@@ -105,8 +105,7 @@ export class Operator {
     await this.#pause([1500])
     node.closing.abort()
     const { history } = this.#ports
-    const shutdown = history.begin()
-    history.shutdowns.push(shutdown)
+    const shutdown = node.beginShutdown()
     await history.within(
       GRACE_MS,
       `draining ${node.name}`,

@@ -21,3 +21,23 @@ test.each([
   checkTask(history, { ...task, guarantee: 'at-least-once' }, [run])
   expect(history.violations.some(({ checker }) => checker === 'progress')).toBe(isLate)
 })
+
+test.each([
+  ['injectedFaults', 'standby', false],
+  ['injectedFaults', 'healthy', true],
+  ['shutdowns', 'standby', false],
+  ['shutdowns', 'healthy', true],
+])(
+  "a standby's entry in %s excuses only its own missing events: a run on %s",
+  (list, instance, isReported) => {
+    const history = new InstancesHistory(new VirtualClock())
+    history[list].push({ from: 0, until: 20_000, victims: ['standby'], part: 'standby' })
+    history.watched.tasks.add('t0')
+    const invocations = [
+      { from: 1000, until: 1001, instance, attempt: 1, limit: undefined, isAborted: false },
+    ]
+    const task = { number: 0, id: 't0', handler: 'plain', durationMs: 1, dueAt: 1000, invocations }
+    checkTask(history, { ...task, guarantee: 'at-least-once' }, [{ state: 'completed', result: instance }])
+    expect(history.violations.some(({ checker }) => checker === 'events')).toBe(isReported)
+  },
+)
