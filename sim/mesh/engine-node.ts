@@ -150,6 +150,11 @@ export class EngineNode implements MeshNode, TaskNode {
     return this.#engine?.mesh?.membership
   }
 
+  /** The names of the voting nodes that this engine knows. A change of the voters has two sets. */
+  get voterSets(): ReadonlyArray<readonly string[]> {
+    return this.#engine?.mesh?.ranges.voters.nodeSets ?? []
+  }
+
   /** The engine's task store, once it has been replayed. */
   get taskStore(): Engine['storage']['store'] | undefined {
     return this.#engine?.mesh === undefined ? undefined : this.#engine.storage.store

@@ -94,6 +94,9 @@ export class MeshHistory extends SimulationHistory {
   /** Every time that a node's failure detector suspected a member of being dead, or learned of such a suspicion. */
   readonly suspicions: { readonly at: number; readonly node: number; readonly about: StoreId }[] = []
   readonly injectedFaults: InjectedFault[] = []
+  /** The voters that each running node knew when a fault began. */
+  readonly voterSets: { readonly at: number; readonly node: number; readonly voters: readonly number[] }[] =
+    []
   /** Periods in which retransmissions or a slow link delayed frames by seconds. */
   readonly congestionPeriods: { from: number; to: number }[] = []
   /** The task workload's history, or undefined in membership-only simulations. */

@@ -231,6 +231,7 @@ export class MeshWorld {
     const { fault, nodes, others = [] } = strike
     const report = { fault, nodes, others, from: history.now, to: Number.POSITIVE_INFINITY }
     history.injectedFaults.push(report)
+    this.#recordVoters()
     const random = streamOf(this.#faultContext.random, `${fault} ${nodes}`)
     const endFault = getMeshFault(fault).strike({ ...this.#faultContext, random }, strike)
     const end = (): void => {
@@ -240,6 +241,15 @@ export class MeshWorld {
     }
     this.#activeFaults.add(end)
     clock.setTimer(strike.lastsMs, end)
+  }
+
+  #recordVoters(): void {
+    const { history } = this.#ports
+    for (const { number: node, voterSets } of this.#nodes.filter(({ isUp }) => isUp))
+      for (const names of voterSets) {
+        const voters = this.#nodes.filter(({ name }) => names.includes(name)).map(({ number }) => number)
+        history.voterSets.push({ at: history.now, node, voters })
+      }
   }
 
   #recordCongestion(from: number, to: number): void {

@@ -36,7 +36,8 @@ export function faultsDelaying(
   due: number,
 ): InjectedFault[] {
   const wait = { history, since: due, until: first.startedAt }
-  // The owner executes a call only while it can reach a write quorum.
+  const range = rangeOf(id, RANGES)
+  // The owner executes a call only while it can reach a write quorum, and a majority of the voters.
   const gateways = ops
     .filter(({ method }) => method !== 'cancel' && method !== 'pause')
     .filter(({ sentAt, ackAt }) => sentAt <= wait.until && (ackAt === undefined || ackAt > due))
@@ -48,7 +49,7 @@ export function faultsDelaying(
     ...faultsOfAttempt(wait, first),
     ...(gateways.length === 0
       ? []
-      : [...faultsOfEngines(wait, gateways), ...faultsOfQuorum(wait, rangeOf(id, RANGES))]),
+      : [...faultsOfEngines(wait, gateways), ...faultsOfQuorum(wait, range), ...faultsOfVoters(wait, range)]),
     ...parents.flatMap(each => [
       ...faultsOfAttempt(wait, each),
       ...faultsOfQuorum(wait, rangeOf(each.story.id, RANGES)),
@@ -119,6 +120,19 @@ function faultsOfQuorum(wait: Wait, range: number): InjectedFault[] {
       return healthyCount < quorum ? faults.flat() : []
     }),
   )
+}
+
+/** Returns the faults of the voters at the moments when a fault left the range's owner without a majority of them. */
+function faultsOfVoters({ history, since, until }: Wait, range: number): InjectedFault[] {
+  const owners = ownersOf(history, range, since, until)
+  return history.voterSets.flatMap(({ at, node, voters }) => {
+    if (at > until || !owners.includes(node)) return []
+    const moment = Math.max(at, since)
+    const faults = voters.map(voter =>
+      faultsOfEngines({ history, since: moment, until: moment }, [voter]).filter(({ from }) => from <= at),
+    )
+    return 2 * faults.filter(({ length }) => length === 0).length > voters.length ? [] : faults.flat()
+  })
 }
 
 function faultsOfEngines({ history, since, until }: Wait, nodes: readonly number[]): InjectedFault[] {

@@ -1261,6 +1261,17 @@ describe('timeliness', () => {
       expect(judged(timelinessChecker)).toHaveLength(failures)
     })
 
+    test.each([
+      ['a pending call needs a majority of the voters', 103_005, [0, 3, 4], 0],
+      ['a pending call needs no more than that majority', 103_005, [0, 1, 2, 3, 4], 1],
+      ['an acknowledged task needs no voter', 100_005, [0, 3, 4], 1],
+    ])('%s', (_, ackAt, voters, failures) => {
+      ran(oneShot('a', 100_000, 100_000, { ackAt }), 103_000)
+      strike('crash', 99_000, 103_000, [3, 4])
+      history.voterSets.push({ at: 99_000, node: 0, voters })
+      expect(judged(timelinessChecker)).toHaveLength(failures)
+    })
+
     test('a member that has lost its disk is missing from the quorum', () => {
       ran(oneShot('a', 100_000, 100_000, { ackAt: 120_005 }), 120_000)
       strike('restart', 99_000, 120_000, [1])
