@@ -107,6 +107,8 @@ export function readFrame(bytes: Uint8Array, events: FrameEvents): void {
       const count = reader.varuint()
       for (let i = 0; i < count; i++) events.run(readRun(reader))
     } else if (type === MESSAGE.abort) events.abort(reader.varuint(), reader.u8())
+    // These workers have no steps to report for an abandoned attempt.
+    else if (type === MESSAGE.left) reader.varuint()
     else if (type === MESSAGE.event) events.event(JSON.parse(reader.utf8(2 ** 24)) as EngineEvent)
     else if (type === MESSAGE.near) {
       // This message hints at the ranges that a client should prefer for generated task IDs. Simulated clients only

@@ -179,7 +179,10 @@ export class Shutdown {
     const areOutcomesWritten = (): boolean =>
       execution.recordCache.hasMarkers && (heldOutcomes.size === 0 || mesh?.ranges.owners.isPrimary !== true)
     const isDone = (): boolean =>
-      this.#awaitedAttempts(from) + detached.size === 0 && isAnswered() && areOutcomesWritten()
+      this.#awaitedAttempts(from) + detached.size === 0 &&
+      !this.#awaitsCancelledSteps() &&
+      isAnswered() &&
+      areOutcomesWritten()
     await this.#waitUntil(isDone, until)
     if (!hasSuccessor) await this.#serveLastCalls(until)
     // The engine may have failed during the waits.
@@ -241,6 +244,13 @@ export class Shutdown {
     return [...this.#engine.execution.dispatcher.workers].some(
       ({ isRemote, isClient, attemptCount }) =>
         !isRemote && attemptCount > 0 && !(isClient && this.#hasStandby),
+    )
+  }
+
+  /** A cancelled attempt no longer counts as running, but the rollback needs the step that it is executing. */
+  #awaitsCancelledSteps(): boolean {
+    return [...this.#engine.execution.dispatcher.workers].some(
+      worker => !worker.isClient && worker.cancelledWorkflowCount > 0,
     )
   }
 

@@ -72,6 +72,7 @@ export type LocalDispatcher = RunDispatcher<ForwardedRun> &
       | 'localRegistrations'
       | 'sessionOf'
       | 'holderOf'
+      | 'abandon'
       | 'askCosts'
     >
   }
@@ -122,7 +123,10 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     this.detached = new DetachedRuns({
       ...parts,
       linkedRuns: () => this.#allRuns().filter(run => run.isKept && !this.#isAtClient(run)),
-      abort: (run, reason) => this.abortRun(run, reason),
+      abort: (run, reason) => {
+        this.abortRun(run, reason)
+        this.#abandon(run)
+      },
       registrationChanged: () => {
         this.#mustAnnounceNow = true
         parts.requestTurnEnd()
@@ -232,7 +236,15 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   onOwnerLost(run: ForwardedRun): void {
     if (this.#isAtClient(run)) this.#parts.dispatcher().leaveWithClient(run)
     else if (run.isKept && run.place === 'sent') this.detached.detach(run)
-    else this.#withdrawRun(run, 'elsewhere')
+    else {
+      this.#withdrawRun(run, 'elsewhere')
+      this.#abandon(run)
+    }
+  }
+
+  #abandon(run: ForwardedRun): void {
+    this.#parts.dispatcher().workers.abandon(run)
+    this.#parts.requestTurnEnd()
   }
 
   #isAtClient({ place, handle }: ForwardedRun): boolean {

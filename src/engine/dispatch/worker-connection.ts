@@ -86,6 +86,8 @@ export interface HandlerCredit<R extends DueRun> {
 /** Counts the runs of one handler that a worker holds. */
 export interface CreditUsage {
   used: number
+  /** True once a run of the handler has sent steps. */
+  hasSteps?: true
 }
 
 /** What is known about a worker's process, if its channel would stay open after a crash (engine/instance/worker-watch.ts). */
@@ -199,6 +201,8 @@ export class WorkerConnection<R extends DueRun> {
   #unsentAttempts: Array<Attempt<R>> = []
   readonly #messages = new ByteWriter(4096)
   #aborts: Array<{ readonly handle: number; readonly reason: AbortReason }> = []
+  /** The aborted attempts whose steps can no longer reach their owners. The worker learns of them after the aborts. */
+  #abandoned: number[] = []
   /** Buffered step updates and attempt reconciliation messages. */
   readonly #updates = new ByteWriter(1024)
   #registrations: readonly ClientRegistration[] = []
@@ -344,6 +348,7 @@ export class WorkerConnection<R extends DueRun> {
       const bytes = reader.lenBytes(STEPS_MESSAGE_BYTES_MAX)
       if (attempt?.isSent !== true) return true
       const { run, endedLabel, abortReason } = attempt
+      attempt.credit.usage.hasSteps = true
       const isCancelled = abortReason !== undefined && isCancelReason(abortReason)
       if (endedLabel === undefined || isCancelled) this.#host.onStepMessage(run, bytes, isCancelled)
       else if (abortReason === 'elsewhere') this.#host.onSupersededSteps(run, bytes)
@@ -396,6 +401,24 @@ export class WorkerConnection<R extends DueRun> {
     if (attempt.isSent) this.#aborts.push({ handle: attempt.handle, reason })
     else if (this.#attempts.delete(attempt.handle)) this.#releaseCredit(attempt.credit, attempt.payloadBytes)
     return attempt.isSent
+  }
+
+  /** Tells a local worker that the run's aborted attempt has lost its owner. The worker then reports the steps to undo. */
+  abandon(run: R): void {
+    // A client's proxy would stop relaying the attempt's outcome.
+    if (this.isRemote || this.isClient) return
+    for (const attempt of this.#attempts.values())
+      if (attempt.run === run && attempt.isSent) this.#abandoned.push(attempt.handle)
+  }
+
+  /** The number of cancelled workflow attempts that have yet to end. Their last steps must still reach the rollback. */
+  get cancelledWorkflowCount(): number {
+    let count = 0
+    for (const { run, credit, abortReason } of this.#attempts.values()) {
+      const isWorkflow = credit.usage.hasSteps === true || (run.handlerVersion ?? 0) > 0
+      if (isWorkflow && abortReason !== undefined && isCancelReason(abortReason)) count++
+    }
+    return count
   }
 
   /** Announces this engine's shutdown. A client then switches to another gateway. */
@@ -459,13 +482,18 @@ export class WorkerConnection<R extends DueRun> {
       out.bytes(this.#updates.view())
       this.#updates.reset()
     }
-    if (this.#aborts.length === 0) return
+    if (this.#aborts.length + this.#abandoned.length === 0) return
     for (const { handle, reason } of this.#aborts) {
       out.u8(MESSAGE.abort)
       out.varuint(handle)
       out.u8(ABORT_REASONS.indexOf(reason))
     }
+    for (const handle of this.#abandoned) {
+      out.u8(MESSAGE.left)
+      out.varuint(handle)
+    }
     this.#aborts = []
+    this.#abandoned = []
   }
 
   /** Returns true if the worker may have invoked the attempt's handler. */
@@ -492,6 +520,7 @@ export class WorkerConnection<R extends DueRun> {
     this.#messages.reset()
     this.#updates.reset()
     this.#aborts = []
+    this.#abandoned = []
   }
 
   #writeTraces(out: ByteWriter): void {

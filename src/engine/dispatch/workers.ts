@@ -76,6 +76,11 @@ export class Workers<R extends DueRun> {
     list.splice(list.indexOf(worker), 1)
   }
 
+  /** Tells the local worker that has the aborted run that the run's owner is lost. */
+  abandon(run: R): void {
+    for (const worker of this) worker.abandon(run)
+  }
+
   /** Returns the worker that holds the attempt with this handle. */
   holderOf(handle: number): WorkerConnection<R> | undefined {
     const holds = ({ attempts }: WorkerConnection<R>): boolean => attempts.has(handle)

@@ -80,7 +80,7 @@ export const MESSAGE = {
   resume: 42,
   /**
    * Notifies a client that the node it is connected to has lost contact with the task's owner. The client should keep
-   * the attempt running. From a client's proxy to its worker, the message means that no engine will resume the attempt.
+   * the attempt running. To a worker, the message means that no engine will resume the attempt.
    * Field: varuint attempt handle.
    */
   left: 43,

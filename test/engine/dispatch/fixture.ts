@@ -242,6 +242,10 @@ export class FakeWorker {
         this.aborts.push(`${id} ${ABORT_REASONS[reader.u8()]}`)
         continue
       }
+      if (type === MESSAGE.left) {
+        reader.varuint()
+        continue
+      }
       if (type !== MESSAGE.runs) throw new Error(`message ${type} to a worker`)
       this.runsMessages++
       const count = reader.varuint()
