@@ -63,6 +63,9 @@ function tookEffect(
   const { hitCounter } = getMeshFault(fault)
   if (hitCounter !== undefined) return history.counters[hitCounter] !== undefined
   if (fault === 'join') return nodes.some(node => wasNodeRunning(history, node, from, to))
+  // A start outdates the disk's image, even if the node was down when the image was taken.
+  const hasStarted = history.starts.some(({ node, at }) => nodes.includes(node) && at > from && at < to)
+  if (fault === 'rollback' && hasStarted) return true
   const until = from + effectiveMsMin(fault, plan.profile)
   const wasRunning = (node: number): boolean =>
     [from, until].every(at => wasNodeRunning(history, node, at, at))

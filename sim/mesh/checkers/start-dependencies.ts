@@ -67,7 +67,18 @@ function faultsOfAttempt(wait: Wait, { story, client, fence }: Attempt): Injecte
       : history.starts.map(({ node }) => node)
   const faults = faultsAffecting(history, nodes, since, until)
   const lostVotes = fence === undefined ? [] : faults.flatMap(each => diskLossesProlongedBy(history, each))
-  return [...faults, ...lostVotes, ...faultsOfTakeover(wait, range)]
+  return [...faults, ...lostVotes, ...slowLinksInFlight(wait, nodes), ...faultsOfTakeover(wait, range)]
+}
+
+/** A slow link blocks its connections until the frames that were sent over it have arrived, even after the fault has ended. */
+function slowLinksInFlight({ history, since, until }: Wait, nodes: readonly number[]): InjectedFault[] {
+  return history.congestionPeriods.flatMap(({ from, to }) =>
+    from > until || to < since
+      ? []
+      : faultsAffecting(history, nodes, from, until)
+          .filter(each => each.fault === 'slow-links' && overlaps(each, from, until, 0))
+          .map(each => ({ ...each, to: Math.max(each.to, to) })),
+  )
 }
 
 /** A voter that has lost its disk cannot be replaced while a second voter is stopped. Its loss lasts as long as that outage. */

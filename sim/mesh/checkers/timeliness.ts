@@ -12,6 +12,7 @@ import type { MeshHistory } from '../history.ts'
 import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
+import { ownersOf } from './duplicate-causes.ts'
 import { isGraceful } from './fault-queries.ts'
 import { faultsDelaying } from './start-dependencies.ts'
 import { countLosses } from './task-faults.ts'
@@ -25,6 +26,8 @@ const HANDOVER_DELAY_MS_MAX = 8000
 /** A misfire policy may still skip a run for this long after a fault, because a takeover may wait for unresponsive nodes. */
 export const SETTLE_MS = 30_000
 const QUARANTINE_LOSSES = 2
+/** A node counts its clock as wrong from this error on (docs/internals/mesh.md). */
+const UNCORRECTED_SKEW_MS_MAX = 5000
 /** Maximum shift of a run's timestamp to avoid a collision with another run, after a trigger or replacement. */
 export const COLLISION_SHIFT_MS = 5
 
@@ -70,7 +73,7 @@ function findLateStart(
   for (const [runId, attempts] of runsOf(taskLog)) {
     const first = attempts[0] as Attempt
     const due = Math.max(
-      tasks.toMonotonic(first.instant),
+      tasks.toMonotonic(first.instant) + ownerClockLagMs(history, tasks, taskLog, first),
       runKnownSince(taskLog, first),
       quarantineEndBefore(history, tasks, taskLog, first),
     )
@@ -95,6 +98,20 @@ function findLateStart(
     }
   }
   return undefined
+}
+
+/** Returns how far an owner's clock was behind when the run started. A mesh corrects only an error of several seconds. */
+function ownerClockLagMs(
+  history: MeshHistory,
+  tasks: TaskHistory,
+  { id }: MeshTaskLog,
+  { startedAt }: Attempt,
+): number {
+  if (tasks.skews.length === 0) return 0
+  const lags = ownersOf(history, rangeOf(id, RANGES), startedAt, startedAt).map(
+    node => tasks.wallOffset + startedAt - tasks.wallClockOf(node, startedAt),
+  )
+  return Math.max(0, ...lags.filter(ms => ms < UNCORRECTED_SKEW_MS_MAX))
 }
 
 /**

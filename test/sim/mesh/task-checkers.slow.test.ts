@@ -1209,6 +1209,29 @@ describe('timeliness', () => {
     expect(judged(timelinessChecker)).toHaveLength(failures)
   })
 
+  test.each([
+    ["the owner's clock is 3 s behind", 0, -3000, 0],
+    ["the owner's clock is 1 s behind", 0, -1000, 1],
+    ["the owner's clock is so far behind that the mesh corrects it", 0, -6000, 1],
+    ["another node's clock is 3 s behind", 1, -3000, 1],
+  ])('a run starts 3 s late, and %s', (_, node, ms, failures) => {
+    history.ownershipChanges.push({ at: 0, node: 0, range: rangeOf('a', RANGES), acts: true })
+    ran(oneShot('a', 1000, 100_000), 103_000)
+    tasks.skews.push({ at: 10_000, node, ms })
+    expect(judged(timelinessChecker)).toHaveLength(failures)
+  })
+
+  test.each([
+    [0, 103_000, 0],
+    [1, 103_000, 1],
+    [0, 90_000, 1],
+  ])('the slow link of n%d has frames in flight until %d ms', (node, to, failures) => {
+    ran(oneShot('a', 1000, 100_000), 103_000)
+    strike('slow-links', 70_000, 75_000, [node])
+    history.congestionPeriods.push({ from: 70_010, to })
+    expect(judged(timelinessChecker)).toHaveLength(failures)
+  })
+
   test('rejects a late start without a recent fault', () => {
     ran(oneShot('a', 1000, 100_000), 102_000)
     expect(judged(timelinessChecker)).toEqual(['a@100000 started 2000 ms late without a recent fault'])
