@@ -75,6 +75,8 @@ export interface RunHost {
 
 /** The additional services that the worker provides to workflow runs. */
 export interface WorkflowServices {
+  /** Called when an attempt first uses a workflow method. */
+  began?(run: HandlerRun): void
   sendSteps(run: HandlerRun, bytes: Uint8Array): void
   child(run: HandlerRun, task: TaskOptions, id: string, child: string, origin: ChildOrigin): Uint8Array
   reportTimedOutStep?(run: HandlerRun, step: TimedOutStep): void
@@ -220,6 +222,7 @@ export class HandlerRun implements Run {
         new RunStepsHost(this, this.#host),
         known && decodeRecordedSteps(known, this.#host.now()),
       )
+      this.#host.steps.began?.(this)
       if (abandonedRuns.has(this)) this.#steps.onAbandoned()
     }
     return this.#steps

@@ -9,6 +9,7 @@ import { printable } from '../../lib/text.ts'
 import { backoffMs, sleep } from '../../lib/try-again.ts'
 import { CLEANUP_RETRY } from '../../model/task/steps/rollback.ts'
 import type { TimedOutVerdict } from '../../model/task/steps/timed-out.ts'
+import { ENDED_ATTEMPT_RETENTION_MS } from '../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { EngineCalls } from '../calls.ts'
@@ -35,8 +36,6 @@ const REPORT_BACKOFF = { firstMs: 250, maxMs: CLEANUP_RETRY.maxDelayMs }
 const UNKNOWN_TRIES_MAX = 9
 /** A dedicated worker is killed without notice, so a report that is pending after this time causes a warning. */
 const SILENT_MS = 2000
-/** A client notices a lost connection well within this time. */
-const ENDED_RETENTION_MS = 60_000
 const CLOSED_CAUSE = 'The worker has closed.'
 
 export class TimedOutReports {
@@ -67,7 +66,7 @@ export class TimedOutReports {
   retainEnded(run: HandlerRun): void {
     const now = this.#parts.clock.monotonic()
     for (const [handle, { at }] of this.#ended) {
-      if (now - at < ENDED_RETENTION_MS) break
+      if (now - at < ENDED_ATTEMPT_RETENTION_MS) break
       this.#ended.delete(handle)
     }
     this.#ended.delete(run.message.handle)

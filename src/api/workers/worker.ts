@@ -71,6 +71,8 @@ interface HandlerState {
   isReleased: boolean
   /** The number of pauses that the engine has yet to confirm. Runs that arrive meanwhile are returned. */
   pendingPauses: number
+  /** Set once a run has called a workflow method. */
+  hasSteps?: true
 }
 
 /** The clock methods that a worker uses. */
@@ -167,6 +169,7 @@ export class Worker implements LinkUser, ExecutorHost {
       owned: run => tasks.owned(run),
       now: () => ports.clock.now(),
       steps: {
+        began: ({ message }) => this.#announceSteps(this.#handlerAt(message.handler)),
         sendSteps: ({ message }, bytes) => this.#sendSteps(message.handle, bytes),
         child: (...child) => tasks.child(...child),
         suspend: run => this.ended(run, 'waiting', undefined, true),
@@ -487,12 +490,13 @@ export class Worker implements LinkUser, ExecutorHost {
       ...(tellsStarts === true ? { tellsStarts, graceMs } : {}),
       // A handler that runs in dedicated threads or processes is listed here with a capacity (window) of 0. The engine
       // then knows that the handler exists, even while none of those workers is alive.
-      handlers: this.#queues.map(({ name, handler: { registration, prefetch, isReleased } }) => ({
+      handlers: this.#queues.map(({ name, handler: { registration, prefetch, isReleased, hasSteps } }) => ({
         name,
         window: isReleased || this.#draining ? 0 : prefetch.window,
         gone: this.#removed.has(registration.name) || undefined,
         limit: this.#limits.get(registration.name),
         defaults: this.defaults.get(registration.name),
+        hasSteps,
         ...(registration.name === LIMITS_WITHOUT_HANDLER && { gone: true }),
         ...(registration.version > 1 ? { version: registration.version } : {}),
         ...(registration.number > 1 ? { number: registration.number } : {}),
@@ -638,6 +642,14 @@ export class Worker implements LinkUser, ExecutorHost {
       this.#waitingCount--
       this.#returnUnstarted(handle)
     }
+  }
+
+  #announceSteps(handler: HandlerState): void {
+    if (handler.hasSteps) return
+    handler.hasSteps = true
+    this.announce()
+    // Flush now, because the first step may block this dedicated worker's thread.
+    if (this.#options.tellsStarts === true) this.#link.flush()
   }
 
   #sendSteps(handle: number, bytes: Uint8Array): void {

@@ -46,6 +46,8 @@ export class ForwardedRun implements DueRun {
   by: DueRun['by'] = undefined
   /** True if the run was already queued at the previous check for waiting runs. */
   hasWaited = false
+  /** Tells the worker of the aborted attempt that its steps can no longer reach the owner. Undefined before an abort. */
+  abandon: (() => void) | undefined = undefined
   readonly trace: string | undefined
   readonly #message: RunMessage
   /** The payload is copied, so that it does not keep the whole incoming frame in memory. */

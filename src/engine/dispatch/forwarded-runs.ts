@@ -72,7 +72,6 @@ export type LocalDispatcher = RunDispatcher<ForwardedRun> &
       | 'localRegistrations'
       | 'sessionOf'
       | 'holderOf'
-      | 'abandon'
       | 'askCosts'
     >
   }
@@ -243,7 +242,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   }
 
   #abandon(run: ForwardedRun): void {
-    this.#parts.dispatcher().workers.abandon(run)
+    run.abandon?.()
     this.#parts.requestTurnEnd()
   }
 
@@ -276,10 +275,14 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
 
   #withdrawRun(run: ForwardedRun, reason: AbortReason): void {
     const dispatcher = this.#parts.dispatcher()
-    if (isWaiting(run)) this.#returnRun(run)
+    if (isWaiting(run)) return this.#returnRun(run)
+    if (this.#pausedRuns.delete(run)) return this.#end(run, outcomeWithoutResult(0, 'unstarted'))
+    if (run.place !== 'sent') return
+    const { handle } = run
+    const worker = dispatcher.workers.holderOf(handle)
     // An aborted run keeps using credit, both here and at its owner, until the worker reports the outcome.
-    else if (this.#pausedRuns.delete(run) || (run.place === 'sent' && !dispatcher.abort(run, reason)))
-      this.#end(run, outcomeWithoutResult(0, 'unstarted'))
+    if (dispatcher.abort(run, reason)) run.abandon = () => worker?.abandon(handle)
+    else this.#end(run, outcomeWithoutResult(0, 'unstarted'))
   }
 
   relayStepUpdate(run: ForwardedRun, bytes: Uint8Array): void {
@@ -350,7 +353,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   }
 
   onSupersededSteps(run: ForwardedRun, bytes: Uint8Array): void {
-    run.origin?.reportSteps(run, bytes)
+    this.onStepMessage(run, bytes)
   }
 
   #end(run: ForwardedRun, outcome: OutcomeMessage): void {

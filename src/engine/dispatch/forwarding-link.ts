@@ -110,6 +110,8 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   #pingCallbacks: Array<() => void> | undefined
   /** The runs that have no outcome yet, keyed by the peer's handle. */
   #forwardedRuns = new Map<number, ForwardedRun>()
+  /** The aborted runs that have ended, but whose last steps may not have reached the peer. */
+  readonly #stepsInTransit = new Set<ForwardedRun>()
   #handlers: AnnouncedHandler[] = []
   #handlersByName = new Map<string, AnnouncedHandler>()
   #lastHello = ''
@@ -193,8 +195,9 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     this.#open = false
     this.#closeCount++
     this.#pingCallbacks = undefined
-    const forwardedRuns = [...this.#forwardedRuns.values()]
+    const forwardedRuns = [...this.#forwardedRuns.values(), ...this.#stepsInTransit]
     this.#forwardedRuns.clear()
+    this.#stepsInTransit.clear()
     this.#handlers = []
     this.#handlersByName.clear()
     this.#lastHello = ''
@@ -248,7 +251,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     windows: ReadonlyMap<string, number>,
     room: number,
     limits: ReadonlyMap<string, HandlerLimit> = NO_LIMITS,
-    loads?: ReadonlyMap<string, Pick<HelloHandler, 'version' | 'number' | 'defaults'>>,
+    loads?: ReadonlyMap<string, Pick<HelloHandler, 'version' | 'number' | 'defaults' | 'hasSteps'>>,
     seats: readonly ClientRegistration[] = [],
     commands?: Hello['commands'],
   ): void {
@@ -263,11 +266,12 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
       const window = windows.get(name)
       sum += window ?? 0
       const limit = limits.get(name)
-      const { version = 1, number = 1, defaults } = loads?.get(name) ?? {}
+      const { version = 1, number = 1, defaults, hasSteps } = loads?.get(name) ?? {}
       const stated = {
         ...(limit === undefined ? {} : { limit }),
         ...(defaults === undefined ? {} : { defaults }),
         ...(version + number > 2 ? { version, number } : {}),
+        ...(hasSteps && { hasSteps }),
       }
       return window === undefined ? { name, window: 0, gone: true, ...stated } : { name, window, ...stated }
     })
@@ -329,6 +333,8 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     const callbacks = [done]
     this.#pingCallbacks = callbacks
     this.#ping?.(() => {
+      // The loopback link responds within the turn.
+      if (this.#pingCallbacks === callbacks) this.#pingCallbacks = undefined
       for (const callback of callbacks) callback()
     })
   }
@@ -368,6 +374,10 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
       )
     this.#untrackRun(run)
     run.origin = undefined
+    if (run.abandon !== undefined && run.reports.hasUnacknowledgedSteps) {
+      this.#stepsInTransit.add(run)
+      this.afterRoundTrip(() => this.#stepsInTransit.delete(run))
+    }
     copyOutcome(this.#outcomes, remoteHandle, outcome)
     if (++this.#outcomeCount === ITEMS_PER_MESSAGE_MAX) this.#flushOutcomes()
     this.#host.requestTurnEnd()

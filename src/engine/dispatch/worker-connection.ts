@@ -46,6 +46,7 @@ import {
   type HelloHandler,
   isCancelReason,
   type OutcomeMessage,
+  outcomeWithoutResult,
   readOutcome,
   SHUTDOWN_HANDLE,
 } from '../../model/wire/worker-protocol.ts'
@@ -81,13 +82,13 @@ export interface HandlerCredit<R extends DueRun> {
   /** The handler's version. `number` counts how often the worker has registered a handler with this name. */
   version: number
   number: number
+  /** True once a run of the handler has called a workflow method on this worker. */
+  hasSteps: boolean
 }
 
 /** Counts the runs of one handler that a worker holds. */
 export interface CreditUsage {
   used: number
-  /** True once a run of the handler has sent steps. */
-  hasSteps?: true
 }
 
 /** What is known about a worker's process, if its channel would stay open after a crash (engine/instance/worker-watch.ts). */
@@ -348,7 +349,6 @@ export class WorkerConnection<R extends DueRun> {
       const bytes = reader.lenBytes(STEPS_MESSAGE_BYTES_MAX)
       if (attempt?.isSent !== true) return true
       const { run, endedLabel, abortReason } = attempt
-      attempt.credit.usage.hasSteps = true
       const isCancelled = abortReason !== undefined && isCancelReason(abortReason)
       if (endedLabel === undefined || isCancelled) this.#host.onStepMessage(run, bytes, isCancelled)
       else if (abortReason === 'elsewhere') this.#host.onSupersededSteps(run, bytes)
@@ -403,19 +403,21 @@ export class WorkerConnection<R extends DueRun> {
     return attempt.isSent
   }
 
-  /** Tells a local worker that the run's aborted attempt has lost its owner. The worker then reports the steps to undo. */
-  abandon(run: R): void {
-    // A client's proxy would stop relaying the attempt's outcome.
-    if (this.isRemote || this.isClient) return
-    for (const attempt of this.#attempts.values())
-      if (attempt.run === run && attempt.isSent) this.#abandoned.push(attempt.handle)
+  /** Tells a local worker that an aborted attempt has lost its owner. The worker then reports the steps to undo. */
+  abandon(handle: number): void {
+    if (!this.#open) return
+    this.#abandoned.push(handle)
+    const attempt = this.#attempts.get(handle)
+    // A client sends no outcome for an abandoned attempt.
+    if (attempt !== undefined && this.wasClient) this.#end(attempt, outcomeWithoutResult(handle, 'lost'))
   }
 
   /** The number of cancelled workflow attempts that have yet to end. Their last steps must still reach the rollback. */
   get cancelledWorkflowCount(): number {
     let count = 0
     for (const { run, credit, abortReason } of this.#attempts.values()) {
-      const isWorkflow = credit.usage.hasSteps === true || (run.handlerVersion ?? 0) > 0
+      // A peer that runs 0.5.0 announces no steps.
+      const isWorkflow = credit.hasSteps || (run.handlerVersion ?? 0) > 0
       if (isWorkflow && abortReason !== undefined && isCancelReason(abortReason)) count++
     }
     return count
@@ -602,6 +604,7 @@ export class WorkerConnection<R extends DueRun> {
         defaults,
         version,
         number,
+        hasSteps: each.hasSteps === true,
       }
       const isSame = known?.isGone === false && known.version === version && known.number === number
       if (!isGone && !isSame) this.#host.handlerChanged(name)
@@ -682,14 +685,15 @@ export class WorkerConnection<R extends DueRun> {
         throw new CorruptBytes(`an outcome has an invalid start time (${startedAt}) or end time (${endedAt})`)
       }
       const attempt = this.#attempts.get(handle)
-      if (attempt === undefined || !attempt.isSent) {
-        this.#unknownOutcomeCount++
-        continue
-      }
-      this.#attempts.delete(handle)
-      this.#releaseCredit(attempt.credit, attempt.payloadBytes)
-      this.#host.ended(attempt, outcome)
+      if (attempt === undefined || !attempt.isSent) this.#unknownOutcomeCount++
+      else this.#end(attempt, outcome)
     }
+  }
+
+  #end(attempt: Attempt<R>, outcome: OutcomeMessage): void {
+    this.#attempts.delete(attempt.handle)
+    this.#releaseCredit(attempt.credit, attempt.payloadBytes)
+    this.#host.ended(attempt, outcome)
   }
 
   #releaseCredit(credit: HandlerCredit<R>, payloadBytes: number): void {

@@ -32,6 +32,7 @@ export interface LocalLoad {
   version: number
   number: number
   defaults?: HandlerDefaults | undefined
+  hasSteps?: true
 }
 
 export class Workers<R extends DueRun> {
@@ -74,11 +75,6 @@ export class Workers<R extends DueRun> {
   remove(worker: WorkerConnection<R>): void {
     const list = this.#listOf(worker)
     list.splice(list.indexOf(worker), 1)
-  }
-
-  /** Tells the local worker that has the aborted run that the run's owner is lost. */
-  abandon(run: R): void {
-    for (const worker of this) worker.abandon(run)
   }
 
   /** Returns the worker that holds the attempt with this handle. */
@@ -258,6 +254,7 @@ export class Workers<R extends DueRun> {
         load.version = Math.max(load.version, credit.version)
         load.number = Math.max(load.number, credit.number)
         if (credit.defaults !== undefined) load.defaults = mergeDefaults(load.defaults, credit.defaults)
+        if (credit.hasSteps) load.hasSteps = true
         load.window += credit.window
         // A worker can exceed its window after lowering it. The excess must not count against other workers.
         load.used += Math.min(credit.usage.used, credit.window)

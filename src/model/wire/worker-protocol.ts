@@ -75,7 +75,12 @@ export interface HelloHandler {
    */
   readonly version?: number | undefined
   readonly number?: number | undefined
+  /** A run of the handler has called a workflow method. A shutdown then waits for the handler's cancelled attempts. */
+  readonly hasSteps?: true | undefined
 }
+
+/** How long a `left` message can still name an attempt that has ended. A lost connection is noticed well within this time. */
+export const ENDED_ATTEMPT_RETENTION_MS = 60_000
 
 const REPORT_START_FLAG = 1
 const HAS_FENCE_FLAG = 2

@@ -3,14 +3,14 @@
 import { describe, expect, test } from 'vitest'
 import { StrictFixture } from './strict-fixture.ts'
 
-async function startCharge({ guarantee, isForwarded, stepMs }) {
+async function startCharge({ guarantee, isForwarded, stepMs, isFirstStep = false }) {
   const bed = await StrictFixture.start({})
   const owner = bed.ownerOf('order')
   const [other, caller] = bed.othersThan(owner)
   const host = isForwarded ? other : owner
   const effects: string[] = []
   const order = async run => {
-    await run.step('reserve', () => undefined)
+    if (!isFirstStep) await run.step('reserve', () => undefined)
     const charge = async () => {
       effects.push('begin')
       await host.sleep(stepMs)
@@ -30,16 +30,26 @@ async function startCharge({ guarantee, isForwarded, stepMs }) {
 }
 
 describe.each(['at-least-once', 'exactly-once'])('an %s saga', guarantee => {
-  test.each([
-    ['its owner', false],
-    ['the node that it was forwarded to', true],
-  ])('is refunded if %s restarts gracefully after the cancellation', async (_, isForwarded) => {
-    const { bed, host, effects, cancel } = await startCharge({ guarantee, isForwarded, stepMs: 4000 })
-    await cancel()
-    await host.stop(10_000)
-    await bed.restart(host)
-    await bed.advance(150_000)
-    expect(effects).toEqual(['begin', 'charge', 'refund'])
+  describe.each([
+    ['first', true],
+    ['second', false],
+  ])('that is cancelled in its %s step', (_, isFirstStep) => {
+    test.each([
+      ['its owner restarts', false, ['host']],
+      ['the node that it was forwarded to restarts', true, ['host']],
+      ['the owner that forwarded it restarts', true, ['owner']],
+      ['its owner and the node that it was forwarded to restart', true, ['owner', 'host']],
+    ])('is refunded if %s gracefully', async (_, isForwarded, roles) => {
+      const saga = await startCharge({ guarantee, isForwarded, isFirstStep, stepMs: 4000 })
+      const { bed, effects, cancel } = saga
+      const nodes = roles.map(role => saga[role])
+      await cancel()
+      for (const node of nodes) void node.engine.stop(10_000)
+      for (const node of nodes) await node.stop(10_000)
+      for (const node of nodes) await bed.restart(node)
+      await bed.advance(150_000)
+      expect(effects).toEqual(['begin', 'charge', 'refund'])
+    })
   })
 
   test.each(['before', 'after'])(
@@ -59,6 +69,18 @@ describe.each(['at-least-once', 'exactly-once'])('an %s saga', guarantee => {
       expect(effects).toEqual(['begin', 'charge', 'refund'])
     },
   )
+
+  test('is refunded if its forwarded step ends before the loss of its owner is noticed', async () => {
+    const { bed, owner, effects, cancel } = await startCharge({ guarantee, isForwarded: true, stepMs: 2500 })
+    await cancel()
+    await bed.advance(100)
+    expect(effects).toEqual(['begin'])
+    bed.isolate(owner)
+    await bed.advance(40_000)
+    await bed.heal()
+    await bed.advance(150_000)
+    expect(effects).toEqual(['begin', 'charge', 'refund'])
+  })
 
   test('is refunded if it is cancelled while the node that it was forwarded to is cut off', async () => {
     const { bed, host, effects, cancel } = await startCharge({ guarantee, isForwarded: true, stepMs: 20_000 })

@@ -27,6 +27,7 @@ import {
   ABORT_REASONS,
   type AbortReason,
   copyOutcome,
+  ENDED_ATTEMPT_RETENTION_MS,
   type OutcomeMessage,
   outcomeWithoutResult,
   type RunMessage,
@@ -51,6 +52,15 @@ export class ClientAttempt extends KeptAttempt {
   }
 }
 
+interface StepsInTransit {
+  /** The attempt's local number. */
+  readonly number: number
+  /** When the attempt ended, in monotonic ms. */
+  readonly at: number
+  /** The gateway can still lose the task's owner afterwards, and then sends `left`. */
+  hasReachedGateway: boolean
+}
+
 export class ProxiedRuns {
   readonly #clock: Pick<Clock, 'monotonic'>
   readonly #toWorker: ByteWriter
@@ -66,8 +76,8 @@ export class ProxiedRuns {
   /** Attempts whose outcome has not been sent to an engine, by local number. */
   readonly #openAttempts = new ChurnMap<number, ClientAttempt>()
   readonly #attemptsByRemoteHandle = new ChurnMap<number, ClientAttempt>()
-  /** The local numbers of the aborted attempts that have ended, but whose last steps may not have reached the gateway. */
-  readonly #stepsInTransit = new Set<number>()
+  /** The aborted attempts that have ended, but whose last steps may not have reached the owner. By gateway handle, oldest first. */
+  readonly #stepsInTransit = new Map<number, StepsInTransit>()
   readonly kept: KeptAttempts<ClientAttempt>
   /** Trace contexts for the next `runs` message, by gateway handle. */
   readonly #traces = new Map<number, string>()
@@ -123,8 +133,11 @@ export class ProxiedRuns {
       this.#costQueries.set(this.#nextNumber, id)
       writeCostQuery(this.#toWorker, this.#nextNumber++, query)
     } else if (type === MESSAGE.left) {
-      const attempt = this.#attemptsByRemoteHandle.get(reader.varuint())
+      const handle = reader.varuint()
+      const attempt = this.#attemptsByRemoteHandle.get(handle)
+      const ended = this.#stepsInTransit.get(handle)
       if (attempt !== undefined) this.#detach(attempt)
+      else if (ended !== undefined) writeHead(this.#toWorker, MESSAGE.left, ended.number)
     } else if (type === MESSAGE.news) {
       const attempt = this.#attemptsByRemoteHandle.get(reader.varuint())
       const bytes = reader.lenBytes(STEPS_MESSAGE_BYTES_MAX)
@@ -321,16 +334,25 @@ export class ProxiedRuns {
     for (const attempt of sent) {
       copyOutcome(toGateway, attempt.remoteHandle, attempt.outcome as OutcomeMessage)
       this.#attemptsByRemoteHandle.delete(attempt.remoteHandle)
+    }
+    for (const attempt of sent) {
+      if (attempt.isAborted) this.#trackLastSteps(attempt, now)
       this.#onOutcomeSent(attempt, now)
     }
-    for (const attempt of sent) if (attempt.isAborted) this.#trackLastSteps(attempt)
   }
 
   /** An aborted attempt ends without waiting for the commit of its steps, and is never resumed. */
-  #trackLastSteps({ number, reports }: ClientAttempt): void {
-    if (this.gatewayCheck === undefined || reports?.hasUnacknowledgedSteps !== true) return
-    this.#stepsInTransit.add(number)
-    this.gatewayCheck.afterDelivery(() => this.#stepsInTransit.delete(number))
+  #trackLastSteps({ number, remoteHandle, reports }: ClientAttempt, now: number): void {
+    if (reports?.hasUnacknowledgedSteps !== true) return
+    for (const [handle, { at }] of this.#stepsInTransit) {
+      if (now - at < ENDED_ATTEMPT_RETENTION_MS) break
+      this.#stepsInTransit.delete(handle)
+    }
+    const steps = { number, at: now, hasReachedGateway: this.gatewayCheck === undefined }
+    this.#stepsInTransit.set(remoteHandle, steps)
+    this.gatewayCheck?.afterDelivery(() => {
+      steps.hasReachedGateway = true
+    })
   }
 
   /** Ends the attempts of a worker that has exited. If the worker reports its starts, the other attempts never began. */
@@ -381,7 +403,8 @@ export class ProxiedRuns {
       this.#detach(attempt)
       if (!this.#gatewayReconciles) this.abandon(attempt, 'elsewhere')
     }
-    for (const number of this.#stepsInTransit) writeHead(this.#toWorker, MESSAGE.left, number)
+    for (const { number, hasReachedGateway } of this.#stepsInTransit.values())
+      if (!hasReachedGateway) writeHead(this.#toWorker, MESSAGE.left, number)
     this.#stepsInTransit.clear()
     this.#gatewayReconciles = false
     this.gatewayCheck = undefined

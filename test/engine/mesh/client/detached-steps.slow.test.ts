@@ -8,7 +8,14 @@ beforeEach(() => {
   return () => warnings.mockRestore()
 })
 
-async function cutOffDuringCharge({ shape, guarantee, stepMs, isDeclined = false, loadMs = 0 }) {
+async function cutOffDuringCharge({
+  shape,
+  guarantee,
+  stepMs,
+  isDeclined = false,
+  loadMs = 0,
+  isForwarded = false,
+}) {
   const world = new ClientWorld(1, shape)
   const { bed } = world
   await world.start(0)
@@ -30,16 +37,18 @@ async function cutOffDuringCharge({ shape, guarantee, stepMs, isDeclined = false
       await run.step('ship', () => effects.push('ship'))
     },
   })
-  await bed.done(world.user.api.schedule({ id: 'order', name: 'order', guarantee }))
+  const ids = Array.from({ length: 50 }, (_, i) => `order-${i}`)
+  const id = isForwarded ? ids.find(each => bed.ownerOf(each).host.name !== client.proxy.gateway) : 'order'
+  await bed.done(world.user.api.schedule({ id, name: 'order', guarantee }))
   await bed.clock.runUntil(() => effects.length > 0, 20_000)
   await bed.advance(1500)
-  const cancel = async () => expect(await bed.done(world.user.api.cancel('order'), 30_000)).toBe(true)
+  const cancel = async () => expect(await bed.done(world.user.api.cancel(id), 30_000)).toBe(true)
   const cut = () =>
     bed.switch.partition(
       [client.host],
       bed.nodes.map(({ host }) => host),
     )
-  return { bed, client, effects, cancel, cut, heal: cut() }
+  return { bed, id, client, effects, cancel, cut, heal: cut() }
 }
 
 const CASES = ['at-least-once', 'exactly-once'].flatMap(guarantee =>
@@ -118,6 +127,32 @@ test.each([
   await bed.advance(150_000)
   expect(effects).toEqual(['begin', 'charge', 'refund'])
 })
+
+describe.each(['at-least-once', 'exactly-once'])(
+  'a cancelled %s saga that a gateway has forwarded',
+  guarantee => {
+    test.each([
+      ['before', 2500],
+      ['after', 30_000],
+    ])('is refunded if its step ends %s the gateway notices the loss of the owner', async (_, stepMs) => {
+      const story = { guarantee, shape: 'copies', stepMs, isForwarded: true }
+      const { bed, id, client, effects, cancel, heal } = await cutOffDuringCharge(story)
+      heal()
+      await cancel()
+      await bed.advance(100)
+      expect(effects).toEqual(['begin'])
+      const owner = bed.ownerOf(id)
+      const others = bed.nodes.filter(node => node !== owner).map(({ host }) => host)
+      const healOwner = bed.switch.partition([owner.host], [...others, client.host])
+      await bed.advance(60_000)
+      healOwner()
+      await bed.advance(150_000)
+      expect(effects).toEqual(['begin', 'charge', 'refund'])
+      const workers = bed.nodes.flatMap(({ engine }) => [...engine.execution.dispatcher.workers])
+      expect(workers.filter(({ attemptCount }) => attemptCount > 0)).toHaveLength(0)
+    })
+  },
+)
 
 test('an attempt that was abandoned before its first step starts no step, and ends', async () => {
   const story = { guarantee: 'at-least-once', shape: 'copies', stepMs: 2000, loadMs: 60_000 }
