@@ -32,13 +32,29 @@ export const GROUPS: readonly Group[] = [
   },
   { name: 'windows', short: ['windows:checks'], rest: ['windows:unit'] },
   { name: 'frameworks', short: ['test/integrations/frameworks/**'], rest: [] },
-  { name: 'containers', short: ['test/containers/chart.*'], rest: ['test/containers/**'] },
+  { name: 'containers', short: ['test/cli/deploy/deploy.*'], rest: ['test/containers/**'] },
   {
     name: 'shared-databases',
     short: ['test/node/{database-mesh,failover}.*', 'test/soak/deploy.*'],
     rest: [],
   },
-  { name: 'cli', short: ['test/cli/{process,remote}.*'], rest: ['test/cli/{check,join}.*'] },
+  {
+    name: 'cli',
+    short: ['test/cli/{process,remote}.*'],
+    rest: ['test/cli/{check,join}.*', 'test/cli/up/three-hosts.*'],
+  },
+  {
+    name: 'workers',
+    short: ['test/node/isolated-workers.*'],
+    rest: ['test/node/{mixed-workers,preloads,watchdog}.*'],
+  },
+  { name: 'discovery', short: ['test/node/two-meshes.*'], rest: ['test/node/{lan,wrong-secret}.*'] },
+  {
+    name: 'backups',
+    short: ['test/cli/backup/{backup,scheduler-change}.long.*'],
+    rest: ['test/cli/backup/consistent-cut.*', 'test/node/database-copy.*'],
+  },
+  { name: 'imports', short: ['test/cli/imports/databases.*'], rest: ['test/cli/imports/key-mappings.*'] },
   { name: 'python', short: ['test/pack/python.*'], rest: ['test/python/**'] },
   { name: 'manual', short: ['terminal', 'test/readme/cluster.*'], rest: ['test/readme/**'] },
   {
@@ -53,5 +69,5 @@ export const GROUPS: readonly Group[] = [
     short: ['test/testing/steps-deploys.*'],
     rest: ['test/testing/steps-capacity.*'],
   },
-  { name: 'combinations', short: ['test/testing/combinations.*'], rest: [] },
+  { name: 'combinations', short: ['test/testing/{combinations,operator-actions}.*'], rest: [] },
 ]

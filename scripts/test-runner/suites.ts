@@ -106,10 +106,11 @@ export function stepsOf(parts: readonly string[]): Step[] {
     ...testFiles('real-time'),
   ]
   const background = [
-    ...quick(...simulations(QUICK_SIMULATIONS, 1)),
+    ...quick(...simulations(QUICK_SIMULATIONS)),
+    ...long(script('docs', 'scripts/docs.mjs check'), ...simulations(CI_SIMULATIONS)),
+    // This step comes last, because it can use both cores once the foreground is done.
     // A background test may get almost no CPU time, so only the step has a timeout.
     ...testFiles('cpu-bound', '--maxWorkers=2', '--testTimeout=0', '--hookTimeout=0'),
-    ...long(script('docs', 'scripts/docs.mjs check'), ...simulations(CI_SIMULATIONS, 2)),
   ]
   return [...foreground, ...background.map(step => ({ ...step, isBackground: true }))]
 }
@@ -166,10 +167,9 @@ function vitest(name: string, args: readonly string[]): Step {
   }
 }
 
-function simulations(flagsByName: Readonly<Record<string, string>>, jobs: number): Step[] {
-  return Object.entries(flagsByName).map(([name, flags]) =>
-    script(name, `sim/main.ts ${flags} --jobs ${jobs}`),
-  )
+/** A step uses one process, because each process spends about ten seconds on optimizing the simulated code. */
+function simulations(flagsByName: Readonly<Record<string, string>>): Step[] {
+  return Object.entries(flagsByName).map(([name, flags]) => script(name, `sim/main.ts ${flags} --jobs 1`))
 }
 
 function crash(name: string, flags: string, needs?: readonly string[]): Step {

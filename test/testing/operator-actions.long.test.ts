@@ -1,6 +1,9 @@
 /** Crosses every operator action with every kind of task and state in a mesh. */
 
 import { test } from 'vitest'
-import { COMBINATIONS, checkIncident } from './operator-actions/incident.ts'
+import { isShortRun } from '../support/matrix.ts'
+import { COMBINATIONS, checkIncident, ONE_STATE_PER_ACTION } from './operator-actions/incident.ts'
 
-test.each(COMBINATIONS)('"%s" is safe for %s tasks', (action, state) => checkIncident(action, state, 3))
+test.each(isShortRun ? ONE_STATE_PER_ACTION : COMBINATIONS)('"%s" is safe for %s tasks', (action, state) =>
+  checkIncident(action, state, 3),
+)

@@ -18,6 +18,11 @@ export const COMBINATIONS = Object.keys(ACTIONS).flatMap(action =>
   Object.keys(STATES).map(state => [action, state]),
 )
 
+export const ONE_STATE_PER_ACTION = Object.keys(ACTIONS).map((action, i) => {
+  const states = Object.keys(STATES)
+  return [action, states[i % states.length]]
+})
+
 export async function checkIncident(actionName: string, stateName: string, nodes: number): Promise<void> {
   const [action, state] = [ACTIONS[actionName], STATES[stateName]]
   const service = new Service()
