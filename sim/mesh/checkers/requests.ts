@@ -67,12 +67,32 @@ function explainDoubleCreation(history: MeshHistory, taskLog: MeshTaskLog, op: M
   const owners = executorsOf(history, op, sentAt, ackAt)
   if (wereSeparated(history, owners, owners, sentAt, ackAt)) return 'partition'
   if (owners.some(node => wasPaused(history, node, sentAt, ackAt))) return 'pause'
+  if (lostOnlyCopy(history, taskLog, sentAt, ackAt)) return 'the only copy was lost'
   const apart = explainRepeatedCreation(history, op, secondGenerationStartAt(taskLog))
   if (apart !== undefined) return apart
   // Clogged links act like a partition once a running node that has received the call is declared unreachable.
   if (history.alarms.some(alarm => wasWronglyDeclaredAway(history, alarm, owners, sentAt, ackAt)))
     return 'failover'
   return wereSeveralDown(history, sentAt, ackAt, rangeOf(taskLog.id, RANGES)) ? 'several down' : undefined
+}
+
+/** Whether an isolated node created and started the task, and lost its disk before the call was acknowledged. */
+function lostOnlyCopy(
+  history: MeshHistory,
+  { attempts }: MeshTaskLog,
+  sentAt: number,
+  ackAt: number,
+): boolean {
+  const [first] = attempts
+  return history.injectedFaults.some(
+    ({ fault, nodes, from, to }) =>
+      fault === 'lone-wipe' &&
+      first !== undefined &&
+      nodes.includes(first.client) &&
+      from <= sentAt &&
+      first.startedAt <= to &&
+      to <= ackAt,
+  )
 }
 
 /** Returns the nodes that may have executed the call in the interval. A routed call is forwarded to an owner. */

@@ -1131,6 +1131,19 @@ describe('requests', () => {
     expect(judged(requestsChecker)).toHaveLength(failures)
   })
 
+  test.each([
+    ['before the acknowledgement', 0, 500, 6000, 0],
+    ['after the acknowledgement', 0, 500, 9500, 1],
+    ['but it could replicate the task first', 0, 1500, 6000, 1],
+    ['but another node has created the task', 1, 500, 6000, 1],
+  ])('an isolated node loses its disk %s, and a second generation starts', (_, node, from, to, failures) => {
+    const op = oneShot('a', 1000, 2000, { ackAt: 9000 })
+    ran(op, 2001, { end: 'failed' })
+    ran(op, 9900, { life: 2 })
+    strike('lone-wipe', from, to, [node], [1 - node, 2])
+    expect(judged(requestsChecker)).toHaveLength(failures)
+  })
+
   test('a task created while two of three nodes were down may have two generations', () => {
     const op = oneShot('a', 1000, 2000, { ackAt: 9000 })
     ran(op, 2001, { end: 'failed' })
