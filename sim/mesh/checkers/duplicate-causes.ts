@@ -12,7 +12,8 @@
  * - **partition**: either node was partitioned, lost messages or had links that were too slow. This counts for another
  *   15 s, because the node has stale data until it catches up.
  * - **pause**: the first node was paused, with the same 15 s margin. A pause of the second node counts only if the run
- *   was due before it, because a resumed node first queries its peers.
+ *   was due before it, because a resumed node first queries its peers. It also counts if the second start belongs to an
+ *   earlier attempt, which waited in the paused node's socket.
  * - **held for away**: either node was declared away or gone while running, with the same margin. That is equivalent to
  *   a partition. The false-alarm checker verifies that it had a cause.
  * - **out of reach**: one node started less than 10 s earlier, and the other's machine was overloaded. A starting node
@@ -87,6 +88,7 @@ export function explainDuplicate(
     history.injectedFaults.some(each => isExplainedByPause(history, each, dispatchers, again, since, until))
   )
     return 'pause'
+  if (again.attempt < before.attempt && wasDeliveredAfterPause(history, again, since)) return 'pause'
   if (history.alarms.some(each => wasWronglyDeclaredAway(history, each, involvedNodes, since, until)))
     return 'held for away'
   if (involvedNodes.some(node => mayHaveMissedPeerAtStartup(history, node, involvedNodes, until)))
@@ -260,6 +262,18 @@ function isExplainedByPause(
   if (nodes.some(each => dispatchers.includes(each))) return true
   return (
     nodes.includes(again.client) && (history.tasks?.toMonotonic(again.instant) ?? 0) <= from + IN_FLIGHT_MS
+  )
+}
+
+/** Whether the attempt reached its worker at the end of a pause that began before `since`. */
+function wasDeliveredAfterPause(
+  history: MeshHistory,
+  { client, receivedAt }: Delivery,
+  since: number,
+): boolean {
+  return history.injectedFaults.some(
+    each =>
+      isPauseOf(each, client) && each.from <= since && Math.abs(receivedAt - each.to) <= FORWARDING_MS_MAX,
   )
 }
 

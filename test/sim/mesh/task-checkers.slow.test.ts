@@ -1002,6 +1002,18 @@ describe('duplicates', () => {
   })
 })
 
+test.each([
+  ['an earlier attempt', 1, 30_001, 0],
+  ['the same attempt', 2, 30_001, 1],
+  ['an earlier attempt, but much later', 1, 35_000, 1],
+])('a node that was paused before a run was due repeats it with %s', (_, attempt, at, failures) => {
+  const op = oneShot('a', 1000, 20_000)
+  strike('pause', 15_000, 30_000, [1])
+  ran(op, 28_000, { attempt: 2 })
+  ran(op, at, { attempt, client: 1 })
+  expect(judged(duplicatesChecker)).toHaveLength(failures)
+})
+
 describe('requests', () => {
   test('a resent creation must produce only one generation', () => {
     const op = oneShot('a', 1000, 20_000, { sendCount: 4 })
