@@ -110,6 +110,7 @@ export class EngineNode implements MeshNode, TaskNode {
   boot = 0
   wire = 1
   oldRule: OutdatedZoneRule | undefined
+  readonly holds = new Set<() => boolean>()
 
   constructor(number: number, ports: NodePorts, options: StartOptionsFactory, events: NodeEvents) {
     this.number = number
@@ -179,7 +180,7 @@ export class EngineNode implements MeshNode, TaskNode {
   }
 
   start(): void {
-    this.#start(false)
+    if (![...this.holds].some(applies => applies())) this.#start(false)
   }
 
   #start(repair: boolean): void {

@@ -21,7 +21,9 @@ export interface MeshNode {
   wire: number
   /** The outdated daylight saving rule in this node's time zone data, if any. */
   oldRule: OutdatedZoneRule | undefined
-  /** Starts a process on the current disk, unless one is running. */
+  /** Conditions that keep the node down, even if another fault ends and starts it. */
+  readonly holds: Set<() => boolean>
+  /** Starts a process on the current disk, unless one is running or a hold applies. */
   start(): void
   /** Kills the process, as with kill -9. The host resets its connections. */
   kill(): void

@@ -33,18 +33,23 @@ export const rollback: MeshFault = {
         .findLast(each => each.node === number)
         ?.view.stores.some(({ store, boot }) => store === node.store && boot > imageBoot) === true
     // No design keeps its commits if the old disk can form a majority with nodes that have missed all later boots.
-    const startWhenDetectable = (): void => {
+    const mayFork = (): boolean => {
       const others = all.filter(each => each !== node && !each.isRetired)
       const witnesses = others.filter(knowsLaterBoot).length
-      const mayFork = history.tasks !== undefined && witnesses > 0 && 2 * witnesses <= others.length
-      if (mayFork && history.now < history.healedAt) clock.setTimer(1000, startWhenDetectable)
-      else node.start()
+      const lacksWitnesses = witnesses > 0 && 2 * witnesses <= others.length
+      return history.tasks !== undefined && lacksWitnesses && history.now < history.healedAt
+    }
+    const startWhenDetectable = (): void => {
+      if (mayFork()) return void clock.setTimer(1000, startWhenDetectable)
+      node.holds.delete(mayFork)
+      node.start()
     }
     return () => {
       isOver = true
       node.kill()
       node.restore(image)
       history.count('disks put back')
+      node.holds.add(mayFork)
       startWhenDetectable()
     }
   },
