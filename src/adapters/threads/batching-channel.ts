@@ -3,28 +3,40 @@
  *
  * Node.js delivers up to 1,000 messages of a port before it continues its event loop, including messages that arrive
  * meanwhile. A worker answers each batch of runs with another message. On a slow machine, that exchange would delay
- * finished writes, sockets and timers by seconds. This channel therefore delivers only the first frame of an event-loop
- * iteration immediately. The other frames are delivered together at the end of the iteration, so they share one turn.
+ * finished writes, sockets and timers by seconds. This channel therefore lets the event loop continue at regular intervals.
+ * The frames that arrive meanwhile are delivered together at the end of that iteration.
  */
 
 import type { WorkerChannelEvents } from '../../ports/worker-channel.ts'
+import { monotonicNow } from '../system/native-time.ts'
 import { MessagePortChannel } from './channels.ts'
 
+/**
+ * How long the exchange of frames may keep the event loop from continuing. With a shorter time, workers get runs too rarely
+ * to keep up with bulk calls. The queued tasks then reach the old generation, which costs a tenth of the throughput.
+ */
+export const UNINTERRUPTED_MS_MAX = 50
+
 export class BatchingPortChannel extends MessagePortChannel {
-  /** The frames that wait for the end of this iteration, or undefined if the iteration has had no frame. */
+  /** The frames that wait for the end of this iteration, or undefined while frames are delivered immediately. */
   #waiting: Uint8Array[] | undefined
+  /** When the waiting frames were last delivered, in monotonic ms. */
+  #continuedAt = Number.NEGATIVE_INFINITY
 
   override start(events: WorkerChannelEvents): void {
     const deliverWaiting = (): void => {
       for (let frame = this.#waiting?.shift(); frame !== undefined; frame = this.#waiting?.shift())
         events.frame(frame)
       this.#waiting = undefined
+      this.#continuedAt = monotonicNow()
     }
     super.start({
       frame: frame => {
         if (this.#waiting !== undefined) return void this.#waiting.push(frame)
-        this.#waiting = []
-        setImmediate(deliverWaiting)
+        if (monotonicNow() - this.#continuedAt >= UNINTERRUPTED_MS_MAX) {
+          this.#waiting = []
+          setImmediate(deliverWaiting)
+        }
         events.frame(frame)
       },
       closed: () => {

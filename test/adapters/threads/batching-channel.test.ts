@@ -1,7 +1,7 @@
 import { setImmediate as nextIteration } from 'node:timers/promises'
 import { MessageChannel } from 'node:worker_threads'
 import { expect, test } from 'vitest'
-import { BatchingPortChannel } from '../../../src/adapters/threads/batching-channel.ts'
+import { BatchingPortChannel, UNINTERRUPTED_MS_MAX } from '../../../src/adapters/threads/batching-channel.ts'
 
 function open(onFrame: (n: number) => void = () => undefined) {
   const { port1: sender, port2 } = new MessageChannel()
@@ -25,6 +25,23 @@ test('the event loop continues while the sender answers every frame with another
   while (events.length === 0) await nextIteration()
   channel.close()
   expect(events.length).toBeLessThan(10)
+})
+
+test('the event loop continues again after a period of immediate deliveries', async () => {
+  const { channel, events, send } = open(() => {
+    // Node.js would deliver 1,000 of these frames in one iteration.
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, UNINTERRUPTED_MS_MAX / 10)
+    send(0)
+  })
+  send(0)
+  let mostInOneIteration = 0
+  while (events.length < 40) {
+    const before = events.length
+    await nextIteration()
+    mostInOneIteration = Math.max(mostInOneIteration, events.length - before)
+  }
+  channel.close()
+  expect(mostInOneIteration).toBeLessThan(15)
 })
 
 test('waiting frames arrive in order before the closing of the other port', async () => {
