@@ -6,6 +6,7 @@
  */
 
 import type { StepEntry, StepKind } from '../../model/task/steps/entries.ts'
+import { countRounds, currentRound } from './microtask-rounds.ts'
 
 export interface TrackedCall {
   readonly kind: StepKind
@@ -33,7 +34,6 @@ const MICROTASKS_AFTER_RESULT = 48
  * timer in between.
  */
 const MICROTASKS_AFTER_CALL = 4
-const RESOLVED = Promise.resolve()
 
 export class CallOrder {
   /** The latest result. */
@@ -46,7 +46,8 @@ export class CallOrder {
   followsOutsideWork = false
   callCount = 0
   resultCount = 0
-  #microtasksLeft = 0
+  /** A call from this microtask round on may have followed I/O or a timer. */
+  #directUntil = 0
   readonly #onResult: (received: DeliveredResult) => void
 
   constructor(onResult: (received: DeliveredResult) => void) {
@@ -55,9 +56,9 @@ export class CallOrder {
 
   /** Registers the start of a call. */
   recordCall(): void {
-    this.followsOutsideWork = this.callCount++ > 0 && this.#microtasksLeft === 0
+    this.followsOutsideWork = this.callCount++ > 0 && currentRound() >= this.#directUntil
     if (this.followsOutsideWork) this.followsResultDirectly = this.isDeterministic = false
-    this.#startMicrotaskCountdown(MICROTASKS_AFTER_CALL)
+    this.#directUntil = countRounds(MICROTASKS_AFTER_CALL)
   }
 
   track<T>(call: TrackedCall, result: Promise<T>): Promise<T> {
@@ -79,15 +80,6 @@ export class CallOrder {
     this.last = received
     this.followsResultDirectly = true
     this.#onResult(received)
-    this.#startMicrotaskCountdown(MICROTASKS_AFTER_RESULT)
-  }
-
-  #startMicrotaskCountdown(microtasks: number): void {
-    if (this.#microtasksLeft === 0) void RESOLVED.then(this.#tick)
-    this.#microtasksLeft = microtasks
-  }
-
-  readonly #tick = (): void => {
-    if (--this.#microtasksLeft > 0) void RESOLVED.then(this.#tick)
+    this.#directUntil = countRounds(MICROTASKS_AFTER_RESULT)
   }
 }

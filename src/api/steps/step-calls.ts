@@ -3,13 +3,14 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { BACK_OFF, type CallPermit, RETRY_PERMIT } from '../../lib/retry-permit.ts'
+import type { Writable } from '../../lib/writable.ts'
 import { idempotencyKeyOf } from '../../model/task/moved-dead-letters.ts'
 import { retryDelayMs } from '../../model/task/retry.ts'
 import { NO_BODY, parseEntryBody, type StepEntry } from '../../model/task/steps/entries.ts'
 import { originalKeyOf } from '../../model/task/steps/keys.ts'
 import type { Timer } from '../../ports/clock.ts'
 import { isRetryable, serializeThrown } from '../handlers/run-errors.ts'
-import type { StepLog, Writable } from './step-log.ts'
+import type { StepLog } from './step-log.ts'
 import {
   DEFAULT_STEP_PLAN,
   NEVER_SETTLES,

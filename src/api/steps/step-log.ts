@@ -8,6 +8,7 @@
 
 import { CarillonError } from '../../errors.ts'
 import { Deque } from '../../lib/deque.ts'
+import type { Writable } from '../../lib/writable.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
 import {
   NO_BODY,
@@ -29,7 +30,6 @@ const RESOLVED_PROMISE = Promise.resolve()
 const WAIT_START_ENTRIES_MAX = 10_000
 
 type LogHost = Pick<StepsHost, 'now' | 'defer' | 'sendSteps' | 'handlerVersion' | 'source'>
-export type Writable<T> = { -readonly [Key in keyof T]: T[Key] }
 
 export class StepLog {
   readonly steps: Steps
