@@ -91,7 +91,7 @@ export function memoryBudget(maxMemory?: number, limitBytes: number = processLim
     meshLoadedMax: share(isSmall ? 2 * KIB : KIB),
     payloadUnitBytes: 256,
     inFlightBytesMax: share(8, 32 * MIB),
-    segmentBytesMax: share(16, 16 * MIB),
+    segmentBytesMax: share(isSmall ? 16 : 8, 16 * MIB),
     segmentMemoryMax: share(12),
     replayBytesMax: share(6),
     localCommitBytesMax: share(128, 3 * MIB),
