@@ -102,7 +102,7 @@ export const DEFAULT_OPTIONS: EngineOptions = {
   timers: { sleepMsMax: 1000, sliceMax: 4096, sliceMs: 5, groupedFromRate: GROUPED_FROM_RATE },
   dueLoader: { aheadMs: 60_000, loadedMax: 250_000, pageMax: 500 },
   dispatcher: { queueMax: 100_000, inFlightBytesMax: 32 * 1024 * 1024 },
-  forwardedRuns: { windowMax: 256, announceMs: 50 },
+  forwardedRuns: { windowMax: 1024, announceMs: 50 },
   lifecycle: {
     lazyStartMs: 5,
     lazyStartMsMax: 100,

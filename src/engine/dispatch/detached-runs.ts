@@ -85,7 +85,8 @@ export class DetachedRuns {
   ended({ kept, isKept }: ForwardedRun, outcome: OutcomeMessage): void {
     kept.run = undefined
     if (!isKept || kept.isAborted) return
-    const isDetached = this.#attempts.detached.has(kept)
+    const { detached } = this.#attempts
+    const isDetached = detached.size > 0 && detached.has(kept)
     if (isDetached) this.#parts.registrationChanged()
     // An engine declares an unreported attempt lost by itself. If a client had the attempt, that client may still report it.
     if (outcome.kind === 'lost') return void this.#attempts.removeDetached(kept)

@@ -4,6 +4,7 @@
  */
 
 import type { ByteWriter } from '../../lib/bytes.ts'
+import type { Writable } from '../../lib/writable.ts'
 import { extractStepUpdate } from '../../model/wire/steps.ts'
 import { type OutcomeMessage, type RunMessage, writeRun } from '../../model/wire/worker-protocol.ts'
 import { AttemptReports } from './attempt-reports.ts'
@@ -49,14 +50,14 @@ export class ForwardedRun implements DueRun {
   /** Tells the worker of the aborted attempt that its steps can no longer reach the owner. Undefined before an abort. */
   abandon: (() => void) | undefined = undefined
   readonly trace: string | undefined
-  readonly #message: RunMessage
+  readonly #message: Writable<RunMessage>
   /** The payload is copied, so that it does not keep the whole incoming frame in memory. */
   readonly #payload: Uint8Array
 
   /** The worker that the owner assumes has the run. Undefined if the owner did not ask which worker has it. */
   readonly #assumedWorker: string | undefined
 
-  /** `assumedWorker` is the worker name that this engine last announced to the owner. */
+  /** The run modifies `message`. `assumedWorker` is the worker name that this engine last announced to the owner. */
   constructor(
     number: number,
     name: string,
@@ -73,14 +74,14 @@ export class ForwardedRun implements DueRun {
     this.trace = trace
     this.#assumedWorker = message.wantsCarrier === true ? assumedWorker : undefined
     this.#payload = source.slice(payloadStart, payloadEnd)
-    this.#message = {
-      ...message,
-      wantsCarrier: false,
-      steps: steps?.slice(),
-      source: this.#payload,
-      payloadStart: 0,
-      payloadEnd: this.#payload.length,
-    }
+    // Copying the message would cost as much as decoding it.
+    const own: Writable<RunMessage> = message
+    own.wantsCarrier = false
+    own.steps = steps?.slice()
+    own.source = this.#payload
+    own.payloadStart = 0
+    own.payloadEnd = this.#payload.length
+    this.#message = own
   }
 
   /** The run's handle on the owning engine. */
@@ -163,7 +164,9 @@ export class ForwardedRun implements DueRun {
 
   /** Appends the run's protocol message for a local worker. */
   write(out: ByteWriter, handle: number, handler: number): void {
-    writeRun(out, { ...this.#message, handle, handler }, this.#payload, 0, this.#payload.length)
+    this.#message.handle = handle
+    this.#message.handler = handler
+    writeRun(out, this.#message, this.#payload, 0, this.#payload.length)
     this.reportWorker()
   }
 

@@ -12,6 +12,7 @@
 
 import { InvariantError } from '../../errors.ts'
 import { type ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
+import { ChurnMap } from '../../lib/fast-maps.ts'
 import { type HandlerLimit, hasComputedCost } from '../../model/task/limits.ts'
 import { STEP_BYTES_MAX } from '../../model/task/steps/entries.ts'
 import {
@@ -109,7 +110,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   /** The callbacks that share this turn's ping. */
   #pingCallbacks: Array<() => void> | undefined
   /** The runs that have no outcome yet, keyed by the peer's handle. */
-  #forwardedRuns = new Map<number, ForwardedRun>()
+  #forwardedRuns = new ChurnMap<number, ForwardedRun>()
   /** The aborted runs that have ended, but whose last steps may not have reached the peer. */
   readonly #stepsInTransit = new Set<ForwardedRun>()
   #handlers: AnnouncedHandler[] = []
@@ -415,10 +416,11 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
       throw new CorruptBytes(`a message has ${count} runs (the limit is ${ITEMS_PER_MESSAGE_MAX})`)
     for (let i = 0; i < count; i++) {
       const message = readRun(reader)
+      const { handle } = message
       this.#acceptRun(message)
       // The other entries belong to a later `runs` message of the same frame.
-      if (this.#traces.size > 0) this.#traces.delete(message.handle)
-      if (this.#resumes.size > 0) this.#resumes.delete(message.handle)
+      if (this.#traces.size > 0) this.#traces.delete(handle)
+      if (this.#resumes.size > 0) this.#resumes.delete(handle)
     }
   }
 
