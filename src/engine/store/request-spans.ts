@@ -28,6 +28,10 @@ const CHUNK_SPANS_MAX = 32
 
 export class RequestSpans {
   #chunks: Chunk[] = []
+  /** The latest result of `#lastUpTo`. Consecutive requests are looked up several times each. */
+  #found: RequestSpan | undefined
+  /** The first request number of the span after `#found`. */
+  #foundUntil = 0
   size = 0
 
   get isEmpty(): boolean {
@@ -61,6 +65,7 @@ export class RequestSpans {
   adopt(span: RequestSpan): void {
     const index = Math.max(0, upperBound(this.#chunks, span.from, firstNumberOf) - 1)
     const chunk = this.#chunks[index]
+    this.#found = undefined
     this.size++
     if (chunk === undefined) {
       this.#chunks = [chunkOf([span])]
@@ -105,15 +110,24 @@ export class RequestSpans {
 
   #discard(span: RequestSpan): void {
     span.isClosed = true
+    this.#found = undefined
     this.size--
   }
 
   /** Returns the last span that begins at `n` or before. */
   #lastUpTo(n: number): RequestSpan | undefined {
+    const found = this.#found
+    return found !== undefined && found.from <= n && n < this.#foundUntil ? found : this.#search(n)
+  }
+
+  #search(n: number): RequestSpan | undefined {
     const count = upperBound(this.#chunks, n, firstNumberOf)
     if (count === 0) return undefined
     const { spans } = this.#chunks[count - 1] as Chunk
-    return spans[upperBound(spans, n, firstNumberOf) - 1]
+    const next = upperBound(spans, n, firstNumberOf)
+    this.#found = spans[next - 1]
+    this.#foundUntil = (spans[next] ?? this.#chunks[count])?.from ?? Number.POSITIVE_INFINITY
+    return this.#found
   }
 }
 
