@@ -246,6 +246,7 @@ export class Engine {
     const from = this.clock.monotonic()
     try {
       mesh?.ranges.proposals?.settle()
+      execution.lifecycle.steps.commits.flush()
       // An early commit overlaps with the dispatch, but a claim would then have to wait for a second commit.
       if (!execution.lifecycle.claimGate.takeIsClaimExpected()) storage.store.flush()
       requests.router.sendDelayedResponses()

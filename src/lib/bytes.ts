@@ -33,6 +33,8 @@ const FLAT_STRING_LENGTH_MAX = 12
 /** Up to this length, a loop copies bytes faster than a view and `set()`. */
 const SHORT_COPY_BYTES_MAX = 32
 
+/** A reader that has read this many floats creates a DataView for the rest. */
+const COPIED_FLOATS_MAX = 16
 const NOT_ASCII_MESSAGE = 'holds a character that is not ASCII'
 
 /** Buffer's native string functions, which @types/node leaves out. They take byte positions. */
@@ -310,6 +312,8 @@ export class ByteReader {
   readonly source: Uint8Array
   readonly end: number
   #position: number
+  #view: DataView | undefined
+  #copiedFloatCount = 0
 
   constructor(source: Uint8Array, start = 0, end = source.length) {
     if (!(start >= 0 && start <= end && end <= source.length)) {
@@ -346,9 +350,16 @@ export class ByteReader {
 
   f64(): number {
     const at = this.#advance(8)
-    // Copying is cheaper than creating a DataView of the source, because most messages contain only one or two floats.
-    numberView.setInt32(0, int32At(this.source, at), true)
-    numberView.setInt32(4, int32At(this.source, at + 4), true)
+    return this.#view === undefined ? this.#copiedF64(at) : this.#view.getFloat64(at, true)
+  }
+
+  /** Copying is cheaper than creating a DataView of the source, unless the message has many floats. */
+  #copiedF64(at: number): number {
+    const { source } = this
+    if (++this.#copiedFloatCount === COPIED_FLOATS_MAX)
+      this.#view = new DataView(source.buffer, source.byteOffset, source.length)
+    numberView.setInt32(0, int32At(source, at), true)
+    numberView.setInt32(4, int32At(source, at + 4), true)
     return numberView.getFloat64(0, true)
   }
 

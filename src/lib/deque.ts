@@ -3,6 +3,8 @@
  */
 
 const CAPACITY_MIN = 4
+/** A smaller ring never shrinks, because every bulk call would make it grow again. */
+const RETAINED_CAPACITY_MAX = 8192
 
 export class Deque<T> implements Iterable<T> {
   /** Maximum number of items. */
@@ -47,7 +49,7 @@ export class Deque<T> implements Iterable<T> {
     this.#head = (this.#head + 1) & (this.#ring.length - 1)
     this.#length--
     const capacity = this.#ring.length
-    if (capacity > 1024 && this.#length < capacity / 8) this.#resize(capacity / 2)
+    if (capacity > RETAINED_CAPACITY_MAX && this.#length < capacity / 8) this.#resize(capacity / 2)
     return item
   }
 

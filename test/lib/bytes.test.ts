@@ -218,3 +218,13 @@ describe('ByteWriter and ByteReader', () => {
     expect(out.view().buffer.byteLength).toBe(1 << 20)
   })
 })
+
+test('a reader returns many floats correctly from the middle of a buffer', () => {
+  const values = Array.from({ length: 100 }, (_, i) => i / 7 - 3)
+  const out = new ByteWriter()
+  out.ascii('skip')
+  for (const value of values) out.f64(value)
+  const reader = new ByteReader(out.view(3), 2)
+  expect(values.map(() => reader.f64())).toEqual(values)
+  expect(() => reader.f64()).toThrow(CorruptBytes)
+})

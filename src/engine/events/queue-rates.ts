@@ -3,6 +3,8 @@
  * counted. The arrivals follow from the starts and from the change in the queue's length between two samples.
  */
 
+import { LastLookupCachingMap } from '../../lib/fast-maps.ts'
+
 interface Flow {
   arrived: number
   left: number
@@ -23,14 +25,16 @@ const WINDOW_MS_MIN = 1000
 
 /** All times are in monotonic ms. */
 export class QueueRates {
-  readonly #starts = new Map<string, number>()
+  readonly #starts = new LastLookupCachingMap<string, { count: number }>()
   /** The completed intervals, oldest first. */
   readonly #intervals: Interval[] = []
   #lengths: Lengths
   #sampledAt: number | undefined
 
   started(name: string): void {
-    this.#starts.set(name, (this.#starts.get(name) ?? 0) + 1)
+    const starts = this.#starts.get(name)
+    if (starts === undefined) this.#starts.set(name, { count: 1 })
+    else starts.count++
   }
 
   /** Ignores the change in length during the current interval, because tasks have moved between nodes. */
@@ -74,7 +78,7 @@ export class QueueRates {
     ])) {
       const growth = before && after ? (after.get(name) ?? 0) - (before.get(name) ?? 0) : 0
       // Cancellations can shorten a queue by more than its starts.
-      const left = Math.max(this.#starts.get(name) ?? 0, -growth)
+      const left = Math.max(this.#starts.get(name)?.count ?? 0, -growth)
       if (left > 0 || growth > 0) flows.set(name, { arrived: left + growth, left })
     }
     return { ms: now - (this.#sampledAt ?? now), flows }

@@ -11,7 +11,7 @@ import {
   noticeTargetOf,
 } from '../../model/task/notices.ts'
 import { TaskRecord } from '../../model/task/record.ts'
-import { isHidden, recordKind } from '../../model/task/record-kind.ts'
+import { isHidden } from '../../model/task/record-kind.ts'
 import { type StagedItem, stagedBytes, stagedItems } from '../../model/task/staged.ts'
 import { START_PREFIX_BYTES } from '../../model/task/versions.ts'
 import type { TaskView } from '../../model/task/views.ts'
@@ -59,7 +59,7 @@ export async function readBackupPage(
   if (piece !== undefined) {
     const record = await snapshot.get(store.rangeOf(piece), piece)
     const tasks =
-      record !== undefined && recordKind(record.definition) === 'chunk'
+      record !== undefined && record.definition.kind === 'chunk'
         ? [{ view: taskView(record, undefined) }]
         : []
     return { tasks, notices: [], completions: [], lastRuns: [], after: null }
@@ -91,7 +91,7 @@ async function pageOf(
   after: string | null,
 ): Promise<BackupPage> {
   const visible = records.filter(({ id }) => !isHidden(id))
-  const tasks = records.filter(({ definition }) => recordKind(definition) === 'task')
+  const tasks = records.filter(({ definition }) => definition.kind === 'task')
   const listed = await withNextRuns(
     parts.exceptions,
     await Promise.all(tasks.map(async record => ({ view: await viewOf(parts, record), times: record }))),
@@ -106,13 +106,11 @@ async function pageOf(
     notices: visible
       .filter(
         ({ definition }) =>
-          recordKind(definition) === 'notice' &&
-          !isInheritanceNotice(definition) &&
-          !isOutcomeInquiry(definition),
+          definition.kind === 'notice' && !isInheritanceNotice(definition) && !isOutcomeInquiry(definition),
       )
       .map(record => ({ to: noticeTargetOf(record.id), notice: noticeOf(record) })),
     completions: records
-      .filter(({ definition }) => recordKind(definition) === 'marker')
+      .filter(({ definition }) => definition.kind === 'marker')
       .map(decodeMarker)
       .filter(isPairable)
       .map(({ to, from, at, scheduledAt, periods, stamp: [life] }) => ({
@@ -140,7 +138,7 @@ async function viewOf({ store }: PageParts, record: LiveRecord): Promise<TaskVie
  */
 function stagedFollowUps(records: readonly LiveRecord[]): StagedItem<LiveRecord>[] {
   return stagedItems(
-    records.filter(({ definition }) => recordKind(definition) === 'staged'),
+    records.filter(({ definition }) => definition.kind === 'staged'),
     'follow-up',
   )
 }

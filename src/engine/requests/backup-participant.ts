@@ -4,7 +4,6 @@
  */
 
 import { waitUntil } from '../../lib/try-again.ts'
-import { recordKind } from '../../model/task/record-kind.ts'
 import { stagedItems } from '../../model/task/staged.ts'
 import {
   type BackupPage,
@@ -150,9 +149,7 @@ export class BackupParticipant {
   #inheritedIntents(range: number): LiveRecord[] {
     const { store } = this.#parts
     if (store.mesh.drafts.in(range) !== undefined) return []
-    const staged = [...store.rangeRecords(range)].filter(
-      ({ definition }) => recordKind(definition) === 'staged',
-    )
+    const staged = [...store.rangeRecords(range)].filter(({ definition }) => definition.kind === 'staged')
     return stagedItems(staged, 'intent').flatMap(({ parts }) => parts)
   }
 

@@ -303,12 +303,15 @@ const EARLY_EVENTS_MAX = 1000
 
 export class Subscribers implements EventReader {
   readonly #sessions = new Set<Session>()
+  /** The workers of the sessions that are not other engines. Every finished run checks this list. */
+  #localWorkers: ReadonlyArray<Session['connection']> = []
   #ownedRanges: OwnedRanges | undefined
   /** Events recorded before the first local client attached. */
   #earlyEvents: EngineEvent[] | undefined = []
 
   add(session: Session): void {
     this.#sessions.add(session)
+    if (!session.connection.isRemote) this.#localWorkers = [...this.#localWorkers, session.connection]
     if (this.#ownedRanges !== undefined) session.sendOwnedRanges(this.#ownedRanges)
     if (session.options.remote === true || session.options.onlyWorks === true) return
     for (const event of this.#earlyEvents ?? []) session.event(event)
@@ -323,6 +326,7 @@ export class Subscribers implements EventReader {
 
   remove(session: Session): void {
     this.#sessions.delete(session)
+    this.#localWorkers = this.#localWorkers.filter(worker => worker !== session.connection)
   }
 
   /** Broadcasts an event. Run events go only to the clients that subscribed to them. */
@@ -350,8 +354,7 @@ export class Subscribers implements EventReader {
   }
 
   get wantsRuns(): boolean {
-    for (const { connection } of this.#sessions)
-      if (!connection.isRemote && connection.wantsEvents) return true
+    for (const { wantsEvents } of this.#localWorkers) if (wantsEvents) return true
     return false
   }
 
@@ -366,6 +369,7 @@ export class Subscribers implements EventReader {
       session.close()
     }
     this.#sessions.clear()
+    this.#localWorkers = []
   }
 }
 

@@ -4,7 +4,6 @@
  * direction, so it cannot hide a record from the export.
  */
 
-import { recordKind } from '../../model/task/record-kind.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import type { BackupPage, BackupReadRequest } from '../../model/wire/backup.ts'
 import { type LiveRecord, LiveRun } from '../runs/live-run.ts'
@@ -35,7 +34,7 @@ export async function readRetainedTasks(
   const page = after?.startsWith(ARCHIVE_CURSOR)
     ? await readArchive(store, after.slice(ARCHIVE_CURSOR.length), PAGE_SIZE)
     : await readRanges(store, mismatchedRanges, after)
-  const tasks = page.records.filter(({ definition, gone }) => !gone && recordKind(definition) === 'task')
+  const tasks = page.records.filter(({ definition, gone }) => !gone && definition.kind === 'task')
   return toBackupPage(
     tasks.map(record => listedView(store, record, true)),
     page.after,
@@ -83,7 +82,7 @@ async function readArchive(store: TaskStore<LiveRun>, after: string, limit: numb
 
 async function readChunk(store: TaskStore<LiveRun>, id: string): Promise<TaskView[]> {
   const record = (await store.load([id]))[0] ?? (await readArchive(store, `${id}/`, 1)).records[0]
-  return record?.id === id && recordKind(record.definition) === 'chunk' ? [taskView(record, undefined)] : []
+  return record?.id === id && record.definition.kind === 'chunk' ? [taskView(record, undefined)] : []
 }
 
 function toBackupPage(views: readonly TaskView[], after: string | null): BackupPage {

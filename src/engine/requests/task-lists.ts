@@ -6,7 +6,6 @@
 import { isQueueFilter } from '../../model/task/bulk.ts'
 import { isInFailureGroup } from '../../model/task/failed-run.ts'
 import type { Run } from '../../model/task/record.ts'
-import { recordKind } from '../../model/task/record-kind.ts'
 import { CONSECUTIVE_FAILURES_MAX, type RunEnd } from '../../model/task/states.ts'
 import { deadRunOf, isExhaustedTombstone } from '../../model/task/transitions.ts'
 import type { LastRun, TaskView } from '../../model/task/views.ts'
@@ -107,7 +106,7 @@ export class EndedTasks {
 }
 
 export function isListed({ definition }: LiveRecord): boolean {
-  return recordKind(definition) === 'task'
+  return definition.kind === 'task'
 }
 
 /** Applies the fields that need the record. Checking `name` here saves building most views. */

@@ -43,8 +43,12 @@ export function waitsForEarlierCall(run: LiveRun): boolean {
 
 /** Adjusts the definition's run time for debounce or throttle, based on the existing record. */
 export function withDebounce(record: LiveRecord | undefined, definition: Definition): Definition {
+  return record === undefined || !isCoalesced(definition) ? definition : coalescedWith(record, definition)
+}
+
+/** This is a separate function, so that its closure causes no allocation for ordinary tasks. */
+function coalescedWith(record: LiveRecord, definition: Definition): Definition {
   const { debounce, throttleMs } = definition.policy
-  if (record === undefined || !isCoalesced(definition)) return definition
   const before = record.definition
   if (before.recurring) return definition
   const isAhead = record.nextAt !== NEVER

@@ -21,7 +21,7 @@ import { InvariantError } from '../../errors.ts'
 import type { RequestDedupEntry } from '../../model/task/change.ts'
 import { runIdOf } from '../../model/task/ids.ts'
 import { NEVER, NO_BYTES } from '../../model/task/record.ts'
-import { isProtocolState, recordKind } from '../../model/task/record-kind.ts'
+import { isProtocolState } from '../../model/task/record-kind.ts'
 import type { RunEnd } from '../../model/task/states.ts'
 import {
   advanceAfterRun,
@@ -158,7 +158,7 @@ export class Lifecycle implements FeatureLifecycle {
     if (record.gone || record.outbox) return
     const wasOnTime = this.occurrences.wasOnTime(record)
     host.recordCache.backlog.remove(record)
-    if (isProtocolState(recordKind(record.definition))) return host.recordCache.rearm(record)
+    if (isProtocolState(record.definition.kind)) return host.recordCache.rearm(record)
     if (!ownership().ownsTask(record)) return host.takeover.notOwned(record)
     if (this.hooks.tryHandleRecord(record, now, wasOnTime)) return
     if (isTaskFinished(record)) return this.expiry.dropWhenExpired(record, now)

@@ -18,7 +18,6 @@ import {
   misdirectedActions,
   wereCreatedConcurrently,
 } from '../../model/task/inheritance.ts'
-import { recordKind } from '../../model/task/record-kind.ts'
 import type { CopyVectors } from '../../protocols/replication/replica-host.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
 import type { ApplyResult } from '../store/change-applier.ts'
@@ -56,7 +55,7 @@ export class PartitionReconciler {
     if (ignored !== undefined) this.#repairSupersededTask(ignored.loser, ignored.winner, copy?.receiver)
     if (record === undefined) return
     if (before !== undefined) this.#repairSupersededTask(before, record, copy?.sender)
-    if (recordKind(record.definition) === 'marker') return this.#repairLateSubscription(record, copy)
+    if (record.definition.kind === 'marker') return this.#repairLateSubscription(record, copy)
     const { when } = this.#parts.lifecycle
     if (ended.length === 0 || !when.isAwaited(record)) return
     for (const run of ended) {

@@ -6,7 +6,6 @@
 import { hash64Hex } from '../../lib/hash.ts'
 import { type PayloadWeigher, weightOf } from '../../model/task/payload-weight.ts'
 import { NEVER } from '../../model/task/record.ts'
-import { recordKind } from '../../model/task/record-kind.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import { hasStaleStart } from '../store/counts/group.ts'
@@ -241,7 +240,7 @@ export class RecordCache {
     if (given.tenure?.isOpen === false) return
     const record = store.workingCopyOf(given)
     if (record !== given) this.disarm(given)
-    const kind = recordKind(record.definition)
+    const kind = record.definition.kind
     if (kind === 'staged' || kind === 'receipt') return this.#parts.staged(record)
     // An outbox record has the ID of the delivered task, so it must not change any state of that task.
     if (record.outbox) return recordTimers.disarm(record)
@@ -362,7 +361,7 @@ export class RecordCache {
 
   /** Returns true if the record must stay in memory even though it is indexed. Otherwise, the caller may evict it. */
   mustStayInMemory(record: LiveRecord): boolean {
-    if (recordKind(record.definition) === 'marker' || hasStaleStart(record)) return true
+    if (record.definition.kind === 'marker' || hasStaleStart(record)) return true
     // The node may acquire the task's range long before the scan reaches the task.
     if (this.backlog.isListed(record)) return true
     let isOpen = false

@@ -18,6 +18,7 @@ import type { StepEntry } from '../../model/task/steps/entries.ts'
 import { encodeHandOverRequest } from '../../model/wire/steps.ts'
 import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
 import { isAtLeastOnceWorkflow, type LiveRecord, type LiveRun } from './live-run.ts'
+import type { CatchUpState } from './ownership.ts'
 
 /** The polling interval while changes are in transit, and while this node is cut off. */
 const CATCH_UP_POLL_MS = 20
@@ -188,12 +189,14 @@ export class StepBarrier {
     this.#held.delete(run)
   }
 
-  /** Call when a step is stored. Calls `passed` once the handler may continue, unless its attempt ends first. */
-  pass(run: LiveRun, passed: () => void): void {
+  /**
+   * Call when a step is stored, with the result of `catchUpWithReplicas` from that moment. Calls `passed` once the handler
+   * may continue, unless its attempt ends first.
+   */
+  pass(run: LiveRun, progress: () => CatchUpState, passed: () => void): void {
     const { handle, record } = run
     const { context, dispatcher, cancellation } = this.#lifecycle
     const ownership = context.ownership()
-    const progress = ownership.catchUpWithReplicas(record.range)
     const tryPass = (): boolean => {
       if (run.handle !== handle || record.gone) return true
       const state = ownership.mayDecide(record.range) ? progress() : 'pending'

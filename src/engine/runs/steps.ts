@@ -10,7 +10,6 @@
 import { CarillonError } from '../../errors.ts'
 import { parseRunId, runIdOf } from '../../model/task/ids.ts'
 import { NEVER } from '../../model/task/record.ts'
-import { recordKind } from '../../model/task/record-kind.ts'
 import { isRunEnd, type RunEnd } from '../../model/task/states.ts'
 import { isChunked, RECORD_BYTES_MAX } from '../../model/task/steps/chunks.ts'
 import { progressNote, storeAttemptStart } from '../../model/task/steps/continuation.ts'
@@ -46,6 +45,7 @@ import { LateRollbacks } from './steps/late-rollbacks.ts'
 import { LateSteps } from './steps/late-steps.ts'
 import { NoticeProcessor } from './steps/notices.ts'
 import { ResultChunks } from './steps/result-chunks.ts'
+import { StepCommits } from './steps/step-commits.ts'
 import type { StepReport } from './steps/step-report.ts'
 import { TimedOutSteps } from './steps/timed-out-steps.ts'
 import { errorCodeOf } from './views.ts'
@@ -66,6 +66,7 @@ export class StepRecorder {
   readonly cleanUps: CleanUps
   readonly held: HeldRuns
   readonly barrier: StepBarrier
+  readonly commits: StepCommits
   readonly family: FamilyCheck
   readonly late: LateSteps
   readonly lateRollbacks: LateRollbacks
@@ -101,6 +102,12 @@ export class StepRecorder {
       lateRollbacks: this.lateRollbacks,
     })
     this.barrier = new StepBarrier(lifecycle, (run, bytes, isLate) => this.onStepMessage(run, bytes, isLate))
+    this.commits = new StepCommits({
+      ...parts,
+      barrier: this.barrier,
+      acknowledge: (run, number) => this.acknowledge(run, number),
+      retryLater: retry => this.#retryLater(retry),
+    })
     this.family = new FamilyCheck(lifecycle, parts)
     this.held = new HeldRuns(parts, record => lifecycle.settle(record))
   }
@@ -111,7 +118,7 @@ export class StepRecorder {
    */
   tryHandleRecord(record: LiveRecord): boolean {
     const { definition } = record
-    if (recordKind(definition) === 'notice') return this.#notices.take(record)
+    if (definition.kind === 'notice') return this.#notices.take(record)
     const { extras } = definition
     if (extras === undefined || record.fired > 0 || record.runs.length > 0) return false
     if (extras.again !== undefined) return this.#notices.take(record)
@@ -282,20 +289,9 @@ export class StepRecorder {
 
   /** Acknowledges the handler's step message once it is committed, however long that takes. */
   #acknowledgeOnCommit(run: LiveRun, handle: number, number: number): void {
-    if (run.record.tenure !== undefined)
-      return onceCommitted(run.record, () => {
-        if (run.handle === handle) this.acknowledge(run, number)
-      })
-    const log = this.#parts.commitLog()
-    const position = log.position(run.record)
-    position.needsMajority = true
-    log.committed(position, error => {
-      if (run.handle !== handle || run.record.gone) return
-      if (error === undefined) this.barrier.pass(run, () => this.acknowledge(run, number))
-      else if (error.code !== 'STORE_FAILED')
-        this.#retryLater(() => {
-          if (run.handle === handle && !run.record.gone) this.#acknowledgeOnCommit(run, handle, number)
-        })
+    if (run.record.tenure === undefined) return this.commits.add(run, number)
+    onceCommitted(run.record, () => {
+      if (run.handle === handle) this.acknowledge(run, number)
     })
   }
 

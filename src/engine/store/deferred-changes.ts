@@ -16,7 +16,7 @@ import {
   definesTask,
   mayEndTask,
   readChange,
-  readChangeHeader,
+  readChangeKind,
   readChangeTaskId,
 } from '../../model/task/change.ts'
 import { isStagedId } from '../../model/task/staged.ts'
@@ -271,7 +271,8 @@ class DeferredTasks {
       // V8 does not inline `at()` here, and the call costs as much as the rest of this loop.
       const likely =
         this.all[mayEndTask(deferred.bytes[reader.position] ?? 0) ? this.#nextToEnd : this.#nextToStart]
-      const { id, kind } = readChangeHeader(reader, likely?.id ?? '')
+      const kind = readChangeKind(reader)
+      const id = kind === 'made' || likely === undefined ? reader.ascii() : reader.asciiLike(likely.id)
       reader.position = end
       const task = kind !== 'made' && id === likely?.id ? likely : this.#getOrCreate(id)
       changeTasks.push(task)

@@ -8,7 +8,6 @@
 import { ByteReader, type ByteWriter, tryDecode } from '../../lib/bytes.ts'
 import { crc32 } from '../../lib/checksum.ts'
 import type { TaskRecord } from '../../model/task/record.ts'
-import { recordKind } from '../../model/task/record-kind.ts'
 import { PLACEHOLDER_VALUE } from '../../ports/store.ts'
 import type { StoreMeta } from './meta.ts'
 
@@ -70,6 +69,6 @@ function isOnlyWaiting(record: TaskRecord): boolean {
   if (definition.recurring || definition.at > definition.madeAt || record.nextAt !== definition.at)
     return false
   if (record.runs.length > 0 || record.paused || record.gone || record.outbox) return false
-  if (inOrder === true || misfire.kind === 'skip' || recordKind(definition) !== 'task') return false
+  if (inOrder === true || misfire.kind === 'skip' || definition.kind !== 'task') return false
   return startWithinMs === undefined && doneBy === undefined && calendars === undefined
 }

@@ -20,7 +20,6 @@ import {
   type Run,
   type TaskRecord,
 } from '../../model/task/record.ts'
-import { recordKind } from '../../model/task/record-kind.ts'
 import { LiveRecords } from './live-records.ts'
 
 /** What remains of a dropped record until a flush deletes it from the index. */
@@ -212,7 +211,7 @@ export class Memtable<R extends Run> {
     record.gone = false
     if (!records.live.has(record)) records.live.add(record)
     if (matchesIndex) this.markPrunable(record)
-    if (recordKind(record.definition) === 'staged') records.staged.add(record)
+    if (record.definition.kind === 'staged') records.staged.add(record)
     if (record.outbox) {
       if (records.outbox.get(record.id) === undefined) this.#outboxCount++
       records.outbox.set(record.id, record)
@@ -240,7 +239,7 @@ export class Memtable<R extends Run> {
   mustRetain(record: TaskRecord<R>): boolean {
     if (!this.options.replicated) return false
     if (record.gone) return record.endedEntry?.isRead !== true
-    return record.outbox || recordKind(record.definition) === 'staged'
+    return record.outbox || record.definition.kind === 'staged'
   }
 
   /** Returns the timestamp of the record's entry in the due-time index. */

@@ -5,19 +5,19 @@
  */
 
 import { InvariantError, isTransientStoreError, storeFailed } from '../../errors.ts'
-import { ByteReader, CopyBuffers, tryDecode } from '../../lib/bytes.ts'
+import { ByteReader, CopyBuffers, CorruptBytes, tryDecode } from '../../lib/bytes.ts'
 import {
   type Change,
   definesTask,
   readChange,
   readChangeTaskId,
-  readCreation,
+  readCreatedLife,
   type Update,
 } from '../../model/task/change.ts'
+import { readDefinitionRequest } from '../../model/task/definition.ts'
 import { requestNumberOf } from '../../model/task/derived-ids.ts'
 import { mergeRun } from '../../model/task/merge.ts'
 import { Run, type TaskRecord } from '../../model/task/record.ts'
-import { recordKind } from '../../model/task/record-kind.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { Actors } from '../../model/task/versions.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -141,7 +141,8 @@ const APPLY_BATCH_CHANGES = 64
  * How often the runs of deferred, finished tasks are decoded. Waiting saves work, because only a handler's newest runs
  * are retained.
  */
-const HISTORY_DECODE_INTERVAL_MS = 1000
+const HISTORY_DECODE_INTERVAL_MS = 2000
+const NO_CHANGES = new ByteReader(new Uint8Array(0))
 const ALL = Number.POSITIVE_INFINITY
 const NONE = Number.NEGATIVE_INFINITY
 
@@ -325,7 +326,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     this.updated(record, update)
     // Drop a temporary record of the strict commit protocol immediately, because no late change can revive it. Other
     // records stay until all replicas know that they finished.
-    if (recordKind(record.definition) === 'staged') this.#retention.drop(record)
+    if (record.definition.kind === 'staged') this.#retention.drop(record)
     else memory.put(record)
   }
 
@@ -648,24 +649,37 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
       const isNew = (id: string): boolean => reader.isKnownAbsent(range, id)
       // An unreadable change is noticed when it is applied.
       const passed = tryDecode(() => this.#deferred.takeFinished(range, vector, isNew)) ?? []
-      let lifeMax = NONE
-      const now = this.#parts.clock.now()
-      for (const task of passed) lifeMax = Math.max(lifeMax, this.#recordFinishedTask(task, now))
+      const lifeMax = this.#recordFinishedTasks(range, passed)
       if (lifeMax > NONE) host.dropped?.(range, lifeMax)
     }
     this.#retention.dropFullyReplicated(range)
   }
 
-  /** Records the request and the run of a finished task, and returns the task's generation. */
-  #recordFinishedTask(task: DeferredTask, now: number): number {
-    const read = tryDecode(() => readCreation(task.readCreation()))
-    // The task has finished on every replica, so unreadable details can be ignored.
-    if (read === undefined) return NONE
-    const { life, request } = read
-    const dot = { range: task.range, actor: task.creationBatch?.actor as number, n: task.creationN }
-    this.#parts.requests.learn(request.caller, request.n, request.madeAt, undefined, dot)
-    this.#finishedRuns.add(task, request.name, now)
-    return life
+  /** Records the requests and the runs of finished tasks, and returns their highest generation. */
+  #recordFinishedTasks(range: number, tasks: readonly DeferredTask[]): number {
+    const { requests, clock } = this.#parts
+    const now = clock.now()
+    let lifeMax = NONE
+    let reader = NO_CHANGES
+    for (const task of tasks) {
+      const { bytes, actor } = task.creationBatch as DeferredBatch
+      // Consecutive tasks share a batch, and therefore a reader.
+      if (reader.source !== bytes) reader = new ByteReader(bytes)
+      try {
+        reader.position = task.creationOffset
+        const end = reader.varuint() + reader.position
+        const life = readCreatedLife(reader)
+        const { caller, n, madeAt, name } = readDefinitionRequest(reader)
+        if (reader.position > end) continue
+        requests.learn(caller, n, madeAt, undefined, { range, actor, n: task.creationN })
+        this.#finishedRuns.add(task, name, now)
+        lifeMax = Math.max(lifeMax, life)
+      } catch (error) {
+        // The task has finished on every replica, so unreadable details can be ignored.
+        if (!(error instanceof CorruptBytes)) throw error
+      }
+    }
+    return lifeMax
   }
 
   /**

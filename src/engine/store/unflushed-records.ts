@@ -5,6 +5,7 @@
  */
 
 import { InvariantError } from '../../errors.ts'
+import { LastLookupCachingMap } from '../../lib/fast-maps.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import { memoryOf } from './memtable.ts'
 
@@ -14,7 +15,7 @@ interface SegmentRecords<R extends Run> {
 }
 
 export class UnflushedRecords<R extends Run> {
-  readonly #segments = new Map<number, SegmentRecords<R>>()
+  readonly #segments = new LastLookupCachingMap<number, SegmentRecords<R>>()
   /** The memory of all listed records. A record that grows while it is listed fills the journal instead. */
   bytes = 0
 

@@ -40,15 +40,7 @@ import { type ByteReader, type ByteWriter, CorruptBytes, hexOf } from '../../lib
 import { NOTICE_ID_SEPARATOR } from '../../lib/hash.ts'
 import { ACTIONS_CALLER, logFromText, logToText } from './actions/codec.ts'
 import type { ActionLog } from './actions/log.ts'
-import {
-  CALLER_BYTES,
-  DEFINITION_BYTES_MAX,
-  Definition,
-  type DefinitionRequest,
-  definitionIdOf,
-  readDefinitionHeader,
-  readDefinitionRequest,
-} from './definition.ts'
+import { CALLER_BYTES, DEFINITION_BYTES_MAX, Definition, readIsPlainDefinition } from './definition.ts'
 import { listOf, Run, type TaskRecord } from './record.ts'
 import { isRunEnd, RUN_STATES, type RunState } from './states.ts'
 import { readSteps } from './steps.ts'
@@ -353,13 +345,8 @@ export function definesTask(bytes: Uint8Array): boolean {
 
 /** Reads only the task id of an encoded change. Throws CorruptBytes. */
 export function readChangeTaskId(reader: ByteReader): string {
-  if ((reader.u8() & HAS_DEFINITION_FLAG) === 0) return reader.ascii()
-  reader.f64()
-  reader.u8()
-  reader.varuint()
-  reader.f64()
-  reader.varuint()
-  return definitionIdOf(reader)
+  readChangeKind(reader)
+  return reader.ascii()
 }
 
 /**
@@ -373,42 +360,32 @@ export function mayEndTask(flags: number): boolean {
   return (flags & TASK_ENDED_FLAG) !== 0
 }
 
-/** Reads the task id and kind of a change without decoding the rest. Throws CorruptBytes. */
-export function readChangeHeader(
-  reader: ByteReader,
-  likelyId = '',
-): { readonly id: string; readonly kind: ChangeKind } {
+/** Reads the kind of a change, and leaves the reader at the task id. Throws CorruptBytes. */
+export function readChangeKind(reader: ByteReader): ChangeKind {
   const flags = reader.u8()
   if ((flags & HAS_DEFINITION_FLAG) === 0) {
     const isPlain =
       (flags & (HAS_PAUSE_OR_CANCEL_FLAG | HAS_REQUEST_FLAG | HAS_VERSION_FLAG | FOREIGN_ACTOR_FLAG)) === 0
-    const kind = isPlain ? ((flags & TASK_ENDED_FLAG) === 0 ? 'started' : 'ended') : 'other'
-    return { id: reader.asciiLike(likelyId), kind }
+    return isPlain ? ((flags & TASK_ENDED_FLAG) === 0 ? 'started' : 'ended') : 'other'
   }
   reader.skip(8)
   const firstLife = reader.u8()
   const rev = reader.varuint()
   reader.skip(8)
   reader.varuint()
-  const { id, isPlain } = readDefinitionHeader(reader)
-  return {
-    id,
-    kind: flags === HAS_DEFINITION_FLAG && firstLife === 1 && rev === 1 && isPlain ? 'made' : 'other',
-  }
+  const isPlain = readIsPlainDefinition(reader)
+  return flags === HAS_DEFINITION_FLAG && firstLife === 1 && rev === 1 && isPlain ? 'made' : 'other'
 }
 
-/** Reads the generation and request id from a change that creates a task. Throws CorruptBytes. */
-export function readCreation(reader: ByteReader): {
-  readonly life: number
-  readonly request: DefinitionRequest
-} {
+/** Reads the generation from a change that creates a task, and leaves the reader at the definition. Throws CorruptBytes. */
+export function readCreatedLife(reader: ByteReader): number {
   reader.skip(1)
   const life = reader.f64()
   reader.skip(1)
   reader.varuint()
   reader.skip(8)
   reader.varuint()
-  return { life, request: readDefinitionRequest(reader) }
+  return life
 }
 
 /** Reads a definition of `length` bytes. */

@@ -31,6 +31,7 @@ import {
   queueNameOf,
   traceIn,
 } from './policy-text.ts'
+import { type RecordKind, recordKind } from './record-kind.ts'
 import type { EverySchedule, Schedule } from './schedule/schedule.ts'
 
 const FORMAT = 1
@@ -155,6 +156,8 @@ export class Definition {
   readonly requestNumber: number
   readonly id: string
   readonly name: string
+  /** Tells users' tasks from the internal ones. */
+  readonly kind: RecordKind
   /** The due time of a one-off task in epoch ms, or NaN for a recurring task. */
   readonly at: number
   readonly scheduleText: string
@@ -195,6 +198,7 @@ export class Definition {
       this.scheduleText = reader.utf8(JSON_BYTES_MAX)
       this.name = decodeHandlerName(lastHandlerName)
     }
+    this.kind = recordKind(this)
     const storedText = (this.flags & HAS_POLICY_FLAG) === 0 ? '' : reader.utf8(JSON_BYTES_MAX)
     const { policy, tenant, metaLength } = decodePolicy(storedText)
     this.metaLength = metaLength
@@ -434,23 +438,18 @@ export function definitionIdOf(reader: ByteReader): string {
   return reader.ascii()
 }
 
-/** Reads the task id of an encoded definition. `isPlain` is true for a one-off task with a generated id. */
-export function readDefinitionHeader(reader: ByteReader): { readonly id: string; readonly isPlain: boolean } {
+/** Returns true for a one-off task with a generated id. Leaves the reader at the task id. */
+export function readIsPlainDefinition(reader: ByteReader): boolean {
   reader.skip(1)
   const flags = reader.u8()
   reader.skip(8 + CALLER_BYTES)
   reader.varuint()
-  return {
-    id: reader.ascii(),
-    isPlain:
-      (flags &
-        (GENERATED_ID_FLAG | RECURRING_FLAG | HAS_KEY_FLAG | CREATE_IF_ABSENT_FLAG | FROM_INBOX_FLAG)) ===
-      GENERATED_ID_FLAG,
-  }
+  const relevant = GENERATED_ID_FLAG | RECURRING_FLAG | HAS_KEY_FLAG | CREATE_IF_ABSENT_FLAG | FROM_INBOX_FLAG
+  return (flags & relevant) === GENERATED_ID_FLAG
 }
 
 /** The fields of a definition that identify its `schedule` request and its handler. */
-export interface DefinitionRequest {
+interface DefinitionRequest {
   readonly caller: string
   readonly n: number
   readonly madeAt: number

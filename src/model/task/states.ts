@@ -100,7 +100,9 @@ export function isRunEnd(state: RunState): state is RunEnd {
 }
 
 function canTransition(from: RunState, to: RunState): boolean {
-  return RUN_TRANSITIONS[from].includes(to)
+  // Every run leaves these two states, and a lookup by a varying key is several times slower.
+  const { queued, running } = RUN_TRANSITIONS
+  return (from === 'queued' ? queued : from === 'running' ? running : RUN_TRANSITIONS[from]).includes(to)
 }
 
 /** Asserts that a transition made by the engine is legal. An illegal transition is a bug. */

@@ -2,8 +2,6 @@
 
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { ByteReader } from '../../../src/lib/bytes.ts'
-import { readChangeHeader } from '../../../src/model/task/change.ts'
 import { BatchWriter, type OpenBatch } from '../../../src/protocols/replication/change-batch.ts'
 import { VersionVector } from '../../../src/protocols/replication/version-vector.ts'
 import { CALLER, StoreFixture } from './fixture.ts'
@@ -29,7 +27,6 @@ class Trio {
       save(bed, 0)
     }
     this.writer.wrote = (_range, bytes, _dots, { actor, n }) => {
-      expect(readChangeHeader(new ByteReader(bytes)).id).toBe(this.writer.tasks.mesh.idOf(bytes))
       this.changes.push({ startId: this.writer.tasks.actors.startIdOf(actor), n, bytes })
     }
   }

@@ -4,7 +4,6 @@ import { ByteReader, ByteWriter, CorruptBytes } from '../../../src/lib/bytes.ts'
 import {
   type Change,
   readChange,
-  readChangeHeader,
   readChangeTaskId,
   readRuns,
   type Update,
@@ -210,10 +209,7 @@ test('decoding only the header of a change gives the same task ID', () => {
   fc.assert(
     fc.property(anyBytes, bytes => {
       const { id } = read(bytes)
-      expect([readChangeHeader(new ByteReader(bytes)).id, readChangeTaskId(new ByteReader(bytes))]).toEqual([
-        id,
-        id,
-      ])
+      expect(readChangeTaskId(new ByteReader(bytes))).toBe(id)
     }),
     runs(500),
   )

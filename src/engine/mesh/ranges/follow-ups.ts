@@ -4,7 +4,6 @@
  */
 
 import { noticeTargetOf } from '../../../model/task/notices.ts'
-import { recordKind } from '../../../model/task/record-kind.ts'
 import type { FollowUp, FollowUpHost } from '../../../protocols/replication/replica-host.ts'
 import type { FollowUps } from '../../requests/schedule/follow-ups.ts'
 import type { CommitLog, LogPosition } from '../../runs/commit-log.ts'
@@ -56,12 +55,12 @@ export function followUpsOf(
   // Deliver at-most-once and exactly-once follow-ups only if Raft has confirmed this node as the range's owner. Any
   // other node could resend one that was delivered long ago (engine/runs/strict/receipts.ts).
   const records = all.filter(({ range, definition }) => ownsTask({ range, definition }))
-  const notices = records.filter(({ definition }) => recordKind(definition) === 'notice')
+  const notices = records.filter(({ definition }) => definition.kind === 'notice')
   if (notices.length === 0) return records.map(record => followUpOf(record, store))
   const { range } = notices[0] as LiveRecord
   const waiting = new Set(Array.from(store.outboxOf(range), ({ id }) => id))
   return records
-    .filter(({ id, definition }) => recordKind(definition) !== 'notice' || !waiting.has(noticeTargetOf(id)))
+    .filter(({ id, definition }) => definition.kind !== 'notice' || !waiting.has(noticeTargetOf(id)))
     .map(record => followUpOf(record, store))
 }
 

@@ -3,7 +3,6 @@
 import { isCarillonError } from '../../../errors.ts'
 import { isInFailureGroup } from '../../../model/task/failed-run.ts'
 import type { QueueState } from '../../../model/task/queues.ts'
-import { recordKind } from '../../../model/task/record-kind.ts'
 import { isContentSearch } from '../../../model/task/search.ts'
 import { FINAL_TASK_STATES, isFailed } from '../../../model/task/states.ts'
 import { deadRunOf } from '../../../model/task/transitions.ts'
@@ -167,7 +166,7 @@ export class Selector {
 
 /** The clean-up of a cancelled workflow is internal, but needs a manual retry once it is a dead letter. */
 function isFailedCleanUp(record: LiveRecord): boolean {
-  return recordKind(record.definition) === 'notice' && deadRunOf(record) !== undefined
+  return record.definition.kind === 'notice' && deadRunOf(record) !== undefined
 }
 
 function taskTargetOf(record: LiveRecord, revision = pauseRevisionOf(record)): Target {

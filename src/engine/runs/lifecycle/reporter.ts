@@ -4,7 +4,7 @@
  */
 
 import { NEVER } from '../../../model/task/record.ts'
-import { isHidden, recordKind } from '../../../model/task/record-kind.ts'
+import { isHidden } from '../../../model/task/record-kind.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
 import { expiryOf, isTaskFinished } from '../../../model/task/transitions.ts'
 import type { PublishedChange } from '../../store/mesh-records.ts'
@@ -47,7 +47,7 @@ export class RunReporter {
     const { events, options } = this.#lifecycle
     if (draft?.life === record.life) draft.kept = record.kept
     if (!record.gone) record.expiresAt = isTaskFinished(record) ? expiryOf(record, options.deadMs) : NEVER
-    if (isNew && recordKind(record.definition) !== 'chunk') this.taskCreated(record)
+    if (isNew && record.definition.kind !== 'chunk') this.taskCreated(record)
     for (const { instant, state, steps } of change.runs) {
       const run = record.findRun(instant)
       if (run?.state !== state) continue

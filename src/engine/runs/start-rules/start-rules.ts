@@ -31,6 +31,7 @@ export class StartRules implements RunGate<LiveRun> {
 
   /** Ends the task's runs that must never start. */
   endExpired(record: LiveRecord, now: number): void {
+    if (record.runs.length === 0) return
     // Copy the list only if a run ends, because every task passes through here.
     let expired: Array<[LiveRun, string]> | undefined
     for (const run of record.runs) {

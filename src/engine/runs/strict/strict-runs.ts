@@ -4,7 +4,6 @@
  */
 
 import { isStrict } from '../../../model/task/policy.ts'
-import { recordKind } from '../../../model/task/record-kind.ts'
 import type { PublishedChange } from '../../store/mesh-records.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { RecordCache } from '../record-cache.ts'
@@ -66,7 +65,7 @@ export class StrictRuns {
 
   /** Called when a staged record or a receipt is loaded into memory. */
   staged(record: LiveRecord): void {
-    if (recordKind(record.definition) === 'receipt') this.receipts.track(record)
+    if (record.definition.kind === 'receipt') this.receipts.track(record)
     else if (!record.gone) this.inbox.scheduleProcessing(record.range)
   }
 

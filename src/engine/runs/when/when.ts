@@ -22,7 +22,6 @@ import { type Definition, readDefinitionRequest } from '../../../model/task/defi
 import { backfillTimeOf, outboxRequestNumber } from '../../../model/task/derived-ids.ts'
 import { isStrict } from '../../../model/task/policy.ts'
 import { NEVER } from '../../../model/task/record.ts'
-import { recordKind } from '../../../model/task/record-kind.ts'
 import { Jitter } from '../../../model/task/schedule/jitter.ts'
 import { zoneOf } from '../../../model/task/schedule/zone.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
@@ -117,7 +116,7 @@ export class TaskDependencies {
    */
   observe(record: LiveRecord): boolean {
     const { id, definition, outbox } = record
-    if (recordKind(definition) === 'marker') {
+    if (definition.kind === 'marker') {
       if (!outbox) this.#scheduleCheck(this.#markers.update(record))
       return true
     }
@@ -164,7 +163,7 @@ export class TaskDependencies {
   hasUndeliveredSubscription(id: string): boolean {
     const { store } = this.#parts
     for (const record of store.outboxOf(store.rangeOf(id))) {
-      const mark = recordKind(record.definition) === 'marker' ? decodeMarker(record) : undefined
+      const mark = record.definition.kind === 'marker' ? decodeMarker(record) : undefined
       if (mark?.kind === 'waits' && mark.from === id) return true
     }
     return false

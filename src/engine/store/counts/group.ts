@@ -4,7 +4,6 @@ import { hasOpenFamily } from '../../../model/task/family.ts'
 import { hasEnded } from '../../../model/task/merge.ts'
 import type { QueueState } from '../../../model/task/queues.ts'
 import { NEVER, type TaskRecord } from '../../../model/task/record.ts'
-import { recordKind } from '../../../model/task/record-kind.ts'
 import type { CountGroup } from '../../../model/task/states.ts'
 import { deadRunOf, isTaskFinished } from '../../../model/task/transitions.ts'
 import { isCreatedEarly, isPostponed } from '../../../model/task/unstarted-runs.ts'
@@ -27,7 +26,7 @@ export function groupOf(record: TaskRecord): CountGroup | undefined {
 function queueGroupOf(record: TaskRecord): CountGroup | undefined {
   const state = countedStateOf(record)
   if (state === undefined || record.outbox) return undefined
-  if (recordKind(record.definition) !== 'task') return state === 'dead' ? INTERNAL_DEAD_LETTERS : undefined
+  if (record.definition.kind !== 'task') return state === 'dead' ? INTERNAL_DEAD_LETTERS : undefined
   const { name } = record.definition
   const isTimed = endsWithTime(state)
   if (isTimed && wakeTimeOf(record) !== record.dueAt) return { name, state, wakeAt: wakeTimeOf(record) }
@@ -39,7 +38,7 @@ function queueGroupOf(record: TaskRecord): CountGroup | undefined {
 /** Returns the task's state in `queues()`, or undefined for an internal record and for a finished task that is not dead. */
 export function queueStateOf(record: TaskRecord, now: number): QueueState | undefined {
   const state = countedStateOf(record)
-  if (state === undefined || record.outbox || recordKind(record.definition) !== 'task') return undefined
+  if (state === undefined || record.outbox || record.definition.kind !== 'task') return undefined
   return endsWithTime(state) && wakeTimeOf(record) <= now ? 'queued' : state
 }
 

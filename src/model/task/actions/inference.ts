@@ -11,7 +11,6 @@ import type { Definition } from '../definition.ts'
 import { hasEnded } from '../merge.ts'
 import { isStrict } from '../policy.ts'
 import type { TaskRecord } from '../record.ts'
-import { recordKind } from '../record-kind.ts'
 import { Jitter } from '../schedule/jitter.ts'
 import type { Skip } from '../schedule/schedule.ts'
 import { SKIPS_MAX, STORED_SKIPS_MAX, shiftSkipSpans, skipsOf } from '../schedule/skip-spans.ts'
@@ -33,7 +32,7 @@ const KIND_BY_REGISTER = { paused: 'pause', resumed: 'resume', cancelled: 'cance
 
 /** Only one owner at a time can change a strict task, and users cannot change internal records. */
 export function canHaveLog(definition: Definition): boolean {
-  return !isStrict(definition.policy) && recordKind(definition) === 'task'
+  return !isStrict(definition.policy) && definition.kind === 'task'
 }
 
 /** Returns `log` with the actions that the record's state implies. */

@@ -193,7 +193,7 @@ function tryFastPath(
     madeAt,
     schedule: { kind: 'at', at: instant },
     policyText,
-    payload: payload === undefined ? undefined : payloadText(payload, at === '' ? '' : `${at}.`),
+    payload: payload === undefined ? undefined : payloadText(payload, at),
   }
 }
 
@@ -268,7 +268,7 @@ function validateFully(
     madeAt,
     schedule,
     policyText: task.tenant === undefined ? policy : withTenant(policy, task.tenant),
-    payload: task.payload === undefined ? undefined : payloadText(task.payload, prefix),
+    payload: task.payload === undefined ? undefined : payloadText(task.payload, at),
   }
 }
 
@@ -616,10 +616,10 @@ function withFieldName(field: string, parse: () => unknown): void {
 }
 
 /** Serializes the payload. Rejects values that JSON would silently drop or alter. */
-function payloadText(payload: unknown, prefix: string): string {
+function payloadText(payload: unknown, at: string): string {
   const json = jsonText(payload, PAYLOAD_BYTES_MAX)
   if (!('text' in json)) {
-    const field = `${prefix}payload${json.path}`
+    const field = payloadField(at) + json.path
     const message = `${field} cannot be stored, because it is ${json.found}. Expected a JSON value.`
     throw new CarillonError('INVALID', message, { field })
   }
@@ -627,11 +627,15 @@ function payloadText(payload: unknown, prefix: string): string {
   if (text.length <= PAYLOAD_BYTES_MAX / 3) return text
   const bytes = utf8Length(text)
   if (bytes > PAYLOAD_BYTES_MAX) {
-    const field = `${prefix}payload`
+    const field = payloadField(at)
     const message = `${field} is ${bytes} bytes as JSON, but the maximum is ${PAYLOAD_BYTES_MAX}. Store large data elsewhere and pass a reference to it.`
     throw new CarillonError('INVALID', message, { field })
   }
   return text
+}
+
+function payloadField(at: string): string {
+  return at === '' ? 'payload' : `${at}.payload`
 }
 
 /**
