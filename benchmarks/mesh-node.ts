@@ -144,7 +144,8 @@ async function answer(request: Request): Promise<Answer> {
     case 'status': {
       const { user, system } = process.cpuUsage()
       const { rss: rssBytes } = process.memoryUsage()
-      return { status: await node.status(), cpuUs: user + system, rssBytes, handles: handles() }
+      const peakRssBytes = process.resourceUsage().maxRSS * 1024
+      return { status: await node.status(), cpuUs: user + system, rssBytes, peakRssBytes, handles: handles() }
     }
     case 'bulk':
       await bulk(request)

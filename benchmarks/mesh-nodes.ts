@@ -47,6 +47,7 @@ export interface Answer {
   /** CPU time since the process started. */
   readonly cpuUs?: number
   readonly rssBytes?: number
+  readonly peakRssBytes?: number
   /** Open file descriptors on Linux. On other systems, the event loop's active resources. */
   readonly handles?: number
   /** Milliseconds. */

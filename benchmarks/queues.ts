@@ -40,7 +40,8 @@ export const queues: Benchmark = {
         }
       // This includes the background work of the three nodes.
       const cpuMsPerCall = ((await mesh.use()).cpuUs - before.cpuUs) / 1000 / times.length
-      return [{ name: 'queues()', n, cpuMsPerCall, firstMs: times[0], ...percentiles(times) }]
+      const peakMb = Math.max(...(await mesh.all()).map(({ peakRssBytes = 0 }) => peakRssBytes)) / 1e6
+      return [{ name: 'queues()', n, cpuMsPerCall, firstMs: times[0], ...percentiles(times), peakMb }]
     } finally {
       await mesh.stop()
     }
