@@ -15,8 +15,13 @@ export class AppChannel extends BatchingPortChannel {
   #eventBytes = 0
   #isDropping = false
 
-  constructor(port: MessagePort, eventBytesMax: number, warn: (line: string) => void) {
-    super(port)
+  constructor(
+    port: MessagePort,
+    eventBytesMax: number,
+    warn: (line: string) => void,
+    hasDueTimer = (): boolean => false,
+  ) {
+    super(port, hasDueTimer)
     this.#eventBytesMax = eventBytesMax
     this.#warn = warn
   }

@@ -3,10 +3,11 @@
  *
  * Node.js delivers up to 1,000 messages of a port before it continues its event loop, including messages that arrive
  * meanwhile. A worker answers each batch of runs with another message. On a slow machine, that exchange would delay
- * finished writes, sockets and timers by seconds. This channel therefore lets the event loop continue at regular intervals.
- * The frames that arrive meanwhile are delivered together at the end of that iteration.
+ * finished writes, sockets and timers by seconds. This channel therefore lets the event loop continue at regular intervals,
+ * and whenever a task's timer is due. The frames that arrive meanwhile are delivered together at the end of that iteration.
  */
 
+import type { MessagePort } from 'node:worker_threads'
 import type { WorkerChannelEvents } from '../../ports/worker-channel.ts'
 import { monotonicNow } from '../system/native-time.ts'
 import { MessagePortChannel } from './channels.ts'
@@ -22,6 +23,12 @@ export class BatchingPortChannel extends MessagePortChannel {
   #waiting: Uint8Array[] | undefined
   /** When the waiting frames were last delivered, in monotonic ms. */
   #continuedAt = Number.NEGATIVE_INFINITY
+  readonly #hasDueTimer: () => boolean
+
+  constructor(port: MessagePort, hasDueTimer: () => boolean) {
+    super(port)
+    this.#hasDueTimer = hasDueTimer
+  }
 
   override start(events: WorkerChannelEvents): void {
     const deliverWaiting = (): void => {
@@ -33,7 +40,7 @@ export class BatchingPortChannel extends MessagePortChannel {
     super.start({
       frame: frame => {
         if (this.#waiting !== undefined) return void this.#waiting.push(frame)
-        if (monotonicNow() - this.#continuedAt >= UNINTERRUPTED_MS_MAX) {
+        if (monotonicNow() - this.#continuedAt >= UNINTERRUPTED_MS_MAX || this.#hasDueTimer()) {
           this.#waiting = []
           setImmediate(deliverWaiting)
         }

@@ -69,11 +69,13 @@ async function run(data: EngineThreadData): Promise<void> {
     address,
     monitor,
   } satisfies EngineThreadReady)
-  engine.attach(new AppChannel(port, memoryBudget(data.maxMemory).unreadEventBytesMax, warn))
+  const hasDueTimer = (): boolean => engine.execution.recordTimers.isWakeDue
+  engine.attach(new AppChannel(port, memoryBudget(data.maxMemory).unreadEventBytesMax, warn, hasDueTimer))
   const incidents = new IncidentStore(engine)
   const incidentsLoaded = incidents.open()
   const pools = serveRequests({
     attach: worker => engine.attach(worker, { onlyWorks: true }),
+    hasDueTimer,
     startWatchdog: request => void incidentsLoaded.then(() => new Watchdog(request, incidents).start()),
     saveLogs: () => engine.saveAttemptLogs(),
   })

@@ -53,21 +53,23 @@ async function run(data: InstanceData): Promise<void> {
   const slot = opened.launcher?.running?.slot
   const address = opened.launcher?.address ?? data.mesh.listen
   port.postMessage({ ready: true, isClockShifted, slot, address, monitor } satisfies EngineThreadReady)
-  await serve(opened, new AppChannel(port, memoryBudget(data.maxMemory).unreadEventBytesMax, warn))
+  await serve(opened, data)
   await disconnect(opened)
   process.exit()
 }
 
 /** Resolves when the instance and the handlers' workers have stopped. */
-async function serve(opened: OpenedInstance, channel: AppChannel): Promise<void> {
+async function serve(opened: OpenedInstance, { port, maxMemory }: InstanceData): Promise<void> {
   const { instance } = opened
+  const hasDueTimer = (): boolean => instance.engine?.execution.recordTimers.isWakeDue === true
   process.on('uncaughtException', cause => {
     if (instance.engine !== undefined) instance.engine.failed(cause)
     else instance.fail(new CarillonError('ENGINE_STOPPED', String(cause), { cause }))
   })
-  instance.attach(channel)
+  instance.attach(new AppChannel(port, memoryBudget(maxMemory).unreadEventBytesMax, warn, hasDueTimer))
   const pools = serveRequests({
     attach: worker => instance.attachWorker(worker),
+    hasDueTimer,
     startWatchdog: request => startWatchdog(opened, request),
     saveLogs: () => nextTurn().then(() => instance.engine?.saveAttemptLogs() ?? sleep(LOG_DELIVERY_MS)),
   })

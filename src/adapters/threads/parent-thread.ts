@@ -62,17 +62,23 @@ export function log(line: string): void {
 
 interface RequestHandlers {
   readonly attach: (worker: WorkerChannel) => void
+  readonly hasDueTimer: () => boolean
   readonly startWatchdog: (request: WatchdogRequest) => void
   /** Persists the log lines of running attempts. */
   readonly saveLogs: () => Promise<void>
 }
 
 /** Answers the application thread's requests. Returns the pools of the handlers' workers. */
-export function serveRequests({ attach, startWatchdog, saveLogs }: RequestHandlers): WorkerPools {
+export function serveRequests({
+  attach,
+  hasDueTimer,
+  startWatchdog,
+  saveLogs,
+}: RequestHandlers): WorkerPools {
   const pools = new WorkerPools({ attach, log: warn })
   parentPort?.on('message', (request: PoolRequest | AttachRequest | ExitRequest | WatchdogRequest) => {
     if ('saved' in request) void prepareExit(saveLogs, request)
-    else if ('attach' in request) attach(new BatchingPortChannel(request.attach))
+    else if ('attach' in request) attach(new BatchingPortChannel(request.attach, hasDueTimer))
     else if ('watchdog' in request) startWatchdog(request)
     else pools.request(request)
   })

@@ -189,6 +189,11 @@ export class RecordTimers<R extends Run> {
     this.#timer = this.#clock.setTimer(Math.max(0, wakeAt - now), () => this.#wake())
   }
 
+  /** True if the event loop has to continue, so that due timers can fire. */
+  get isWakeDue(): boolean {
+    return this.#wakeAt <= this.wall.now()
+  }
+
   #wake(): void {
     // Cancel any timer that `arm` has set in the meantime. It would otherwise start a second wake-up loop.
     this.#timer?.cancel()

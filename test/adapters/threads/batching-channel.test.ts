@@ -3,9 +3,9 @@ import { MessageChannel } from 'node:worker_threads'
 import { expect, test } from 'vitest'
 import { BatchingPortChannel, UNINTERRUPTED_MS_MAX } from '../../../src/adapters/threads/batching-channel.ts'
 
-function open(onFrame: (n: number) => void = () => undefined) {
+function open(onFrame: (n: number) => void = () => undefined, hasDueTimer = () => false) {
   const { port1: sender, port2 } = new MessageChannel()
-  const channel = new BatchingPortChannel(port2)
+  const channel = new BatchingPortChannel(port2, hasDueTimer)
   const events: Array<number | string> = []
   const closed = new Promise(resolve =>
     channel.start({
@@ -42,6 +42,17 @@ test('the event loop continues again after a period of immediate deliveries', as
   }
   channel.close()
   expect(mostInOneIteration).toBeLessThan(15)
+})
+
+test('the event loop continues at once while a timer is due', async () => {
+  const { channel, events, send } = open(
+    () => send(0),
+    () => true,
+  )
+  send(0)
+  for (let iteration = 0; iteration < 10 || events.length === 0; iteration++) await nextIteration()
+  channel.close()
+  expect(events.length).toBeLessThan(50)
 })
 
 test('waiting frames arrive in order before the closing of the other port', async () => {
