@@ -3,8 +3,8 @@
  */
 
 const CAPACITY_MIN = 4
-/** A smaller ring never shrinks, because every bulk call would make it grow again. */
-const RETAINED_CAPACITY_MAX = 8192
+/** A ring up to this size never shrinks, because every bulk call would make it grow again. */
+const RETAINED_CAPACITY_MAX = 4096
 
 export class Deque<T> implements Iterable<T> {
   /** Maximum number of items. */

@@ -2,7 +2,8 @@
  * A clock that advances once per round of the microtask queue. Each `await` of a settled promise takes one round. The
  * queue drains before any timer or I/O callback runs, so the clock has then passed every requested round.
  *
- * All workflows share the clock, because a chain of microtasks for each one would cost more than its step.
+ * All workflows share the clock, because a chain of microtasks for each one would cost more than its step. For a
+ * continuation that is already queued when counting begins, the count can be off by one round.
  */
 
 const RESOLVED = Promise.resolve()

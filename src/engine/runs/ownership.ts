@@ -57,6 +57,8 @@ export interface Ownership {
   confirmMajority(done: () => void): () => void
   /** Requests the changes that the range's replicas have reported so far. The returned function tells the progress. */
   catchUpWithReplicas(range: number): () => CatchUpState
+  /** Returns true if a replica of the range lacks a change, although it has confirmed a later one of the same writer. */
+  hasHoles(range: number): boolean
   /** Returns true while a node that was unreachable may have changes to the range that are missing here. Requests them. */
   awaitsChangesOf(node: string, range: number): boolean
   /** True if both sides of a partition would decide, as in a pair. */
@@ -108,6 +110,7 @@ export const STANDALONE_OWNERSHIP: Ownership = {
     return () => undefined
   },
   catchUpWithReplicas: () => () => 'done',
+  hasHoles: () => false,
   awaitsChangesOf: () => false,
   mayBothSidesDecide: false,
   hasUnreachableMember: false,

@@ -304,6 +304,11 @@ export class Owners implements Ownership {
     }
   }
 
+  hasHoles(range: number): boolean {
+    const replica = this.#parts.replication()?.replica(range)
+    return replica?.list.some(store => replica.confirmed(store).holes.length > 0) === true
+  }
+
   awaitsChangesOf(node: string, range: number): boolean {
     const { absences, clock, nodeOf, replication } = this.#parts
     const recent = absences.within(RETURN_WAIT_MS)

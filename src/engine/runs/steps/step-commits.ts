@@ -1,6 +1,9 @@
 /**
  * Tells the handlers of at-least-once workflows that their steps are committed. The steps that one turn records in a
  * range share one wait, because a wait costs more than recording a step.
+ *
+ * Invariant, tested by test/engine/runs/step-commits.test.ts: a step is acknowledged only after its own change is committed.
+ * The confirmation of a later change proves that only if no replica has a hole.
  */
 
 import type { LogPosition } from '../commit-log.ts'
@@ -52,7 +55,6 @@ export class StepCommits {
     let group = this.#recorded.get(record.range)
     if (group === undefined) {
       group = { position: this.#parts.commitLog().position(), steps: [] }
-      group.position.needsMajority = true
       this.#recorded.set(record.range, group)
       this.#parts.requestTurnEnd()
     }
@@ -60,16 +62,25 @@ export class StepCommits {
     group.steps.push(new PendingStep(run, number))
   }
 
-  /** Called at the end of each turn, before the journal is flushed. */
+  /** Called at the end of each turn, before the journal is flushed. A step that is added later causes another turn. */
   flush(): void {
     const recorded = this.#recorded
     if (recorded === undefined) return
     this.#recorded = undefined
-    for (const [range, { position, steps }] of recorded)
-      this.#parts.commitLog().committed(position, error => {
-        if (error === undefined) this.#onCommitted(range, steps)
-        else if (error.code !== 'STORE_FAILED') this.#retry(steps.filter(({ isAwaited }) => isAwaited))
-      })
+    for (const [range, group] of recorded) this.#awaitCommit(range, group)
+  }
+
+  #awaitCommit(range: number, { position, steps }: RangeSteps): void {
+    const { commitLog, ownership } = this.#parts
+    position.needsMajority = true
+    commitLog().committed(position, error => {
+      if (error !== undefined) {
+        if (error.code !== 'STORE_FAILED') this.#retry(steps.filter(({ isAwaited }) => isAwaited))
+      } else if (steps.length === 1 || !ownership().hasHoles(range)) this.#onCommitted(range, steps)
+      else
+        for (const step of steps.filter(({ isAwaited }) => isAwaited))
+          this.#awaitCommit(range, { position: commitLog().position(step.run.record), steps: [step] })
+    })
   }
 
   #onCommitted(range: number, steps: readonly PendingStep[]): void {
