@@ -73,7 +73,7 @@ export class IdMap<V> {
     this.#ids[position] = undefined
     this.#values[position] = undefined
     this.size--
-    if (this.#isSparse) this.#compact()
+    if (this.#isSparse()) this.#compact()
     return true
   }
 
@@ -113,7 +113,7 @@ export class IdMap<V> {
   #compact(): void {
     let capacity = CAPACITY_MIN
     while (capacity < POSITIONS_PER_ENTRY_MIN * this.size) capacity *= 2
-    if (capacity > this.#capacity || this.#isSparse) {
+    if (capacity > this.#capacity || this.#isSparse()) {
       this.#capacity = capacity
       this.#positionByBucket = new Int32Array(BUCKETS_PER_POSITION * capacity)
       this.#hasOverflow = new Uint8Array(BUCKETS_PER_POSITION * capacity)
@@ -137,7 +137,7 @@ export class IdMap<V> {
     this.#serials.fill(Number.POSITIVE_INFINITY, to)
   }
 
-  get #isSparse(): boolean {
+  #isSparse(): boolean {
     return this.#capacity > POSITIONS_PER_ENTRY_MAX * (CAPACITY_MIN + this.size)
   }
 }

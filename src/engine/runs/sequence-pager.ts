@@ -70,17 +70,17 @@ export class SequencePager implements ListCompanion {
 
   /** True if not all sequences fit in memory. */
   get isPaging(): boolean {
-    return this.pages.count > 0 || this.#isOverLimit
+    return this.pages.count > 0 || this.#isOverLimit()
   }
 
   get hasWork(): boolean {
     return (
       !this.#isStopped &&
-      (this.#lookups.size + this.#waiters.size > 0 || (this.#isOverLimit && this.#candidates.size > 0))
+      (this.#lookups.size + this.#waiters.size > 0 || (this.#isOverLimit() && this.#candidates.size > 0))
     )
   }
 
-  get #isOverLimit(): boolean {
+  #isOverLimit(): boolean {
     return this.#parts.sequences.size > this.#max
   }
 
@@ -233,7 +233,7 @@ export class SequencePager implements ListCompanion {
       for (const [i, lookup] of batch.entries()) if (isPending(lookup)) this.#finish(lookup, pages[i])
     } while (lookups.length > 0)
     this.#release(waiters)
-    if (!this.#isStopped && this.#isOverLimit) this.#pageOut()
+    if (!this.#isStopped && this.#isOverLimit()) this.#pageOut()
   }
 
   #start({ range, key }: SequenceName): boolean {
@@ -273,7 +273,7 @@ export class SequencePager implements ListCompanion {
     const { lists, toAdvance, isComplete, forget } = this.#parts
     const busyLists = lists.listsWithDeletions()
     for (const sequence of this.#candidates) {
-      if (!this.#isOverLimit) return
+      if (!this.#isOverLimit()) return
       const { key, range, active, waiting, tails, loading } = sequence
       if (tails.some(({ list }) => busyLists.has(list))) continue
       const advanceAt = toAdvance().has(sequence) ? firstTimeOf(sequence) : undefined

@@ -674,7 +674,7 @@ export class TaskStore<R extends Run> {
   flush(): void {
     // A timer can end a turn during replay. A flush would then evict records before the engine can decide on them.
     if (!this.#hasStarted) return
-    if (this.#segmentMemory >= this.options.segmentMemoryMax) this.#journal.markFull()
+    if (this.#segmentMemory() >= this.options.segmentMemoryMax) this.#journal.markFull()
     this.#journal.flush()
     this.#flusher.start()
   }
@@ -691,7 +691,7 @@ export class TaskStore<R extends Run> {
     else if (now - this.#deletionsSeen.at >= this.options.journal.idleMs) this.#journal.closeSegment()
   }
 
-  get #segmentMemory(): number {
+  #segmentMemory(): number {
     const { segment } = this.#journal
     return this.#unflushed.bytesOf(segment) + this.#memory.tombstoneBytesOf(segment)
   }

@@ -65,17 +65,17 @@ export class ContentCheck {
 
   /** True while this member keeps the range because a replica has different contents. */
   get isMismatched(): boolean {
-    return this.#failures >= FAILURES_UNTIL_MISMATCH || this.#isRetained
+    return this.#failures >= FAILURES_UNTIL_MISMATCH || this.#isRetained()
   }
 
-  get #isRetained(): boolean {
+  #isRetained(): boolean {
     return this.#replica.parts.host.retainedRanges.has(this.#replica.range)
   }
 
   /** Advances the check. Returns true once every replica has confirmed the contents in this round. */
   confirm(round: QuorumRound, now: number): boolean {
     const { applied: vector, list } = this.#replica
-    if (now < this.#retryAt || this.#isRetained) return false
+    if (now < this.#retryAt || this.#isRetained()) return false
     let pass = this.#pass
     if (pass?.round !== round || !pass.vector.equals(vector)) {
       const differences = new Map(
@@ -94,7 +94,7 @@ export class ContentCheck {
    * cannot stay active, because its task may instead have finished or been cancelled.
    */
   archiveIfRetained(head: RecordHead): void {
-    if (head.ended || !this.#isRetained) return
+    if (head.ended || !this.#isRetained()) return
     const { records, retainedRanges } = this.#replica.parts.host
     const record = records.encodeRecord(this.#replica.range, head.id)
     // The digest keeps a later task with the same ID from overwriting this one.

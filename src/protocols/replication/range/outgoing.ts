@@ -189,7 +189,7 @@ export class OutgoingMessages {
       return true
     }
     const isUnknown = others.includes(store) && this.#replica.peer(store).confirmed === undefined
-    if (!this.#shouldPushChanges || !isUnknown) return false
+    if (!this.#shouldPushChanges() || !isUnknown) return false
     this.requestVector(store, now)
     return true
   }
@@ -245,14 +245,14 @@ export class OutgoingMessages {
     return lacking.length > 0 ? lacking : list
   }
 
-  get #shouldPushChanges(): boolean {
+  #shouldPushChanges(): boolean {
     return this.#replica.role === 'owner' || this.#replica.role === 'outside'
   }
 
   /** Time of the next retransmission, or Infinity if none is needed. */
   get nextAt(): number {
     let next = Number.POSITIVE_INFINITY
-    if (!this.#shouldPushChanges) return next
+    if (!this.#shouldPushChanges()) return next
     const { others, applied } = this.#replica
     for (const store of others) {
       const peer = this.#replica.peer(store)
@@ -262,7 +262,7 @@ export class OutgoingMessages {
   }
 
   tickPeers(now: number): void {
-    if (!this.#shouldPushChanges) return
+    if (!this.#shouldPushChanges()) return
     const { options } = this.#parts
     for (const store of this.#replica.others) {
       const peer = this.#replica.peer(store)
