@@ -414,7 +414,7 @@ test('a flood of events at startup does not displace the request for the bulk ha
   for (let i = 0; i < 1100; i++) subscribers.read({ ...request, name: `h${i}` })
   subscribers.read(request)
   const event = vi.fn()
-  subscribers.add({ options: {}, event } as never)
+  subscribers.add({ options: {}, connection: {}, event } as never)
   expect(event).toHaveBeenLastCalledWith(request)
 })
 
