@@ -10,10 +10,12 @@ const CONVENTIONS = `## How a command finds its node
 
 A command uses the first of these that is set:
 
-1. \`--join HOST:PORT\`. The command connects to the mesh as a client and does not need the HTTP API. Set \`CARILLON_SECRET\`, or pass a join token instead of the address. New tasks default to the \`balanced\` profile, regardless of the nodes' profile.
-2. \`--url URL\`. The token comes from \`--token-file\`, then from \`CARILLON_TOKEN\`, then from the data directory if that directory's node has the same address.
-3. \`CARILLON_URL\`, with a token from the same sources.
-4. The data directory: \`--data DIR\`, then \`CARILLON_DATA\`, then \`./carillon-data\`. A node writes the address and token of its HTTP API there. Only the user that runs the node can read them.
+1. \`--store URL\`. The command connects through a shared database and does not need the HTTP API.
+2. \`--join HOST:PORT\`. The command connects to the mesh as a client and does not need the HTTP API. Set \`CARILLON_SECRET\`, or pass a join token instead of the address. New tasks default to the \`balanced\` profile, regardless of the nodes' profile.
+3. \`--url URL\`. The token comes from \`--token-file\`, then from \`CARILLON_TOKEN\`, then from the data directory if that directory's node has the same address.
+4. \`CARILLON_URL\`, with a token from the same sources.
+5. The data directory: \`--data DIR\`, then \`CARILLON_DATA\`, then \`./carillon-data\` if it exists. A node writes the address and token of its HTTP API there. Only the user that runs the node can read them.
+6. \`CARILLON_STORE\`, which works like \`--store\`.
 
 ## Date and time formats
 
