@@ -157,3 +157,22 @@ test.each([true, undefined] as const)('the response reports that isKeptOnce is %
   await clock.advanceBy(1)
   expect((await answer).isKeptOnce).toBe(isKeptOnce)
 })
+
+test('the readiness probe of a new mesh passes only when the node accepts calls', async () => {
+  const bed = new MeshFixture(3, { routed: true })
+  try {
+    const join = bed.nodes.map(({ host }) => host.address)
+    for (const node of bed.nodes) await bed.done(node.start({ join, expect: 3 }), 5000)
+    const answers = new Map()
+    await bed.clock.runUntil(() => {
+      for (const node of bed.nodes)
+        if (!answers.has(node) && node.engine.notReadyReason === undefined)
+          answers.set(node, node.engine.mesh?.answer({ method: 'ready', waitMs: 0 }))
+      return answers.size === 3
+    }, 30_000)
+    const ready = { missing: null }
+    expect(await bed.done(Promise.all(answers.values()))).toMatchObject([ready, ready, ready])
+  } finally {
+    await bed.stop()
+  }
+})

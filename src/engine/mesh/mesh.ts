@@ -612,8 +612,8 @@ export class Mesh implements MeshCalls {
 
   /** Why the readiness probe fails. Calls are accepted earlier, while the node is still catching up. */
   get missing(): string | undefined {
-    const { missing } = this.#readiness
-    if (missing !== undefined) return missing
+    const { probeFailure } = this.#readiness
+    if (probeFailure !== undefined) return probeFailure
     const { behind } = this.ranges
     return behind === 0
       ? undefined

@@ -208,6 +208,14 @@ export class Readiness {
     return this.#isStartupOver ? undefined : unservedText(unserved, ranges)
   }
 
+  /**
+   * Why the readiness probe fails. Like calls, the probe waits for all ranges at startup. It does not on a shared database,
+   * where standbys repeat their scheduler's answer, so that a failover would take every instance out of service.
+   */
+  get probeFailure(): string | undefined {
+    return this.#options.isAdoptable === true ? this.missing : this.#startupNotReadyReason
+  }
+
   /** Resolves when the node is ready, when it is permanently rejected, or after `waitMs`. */
   async waitUntilReady(waitMs: number): Promise<CallResponses['ready']> {
     const isOver = (): boolean => this.#startupNotReadyReason === undefined || this.#isPermanentlyRejected
