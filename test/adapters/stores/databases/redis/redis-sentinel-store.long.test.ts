@@ -97,17 +97,22 @@ describe.runIf(hasSentinel)('by default', () => {
 
   test('no write, claim, inbox change or mesh record is acknowledged before all replicas have it', async context => {
     const { set, store } = await withTwoReplicas(context)
-    const { inbox, slots, close } = await connector(set.url)()
-    context.onTestFinished(close)
+    const connect = async (): Promise<Database> => {
+      const database = await connector(set.url)()
+      context.onTestFinished(() => database.close())
+      return database
+    }
+    const [{ inbox }, claimer, founder] = await Promise.all([connect(), connect(), connect()])
     await inbox.insert({ id: 'old', bytes: Buffer.from('row') })
-    // The replica still answers the sentinels, but applies no changes.
+    // The pause also silences the replica towards the sentinels, so it counts as healthy for only 5 more seconds. Each
+    // wait blocks its connection for a second, so the changes use several connections.
     set.replicas[0].cli('client', 'pause', '60000', 'write')
     const changes = [
       store.write([put('a', 'unconfirmed')], SYNC),
-      slots.take(2, { token: 'token', holder: thisProcess(), dead: '', asMesh: false }),
+      claimer.slots.take(2, { token: 'token', holder: thisProcess(), dead: '', asMesh: false }),
       inbox.insert({ id: 'new', bytes: Buffer.from('row') }),
       inbox.delete(['old']),
-      slots.swapMeshRecord(undefined, 'name'),
+      founder.slots.swapMeshRecord(undefined, 'name'),
     ]
     await Promise.all(changes.map(change => context.expect(change).rejects.toThrow('Only 1 of 2 replicas')))
     set.replicas[0].cli('client', 'unpause')
