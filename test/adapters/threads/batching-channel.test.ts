@@ -44,7 +44,7 @@ test('the event loop continues again after a period of immediate deliveries', as
   expect(mostInOneIteration).toBeLessThan(15)
 })
 
-test('the event loop continues at once while a timer is due', async () => {
+test('the event loop continues immediately while a timer is due', async () => {
   const { channel, events, send } = open(
     () => send(0),
     () => true,
