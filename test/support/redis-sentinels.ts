@@ -122,6 +122,9 @@ export class SentinelSet {
 
   /** Starts a failover, during which the old primary keeps accepting writes. */
   async failOverManually(sentinel = this.sentinels[0]): Promise<void> {
+    // A sentinel aborts the failover if the replica's last report is three periods old. With a broken replication link,
+    // reports arrive once a second, whatever the period is.
+    sentinel.cli('sentinel', 'debug', 'info-period', '2000')
     await eventually(() => sentinel.cli('sentinel', 'failover', MASTER_NAME) === 'OK', 'the failover starts')
   }
 

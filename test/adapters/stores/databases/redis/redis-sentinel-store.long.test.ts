@@ -35,6 +35,12 @@ function connector(url: string): ConnectDatabase {
   return () => tryAgain(REAL_TIME, redisDatabase(url), { pauseMs: 100, forMs: 60_000 })
 }
 
+async function connectDuring({ onTestFinished }, url: string): Promise<Database> {
+  const database = await connector(url)()
+  onTestFinished(() => database.close())
+  return database
+}
+
 async function servers({ onTestFinished }: TestContext) {
   const stopLater = <T extends { stop(): Promise<void> }>(server: T): T => {
     onTestFinished(() => server.stop())
@@ -64,11 +70,7 @@ async function servers({ onTestFinished }: TestContext) {
       await store.open()
       return store
     },
-    connect: async (at = url): Promise<Database> => {
-      const database = await connector(at)()
-      onTestFinished(() => database.close())
-      return database
-    },
+    connect: (at = url) => connectDuring({ onTestFinished }, at),
   }
 }
 
@@ -97,11 +99,7 @@ describe.runIf(hasSentinel)('by default', () => {
 
   test('no write, claim, inbox change or mesh record is acknowledged before all replicas have it', async context => {
     const { set, store } = await withTwoReplicas(context)
-    const connect = async (): Promise<Database> => {
-      const database = await connector(set.url)()
-      context.onTestFinished(() => database.close())
-      return database
-    }
+    const connect = () => connectDuring(context, set.url)
     const [{ inbox }, claimer, founder] = await Promise.all([connect(), connect(), connect()])
     await inbox.insert({ id: 'old', bytes: Buffer.from('row') })
     // The pause also silences the replica towards the sentinels, so it counts as healthy for only 5 more seconds. Each
