@@ -47,6 +47,13 @@ interface ResultCallsParts extends LateEventsParts {
 const AWAITS_REPLICAS =
   'The responsible node is waiting for other nodes that may store the task. Retry the call.'
 
+interface OutcomeEvents {
+  /** False if the outcome causes no event. */
+  readonly isEvent: boolean
+  readonly failures: number
+  readonly notifyWatcher: (() => void) | undefined
+}
+
 export class ResultCalls {
   readonly #parts: ResultCallsParts
   readonly #waiters: ResultWaiters<Responder>
@@ -83,14 +90,18 @@ export class ResultCalls {
       watcher?.wants(record.definition.name) === true ? watcher.ended(record, run) : undefined
     const failures = run.state === 'failed' ? this.#failures.add(record.definition.name) : 0
     const isEvent = wantsRuns || failures > 0 || notifyWatcher !== undefined
-    if (isEvent || this.#waiters.size > 0) this.#publishOnCommit(record, run, failures, notifyWatcher)
+    if (isEvent || this.#waiters.size > 0)
+      this.#publishOnCommit(record, run, { isEvent, failures, notifyWatcher })
   }
 
   /** This is a separate method, so that its closures cause no allocation for a run that nobody observes. */
-  #publishOnCommit(record: LiveRecord, run: LiveRun, failures: number, notifyWatcher?: () => void): void {
+  #publishOnCommit(
+    record: LiveRecord,
+    run: LiveRun,
+    { isEvent, failures, notifyWatcher }: OutcomeEvents,
+  ): void {
     const { events } = this.#parts
     const { wantsRuns } = events
-    const isEvent = wantsRuns || failures > 0 || notifyWatcher !== undefined
     const runId = this.#parts.lifecycle.runId(run)
     const waiters = [...this.#waiters.take(runId), ...this.#waiters.take(record.id)]
     if (!isEvent && waiters.length === 0) return
