@@ -355,3 +355,28 @@ test('imported FIFO tasks keep their order if the lookup of the first one is slo
   await target.done(target.node.scheduleEach(tasks.map(toExportedTask)))
   expect(await drain(target)).toEqual([0, 1, 2, 3, 4])
 })
+
+test.each([0, 2000])(
+  'a tenant beyond the limit on lanes keeps its order after a pause of %i ms',
+  async ms => {
+    const bed = await started()
+    const round = (payload: number) => times(2000, i => ({ payload, tenant: `t${i}` }))
+    const paused = times(20, i => `t${100 * i + 99}`)
+    await fill(bed, [...round(0), ...round(1)])
+    for (const tenant of paused) await bed.done(bed.node.pauseQueue('work', { tenant }))
+    const add = (payload: number) => paused.map(tenant => ({ payload, tenant }))
+    await fill(bed, add(2))
+    const orders = new Map(paused.map(tenant => [tenant, [] as unknown[]]))
+    bed.handle('work', run => {
+      orders.get(run.tenant)?.push(run.payload)
+      return bed.sleep(1)
+    })
+    await bed.clock.advanceBy(ms)
+    for (const tenant of paused) await bed.done(bed.node.resumeQueue('work', { tenant }))
+    await fill(bed, add(3))
+    await bed.clock.advanceBy(10_000)
+    expect([...orders.values()]).toEqual(paused.map(() => [0, 1, 2, 3]))
+    await expectWaiting(bed, 0)
+    await bed.stop()
+  },
+)

@@ -4,7 +4,9 @@
  *
  * Each lane needs memory, so their number is limited. Further tenants are hashed to shared lanes (stochastic fair
  * queueing). A tenant gets no lane of its own while its shared lane has tasks, so its tasks stay in order.
- * A paused tenant always gets its own lane, because its tasks would block a shared lane.
+ *
+ * The tasks of a paused tenant would fill the dispatcher, so they move to a lane of their own when they leave the shared
+ * lane. That lane has the tenant's oldest tasks. Newer tasks keep passing through the shared lane, also after the pause.
  *
  * A lane from a checkpoint is incomplete until the scan has passed its last task. It keeps its turn even while it is
  * empty, and offers only tasks that no unscanned task can precede.
@@ -55,6 +57,8 @@ export class Lane implements QueueTail {
   /** The weight of the task that left the list last. It estimates the weight of the queued runs. */
   lastWeight = 1
   isListedForRefill = false
+  /** True if the tenant's newer tasks may be in its shared lane. */
+  precedesSharedLane = false
 
   constructor(lanes: Lanes, name: string, priority: number, key: string | number) {
     this.#lanes = lanes
@@ -138,21 +142,27 @@ export class Lanes {
     this.#parts.requestTurnEnd()
   }
 
+  /** Returns the lane that a new task would join. */
   find({ queue, policy, tenant = '' }: LaneKey): Lane | undefined {
     const level = this.#levels.get(queue)?.get(policy.priority)
-    if (this.#parts.dispatcher().isTenantPaused(queue, tenant)) return level?.get(tenant)
-    return level && (level.get(tenant) ?? level.get(sharedKeyOf(tenant)))
+    const own = level?.get(tenant)
+    return own?.precedesSharedLane === false ? own : (level?.get(sharedKeyOf(tenant)) ?? own)
   }
 
-  /** Returns the tenant's shared lane. During and after a pause, the tenant can also have a lane of its own. */
-  findShared({ queue, policy, tenant = '' }: LaneKey): Lane | undefined {
-    return this.#levels.get(queue)?.get(policy.priority)?.get(sharedKeyOf(tenant))
+  findOwn({ queue, policy, tenant = '' }: LaneKey): Lane | undefined {
+    return this.#levels.get(queue)?.get(policy.priority)?.get(tenant)
+  }
+
+  /** Returns true if a task that leaves its shared lane must move to its tenant's own lane. */
+  mustMove(key: LaneKey): boolean {
+    return this.findOwn(key) !== undefined || this.#parts.dispatcher().isTenantPaused(key.queue, key.tenant)
   }
 
   /** The caller must add a task of this weight to the new lane. A lane is removed with its last task. */
   create({ queue, policy: { priority }, tenant = '' }: LaneKey, weight: number): Lane {
     const lane = this.#add(queue, priority, this.#newKeyOf(queue, priority, tenant))
     lane.lastWeight = weight
+    lane.precedesSharedLane = this.#levels.get(queue)?.get(priority)?.has(sharedKeyOf(tenant)) === true
     if (this.#hasStarted) this.#attach(lane)
     return lane
   }

@@ -19,7 +19,7 @@ export interface BacklogReaderParts {
   readonly dispatcher: () => RunDispatcher<LiveRun>
   readonly lanes: Lanes
   /** Queues the due runs of a task whose turn has come. */
-  readonly admit: (record: LiveRecord) => void
+  readonly admit: (record: LiveRecord, from: Lane) => void
   readonly requestTurnEnd: () => void
   readonly failed: (error: unknown) => void
 }
@@ -153,7 +153,7 @@ export class BacklogReader {
     for (const id of ids) {
       const record = store.inMemory(id)
       if (record === undefined) continue
-      admit(record)
+      admit(record, lane)
       store.release(record)
     }
     lane.addLoading(-ids.length)

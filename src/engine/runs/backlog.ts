@@ -32,7 +32,7 @@ interface BacklogParts extends Omit<BacklogReaderParts, 'admit' | 'lanes'> {
 /** Locates the entry of a task whose record is in memory. */
 interface Place {
   readonly lane: Lane
-  /** A shared lane that may have the entry instead, if the task is older than a pause of its tenant. */
+  /** The tenant's own lane, if the entry may have moved there from a shared lane. */
   readonly otherLane?: Lane | undefined
   readonly entry: ByteString
   /** False if the record was only read from the index. The lane then has either this entry or none. */
@@ -57,8 +57,10 @@ export class Backlog {
    */
   #addedBeforeScan: Set<string> | undefined = new Set()
   readonly #addedBeforeScanMax: number
-  /** The task whose turn has come, while it passes through the lifecycle. */
+  /** The task that has left its lane, while it passes through the lifecycle. */
   #admitted: string | undefined
+  /** True if that task must move from a shared lane to its tenant's own lane. */
+  #mustAdmittedMove = false
 
   constructor(backlogMax: number, parts: BacklogParts) {
     this.#residentWeightMax = backlogMax * RESIDENT_SHARE
@@ -68,8 +70,9 @@ export class Backlog {
     this.#reader = new BacklogReader(backlogMax, {
       ...parts,
       lanes: this.#lanes,
-      admit: record => {
+      admit: (record, from) => {
         this.#admitted = record.id
+        this.#mustAdmittedMove = from.isShared && this.#lanes.mustMove(record.definition)
         parts.adopt(record)
         this.#admitted = undefined
       },
@@ -86,7 +89,7 @@ export class Backlog {
   }
 
   isTurnOf({ id }: LiveRecord): boolean {
-    return this.#admitted === id
+    return this.#admitted === id && !this.#mustAdmittedMove
   }
 
   /** Returns the lane in which tasks with this handler, priority and tenant are waiting, if any. */
@@ -111,7 +114,10 @@ export class Backlog {
     this.remove(record)
     const { definition } = record
     const entry = this.#entryOf(record)
-    const lane = this.#lanes.find(definition) ?? this.#lanes.create(definition, weightOfEntry(entry))
+    const isMoving = this.#admitted === record.id && this.#mustAdmittedMove
+    const lane =
+      (isMoving ? this.#lanes.findOwn(definition) : this.#lanes.find(definition)) ??
+      this.#lanes.create(definition, weightOfEntry(entry))
     this.#places.set(record.id, { lane, entry, wasAdded: true })
     if ((this.#addedBeforeScan?.add(record.id).size ?? 0) > this.#addedBeforeScanMax) this.rescanning()
     this.#residentWeight += weightOfEntry(entry)
@@ -148,12 +154,10 @@ export class Backlog {
 
   /** Called when a record has been read from the index. After a change, the record no longer leads to its entry. */
   loaded(record: LiveRecord): void {
-    if (this.#lanes.count === 0) return
-    const shared = this.#lanes.findShared(record.definition)
-    const lane = this.laneOf(record.definition) ?? shared
+    const lane = this.laneOf(record.definition)
     if (lane === undefined) return
     this.evicted(record)
-    const otherLane = shared === lane ? undefined : shared
+    const otherLane = lane.isShared ? this.#lanes.findOwn(record.definition) : undefined
     this.#places.set(record.id, { lane, otherLane, entry: this.#entryOf(record), wasAdded: false })
   }
 
@@ -181,7 +185,7 @@ export class Backlog {
   hasWaited(record: LiveRecord): boolean {
     const place = this.#places.get(record.id)
     if (place === undefined || place.entry !== this.#entryOf(record)) return false
-    return place.wasAdded || this.isTurnOf(record) || this.#parts.isRead(record.range, record.dueAt)
+    return place.wasAdded || this.#admitted === record.id || this.#parts.isRead(record.range, record.dueAt)
   }
 
   restore(checkpoint: BacklogCheckpoint): void {
