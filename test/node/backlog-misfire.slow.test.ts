@@ -178,6 +178,20 @@ describe.each([
     expect(runs).toBe(4)
   })
 
+  describe.each(['one-off', 'recurring'])('a %s task that waits only for a busy worker', kind => {
+    test.each(['shutdown', 'crash'])('runs after a %s', async how => {
+      const runs = await runsAfter(async (bed, { serve, schedule }) => {
+        await serve()
+        await schedule(kind === 'recurring' ? { every: '1h', start: bed.now + 1000 } : {})
+        await bed.clock.advanceBy(20_000)
+        if (how === 'crash') bed.crash()
+        else await bed.stop({ graceMs: 2000 })
+        await bed.start()
+      })
+      expect(runs).toBe(1)
+    })
+  })
+
   test('a task that is already late when it arrives is skipped', async () => {
     const runs = await runsAfter(async (bed, { serve, schedule }) => {
       await serve()

@@ -9,7 +9,7 @@
  * timers, the dispatcher and events. The side paths are in lifecycle/. Features attach through lifecycle/hooks.ts.
  *
  * An at-least-once run writes as little as possible:
- * - Opening an occurrence writes nothing. After a crash, the record still shows the occurrence as due.
+ * - Opening an occurrence writes nothing, except with `misfire: 'skip'`. After a crash, the occurrence is still due.
  * - The start of an attempt is written after a few ms, and only if the attempt is still running (lazy-starts.ts).
  * - The end is journaled immediately. Callers receive the result once it is synced.
  *
@@ -174,18 +174,19 @@ export class Lifecycle implements FeatureLifecycle {
     const dueBy = this.hooks.dueBy(record, now, isPastDeadline)
     if (dueBy === undefined) return
     const isMissed = isPastDeadline || (!wasOnTime && this.occurrences.isTooLate(record, dueBy))
-    if (record.dueAt <= dueBy && !isMissed && !this.#canCreateRun(record, dueBy)) {
-      this.occurrences.deferred(record, dueBy)
-      return host.recordCache.defer(record)
-    }
+    const mustWait = record.dueAt <= dueBy && !isMissed && !this.#canCreateRun(record, dueBy)
+    const mayOpen = !mustWait || this.occurrences.opensWithoutRoom(record, dueBy)
 
-    if (!record.paused && record.nextAt <= dueBy) {
+    if (mayOpen && !record.paused && record.nextAt <= dueBy) {
       this.occurrences.openDueRuns(record, dueBy, wasOnTime)
       if (isPastDeadline || record.runs.length > 1) this.startRules.endExpired(record, now)
       if (record.gone) return
       if (isTaskFinished(record)) return this.expiry.dropWhenExpired(record, now)
+      this.occurrences.storeSkippableRuns(record)
     }
-    this.#queueDueRuns(record, now)
+    if (!mustWait || record.dueAt > dueBy) return this.#queueDueRuns(record, now)
+    this.occurrences.deferred(record, dueBy)
+    host.recordCache.defer(record)
   }
 
   /** Clears the timer of a record that a new record with the same ID has replaced. */

@@ -20,6 +20,7 @@ import {
 import { isDependencySchedule } from '../../model/task/when.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
+import { isUnwritten } from '../store/record-writer.ts'
 import { isQuarantined } from './crash-marks.ts'
 import { isCreatedEarly, type LiveRecord, LiveRun } from './live-run.ts'
 import type { TaskCalendarRules } from './schedule-exceptions.ts'
@@ -51,8 +52,8 @@ interface OccurrenceParts {
   readonly areWorkersReconnecting: () => boolean
   /** Reports occurrences that were missed because no node or worker was available. */
   readonly missed: (record: LiveRecord, missed: MissedOccurrences) => void
-  /** Called when an occurrence becomes due but its run already exists. */
-  readonly passed: (record: LiveRecord) => void
+  /** Journals the task's schedule position, together with its unwritten runs. */
+  readonly journalPosition: (record: LiveRecord) => void
   /** Ends a run that never started. `why` is shown to users. */
   readonly end: (run: LiveRun, state: RunEnd, at: number, why: string) => void
   readonly cancelRun: (run: LiveRun, reason: 'overlap') => void
@@ -130,6 +131,20 @@ export class Occurrences {
     const arrivedAt = Math.max(next, definition.madeAt, this.#parts.ownedSince(record.range))
     const servedAt = this.#parts.withoutWorkerUntil(definition.queue, arrivedAt)
     return (servedAt ?? next) - next <= misfire.afterMs
+  }
+
+  /** Returns true if the task's due runs open before the task enters the backlog, so that they can be stored. */
+  opensWithoutRoom(record: LiveRecord, now: number): boolean {
+    return record.definition.policy.misfire.kind === 'skip' && this.mayOpen(record, now)
+  }
+
+  /**
+   * Stores that the new runs of a task with `misfire: 'skip'` were on time. Otherwise, the next owner would open them
+   * again, and would count their wait in the queue as downtime.
+   */
+  storeSkippableRuns(record: LiveRecord): void {
+    if (record.definition.policy.misfire.kind === 'skip' && record.runs.some(isUnwritten))
+      this.#parts.journalPosition(record)
   }
 
   /** Called when the task enters the backlog. */
@@ -297,14 +312,14 @@ export class Occurrences {
 
   /** Opens a run for the occurrence, or skips it if the overlap policy requires. */
   #openRun(record: LiveRecord, instant: number, following: number): void {
-    const { hasWorker, passed } = this.#parts
+    const { hasWorker, journalPosition } = this.#parts
     const next = record.definition.hasExtendedSchedule
       ? this.#nextToStore(record, instant, following, 1)
       : following
     const early = record.runs.length === 0 ? undefined : earlyRun(record, instant)
     const run = early ?? new LiveRun(record, instant, false)
     if (early !== undefined) openPrecreatedRun(record, early, next)
-    else if (!openRun(record, run, next)) return passed(record)
+    else if (!openRun(record, run, next)) return journalPosition(record)
     const { recurring, queue } = record.definition
     if (recurring && !hasWorker(queue)) this.#openedWithoutWorker.add(run)
     if (record.runs.length <= 1) return

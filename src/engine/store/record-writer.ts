@@ -191,6 +191,6 @@ function withOpenRuns<R extends Run>(record: TaskRecord<R>, update: Update<R>): 
   return { ...update, runs: [...unnamed, ...named].sort((a, b) => a.instant - b.instant) }
 }
 
-function isUnwritten(run: Run): boolean {
+export function isUnwritten(run: Run): boolean {
   return run.n === 0 && !isRunEnd(run.state)
 }

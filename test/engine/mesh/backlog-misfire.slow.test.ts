@@ -35,3 +35,35 @@ test.each([
     expect(ran.has('reminder')).toBe(false)
   },
 )
+
+test.each([
+  ['default', 'at-least-once', {}],
+  ['tiny', 'at-least-once', TINY],
+  ['default', 'at-most-once', {}],
+  ['tiny', 'at-most-once', TINY],
+])(
+  'with the %s budget, an %s task that has waited for a busy worker runs after a takeover',
+  async (_, guarantee, engine) => {
+    const bed = await StrictFixture.start({}, { engine })
+    const owner = bed.ownerOf('reminder')
+    const [host] = bed.othersThan(owner)
+    const ran = new Set()
+    const blocked = Promise.withResolvers()
+    host.addWorker('only', {
+      work: run => {
+        ran.add(run.taskId)
+        return blocked.promise
+      },
+    })
+    await bed.done(host.api.schedule(Array.from({ length: 3000 }, (_, i) => ({ id: `t${i}`, name: 'work' }))))
+    const misfire = { kind: 'skip', after: '10s' }
+    await bed.done(host.api.schedule({ id: 'reminder', name: 'work', misfire, guarantee }))
+    await bed.advance(20_000)
+    expect(ran.has('reminder')).toBe(false)
+    owner.crash({ powerCut: true })
+    await bed.advance(20_000)
+    blocked.resolve()
+    await bed.advance(60_000)
+    expect(ran.has('reminder')).toBe(true)
+  },
+)

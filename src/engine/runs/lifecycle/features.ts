@@ -140,7 +140,7 @@ export function createOccurrences(lifecycle: FeatureLifecycle): Occurrences {
       !context.host.recovery.possibleStarts.wasOwnerLostSince(range, instant),
     areWorkersReconnecting: () => context.ownership().areWorkersReconnecting,
     missed: (record, missed) => missedRuns.recordMisfires(record, missed),
-    passed: record => context.store.updated(record, { times: true }),
+    journalPosition: record => context.store.updated(record, { times: true }),
     end: (run, state, at, why) => missedRuns.endUnstarted(run, state, at, why),
     cancelRun: (run, reason) => cancellation.cancelRun(run, reason),
   })
