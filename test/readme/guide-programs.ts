@@ -28,7 +28,7 @@ export const EXCERPT =
   /\bapp\.use\(|carillon\/(?:fastify|nest)|\bz\.object|run: 'container'|@sentry|^declare module/
 /** Examples that need threads, sockets or node options that the test mesh lacks. */
 export const NEEDS_PROCESS =
-  /handlerAt|relayOutbox|sharedNode|labels:|commands:|const first = await createNode|\.dashboard\(|'node:(?:http|timers)/
+  /handlerAt|relayOutbox|sharedNode|labels:|commands:|\.dashboard\(|'node:(?:http|timers)/
 
 const CLOSE = /^await (?:node|mesh)\.close\(\)$/m
 const PRINT_JSON = "console.log = (...values) => process.stdout.write(JSON.stringify(values) + '\\n')\n"
