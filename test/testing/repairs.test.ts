@@ -82,6 +82,27 @@ test("a second correction of a workflow's payload keeps the first", async () => 
   expect((await mesh.node.result(id)).result).toEqual({ a: 1, b: 2 })
 })
 
+test.each([
+  ['an item', [[1, 2, 3]]],
+  ['a page', [[1, 2], [3]]],
+  ['an item of an inner loop', [[[1, 2, 3]]]],
+])('a retry with a new payload resumes a loop that has finished %s', async (_, pages) => {
+  const sent: unknown[] = []
+  async function send(run: Run, list: unknown[]): Promise<void> {
+    const fetchPage = (n = 0) => ({ items: list[n], cursor: n + 1 < list.length ? n + 1 : undefined })
+    for await (const item of run.each('users', fetchPage)) {
+      if (item === 3 && !run.payload.isFixed) throw new Error('The template is broken')
+      if (Array.isArray(item)) await send(run, [item])
+      else sent.push(item)
+    }
+  }
+  const mesh = await meshOf({ nodes: 1, handlers: { mail: run => send(run, pages) } })
+  const { id } = await mesh.node.schedule({ name: 'mail', payload: {}, retry: false })
+  await mesh.advance('1m')
+  await mesh.node.result(await mesh.node.retry(id, { merge: { isFixed: true } }))
+  expect(sent).toEqual([1, 2, 3])
+})
+
 describe('a dead child', () => {
   async function family(parent: (run: Run, child: object) => unknown, options = {}) {
     const state = { isDown: true, reservations: 0 }

@@ -98,11 +98,16 @@ export function previewStepRetry(
   }
 }
 
-/** True if a new run would repeat a completed step, or the steps that a child task has completed. */
+/** True if a new run would repeat a completed step, a finished part of a loop, or the steps that a child task has completed. */
 export function hasProgress(steps: Steps | undefined): boolean {
   const isProgress = (entry: StepEntry): boolean =>
-    entry.kind === 'all' || (isVisibleStep(entry) && entry.state === 'done')
+    entry.kind === 'all' || (isVisibleStep(entry) && entry.state === 'done') || isAdvancedLoop(entry)
   return [...(steps?.values() ?? [])].some(isProgress)
+}
+
+/** A checkpoint has a time only once its loop has finished an item or a page. */
+function isAdvancedLoop({ kind, key, at }: StepEntry): boolean {
+  return kind === 'begin' && key.startsWith(LOOP_NOTE_PREFIX) && at > 0
 }
 
 function finishedStepsOf(steps: Steps | undefined): StepEntry[] {
