@@ -103,6 +103,15 @@ test.each([
   expect(sent).toEqual([1, 2, 3])
 })
 
+test('a retry by task ID takes the latest failed run, although the retry of an older run was rejected', async () => {
+  const mesh = await meshOf({ nodes: 1, handlers: { sync: () => Promise.reject(new Error('down')) } })
+  await mesh.node.schedule({ id: 'sync', name: 'sync', every: '1m', retry: false })
+  await mesh.advance('150s')
+  const [latest, older] = await mesh.node.runs('sync')
+  await expect(mesh.node.retry(older.id, { payload: 1 })).rejects.toMatchObject({ code: 'CONFLICT' })
+  expect(await mesh.node.retry('sync')).toBe(latest.id)
+})
+
 describe('a dead child', () => {
   async function family(parent: (run: Run, child: object) => unknown, options = {}) {
     const state = { isDown: true, reservations: 0 }

@@ -28,8 +28,10 @@ export async function reviveFailedRun(
   const wasUndone = failed !== undefined && (await hasLateCleanUp(store, history, record, failed))
   if (failed === undefined || record.gone || record.findRun(failed.run.instant) !== undefined)
     return undefined
-  if (instant === undefined && record.runs.some(run => run.state === 'failed')) return undefined
   const { run } = failed
+  // The record can have an older failed run, which a rejected retry has revived.
+  if (instant === undefined && record.runs.some(own => own.state === 'failed' && own.instant > run.instant))
+    return undefined
   const revived = new LiveRun(record, run.instant, run.manual)
   revived.state = run.state
   revived.attempt = run.attempt
