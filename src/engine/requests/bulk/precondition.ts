@@ -25,7 +25,7 @@ export function meetsPrecondition(
   if (!isInState(record, ifUnchanged, now)) return false
   if (method === 'cancel') {
     const wasDead = ifUnchanged.state === 'dead' || ifUnchanged.queueState === 'dead'
-    return !wasDead || failureRevisionOf(record) === ifUnchanged.revision
+    return wasDead ? failureRevisionOf(record) === ifUnchanged.revision : deadRunOf(record) === undefined
   }
   // A task with a key keeps its record after it has completed. The pause of a dead task is rejected instead.
   if (method === 'pause' && isTaskFinished(record) && deadRunOf(record) === undefined) return false
