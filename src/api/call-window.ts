@@ -19,6 +19,11 @@ const WINDOW_MS = 500
 export const PART_TASKS_MAX = 1000
 /** The calls of one burst are made slightly after the first batch is sent. They still fail together with that batch. */
 const DEADLINE_SHARE_MIN = 0.95
+/**
+ * Older calls are dated when they are sent, because an engine rejects a request that is a minute old. Younger calls keep
+ * their time, which orders them among the calls of other processes.
+ */
+const AGE_MS_MAX = 15_000
 
 export interface WaitingCall {
   /** The user-chosen IDs of the call's tasks. */
@@ -41,6 +46,8 @@ export class CallWindow {
   #unansweredTasks = 0
   /** The count decays exponentially from the monotonic time `at`. */
   readonly #answered = { tasks: 0, at: Number.NEGATIVE_INFINITY }
+  /** When a call was last too old to keep its time, in epoch ms. */
+  #redatedAt = Number.NEGATIVE_INFINITY
   #isLifted = false
   #onEmpty: (() => void) | undefined
 
@@ -69,6 +76,16 @@ export class CallWindow {
     for (const id of call.ids) this.#waitingCountById.set(id, (this.#waitingCountById.get(id) ?? 0) + 1)
     this.#queue.push({ call, since: this.#clock.monotonic() })
     if (this.#queue.length === 1) this.#advance()
+  }
+
+  /**
+   * Returns the creation time of a call that leaves the window, in epoch ms. That time never precedes the time of an earlier
+   * call, which would otherwise supersede this one (engine/requests/schedule/waited-calls.ts).
+   */
+  dateCall(calledAt: number, now: number): number {
+    if (now - calledAt >= AGE_MS_MAX) this.#redatedAt = now
+    // The clock may have been set back.
+    return Math.max(calledAt, Math.min(this.#redatedAt, now))
   }
 
   answered(tasks: number): void {

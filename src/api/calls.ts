@@ -250,6 +250,7 @@ export class EngineCalls implements LinkUser {
     this.#unacknowledgedBytes += bytes
     const list = new WaitingList(inputs, signal, {
       now: this.#now,
+      dateCall: (calledAt, now) => window.dateCall(calledAt, now),
       send: (part, from) => {
         // The part's batch counts this memory from now on.
         bytes -= part.length * bytesPerTask
@@ -401,15 +402,22 @@ export class EngineCalls implements LinkUser {
     return windows.some(window => window.length > 0) ? lifted : undefined
   }
 
-  /** Calls `send` once the earlier calls about the task or run have been sent. */
-  #inCallOrder<T>(id: string, signal: AbortSignal | undefined, send: () => Promise<T>): Promise<T> {
+  /** Calls `send` once the earlier calls about the task or run have been sent. A call that has waited gets its creation time. */
+  #inCallOrder<T>(
+    id: string,
+    signal: AbortSignal | undefined,
+    send: (madeAt?: number) => Promise<T>,
+  ): Promise<T> {
     const window = this.#window
     if (window === undefined || window.length === 0 || signal?.aborted === true) return send()
     const taskId = parseRunId(id)?.taskId ?? id
     if (!window.holds(taskId)) return send()
     if (window.length >= WAITING_CALLS_MAX) return Promise.reject(tooManyCallsError(window.length))
+    const calledAt = this.#now()
     const call = new FollowingCall(taskId, () =>
-      signal?.aborted === true ? Promise.reject(abortError(signal)) : send(),
+      signal?.aborted === true
+        ? Promise.reject(abortError(signal))
+        : send(window.dateCall(calledAt, this.#now())),
     )
     window.add(call)
     return signal === undefined ? call.response : abortable(call.response, signal, () => undefined)
@@ -481,8 +489,8 @@ export class EngineCalls implements LinkUser {
     isAutoKey = explicitId === undefined,
     mayDefer = false,
   ): Promise<CallResponses[M]> {
-    return this.#inCallOrder(id, signal, () =>
-      this.#changeNow(method, id, signal, fields, explicitId, isAutoKey, mayDefer),
+    return this.#inCallOrder(id, signal, madeAt =>
+      this.#changeNow(method, id, signal, fields, explicitId, isAutoKey, mayDefer, madeAt),
     )
   }
 
@@ -494,20 +502,20 @@ export class EngineCalls implements LinkUser {
     explicitId: Uint8Array | undefined,
     isAutoKey: boolean,
     mayDefer: boolean,
+    madeAt = this.#now(),
   ): Promise<CallResponses[M]> {
     // End the current batch first, because request numbers within a batch must be consecutive.
     this.#sealBatch()
     if (method === 'cancel') this.#retryDeduplicator.forget(parseRunId(id)?.taskId ?? id)
-    const now = this.#now()
     const fingerprint =
       isAutoKey && CALLS[method].adds === true ? hashText(JSON.stringify([method, id, fields])) : undefined
     const known =
-      fingerprint === undefined ? undefined : this.#retryDeduplicator.findUnresolvedWrite(fingerprint, now)
+      fingerprint === undefined ? undefined : this.#retryDeduplicator.findUnresolvedWrite(fingerprint, madeAt)
     const stamp: ChangeRequest = known ?? {
       ...(explicitId === undefined
         ? { caller: this.#callerHex, n: this.#nextRequestNumber++ }
         : { caller: hexOf(explicitId), n: 0 }),
-      madeAt: now,
+      madeAt,
     }
     const isOwn = stamp.caller === this.#callerHex
     if (isOwn) this.#pendingWrites.add(stamp.n)

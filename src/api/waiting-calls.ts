@@ -6,14 +6,10 @@ import { PART_TASKS_MAX, type WaitingCall } from './call-window.ts'
 import { type DelayedInput, userIdsOf } from './request-ids.ts'
 import { isOutage, mergeOutcomes, type ScheduleOutcomes, type SentPart } from './schedule-outcomes.ts'
 
-/**
- * Older tasks are dated when they are sent, because an engine rejects a request that is a minute old. Younger tasks keep
- * the time of their call, which orders them among the calls of other processes.
- */
-const AGE_MS_MAX = 15_000
-
 export interface WaitingListHost {
   now(): number
+  /** Returns the creation time of a task that is sent now. */
+  dateCall(calledAt: number, now: number): number
   /** `from` is the position of the part's first task in the list. */
   send(part: readonly DelayedInput[], from: number): Promise<ScheduleOutcomes>
   /** Called once, when the list stops waiting. `unsent` is the number of tasks that will never be sent. */
@@ -48,13 +44,12 @@ export class WaitingList implements WaitingCall {
       this.#end()
       return 0
     }
+    const now = this.#host.now()
     // The due times stay.
-    const madeAt = this.#host.now()
-    const part = this.#inputs
-      .slice(from, from + PART_TASKS_MAX)
-      .map(input =>
-        madeAt - input.madeAt < AGE_MS_MAX ? input : { ...input, madeAt, waitedMs: madeAt - input.madeAt },
-      )
+    const part = this.#inputs.slice(from, from + PART_TASKS_MAX).map(input => {
+      const madeAt = this.#host.dateCall(input.madeAt, now)
+      return madeAt === input.madeAt ? input : { ...input, madeAt, waitedMs: madeAt - input.madeAt }
+    })
     const answers = this.#host.send(part, from)
     this.#parts.push({ count: part.length, answers })
     this.sentCount += part.length

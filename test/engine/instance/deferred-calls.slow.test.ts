@@ -423,6 +423,25 @@ describe('I12: calls that waited through a deploy', () => {
       expect(await webs[1].task('x')).toMatchObject({ payload: 'newer' })
     }))
 
+  test.each([
+    ['cancellation', (web: Member) => web.cancel('x'), 2000],
+    ['call that is too old to keep its time', () => undefined, 8000],
+  ])('behind a full window, an earlier %s does not supersede a later call', (_, earlier, waitMs) =>
+    onSharedDatabase(async db => {
+      const node = await db.node()
+      const web = await connected(db)
+      await node.host.close(1000)
+      const list = Array.from({ length: 600 }, (_, i) => later(`t${i}`))
+      const calls = [web.call(api => api.schedule(list)), web.schedule(later('x', 'older')), earlier(web)]
+      await db.sleep(10_000)
+      calls.push(web.schedule(later('x', 'newer'), { requestId: 'r' }))
+      await db.sleep(waitMs)
+      await db.node()
+      await Promise.all(calls)
+      expect(await web.task('x')).toMatchObject({ payload: 'newer' })
+    }),
+  )
+
   test('a task that was cancelled and scheduled again survives an older replacement', () =>
     onSharedDatabase(async db => {
       const webs = [await db.client(), await db.client()]
