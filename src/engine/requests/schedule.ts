@@ -138,7 +138,8 @@ export class ScheduleCalls {
     refusal: CarillonError,
   ): ScheduledBatch {
     const { store, commitLog, waitedCalls } = this.#parts
-    waitedCalls.rejected(definitions)
+    // After such a temporary rejection, a row blocks the later calls about its tasks.
+    waitedCalls.rejected(definitions.filter(each => !waitedCalls.isDeferred(each)))
     const position = commitLog().position()
     const results = definitions.map(definition =>
       findRequest(this.#parts, definition, false) === undefined
@@ -299,9 +300,9 @@ export class ScheduleCalls {
       return known.answer === EXISTS || known.answer === REPLACED ? known.answer : undefined
     } catch (error) {
       if (isCarillonError(error, 'TOO_OLD')) return this.#resultOfLateRetry(definition, position, error)
-      if (isCarillonError(error, 'QUEUE_FULL')) this.#parts.waitedCalls.rejected([definition])
       // The call is retried until the owner is ready, so it must not expire.
       if (delaysOnlyCall(error)) pauseAging(store.requests, now())
+      else this.#parts.waitedCalls.rejected([definition])
       if (isCarillonError(error)) return error
       if (error instanceof CorruptBytes) {
         return new CarillonError(

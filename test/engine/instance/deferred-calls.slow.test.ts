@@ -261,6 +261,27 @@ test('I10: a task whose direct copy was rejected does not outlive its cancellati
   }))
 
 test.each([
+  ['at-least-once', 'exactly-once'],
+  ['exactly-once', 'at-least-once'],
+])('I10: the next engine does not repeat a replacement that a cancelled %s task had rejected', (from, to) =>
+  onSharedDatabase(async db => {
+    const first = await db.node()
+    const web = await connected(db, DEFERS)
+    await web.schedule({ ...later('x'), guarantee: from })
+    await db.sleep(3000)
+    await first.host.close(1000)
+    expect(await web.schedule({ ...later('x'), guarantee: to })).toBe('deferred')
+    expect(await web.cancel('x')).toBe('deferred')
+    const restoreRows = keepRows(db)
+    const second = await db.node()
+    expect(await second.task('x')).toBeNull()
+    await second.host.close(1000)
+    restoreRows()
+    expect(await (await db.node()).task('x')).toBeNull()
+  }),
+)
+
+test.each([
   ['cancellation', 'at-least-once'],
   ['replacement', 'at-least-once'],
   ['replacement', 'exactly-once'],

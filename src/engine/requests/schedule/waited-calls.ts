@@ -40,7 +40,7 @@ export class WaitedCalls {
   #deferredAt: WeakMap<Definition, number> | undefined
   readonly #fresh = new WeakSet<object>()
   readonly #latestByTask: RecentValues<LatestCall>
-  /** The temporarily rejected requests, by caller and task. */
+  /** The rejected requests, by caller and task. */
   readonly #rejectedRequests: RecentValues<RejectedRequest[]>
   #servingSince = Number.NEGATIVE_INFINITY
   /** A call that is executed after this time cannot overtake a waiting call. */
@@ -64,14 +64,14 @@ export class WaitedCalls {
     if (call.madeAt < this.#servingSince && call.madeAt >= sessionAt) this.#fresh.add(call)
   }
 
-  /** Call this after a temporary rejection. The inbox may repeat the rejected call after its caller's later calls. */
+  /** Call this after a rejection. The inbox may repeat the call after its caller's later calls have removed the cause. */
   rejected(definitions: readonly Definition[]): void {
     if (!this.#isDeferralUsed()) return
     const now = this.#now()
     this.#remembersUntil = now + WINDOW_MS
     for (const definition of definitions) {
-      // A rejected row blocks the later calls about its task. A caller does not know a generated ID before the response.
-      if (definition.isGenerated || this.isDeferred(definition)) continue
+      // A caller does not know a generated ID before the response.
+      if (definition.isGenerated) continue
       const key = definition.caller + definition.id
       const requests = this.#rejectedRequests.get(key) ?? []
       while ((requests[0]?.at ?? now) < now - WINDOW_MS) requests.shift()
