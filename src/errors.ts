@@ -258,7 +258,7 @@ export function isCarillonError(error: unknown, code?: ErrorCode): error is Cari
 }
 
 const TRANSIENT_STORE_CODES = ['STORE_FULL', 'STORE_UNREACHABLE'] as const satisfies readonly ErrorCode[]
-const TRANSIENT_CODES: ReadonlySet<string> = new Set<ErrorCode>([
+export const TRANSIENT_CODES: ReadonlySet<string> = new Set<ErrorCode>([
   ...TRANSIENT_STORE_CODES,
   ...(['NOT_OWNER', 'NOT_DURABLE', 'TOO_MANY', 'UNREACHABLE'] as const),
 ])

@@ -1,7 +1,7 @@
 /** The HTTP API client. Error responses become CarillonErrors. It uses only APIs that browsers also provide. */
 
 import { REAL_TIME } from '../adapters/system/real-time.ts'
-import { fifoTargetsOf } from '../api/bulk/fifo-targets.ts'
+import { fifoTargetsOf, throwIfBlocked } from '../api/bulk/fifo-targets.ts'
 import type { AccessKeyCalls, ApiCaller, MemberApi } from '../api/contracts/access.ts'
 import type { AuditFilter } from '../api/contracts/audit.ts'
 import { checkFilterValues, pollUntilEnded, sumOfPages } from '../api/contracts/bulk.ts'
@@ -330,14 +330,18 @@ export class HttpClient implements CommonCalls {
   ): AsyncGenerator<ResponseOf<'POST /v1/each/pause'>> {
     // The node keeps the order of `inOrder` tasks only within a request.
     const isSplit = ids.length > IDS_PER_REQUEST && call !== 'trigger'
-    const sorted = isSplit ? await this.#withFifoTasksLast(call, ids, { signal }) : ids
+    const fifoIds = new Set(isSplit ? await this.#fifoIdsInOrder(call, ids, { signal }) : [])
+    const sorted = [...ids.filter(id => !fifoIds.has(id)), ...fifoIds]
     for (let from = 0; from < sorted.length; from += IDS_PER_REQUEST) {
       const body = JSON.stringify(sorted.slice(from, from + IDS_PER_REQUEST))
-      yield await this.#call(`POST /v1/each/${call}`, { body, signal })
+      const part = await this.#call(`POST /v1/each/${call}`, { body, signal })
+      yield part
+      if (from + IDS_PER_REQUEST < sorted.length)
+        throwIfBlocked(part.refused.filter(({ id }) => fifoIds.has(id)))
     }
   }
 
-  async #withFifoTasksLast(action: BulkAction, ids: readonly string[], call: CallOptions): Promise<string[]> {
+  async #fifoIdsInOrder(action: BulkAction, ids: readonly string[], call: CallOptions): Promise<string[]> {
     const tasks = new Map<string, views.TaskView | null>()
     await inParallel(ids, async id => {
       const task = await this.task(parseRunId(id)?.taskId ?? id, call).catch((error: unknown) => {
@@ -346,7 +350,7 @@ export class HttpClient implements CommonCalls {
       })
       if (task?.fifoPosition !== undefined) tasks.set(id, task)
     })
-    return [...ids.filter(id => !tasks.has(id)), ...fifoTargetsOf(action, tasks).map(([id]) => id)]
+    return fifoTargetsOf(action, tasks).map(([id]) => id)
   }
 
   /** Sends a message to a run and returns the run's ID. */

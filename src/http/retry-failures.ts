@@ -3,7 +3,7 @@
  * a bulk operation, the `inOrder` tasks follow all others. The cursor holds the whole state.
  */
 
-import { type FifoMark, FifoTargets, isFifoTarget, markOf } from '../api/bulk/fifo-targets.ts'
+import { type FifoMark, FifoTargets, isFifoTarget, markOf, throwIfBlocked } from '../api/bulk/fifo-targets.ts'
 import type { CallOptions, RetryChange } from '../api/contracts/common-calls.ts'
 import { ignoresStepChanges } from '../api/contracts/retry.ts'
 import { type Fields, type ObjectOf, type Static, Type } from '../lib/json-schema.ts'
@@ -121,19 +121,21 @@ class RetryRequest {
     let targets: Target[]
     do {
       targets = pass.take(PAGE_SIZE)
-      await this.#retry(targets)
+      const refused = await this.#retry(targets)
+      if (!pass.isLast) throwIfBlocked(refused)
     } while (!pass.isEmpty && performance.now() < this.#endsAt)
     return pass.isLast
       ? null
       : FIFO_DONE + [cutoff.hlc, cutoff.at, ...markOf(targets.at(-1) as Target)].join(',')
   }
 
-  async #retry(targets: readonly Target[]): Promise<void> {
+  async #retry(targets: readonly Target[]): Promise<Retried['refused']> {
     const retry = (id: string): Promise<unknown> =>
       this.#node.retry(id, { ...this.#change, ...this.#options })
     const refused = await changeTargets(targets, retry, this.#options.signal)
     this.retried += targets.length - refused.length
     this.refused.push(...refused.map(each => ({ ...each, id: parseRunId(each.id)?.taskId ?? each.id })))
+    return refused
   }
 }
 

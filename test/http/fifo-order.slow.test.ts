@@ -2,6 +2,7 @@
 
 import { afterEach, expect, test, vi } from 'vitest'
 import { redrive } from '../../dashboard/redrive.ts'
+import { CarillonError } from '../../src/errors.ts'
 import { HttpClient } from '../../src/http/client.ts'
 import { retryFailures } from '../../src/http/retry-failures.ts'
 import { ApiFixture } from './api-fixture.ts'
@@ -85,6 +86,22 @@ test('a retry of listed tasks keeps the order across requests', async () => {
   const parts = await Array.fromAsync(client.each('retry', ids))
   expect(parts.map(({ done }) => done)).toEqual([500, 20])
   expect(await order()).toEqual(NUMBERS)
+})
+
+async function retryAllFailures(): Promise<void> {
+  for (let after: string | null | undefined; after !== null; )
+    after = (await retryFailures(bed.node, { after })).after
+}
+
+test.each([
+  ['all failures', retryAllFailures],
+  ['listed tasks', ({ client, ids }) => Array.fromAsync(client.each('retry', ids))],
+])('a retry of %s ends at a temporary rejection that later tasks would overtake', async (_, retry) => {
+  const queue = await deadQueue()
+  vi.spyOn(bed.node, 'retry').mockRejectedValueOnce(new CarillonError('NOT_OWNER', 'No node has responded.'))
+  await expect(retry(queue)).rejects.toMatchObject({ code: 'NOT_OWNER' })
+  await retry(queue)
+  expect(await queue.order()).toEqual(NUMBERS)
 })
 
 test.each([false, true])(

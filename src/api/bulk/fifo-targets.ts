@@ -3,7 +3,8 @@
  * tasks in ID order, so each pass over all tasks keeps only the targets that come next.
  */
 
-import type { BulkAction } from '../../model/task/bulk.ts'
+import { CarillonError, type ErrorCode, TRANSIENT_CODES } from '../../errors.ts'
+import type { BulkAction, BulkRejection } from '../../model/task/bulk.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import { type FifoPosition, type Target, weightOf } from '../../model/wire/bulk.ts'
 
@@ -96,6 +97,16 @@ export function changeInOrder<T>(
     lastByQueue.set(queue, changed)
     return changed
   })
+}
+
+/** Throws the first temporary rejection of an `inOrder` task. Call this between two parts, because the next part would overtake that task. */
+export function throwIfBlocked(rejections: readonly BulkRejection[]): void {
+  const blocked = rejections.find(({ code }) => TRANSIENT_CODES.has(code))
+  if (blocked === undefined) return
+  throw new CarillonError(
+    blocked.code as ErrorCode,
+    `Cannot change the inOrder task "${blocked.id}" now, so the tasks after it were left unchanged. Repeat the operation. ${blocked.message}`,
+  )
 }
 
 /** Removing a task lets its successor start, so a cancellation or a pause begins with the last task. */
