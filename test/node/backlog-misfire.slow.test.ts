@@ -12,6 +12,24 @@ const TINY = {
 }
 const SKIPPABLE = { id: 'reminder', name: 'work', misfire: { kind: 'skip', after: '10s' } }
 
+test.each(['shutdown', 'crash'])('occurrences that wait for a busy worker all run after a %s', async how => {
+  const bed = new NodeFixture({}, { concurrency: 1 })
+  await bed.start()
+  const instants = new Set()
+  bed.handle('work', run => (run.taskId === 'tick' ? instants.add(run.scheduledAt) : bed.sleep(1000)))
+  await bed.done(bed.node.schedule(Array.from({ length: 300 }, () => ({ name: 'work' }))))
+  const anchor = Math.ceil(bed.clock.now()) + 1000
+  await bed.done(bed.node.schedule({ id: 'tick', name: 'work', every: '30s', anchor, start: anchor, max: 5 }))
+  await bed.clock.advanceBy(250_000)
+  expect(instants.size).toBe(0)
+  if (how === 'crash') bed.crash()
+  else await bed.stop({ graceMs: 2000 })
+  await bed.start()
+  await bed.clock.advanceBy(400_000)
+  expect([...instants].map(at => at - anchor)).toEqual([0, 30_000, 60_000, 90_000, 120_000])
+  await bed.stop()
+})
+
 describe.each([
   ['default', {}],
   ['tiny', TINY],

@@ -9,7 +9,7 @@
  * timers, the dispatcher and events. The side paths are in lifecycle/. Features attach through lifecycle/hooks.ts.
  *
  * An at-least-once run writes as little as possible:
- * - Opening an occurrence writes nothing, except with `misfire: 'skip'`. After a crash, the occurrence is still due.
+ * - Opening an occurrence writes nothing, unless the misfire policy could drop it. After a crash, it is due again.
  * - The start of an attempt is written after a few ms, and only if the attempt is still running (lazy-starts.ts).
  * - The end is journaled immediately. Callers receive the result once it is synced.
  *
@@ -182,7 +182,7 @@ export class Lifecycle implements FeatureLifecycle {
       if (isPastDeadline || record.runs.length > 1) this.startRules.endExpired(record, now)
       if (record.gone) return
       if (isTaskFinished(record)) return this.expiry.dropWhenExpired(record, now)
-      this.occurrences.storeSkippableRuns(record)
+      this.occurrences.storeDroppableRuns(record)
     }
     if (!mustWait || record.dueAt > dueBy) return this.#queueDueRuns(record, now)
     this.occurrences.deferred(record, dueBy)

@@ -139,12 +139,14 @@ export class Occurrences {
   }
 
   /**
-   * Stores that the new runs of a task with `misfire: 'skip'` were on time. Otherwise, the next owner would open them
-   * again, and would count their wait in the queue as downtime.
+   * Stores the new runs that the misfire policy could drop. Otherwise, the next owner would open them again, and would
+   * count their wait in the queue as downtime.
    */
-  storeSkippableRuns(record: LiveRecord): void {
-    if (record.definition.policy.misfire.kind === 'skip' && record.runs.some(isUnwritten))
-      this.#parts.journalPosition(record)
+  storeDroppableRuns(record: LiveRecord): void {
+    const { runs, definition } = record
+    // The other policies drop an occurrence only in favour of a later one.
+    const isDroppable = definition.policy.misfire.kind === 'skip' || hasSeveralQueued(runs)
+    if (isDroppable && runs.some(isUnwritten)) this.#parts.journalPosition(record)
   }
 
   /** Called when the task enters the backlog. */
@@ -383,6 +385,10 @@ export class Occurrences {
       run => run.state === 'queued' && run.attempt === 0 && this.#openedWithoutWorker.has(run),
     )
   }
+}
+
+function hasSeveralQueued(runs: readonly LiveRun[]): boolean {
+  return runs.length > 1 && runs.filter(({ state }) => state === 'queued').length > 1
 }
 
 /** Finds the run that was created ahead of this occurrence to hold a message. */
