@@ -5,6 +5,7 @@ import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
 import { NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 const TASK = { name: 'sync', tenant: 'acme', inOrder: true } as const
+const TINY = { ...SHORT_SEGMENTS, dispatcher: { ...DEFAULT_OPTIONS.dispatcher, queueMax: 8 }, backlogMax: 8 }
 
 /** Starts a node whose handler sleeps for the number of ms in the payload. */
 async function started(...options: ConstructorParameters<typeof NodeFixture>): Promise<NodeFixture> {
@@ -162,5 +163,61 @@ test('an evicted task wakes although a call has read it in the last minute of it
   await bed.done(bed.node.task(id))
   await bed.until(310_000)
   expect(bed.startsOf(id)).toHaveLength(2)
+  await bed.stop()
+})
+
+test.each([
+  ['in memory', 1, {}],
+  ['in memory and exactly-once', 1, { guarantee: 'exactly-once' }],
+  ['evicted', 40, {}],
+] as const)(
+  'separate retries into a paused queue keep the order of tasks that are %s',
+  async (_, count, more) => {
+    const bed = new NodeFixture(TINY)
+    const order: number[][] = Array.from({ length: count }, () => [])
+    let isBroken = true
+    bed.handle('sync', ({ tenant, payload }) => {
+      if (isBroken) throw new Error('broken')
+      order[Number(tenant)]?.push(Number(payload))
+    })
+    await bed.start()
+    const ids: string[][] = []
+    for (const tenant of order.keys()) {
+      const tasks = [0, 1, 2, 3].map(payload => ({
+        ...TASK,
+        ...more,
+        tenant: `${tenant}`,
+        payload,
+        retry: false,
+      }))
+      ids.push((await bed.done(bed.node.schedule(tasks))).map(({ id }) => id))
+    }
+    await bed.clock.advanceBy(10_000)
+    await bed.done(bed.node.pauseQueue('sync'))
+    isBroken = false
+    for (const position of [2, 3, 1, 0]) {
+      for (const ofTenant of ids) await bed.done(bed.node.retry(ofTenant[position] ?? ''))
+      await bed.clock.advanceBy(10_000)
+    }
+    expect(await bed.done(bed.node.queues())).toMatchObject([{ queued: 4 * count, dead: 0 }])
+    await bed.done(bed.node.resumeQueue('sync'))
+    await bed.clock.advanceBy(10_000)
+    expect(order).toEqual(order.map(() => [0, 1, 2, 3]))
+    await bed.stop()
+  },
+)
+
+test('a resumed task returns ahead of a successor that waits for a worker', async () => {
+  const bed = await started(SHORT_SEGMENTS, { concurrency: 1 })
+  await bed.done(bed.node.schedule({ name: 'sync', payload: 5000 }))
+  const tasks = await bed.done(bed.node.schedule([100, 100].map(payload => ({ ...TASK, payload }))))
+  const [first, second] = tasks.map(({ id }) => id) as [string, string]
+  await bed.done(bed.node.pause(first))
+  await bed.clock.advanceBy(1000)
+  await bed.done(bed.node.resume(first))
+  await bed.until(5050)
+  expect([first, second].map(id => bed.startsOf(id).length)).toEqual([1, 0])
+  await bed.clock.advanceBy(1000)
+  expect(bed.startsOf(second)).toHaveLength(1)
   await bed.stop()
 })

@@ -35,7 +35,7 @@ export interface SequenceTail extends Pick<SequenceEntry, 'queue' | 'width'> {
 export interface FifoSequence {
   readonly key: string
   readonly range: number
-  /** The number of active tasks whose records are being read. */
+  /** The number of pending reads of active tasks' records. */
   loading: number
   /** The IDs of the active tasks. */
   readonly active: string[]
@@ -75,6 +75,18 @@ export function fifoPositionOf(record: LiveRecord): FifoPosition {
   const isWaiting = openRunOf(record) === undefined && definition.policy.backfill === undefined
   const at = isWaiting ? Math.max(definition.at, hlc / 1000) : sortTimeOf(record)
   return [hash32(sequenceKeyOf(definition), 0), at, hlc]
+}
+
+/** Returns true if a manual retry or a resume may have returned the task to its earlier place. */
+export function mayHaveReturned(record: LiveRecord): boolean {
+  return record.pausedVersion !== undefined || record.runs.some(run => run.retryRound > 0)
+}
+
+/** Returns true if the active task has not started, and the waiting task precedes it. */
+export function yieldsTo(active: LiveRecord, waiting: SequenceEntry): boolean {
+  const isStarting = ({ state, place }: LiveRun): boolean =>
+    state === 'running' || place === 'claiming' || place === 'sent'
+  return !active.runs.some(isStarting) && compare(waiting, sequenceEntryOf(active)) < 0
 }
 
 export function encode({ at, stamp, id }: SequenceEntry): ByteString {

@@ -1,7 +1,7 @@
 /**
  * FIFO execution. The `inOrder` tasks of one handler and tenant form a sequence and run one at a time, oldest first. A
- * task is active from its first attempt until it ends permanently, including while it waits for a retry. All tasks of a
- * sequence are in the same range (model/task/ids.ts).
+ * task is active from its turn until it ends permanently, including while it waits for a retry. Before its first attempt,
+ * it yields to an older task that is resumed or retried. All tasks of a sequence are in the same range (model/task/ids.ts).
  *
  * Invariant: a task starts only after every predecessor known to the range's owner has ended. Four rules ensure this:
  * - Tasks are activated at the end of the engine's turn, so tasks that arrive together, as after a takeover, are sorted
@@ -36,6 +36,7 @@ import {
   type FifoSequence,
   firstWaitingEntry,
   isDue,
+  mayHaveReturned,
   queuedTimesOf,
   type SequenceEntry,
   type SequenceTail,
@@ -43,6 +44,7 @@ import {
   sequenceKeyOf,
   tailFor,
   waitingCountOf,
+  yieldsTo,
 } from './fifo-sequence.ts'
 import { FifoPriorities } from './in-order-priorities.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
@@ -76,6 +78,8 @@ interface OrderedTasksParts {
   readonly dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release' | 'setPriorityFloors'>
   /** Passes a newly active record to the run lifecycle. */
   readonly adopt: (record: LiveRecord) => void
+  /** Takes the record's queued runs out of the dispatcher. */
+  readonly withdraw: (record: LiveRecord) => void
   /** Schedules a flush after records have been loaded. */
   readonly requestTurnEnd: () => void
   readonly failed: (error: unknown) => void
@@ -510,6 +514,31 @@ export class OrderedTasks {
     }
     this.#priorities.add(entry.queue, definition.policy.priority, entry.at)
     this.#addWaiting(sequence, entry)
+    const isBlocked = definition.policy.backfill === undefined && sequence.active.length > 0
+    if (isBlocked && mayHaveReturned(record) && firstWaitingEntry(sequence) === entry)
+      this.#yieldTo(sequence, entry).catch(this.#parts.failed)
+  }
+
+  /** Makes the active task wait again if it has not started and follows the entry. A paused queue can hold it for long. */
+  async #yieldTo(sequence: FifoSequence, entry: SequenceEntry): Promise<void> {
+    const { store, withdraw, adopt, now, requestTurnEnd } = this.#parts
+    const [id] = sequence.active as [string]
+    sequence.loading++
+    await store.loadForEngine([id])
+    sequence.loading--
+    this.pager.changed(sequence)
+    const record = store.inMemory(id)
+    if (record === undefined) return
+    const isActive = this.#sequences.get(sequence.key) === sequence && sequence.active.includes(id)
+    if (isActive && yieldsTo(record, entry)) {
+      withdraw(record)
+      sequence.active.splice(sequence.active.indexOf(id), 1)
+      // `adopt` can be delayed, but the task must have its position before the sequence advances.
+      this.#enqueue(sequence, record, now())
+      adopt(record)
+      requestTurnEnd()
+    }
+    store.release(record)
   }
 
   #remove(sequence: FifoSequence, id: string): void {

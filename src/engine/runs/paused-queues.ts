@@ -24,9 +24,15 @@ export function moveToBacklog(
     const { record } = run
     // Schedules and resuming workflows stay in the queue, because part of their state exists only in memory.
     if (record.definition.recurring || workflowStepsOf(run) !== undefined) continue
-    if (!lifecycle.context.ownership().ownsTask(record) || !dispatcher.withdraw(run)) continue
-    // The stored run is still `retrying`, so the stored record would not lead to its entry in the backlog.
-    if (run.attempt > 0 || run.returned > 0) lifecycle.writer.writeRunAndTimes(run)
-    lifecycle.settle(record)
+    if (lifecycle.context.ownership().ownsTask(record) && withdrawQueuedRun(lifecycle, run))
+      lifecycle.settle(record)
   }
+}
+
+/** Takes a run out of the dispatcher, so that its record can be evicted. Returns false if the run was not queued there. */
+export function withdrawQueuedRun({ dispatcher, writer }: Lifecycle, run: LiveRun): boolean {
+  if (!dispatcher.withdraw(run)) return false
+  // The stored run is still `retrying`, so the stored record would not lead to its entry in the backlog.
+  if (run.attempt > 0 || run.returned > 0) writer.writeRunAndTimes(run)
+  return true
 }

@@ -20,6 +20,7 @@ import { OrderedTasks } from './in-order.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import { isPostponed, type LiveRecord, type LiveRun, startDeadlineOf } from './live-run.ts'
 import { isImmediate, OrderHorizon } from './order-horizon.ts'
+import { withdrawQueuedRun } from './paused-queues.ts'
 import { idOfEntry } from './queue-entry.ts'
 import { TimedReloads } from './timed-reloads.ts'
 
@@ -133,6 +134,9 @@ export class RecordCache {
       ...shared,
       clock,
       adopt,
+      withdraw: ({ runs }) => {
+        for (const run of runs) withdrawQueuedRun(lifecycle, run)
+      },
       horizon: this.#horizon,
       scannedUntil: () => (this.hasLoaded ? NEVER : this.hasStarted ? this.#dueLoader.readUntil : undefined),
     })
