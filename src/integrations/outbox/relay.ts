@@ -156,6 +156,9 @@ class Relay implements OutboxRelay {
   #isAsleep = false
   #activeAt = monotonicNow()
   #consecutiveFailures = 0
+  /** Polls are numbered from 1. */
+  #lastPollNumber = 0
+  #lastFailedPollNumber = 0
   /** The error messages logged during the current outage, so that each is logged once. */
   readonly #loggedErrors = new Set<string>()
   #timer: Timer | undefined
@@ -192,7 +195,7 @@ class Relay implements OutboxRelay {
    * cancellations share their queries.
    */
   #catchUp(): Promise<void> {
-    if (!this.#isWorking) return Promise.resolve()
+    if (this.#isClosed) return Promise.resolve()
     if (this.#nextCatchUp !== undefined) return this.#nextCatchUp
     const { promise, resolve } = Promise.withResolvers<void>()
     const timer = setTimer(CATCH_UP_MS, resolve)
@@ -208,27 +211,26 @@ class Relay implements OutboxRelay {
     return this.#nextCatchUp
   }
 
+  /** Ends when a new poll fails. An earlier failure does not count, because the pause after it can outlast the outage. */
   async #awaitPendingRows(until: number): Promise<void> {
-    for (let isFull = true; isFull && this.#isWorking && monotonicNow() < until; ) {
+    const earlierPoll = this.#lastPollNumber
+    const isWorking = (): boolean => !this.#isClosed && this.#lastFailedPollNumber <= earlierPoll
+    for (let isFull = true; isFull && isWorking() && monotonicNow() < until; ) {
       const awaited = new Set(await this.#outboxTable.pendingIds())
       if (awaited.size === 0) return
       const areRelayed = async (): Promise<boolean> => {
+        if (!isWorking()) return true
         this.#pollNow()
-        return !this.#isWorking || !(await this.#outboxTable.pendingIds()).some(id => awaited.has(id))
+        return !(await this.#outboxTable.pendingIds()).some(id => awaited.has(id))
       }
       await waitUntil(NATIVE_TIME, areRelayed, { pauseMs: CATCH_UP_PAUSE_MS, forMs: until - monotonicNow() })
       isFull = awaited.size >= ROWS_PER_BATCH_MAX
     }
   }
 
-  get #isWorking(): boolean {
-    return !this.#isClosed && this.#consecutiveFailures === 0
-  }
-
-  /** Skips the pause before the next poll, unless that pause follows a failure. */
+  /** Skips the pause before the next poll. */
   #pollNow(): void {
     if (this.#timer === undefined) return this.#wake()
-    if (!this.#isWorking) return
     this.#timer.cancel()
     this.#timer = undefined
     this.#currentPoll = this.#poll(true)
@@ -243,6 +245,7 @@ class Relay implements OutboxRelay {
 
   async #poll(expectsRows: boolean): Promise<void> {
     const { pollMs } = this.#options
+    const pollNumber = ++this.#lastPollNumber
     let count = 0
     try {
       const mayHaveRows = expectsRows || (await this.#outboxTable.mayHaveRows())
@@ -256,6 +259,7 @@ class Relay implements OutboxRelay {
       } while (count >= ROWS_PER_BATCH_MAX && !this.#isClosed)
     } catch (error) {
       this.#consecutiveFailures++
+      this.#lastFailedPollNumber = pollNumber
       this.#listener?.closeIfPoolEnded()
       const why = error instanceof Error ? error.message : String(error)
       const isNodeClosed = (error as { code?: unknown } | undefined)?.code === 'CLOSED'

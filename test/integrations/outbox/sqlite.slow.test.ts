@@ -113,6 +113,26 @@ test('cancel() works while the outbox table cannot be read', async () => {
   expect(await node.cancel(id)).toBe(true)
 })
 
+test('cancel() finds a committed task while the relay pauses after an outage', async () => {
+  using batches = vi.spyOn(SqliteOutboxTable.prototype, 'processBatch')
+  batches.mockRejectedValueOnce(new Error('The database is restarting.'))
+  await relayOutbox(node, file, { log, pollMs: 60_000 })
+  await until(() => lines.length === 1)
+  const { id } = await enqueue(app, { name: 'mail', after: '1h' })
+  expect(await node.cancel(id)).toBe(true)
+})
+
+test('cancel() makes a failing relay poll only once', async () => {
+  using batches = vi.spyOn(SqliteOutboxTable.prototype, 'processBatch')
+  batches.mockRejectedValue(new Error('The database is read-only.'))
+  await relayOutbox(node, file, { log, pollMs: 60_000 })
+  await until(() => lines.length === 1)
+  await enqueue(app, { name: 'mail' })
+  const { id } = await node.schedule({ name: 'mail', after: '1h', key: 'order-1' })
+  expect(await node.cancel(id)).toBe(true)
+  expect(batches).toHaveBeenCalledTimes(2)
+})
+
 test.each(['debounce', 'throttle'])('%s without a key is rejected before the row is written', option => {
   expect(() => enqueue(app, { name: 'mail', [option]: '1s' })).toThrow(
     expect.objectContaining({ code: 'INVALID', field: 'key' }),
