@@ -40,7 +40,7 @@ import { Turns } from './turn.ts'
 /** The status counts a run as late if it started this long after its due time, ms. */
 const LATE_MS = 60_000
 
-interface AttachOptions extends SessionOptions {
+export interface AttachOptions extends SessionOptions {
   /** The peer's node ID, if the peer is another engine. */
   readonly engine?: string | undefined
   readonly contact?: WorkerContact | undefined

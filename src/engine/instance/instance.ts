@@ -14,8 +14,7 @@ import type { InboxTable } from '../../ports/inbox.ts'
 import type { Network } from '../../ports/network.ts'
 import type { Random } from '../../ports/random.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
-import type { WorkerContact } from '../dispatch/worker-connection.ts'
-import type { Engine } from '../engine.ts'
+import type { AttachOptions, Engine } from '../engine.ts'
 import { CostQueries } from '../limits/cost-queries.ts'
 import { type Gateway, Relay, type RelayHost, type RelayOptions } from '../mesh/client/relay.ts'
 import { ownershipModeOf } from '../mesh/ownership-mode.ts'
@@ -128,7 +127,7 @@ export class Instance {
     this.stopped = this.#ended.promise
     this.#started.promise.catch(() => undefined)
     this.peers = new InstancePeers(ports, {
-      opened: (kind, channel, contact) => this.#accept(kind, channel, contact),
+      opened: (kind, channel, contact) => this.#accept(kind, channel, { contact }),
       recovered: () => this.engine?.turns.requestTurnEnd(),
       changed: () => this.#update(),
       disconnected: ({ role }) => {
@@ -460,7 +459,7 @@ export class Instance {
     if (this.#isServing) {
       if (this.peers.hasJustFailed(network.self)) return undefined
       const [channel, engineEnd] = localChannels(clock)
-      this.#accept(kind, engineEnd)
+      this.#accept(kind, engineEnd, { isHosted: true })
       return { node: network.self, channel, isHosted: true }
     }
     const { schedulers } = this.peers
@@ -469,13 +468,17 @@ export class Instance {
     return channel && { node: node as string, channel }
   }
 
-  #accept(kind: SessionKind, channel: WorkerChannel, contact?: WorkerContact): void {
+  #accept(
+    kind: SessionKind,
+    channel: WorkerChannel,
+    origin: Pick<AttachOptions, 'contact' | 'isHosted'>,
+  ): void {
     if (this.#isServing || this.#acceptsRedirected)
       this.engine?.attach(channel, {
         ...SESSION_OPTIONS[kind],
         names: this.engine.mesh?.names,
         keepsPermits: true,
-        contact,
+        ...origin,
       })
     else channel.close()
   }

@@ -46,6 +46,8 @@ export interface SessionOptions {
   readonly remote?: boolean | undefined
   /** The client is a node on the same database. Each event about runs goes to only one such client. */
   readonly isInstance?: boolean | undefined
+  /** The client is the instance whose process hosts this engine. */
+  readonly isHosted?: boolean | undefined
   /** Replaces the node IDs in error messages. */
   readonly names?: { inText(text: string): string } | undefined
   /** The client claims its permits again in its next session. */

@@ -12,6 +12,7 @@ import { type CallRequest, callDefinitionOf, isTaskRequest, type Method } from '
 import { isPlainTask } from '../../../model/wire/inbox-row.ts'
 import type { Timer } from '../../../ports/clock.ts'
 import type { EngineContext } from '../../runs/context.ts'
+import { toTaskId } from '../change-tasks.ts'
 import type { WaitedCalls } from '../schedule/waited-calls.ts'
 import type { Session, SessionHost } from '../session.ts'
 import type { DeferredCalls } from './deferred-calls.ts'
@@ -31,6 +32,8 @@ interface HeldCall {
   readonly route: () => void
   /** Called if an earlier deferred call about one of the tasks cannot be executed. */
   readonly onFailure: (error: CarillonError) => void
+  /** How long the call waits for the engine to reconnect to the database. Changes do not wait. */
+  readonly outageMs: number
   /** In monotonic ms. */
   readonly since: number
   /** A pass that began after the call's arrival. */
@@ -84,8 +87,9 @@ export class InboxGate implements SessionHost {
     if (!this.#applies(session)) return route()
     const tasks = isTaskRequest(request) ? [request] : []
     if (isTaskChange(request)) this.#hold(session, tasks, route, error => session.refuse(call, error))
-    else if (this.#needsPass(request)) this.#hold(session, tasks, route, route)
-    else route()
+    else if (!this.#needsPass(request)) route()
+    else if (TASK_QUERIES.has(request.method)) this.#holdQuery(session, call, tasks, route)
+    else this.#hold(session, tasks, route, route)
   }
 
   closed(session: Session, death?: string): void {
@@ -116,7 +120,7 @@ export class InboxGate implements SessionHost {
     return options.direct !== true && (mayHaveRows || this.#held.length > 0)
   }
 
-  /** The engine then rejects new tasks, and answers queries from memory. */
+  /** The engine then rejects new tasks. */
   get #isUnreachable(): boolean {
     return this.#parts.store.writesBlockedBy?.code === 'STORE_UNREACHABLE'
   }
@@ -125,10 +129,36 @@ export class InboxGate implements SessionHost {
     // These two must follow the held calls. The relay's pings forget call 0.
     if (request.method === 'close' || (request.method === 'forget' && request.call > 0))
       return this.#held.length > 0
-    if (!TASK_QUERIES.has(request.method) || this.#isUnreachable) return false
+    if (!TASK_QUERIES.has(request.method)) return false
     // Only a cancellation can change a task with a generated ID, and that cancellation also ends a wait for the result.
     if (request.method !== 'result' || generatedAt(request.id) === undefined) return true
     return this.#parts.store.lastGenerationOf(request.id) === undefined
+  }
+
+  /**
+   * Other processes can reconnect before this engine, and defer calls. During an outage, a query therefore skips the pass
+   * only if the engine's own process asks about a task in memory.
+   */
+  #holdQuery(session: Session, call: number, tasks: HeldCall['tasks'], route: () => void): void {
+    const { store, clock } = this.#parts
+    const { remote, isInstance, isHosted } = session.options
+    const isOwn = isHosted === true || (remote !== true && isInstance !== true)
+    const readsMemory = (): boolean =>
+      isOwn && tasks.every(({ id }) => store.inMemory(toTaskId(id)) !== undefined)
+    if (this.#isUnreachable && readsMemory()) return route()
+    const onFailure = (error: CarillonError): void =>
+      error.code === 'STORE_UNREACHABLE' && !readsMemory() ? session.refuse(call, error) : route()
+    const held = this.#hold(session, tasks, route, onFailure, store.options.journal.fullPatienceMs)
+    if (this.#isUnreachable) clock.setTimer(held.outageMs, () => this.#failIfUnreachable(held))
+  }
+
+  /** A pass can take longer to fail than a read may wait. */
+  #failIfUnreachable(held: HeldCall): void {
+    const index = this.#held.indexOf(held)
+    if (index < 0 || !this.#isUnreachable || !held.session.isOpen) return
+    this.#held.splice(index, 1)
+    held.onFailure(this.#parts.store.writesBlockedBy as CarillonError)
+    this.requestTurnEnd()
   }
 
   #hold(
@@ -136,9 +166,12 @@ export class InboxGate implements SessionHost {
     tasks: HeldCall['tasks'],
     route: () => void,
     onFailure: HeldCall['onFailure'],
-  ): void {
+    outageMs = 0,
+  ): HeldCall {
     const since = this.#parts.clock.monotonic()
-    this.#held.push({ session, tasks, route, onFailure, since, pass: this.#nextPass() })
+    const held = { session, tasks, route, onFailure, outageMs, since, pass: this.#nextPass() }
+    this.#held.push(held)
+    return held
   }
 
   #nextPass(): Promise<void> {
@@ -168,7 +201,7 @@ export class InboxGate implements SessionHost {
         tasks.length === 0
           ? waiting.some(earlier => earlier.session === session)
           : keys.some(key => waitingKeys.has(key))
-      if (follows || (reason !== undefined && awaitsScheduler(reason) && now - since < TRANSIENT_STUCK_MS)) {
+      if (follows || (reason !== undefined && now - since < waitMsOf(held, reason))) {
         held.isBlocked = true
         waiting.push(held)
         for (const key of keys) waitingKeys.add(key)
@@ -189,9 +222,10 @@ export class InboxGate implements SessionHost {
   }
 }
 
-/** The engine rejects changes during a database outage anyway. */
-function awaitsScheduler(reason: CarillonError): boolean {
-  return isTransientPassError(reason) && reason.code !== 'STORE_UNREACHABLE'
+/** Returns how long the call waits behind a deferred call that has failed for this reason. */
+function waitMsOf({ outageMs }: HeldCall, reason: CarillonError): number {
+  if (reason.code === 'STORE_UNREACHABLE') return outageMs
+  return isTransientPassError(reason) ? TRANSIENT_STUCK_MS : 0
 }
 
 /** The changes of a bulk operation have a precondition, and follow the operation's own pass. */
