@@ -1,6 +1,7 @@
 /** Deferred calls while a scheduler reconnects to the database, or catches up after its start. */
 
 import { beforeAll, describe, expect, test, vi } from 'vitest'
+import { DeferredPass } from '../../../src/engine/requests/inbox/deferred-pass.ts'
 import { CarillonError } from '../../../src/errors.ts'
 import { loadModules, onSharedDatabase, type SharedDatabase } from './shared-database.ts'
 
@@ -55,5 +56,49 @@ describe('I11: a scheduler that has not reconnected to the database', () => {
       const outcomes = await Promise.allSettled([node.task('new'), web.task('old')])
       for (const outcome of outcomes) expect(outcome).toMatchObject({ reason: { code: 'STORE_UNREACHABLE' } })
       expect(db.history.now - from).toBeLessThan(6000)
+    }))
+})
+
+describe('I10: a starting scheduler', () => {
+  /** Makes each row take 100 ms, like a row with many calls. */
+  function slowDownPasses(db: SharedDatabase) {
+    const { execute } = DeferredPass.prototype
+    return vi.spyOn(DeferredPass.prototype, 'execute').mockImplementation(async function (
+      this: DeferredPass,
+      rows,
+    ) {
+      await db.sleep(100 * rows.size)
+      return execute.call(this, rows)
+    })
+  }
+
+  test('executes a cancellation that was deferred during its first pass before it starts the task', () =>
+    onSharedDatabase(async db => {
+      const web = await db.client(DEFERS)
+      for (let i = 0; i < 50; i++) await web.schedule({ id: `t${i}`, name: 'work', payload: i })
+      using passes = slowDownPasses(db)
+      const node = db.node()
+      while (passes.mock.calls.length === 0) await db.sleep(100)
+      expect(await web.cancel('t0')).toBe('deferred')
+      await node
+      await db.sleep(20_000)
+      expect(db.ran).toHaveLength(49)
+      expect(db.ran).not.toContain(0)
+    }))
+
+  test('starts runs although calls are deferred as fast as it executes them', () =>
+    onSharedDatabase(async db => {
+      const web = await db.client(DEFERS)
+      await web.schedule({ name: 'work', payload: 'overdue' })
+      for (let i = 0; i < 30; i++) await web.schedule(later(`t${i}`))
+      using _ = slowDownPasses(db)
+      const node = db.node()
+      const from = db.history.now
+      for (let i = 0; db.ran.length === 0 && i < 300; i++) {
+        web.schedule(later(`u${i}`)).catch(() => undefined)
+        await db.sleep(100)
+      }
+      expect(db.history.now - from).toBeLessThan(10_000)
+      await node
     }))
 })

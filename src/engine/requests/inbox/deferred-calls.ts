@@ -24,12 +24,14 @@ const READ_RETRY_MS = 100
 
 export class DeferredCalls {
   readonly passes: InboxPasses<DeferredRow>
-  /** True until the calls from before this engine's start have been executed. They may cancel or replace overdue runs. */
+  /** True until a starting engine has caught up with the deferred calls. They may cancel or replace overdue runs. */
   blocksRuns = true
   /** Whether any process on this database is known to have the `defer` option. Never becomes false again. */
   isInUse = false
   readonly #parts: DeferredCallsParts
   readonly #executed: ExecutedCalls = new Map()
+  /** The duration of the latest complete pass while `blocksRuns` is true. */
+  #catchUpMs = Number.POSITIVE_INFINITY
 
   constructor(parts: DeferredCallsParts) {
     this.#parts = parts
@@ -59,14 +61,30 @@ export class DeferredCalls {
 
   #begin(beganAt: number): PassExecutor<DeferredRow> {
     const pass = new DeferredPass(this.#parts, this.#executed)
+    const since = this.#parts.clock.monotonic()
+    let hasRows = false
     return {
-      execute: rows => pass.execute(rows),
+      execute: rows => {
+        hasRows = true
+        return pass.execute(rows)
+      },
       end: () => {
         pass.end()
         this.#parts.store.requests.agesUntil = this.isInUse ? beganAt : Number.POSITIVE_INFINITY
-        this.#allowRuns()
+        if (!hasRows) this.#allowRuns()
+        else if (this.blocksRuns) this.#catchUp(this.#parts.clock.monotonic() - since)
       },
     }
+  }
+
+  /**
+   * Callers keep deferring during a pass, which can take seconds. Another pass follows as long as the durations halve, so
+   * busy callers cannot block the runs.
+   */
+  #catchUp(passMs: number): void {
+    if (passMs >= this.#catchUpMs / 2) return this.#allowRuns()
+    this.#catchUpMs = passMs
+    void this.passes.read()
   }
 
   /** Other calls wait for this read, so it outlasts a brief outage like their own reads. */
