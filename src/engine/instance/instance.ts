@@ -464,8 +464,9 @@ export class Instance {
     }
     const { schedulers } = this.peers
     const node = schedulers[Math.floor(random.float() * schedulers.length)]
-    const channel = node === undefined ? undefined : this.peers.open(node, kind)
-    return channel && { node: node as string, channel }
+    if (node === undefined) return undefined
+    const channel = this.peers.open(node, kind)
+    return channel && { node, channel, stallEndedAt: () => this.peers.stallEndedAt(node) }
   }
 
   #accept(

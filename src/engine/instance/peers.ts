@@ -23,11 +23,15 @@ interface Peer extends WorkerContact {
   /** The number of heartbeat intervals since the peer's last message. */
   silentBeats: number
   hasCurrentState: boolean
+  /** When the peer's messages last resumed after a stall, in monotonic ms. */
+  stallEndedAt?: number
   /** How far the peer's clock is at least ahead and at least behind, in ms. Undefined until it has sent its time. */
   skew?: { readonly aheadMs: number; readonly behindMs: number }
 }
 
 export const HEARTBEAT_MS = 2000
+/** A longer gap between a peer's messages is a stall. The peer gives up on this instance only after a longer silence. */
+const STALL_MS = 2 * HEARTBEAT_MS
 /** Silence is counted in this process's own heartbeats, so a stall of this process does not count against its peers. */
 const SILENT_BEATS_MAX = 4
 /** Loading the engine's code blocks a successor's thread, for seconds on a throttled machine. */
@@ -86,7 +90,9 @@ export class InstancePeers {
       const peer = this.#peers.get(id)
       if (peer === undefined) return
       peer.silentBeats = 0
-      peer.heardAt = this.#clock.monotonic()
+      const now = this.#clock.monotonic()
+      if (now - peer.heardAt > STALL_MS) peer.stallEndedAt = now
+      peer.heardAt = now
       if (peer.state === 'late') this.#host.recovered()
       peer.state = 'responsive'
       if (channel === 'calls') return this.#channels.frame(id, frame)
@@ -117,6 +123,10 @@ export class InstancePeers {
   skewOf(id: string): number | null {
     const skew = this.#peers.get(id)?.skew
     return skew === undefined ? null : skew.aheadMs - skew.behindMs
+  }
+
+  stallEndedAt(id: string): number {
+    return this.#peers.get(id)?.stallEndedAt ?? Number.NEGATIVE_INFINITY
   }
 
   open(id: string, kind: SessionKind): WorkerChannel | undefined {

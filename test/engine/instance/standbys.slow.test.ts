@@ -98,3 +98,25 @@ test('a slow restart after a crash does not suppress the alert about the next da
     await db.sleep(90_000)
     expect(texts).toEqual([expect.stringContaining('the database is unreachable')])
   }))
+
+test.each([
+  ['disconnected', 5000],
+  ['disconnected', 25_000],
+  ['suspended', 5000],
+  ['suspended', 25_000],
+])('a standby that was %s for %i ms starts no run that has finished elsewhere', (how, stallMs) =>
+  onSharedDatabase(async db => {
+    const [scheduler, { host }] = [await db.node(), await db.node()]
+    await db.sleep(5000)
+    if (how === 'suspended') host.process.stop(true)
+    else host.connection.interrupt('silent')
+    await db.sleep(100)
+    for (const payload of [0, 1, 2, 3])
+      await scheduler.schedule({ name: 'work', tenant: 'acme', inOrder: true, payload })
+    await db.sleep(stallMs)
+    if (how === 'suspended') host.process.stop(false)
+    else host.connection.restore()
+    await db.sleep(30_000)
+    expect(db.ran).toEqual([0, 1, 2, 3])
+  }),
+)

@@ -4,6 +4,10 @@
  *
  * A session delivers messages in order. The response to a recent call therefore proves that every older abort has
  * arrived. While strict runs keep arriving, pings renew that proof in advance, and no run waits.
+ *
+ * An at-least-once run waits only after a stall. The gateway may have given up on this process, and the run and its
+ * successors may have finished elsewhere.
+ *
  * Tested by test/engine/mesh/client/delayed-runs.test.ts.
  */
 
@@ -18,15 +22,27 @@ const PINGS_MAX = 2
 export class GatewayCheck {
   readonly #clock: Pick<Clock, 'monotonic'>
   readonly #session: GatewaySession
+  readonly #stallEndedAt: () => number
   /** In order of arrival. */
   #waiting: Array<{ readonly lastPing: number; readonly start: () => void }> = []
   #sentPings = 0
   #answeredPings = 0
   #hasNewRuns = false
 
-  constructor(clock: Pick<Clock, 'monotonic'>, session: GatewaySession) {
+  constructor(
+    clock: Pick<Clock, 'monotonic'>,
+    session: GatewaySession,
+    stallEndedAt = () => Number.NEGATIVE_INFINITY,
+  ) {
     this.#clock = clock
     this.#session = session
+    this.#stallEndedAt = stallEndedAt
+  }
+
+  /** Whether a run that arrives now may have been sent before a stall ended. Every such run must wait. */
+  followsStall(): boolean {
+    const now = this.#clock.monotonic()
+    return this.#session.staleMs(now) > now - this.#stallEndedAt()
   }
 
   /** Whether a strict run that arrives now must wait. */
@@ -34,7 +50,7 @@ export class GatewayCheck {
     return this.#waiting.length > 0 || this.#session.staleMs(this.#clock.monotonic()) > STALE_MS_MAX
   }
 
-  /** Reports the arrival of a strict run. Pass `start` if the run waits. */
+  /** Reports the arrival of a strict run, or of any run after a stall. Pass `start` if the run waits. */
   arrived(start?: () => void): void {
     this.#hasNewRuns = true
     if (start !== undefined) this.#waiting.push({ lastPing: this.#sentPings + PINGS_MAX, start })

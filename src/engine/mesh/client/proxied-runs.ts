@@ -180,7 +180,8 @@ export class ProxiedRuns {
     if (count > ITEMS_PER_MESSAGE_MAX)
       throw new CorruptBytes(`a message has ${count} runs (the limit is ${ITEMS_PER_MESSAGE_MAX})`)
     const toWorker = this.#toWorker
-    const mustWait = this.gatewayCheck?.mustWait() === true
+    const followsStall = this.gatewayCheck?.followsStall() === true
+    const mustWait = followsStall || this.gatewayCheck?.mustWait() === true
     // Use a temporary buffer only if other messages must precede the runs, or if some runs may be withheld.
     const runs =
       !mustWait && this.#traces.size + this.#annotations.size + this.#resumes.size === 0
@@ -210,7 +211,7 @@ export class ProxiedRuns {
         continue
       }
       const attempt = this.#trackNewAttempt(message)
-      if (attempt.fence !== undefined) this.#checkGateway(attempt, mustWait)
+      if (followsStall || attempt.fence !== undefined) this.#checkGateway(attempt, mustWait)
       const { number, withheld } = attempt
       const out = withheld ?? toWorker
       if (trace !== undefined) writeHead(out, MESSAGE.trace, number).ascii(trace)

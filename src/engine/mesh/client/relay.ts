@@ -54,6 +54,8 @@ export interface Gateway {
   readonly channel: WorkerChannel
   /** True if the engine runs in this process. */
   readonly isHosted?: true
+  /** Returns when the connection's latest stall ended, in monotonic ms. Omitted if stalls cannot be detected. */
+  readonly stallEndedAt?: () => number
 }
 
 export interface RelayHost {
@@ -288,7 +290,7 @@ export class Relay {
     return this.#state === 'closed' || this.#state === 'stopped'
   }
 
-  #openSession({ node, channel, isHosted }: Gateway): void {
+  #openSession({ node, channel, isHosted, stallEndedAt }: Gateway): void {
     const now = this.#clock.monotonic()
     const session = new GatewaySession(node, channel, this.#sessionHost, now)
     this.#session = session
@@ -297,7 +299,9 @@ export class Relay {
     this.#deferral?.takeUnsent()
     this.#enterGateway('active')
     this.#isHosted = isHosted === true
-    this.#runs.gatewayCheck = this.#isHosted ? undefined : new GatewayCheck(this.#clock, session)
+    this.#runs.gatewayCheck = this.#isHosted
+      ? undefined
+      : new GatewayCheck(this.#clock, session, stallEndedAt)
     this.#host.greet(session)
     this.#sendHello()
     this.#permits.claimIn(session)
