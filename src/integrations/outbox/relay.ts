@@ -71,6 +71,8 @@ export interface OutboxRelay {
 
 /** Errors that a retry cannot fix. */
 const PERMANENT_ERROR_CODES = new Set(['INVALID', 'CONFLICT', 'UNSUPPORTED'])
+/** Errors of a node that may recover while a cancellation waits. */
+const OUTAGE_ERROR_CODES = new Set(['STORE_UNREACHABLE', 'NOT_CONNECTED', 'NOT_DURABLE', 'NOT_OWNER'])
 /** Only the row IDs of `enqueue()` identify a call, because plain SQL may reuse the ID of a deleted row. */
 const ENQUEUED_ROW_ID = /^[0-9a-z]{9}-[0-9a-f]{24}$/
 const BACKOFF_MS_MAX = 5000
@@ -81,6 +83,8 @@ const IDLE_AFTER_MS = 500
 /** How long a cancellation waits for the committed rows. A deferred `schedule()` call takes a second. */
 const CATCH_UP_MS = 3000
 const CATCH_UP_PAUSE_MS = 10
+/** The shortest pause after a failed poll while a cancellation waits. */
+const CATCH_UP_RETRY_MS = 100
 
 /**
  * The object through which the outbox relay schedules tasks: the result of `createNode()`, `createClient()`
@@ -158,7 +162,9 @@ class Relay implements OutboxRelay {
   #consecutiveFailures = 0
   /** Polls are numbered from 1. */
   #lastPollNumber = 0
+  /** The latest poll that failed for another reason than the node's outage. */
   #lastFailedPollNumber = 0
+  #failedAt = Number.NEGATIVE_INFINITY
   /** The error messages logged during the current outage, so that each is logged once. */
   readonly #loggedErrors = new Set<string>()
   #timer: Timer | undefined
@@ -211,7 +217,10 @@ class Relay implements OutboxRelay {
     return this.#nextCatchUp
   }
 
-  /** Ends when a new poll fails. An earlier failure does not count, because the pause after it can outlast the outage. */
+  /**
+   * Ends when a new poll fails, unless the node is only unavailable. An earlier failure does not count, because the pause
+   * after it can outlast its cause.
+   */
   async #awaitPendingRows(until: number): Promise<void> {
     const earlierPoll = this.#lastPollNumber
     const isWorking = (): boolean => !this.#isClosed && this.#lastFailedPollNumber <= earlierPoll
@@ -220,7 +229,7 @@ class Relay implements OutboxRelay {
       if (awaited.size === 0) return
       const areRelayed = async (): Promise<boolean> => {
         if (!isWorking()) return true
-        this.#pollNow()
+        if (monotonicNow() - this.#failedAt >= CATCH_UP_RETRY_MS) this.#pollNow()
         return !(await this.#outboxTable.pendingIds()).some(id => awaited.has(id))
       }
       await waitUntil(NATIVE_TIME, areRelayed, { pauseMs: CATCH_UP_PAUSE_MS, forMs: until - monotonicNow() })
@@ -259,11 +268,12 @@ class Relay implements OutboxRelay {
       } while (count >= ROWS_PER_BATCH_MAX && !this.#isClosed)
     } catch (error) {
       this.#consecutiveFailures++
-      this.#lastFailedPollNumber = pollNumber
+      this.#failedAt = monotonicNow()
+      const code = (error as { code?: string } | undefined)?.code ?? ''
+      if (!OUTAGE_ERROR_CODES.has(code)) this.#lastFailedPollNumber = pollNumber
       this.#listener?.closeIfPoolEnded()
       const why = error instanceof Error ? error.message : String(error)
-      const isNodeClosed = (error as { code?: unknown } | undefined)?.code === 'CLOSED'
-      const mayBeShutdown = isNodeClosed && this.#consecutiveFailures <= FAILURES_IN_SHUTDOWN_MAX
+      const mayBeShutdown = code === 'CLOSED' && this.#consecutiveFailures <= FAILURES_IN_SHUTDOWN_MAX
       if (!this.#isClosed && !mayBeShutdown && !this.#loggedErrors.has(why)) {
         this.#options.log(`The outbox relay failed and will retry: ${printable(why)}`)
         this.#loggedErrors.add(why)

@@ -122,6 +122,16 @@ test('cancel() finds a committed task while the relay pauses after an outage', a
   expect(await node.cancel(id)).toBe(true)
 })
 
+test('cancel() waits for the relay while the node reconnects to its database', async () => {
+  await relayOutbox(node, file, { log, pollMs: 60_000 })
+  await setImmediate()
+  using batches = vi.spyOn(SqliteOutboxTable.prototype, 'processBatch')
+  const error = new CarillonError('STORE_UNREACHABLE', 'The database is restarting.')
+  batches.mockRejectedValueOnce(error).mockRejectedValueOnce(error)
+  const { id } = await enqueue(app, { name: 'mail', after: '1h' })
+  expect(await node.cancel(id)).toBe(true)
+})
+
 test('cancel() makes a failing relay poll only once', async () => {
   using batches = vi.spyOn(SqliteOutboxTable.prototype, 'processBatch')
   batches.mockRejectedValue(new Error('The database is read-only.'))
