@@ -75,6 +75,14 @@ interface ScheduleWaiter {
   readonly reject: (error: unknown) => void
 }
 
+interface TaskWithUserId {
+  readonly index: number
+  readonly id: string
+  readonly n: number
+  /** True if an earlier call is waiting for the response to the same request. */
+  readonly sharesRequest: boolean
+}
+
 interface Batch {
   /** The request number of the batch's first task. */
   firstN: number
@@ -88,7 +96,7 @@ interface Batch {
   sentAt: number
   readonly waiting: ScheduleWaiter[]
   /** The tasks with a user-supplied ID. They are tracked because the user may repeat the call. */
-  tasksWithUserId: Array<{ readonly index: number; readonly id: string; readonly n: number }> | undefined
+  tasksWithUserId: TaskWithUserId[] | undefined
 }
 
 interface PendingCall {
@@ -604,9 +612,9 @@ export class EngineCalls implements LinkUser {
     const outgoing = this.#retryDeduplicator.prepare(input)
     const n = outgoing.n ?? this.#nextRequestNumber++
     this.#write(outgoing.input, this.#callerId, n)
-    this.#retryDeduplicator.recordSent(outgoing, n)
+    const sharesRequest = this.#retryDeduplicator.recordSent(outgoing, n)
     this.#batch.tasksWithUserId ??= []
-    this.#batch.tasksWithUserId.push({ index, id: input.id, n })
+    this.#batch.tasksWithUserId.push({ index, id: input.id, n, sharesRequest })
   }
 
   /** Turns the current batch into a message, which waits for the next flush unless `out` is the outgoing frame. */
@@ -684,10 +692,10 @@ export class EngineCalls implements LinkUser {
     results: ScheduleOutcomes['answers'],
   ): ScheduleOutcomes['answers'] {
     let answers: ScheduleOutcome[] | undefined
-    for (const { index, id, n } of tasksWithUserId) {
+    for (const { index, id, n, sharesRequest } of tasksWithUserId) {
       const result = results?.[index]
-      if (!this.#retryDeduplicator.recordResponse(id, n, result) || (result ?? 'created') !== 'created')
-        continue
+      const wasCreated = this.#retryDeduplicator.recordResponse(id, n, result)
+      if (!(wasCreated || sharesRequest) || (result ?? 'created') !== 'created') continue
       answers ??= results === undefined ? new Array<ScheduleOutcome>(count).fill('created') : [...results]
       answers[index] = 'exists'
     }

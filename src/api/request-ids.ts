@@ -47,6 +47,7 @@ interface SentRequest extends PreparedRequest {
   isWritten: boolean
   /** True while the caller is still waiting for the response. */
   isAwaited: boolean
+  isAnswered: boolean
   /** True if the engine has rejected the request as too old, and a new request may replace it. */
   needsRenewal?: boolean
 }
@@ -119,15 +120,18 @@ export class RetryDeduplicator {
     }
   }
 
-  recordSent({ input, delayMs, calledAt }: PreparedRequest, n: number): void {
+  /** Returns true if another call is waiting for the response to the same request. */
+  recordSent({ input, delayMs, calledAt }: PreparedRequest, n: number): boolean {
     const before = this.#unknownOutcomeRequests.get(input.id)
     const isRetry = before?.n === n
-    const entry = { input, n, delayMs, calledAt, isWritten: isRetry && before.isWritten, isAwaited: true }
+    const isWritten = isRetry && before.isWritten
+    const entry = { input, n, delayMs, calledAt, isWritten, isAwaited: true, isAnswered: false }
     this.#lastRequestByTaskId.set(input.id, entry)
     // A retry stays in the map of requests with an unknown outcome until it gets a response. Otherwise, engines could
     // discard the request ID that deduplicates it.
     if (isRetry) this.#markUnresolved(entry)
     else this.#unknownOutcomeRequests.delete(input.id)
+    return isRetry && before.isAwaited && !before.isAnswered
   }
 
   /** Records that the caller aborted the call and will not see the response. */
@@ -142,6 +146,7 @@ export class RetryDeduplicator {
   recordResponse(id: string, n: number, answer: unknown): boolean {
     const entry = this.#lastRequestByTaskId.get(id)
     if (entry?.n !== n) return false
+    entry.isAnswered = true
     const { isWritten } = entry
     const isRetry = this.#unknownOutcomeRequests.has(id)
     if (isRetry && isCarillonError(answer, 'TOO_OLD') && mayRenew(entry)) entry.needsRenewal = true

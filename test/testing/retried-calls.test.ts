@@ -36,6 +36,16 @@ async function crashAndRestart(mesh: TestMesh): Promise<void> {
 }
 
 describe.each([1, 3])('with %i nodes', nodes => {
+  test('of several concurrent calls that repeat a failed call, only the first creates the task', async () => {
+    const mesh = await meshOf({ nodes, handlers })
+    const task = { name: 'pay', key: 'order-1' }
+    await lose(mesh, options => mesh.node.schedule(task, options))
+    const answers = await mesh.until(Promise.all([1, 2, 3].map(() => mesh.node.schedule(task))))
+    expect(answers.map(({ status }) => status)).toEqual(['created', 'exists', 'exists'])
+    await mesh.advance('1s')
+    expect(mesh.runs).toHaveLength(1)
+  })
+
   test.each(['45s', '14m'] as const)(
     'creations and replacements that are retried after %s run once',
     async delay => {
