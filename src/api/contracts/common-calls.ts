@@ -120,6 +120,7 @@ export interface CommonCalls {
   /**
    * Cancels a task, or a single run if you pass a run id. Pending runs do not start, and running handlers are
    * aborted. Returns `false` if the task or run had already finished.
+   * @throws `NOT_FOUND` if the task is unknown, or finished too long ago.
    * @example
    * await node.cancel('welcome-42')
    */
