@@ -134,9 +134,9 @@ export function isAtLeastOnceWorkflow(run: LiveRun): boolean {
   return run.steps !== undefined && run.steps.version > 0 && !run.isFenced
 }
 
-/** Returns true if the run is queued and its handler has never been called. */
+/** Returns true if the run is queued and its handler has never been called. Its steps may already hold messages. */
 export function awaitsFirstAttempt(run: LiveRun): boolean {
-  const isFresh = run.attempt === 0 && run.startedAt === 0 && run.steps === undefined
+  const isFresh = run.attempt === 0 && run.startedAt === 0 && (run.steps?.version ?? 0) === 0
   return isFresh && run.state === 'queued' && run.place !== 'sent'
 }
 

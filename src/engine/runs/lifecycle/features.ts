@@ -76,7 +76,11 @@ export class Features implements RunHooks {
   }
 
   mayStart(run: LiveRun): boolean {
-    const { takeover, recovery } = this.#context.host
+    const { takeover, recovery, recordCache } = this.#context.host
+    const { inOrder, startWithinMs } = run.record.definition.policy
+    // `dueBy` lets a task past its deadline skip its FIFO sequence, but only to end the missed occurrence.
+    const mayBeOutOfTurn = inOrder === true && startWithinMs !== undefined
+    if (mayBeOutOfTurn && !recordCache.admitOrdered(run.record, this.#context.now())) return false
     return !takeover.mayHaveBegun(run) && !this.startRules.tryHold(run) && recovery.prepare(run)
   }
 
