@@ -4,7 +4,8 @@
  * new definition, because the old handler may no longer exist.
  *
  * - If the schedule is unchanged, so is the next occurrence.
- * - A one-off task is moved and runs once at its new time. A run whose handler has already started also continues.
+ * - A one-off task is moved and runs once at its new time. A run that a worker already has also continues.
+ *   That run keeps its payload for further attempts, unless the handler changes.
  * - The unread messages of a run that the replacement ends move to the next run.
  * - Manually skipped occurrences stay skipped.
  * - A change of the jitter neither repeats nor drops an occurrence.
@@ -79,8 +80,10 @@ export function replaceTask(
     store.updated(record, { times: true })
   const fired = continues && !definition.recurring ? record.fired : carriedOccurrenceCount(record, definition)
   const messages = lifecycle.steps.movableMessagesOf(runsEndedBy(record, definition))
-  const isNextCall = isMoved && isCoalesced(definition) && before.name === definition.name
-  lifecycle.steps.keepPayloads(record, isNextCall ? record.runs.filter(outlivesNewCall) : [])
+  const staysAtOldTime = (run: LiveRun): boolean =>
+    !run.manual && record.isOpen(run) && !isCancelledByReschedule(run, definition)
+  const isNextCall = isMoved && before.name === definition.name
+  lifecycle.steps.keepPayloads(record, isNextCall ? record.runs.filter(staysAtOldTime) : [])
   const due = Number.isFinite(record.next) ? record.next : Math.floor(now())
   const changedAt = Math.min(
     continues ? lastProcessedAt(record) : Math.floor(definition.madeAt),

@@ -1,0 +1,29 @@
+/** A one-off task that is rescheduled during an attempt runs once with each payload. */
+
+import { describe, expect, test } from 'vitest'
+import { meshOf } from './meshes.ts'
+
+describe.each([
+  ['at-least-once', 1],
+  ['exactly-once', 3],
+] as const)('a rescheduled %s task on %i nodes', (guarantee, nodes) => {
+  test.each(['fails', 'is lost'])('keeps the payload of an attempt that %s', async fate => {
+    let calls = 0
+    const remind = async (): Promise<void> => {
+      if (++calls > 1) return
+      await mesh.sleep('5s')
+      throw new Error('not yet')
+    }
+    const mesh = await meshOf({ nodes, handlers: { remind } })
+    const task = { id: 'reminder', name: 'remind', guarantee }
+    await mesh.node.schedule({ ...task, payload: 'old' })
+    await mesh.advance('1s')
+    await mesh.node.schedule({ ...task, payload: 'new', after: '1m' })
+    if (fate === 'is lost') {
+      mesh.crash(mesh.runs[0].node)
+      await mesh.restart(mesh.runs[0].node)
+    }
+    await mesh.advance('65s')
+    expect(mesh.ran({ outcome: 'completed' }).map(({ payload }) => payload)).toEqual(['old', 'new'])
+  })
+})
