@@ -15,6 +15,8 @@ import { KeptAttempt } from './kept-attempts.ts'
 export interface RunOrigin {
   /** Calls back once the owner has responded to a new request. Never calls back if the link closes first. */
   afterRoundTrip(done: () => void): void
+  /** Whether the link may have stalled, and no round trip has confirmed it since. */
+  followsStall(): boolean
   /** Reports which local worker has the run. */
   reportWorker(run: ForwardedRun, worker: string): void
   started(run: ForwardedRun, at: number): void

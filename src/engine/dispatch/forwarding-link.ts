@@ -97,6 +97,11 @@ interface AnnouncedHandler {
 }
 
 const NO_LIMITS: ReadonlyMap<string, HandlerLimit> = new Map()
+/**
+ * A longer gap between the peer's messages may be a stall. An idle link looks the same, so a lower value makes more runs
+ * wait for a round trip. The value must be below the time after which an owner gives up on a silent node's runs.
+ */
+const STALL_MS = 2000
 
 export class ForwardingLink implements LinkWorker, RunOrigin {
   /** The peer's node ID. */
@@ -107,6 +112,14 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   /** Identifies the current connection, to which the peer's query numbers belong. */
   #closeCount = 0
   #ping: Ping | undefined
+  /** When the peer's messages last arrived, and when they last resumed after a gap, in monotonic ms. */
+  #receivedAt = 0
+  #stallEndedAt = Number.NEGATIVE_INFINITY
+  /** When the latest answered ping was sent, in monotonic ms. */
+  #confirmedAt = 0
+  /** These flags last one turn, so that the link reads the clock once per turn instead of once per message or run. */
+  #hasReceived = false
+  #hasCheckedForStall = false
   /** The callbacks that share this turn's ping. */
   #pingCallbacks: Array<() => void> | undefined
   /** The runs that have no outcome yet, keyed by the peer's handle. */
@@ -143,11 +156,13 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     this.closed()
     this.#ping = ping
     this.#open = true
+    this.#receivedAt = this.#confirmedAt = this.#host.clock.monotonic()
     this.#host.opened(this)
     this.#host.requestTurnEnd()
   }
 
   handleMessage(type: number, reader: ByteReader): boolean {
+    this.#hasReceived = true
     if (this.#annotations.read(type, reader)) return true
     if (type === MESSAGE.runs) this.#readRuns(reader)
     else if (type === MESSAGE.trace) {
@@ -322,6 +337,8 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
 
   /** Calls `ready` if this turn produced messages for the peer. */
   endTurn(): void {
+    if (this.#hasReceived) this.#checkForStall()
+    this.#hasReceived = this.#hasCheckedForStall = false
     const isNothing =
       this.#pendingHello === undefined && this.#outcomeCount === 0 && this.#outgoing.position === 0
     if (!isNothing) this.#onOutputReady?.()
@@ -333,11 +350,27 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     if (this.#pingCallbacks !== undefined) return void this.#pingCallbacks.push(done)
     const callbacks = [done]
     this.#pingCallbacks = callbacks
+    const sentAt = this.#host.clock.monotonic()
     this.#ping?.(() => {
+      this.#confirmedAt = sentAt
       // The loopback link responds within the turn.
       if (this.#pingCallbacks === callbacks) this.#pingCallbacks = undefined
       for (const callback of callbacks) callback()
     })
+  }
+
+  followsStall(): boolean {
+    this.#checkForStall()
+    return this.#confirmedAt < this.#stallEndedAt
+  }
+
+  /** Runs are dispatched at the end of a turn, so this also detects a suspension after the turn's messages were read. */
+  #checkForStall(): void {
+    if (this.#hasCheckedForStall) return
+    this.#hasCheckedForStall = true
+    const now = this.#host.clock.monotonic()
+    if (now - this.#receivedAt > STALL_MS) this.#stallEndedAt = now
+    if (this.#hasReceived) this.#receivedAt = now
   }
 
   reportWorker(run: ForwardedRun, worker: string): void {

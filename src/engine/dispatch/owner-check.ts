@@ -1,7 +1,10 @@
 /**
- * A gate for forwarded at-most-once and exactly-once runs. A stalled connection can deliver a run seconds after its
+ * A gate for forwarded runs. A stalled connection can deliver an at-most-once or exactly-once run seconds after its
  * owner sent it, and the owner may have acknowledged a cancellation in the meantime. The gate therefore waits for a
  * round trip to the owner. A session delivers messages in order, so an earlier abort arrives before the response.
+ *
+ * An at-least-once run waits only if its link may have stalled. The owner may have given up on this node, and the run
+ * and its successors may have finished elsewhere. The owner has then closed the link, and never responds.
  *
  * Invariant: a strict run goes to a worker only after this engine has read every abort that the owner sent before the
  * run arrived. Tested by test/engine/mesh/delayed-runs.test.ts.
@@ -26,7 +29,7 @@ export class OwnerCheck implements RunGate<ForwardedRun> {
   }
 
   appliesTo(run: ForwardedRun): boolean {
-    return run.isFenced
+    return run.isFenced || run.origin?.followsStall() === true
   }
 
   enter(run: ForwardedRun, answer: (decision: GateDecision) => void): void {

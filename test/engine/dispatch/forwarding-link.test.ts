@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { ForwardingLink, type ForwardingLinkHost } from '../../../src/engine/dispatch/forwarding-link.ts'
 import { ProxiedRuns } from '../../../src/engine/mesh/client/proxied-runs.ts'
 import { ByteReader, ByteWriter } from '../../../src/lib/bytes.ts'
@@ -11,6 +11,7 @@ test.each([
 ])('$title', ({ reopens, expected }) => {
   const ignore = (): void => undefined
   const host = {
+    clock: { monotonic: () => 0 },
     newRunNumber: () => 1,
     opened: ignore,
     closed: ignore,
@@ -24,6 +25,35 @@ test.each([
   link.announce('worker', new Map([['mail', 1]]), 1)
   for (const handle of [6, 7]) link.handleMessage(MESSAGE.runs, runsMessage(handle))
   expect([...link.forwardedRuns].map(each => each.trace)).toEqual([undefined, expected])
+})
+
+test('a link follows a stall until a later ping is answered, and reads the clock once per turn', () => {
+  let now = 0
+  const ignore = (): void => undefined
+  const clock = { monotonic: vi.fn(() => now) }
+  const host = { clock, opened: ignore, requestTurnEnd: ignore }
+  const link = new ForwardingLink('owner', host as unknown as ForwardingLinkHost)
+  const responses: Array<() => void> = []
+  link.opened(responded => responses.push(responded))
+  const followsStallAfter = (ms: number): boolean => {
+    clock.monotonic.mockClear()
+    for (let i = 0; i < 3; i++) link.handleMessage(MESSAGE.trace, traceMessage())
+    now += ms
+    link.followsStall()
+    const followsStall = link.followsStall()
+    link.endTurn()
+    link.takeOutgoing(new ByteWriter())
+    expect(clock.monotonic).toHaveBeenCalledOnce()
+    return followsStall
+  }
+  expect([1500, 1500].map(followsStallAfter)).toEqual([false, false])
+  link.afterRoundTrip(ignore)
+  expect(followsStallAfter(2500)).toBe(true)
+  link.afterRoundTrip(ignore)
+  responses[0]?.()
+  expect(followsStallAfter(1)).toBe(true)
+  responses[1]?.()
+  expect(followsStallAfter(1)).toBe(false)
 })
 
 test('a client relays the trace of a run in a later message', () => {

@@ -46,6 +46,9 @@ export class ClientProxy {
   readonly #uncheckedNodes = new Map<string, string | undefined>()
   #peersRefreshedAt = Number.NEGATIVE_INFINITY
   #checkedAt = 0
+  /** When the gateway's frames last arrived, and when they last resumed after a stall, in monotonic ms. */
+  #frameReceivedAt = 0
+  #stallEndedAt = Number.NEGATIVE_INFINITY
   #isStopped = false
   readonly #log: ClientPorts['log']
   #hasReportedOutage = false
@@ -170,7 +173,7 @@ export class ClientProxy {
     frame: (node, channel, frame) => {
       if (channel !== 'calls') return
       // A fragment of a long frame also proves that the gateway is alive.
-      if (this.#relay.session?.node === node) this.#relay.session.lastReceivedAt = this.#clock.monotonic()
+      if (this.#relay.session?.node === node) this.#onGatewayFrame(this.#relay.session)
       this.#channels.frame(node, frame)
     },
     drained: (node, channel) => {
@@ -183,10 +186,21 @@ export class ClientProxy {
   #openGateway(): Gateway | undefined {
     for (let node = this.#gateways.choose(); node !== undefined; node = this.#gateways.choose()) {
       const channel = this.#channels.open(node, 'client')
-      if (channel !== undefined) return { node, channel }
+      if (channel !== undefined) {
+        this.#frameReceivedAt = this.#clock.monotonic()
+        return { node, channel, stallEndedAt: () => this.#stallEndedAt }
+      }
       this.#gateways.failed(node, 'connection lost')
     }
     return undefined
+  }
+
+  /** The gateway responds to every probe, so a gap of two probe intervals is a stall. */
+  #onGatewayFrame(session: GatewaySession): void {
+    const now = this.#clock.monotonic()
+    if (now - this.#frameReceivedAt > 2 * this.#options.probeMs) this.#stallEndedAt = now
+    this.#frameReceivedAt = now
+    session.lastReceivedAt = now
   }
 
   /**

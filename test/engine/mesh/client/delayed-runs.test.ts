@@ -1,4 +1,4 @@
-/** A client does not start a strict run that a stalled connection delivers after its cancellation. */
+/** A client does not start a run that a stalled connection delivers after its cancellation or completion. */
 
 import { expect, test, vi } from 'vitest'
 import { GatewayCheck } from '../../../../src/engine/mesh/client/gateway-check.ts'
@@ -89,3 +89,26 @@ test('strict runs start although every round trip is slow', async () => {
   await bed.advance(3000)
   expect(entries.length).toBe(1)
 })
+
+test.each([1000, 5000, 40_000])(
+  'a client that was suspended for %i ms starts no run that has finished elsewhere',
+  async stallMs => {
+    const world = new ClientWorld(1, 'lone')
+    await world.start(1)
+    const { bed, entries } = world
+    const { host, process } = world.clients[0] as WorldClient
+    await bed.advance(1000)
+    process.stop(true)
+    const { id } = world.schedule({ name: 'work', guarantee: 'at-least-once', ms: 0 })
+    await bed.advance(100)
+    await world.addClient()
+    // The simulated network never gives up on a peer that is only suspended.
+    const heal = bed.switch.partition([host], [(bed.nodes[0] as FixtureNode).host])
+    await bed.advance(stallMs)
+    heal()
+    process.stop(false)
+    await bed.advance(30_000)
+    expect(entries.length).toBe(1)
+    expect(await bed.done(world.user.api.runs(id))).toMatchObject([{ state: 'completed' }])
+  },
+)
