@@ -50,7 +50,7 @@ export class QuietHours {
     const missing = calendars && exceptions.missingIn(calendars)
     if (missing !== undefined) exceptions.calendars.missing(missing, record.id)
     const checkAt = Math.min(opensAt ?? now + UNAVAILABLE_RECHECK_MS, now + RECHECK_MS, startDeadlineOf(run))
-    run.body = withCalendarMark(run.body)
+    run.body = withCalendarMark(run)
     writer.journal(record, postponeRun(run, checkAt))
     this.#watch(record.id)
   }

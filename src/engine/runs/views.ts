@@ -191,8 +191,8 @@ function viewOf(task: string, name: string, id: string, run: Run, meta: string |
   const rollbackTask = noteOf<string>(run.steps, NOTE.rollback)
   const hold = replayMismatchOf(run) ?? mismatchBeingRechecked(run)
   const backfillOf = backfillSourceOf(task)
-  const stored =
-    run.body.length === 0 ? undefined : parseStoredJson(ended ? run.body : withoutCalendarMark(run.body))
+  const bytes = ended ? run.body : withoutCalendarMark(run.body)
+  const stored = bytes.length === 0 ? undefined : parseStoredJson(bytes)
   const body = ended ? stored : withoutCrashMark(stored as MarkedError | undefined)
   return {
     id,

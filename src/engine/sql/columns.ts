@@ -86,9 +86,8 @@ function labelsOf({ tenant, key, meta, policy: { tags } }: Definition): RowColum
 }
 
 function errorOf({ body }: Run): Uint8Array | undefined {
-  return body.length === 0
-    ? undefined
-    : jsonOf(withoutCrashMark(parseStoredJson(withoutCalendarMark(body)) as MarkedError))
+  const error = withoutCalendarMark(body)
+  return error.length === 0 ? undefined : jsonOf(withoutCrashMark(parseStoredJson(error) as MarkedError))
 }
 
 function jsonOf(value: unknown): Uint8Array | undefined {
