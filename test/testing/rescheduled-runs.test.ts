@@ -26,4 +26,25 @@ describe.each([
     await mesh.advance('65s')
     expect(mesh.ran({ outcome: 'completed' }).map(({ payload }) => payload)).toEqual(['old', 'new'])
   })
+
+  test.each([{ after: '1m' }, { debounce: '1m' }] as const)(
+    'keeps the payload of a failed run for a manual retry (%o)',
+    async delay => {
+      let calls = 0
+      const remind = async (): Promise<void> => {
+        if (++calls > 1) return
+        await mesh.sleep('5s')
+        throw new Error('not yet')
+      }
+      const mesh = await meshOf({ nodes, handlers: { remind } })
+      const task = { id: 'reminder', name: 'remind', guarantee, retry: false } as const
+      await mesh.node.schedule({ ...task, payload: 'old' })
+      await mesh.advance('1s')
+      await mesh.node.schedule({ ...task, ...delay, payload: 'new' })
+      await mesh.advance('10s')
+      await mesh.node.retry('reminder')
+      await mesh.advance('55s')
+      expect(mesh.ran({ outcome: 'completed' }).map(({ payload }) => payload)).toEqual(['old', 'new'])
+    },
+  )
 })

@@ -41,8 +41,8 @@ export async function reviveFailedRun(
   revived.fence = run.fence
   // The error tells whether the run has paused its task, and whether each host has its own task.
   revived.body = run.body
-  // Keep the completed steps, and write them again because other replicas may have pruned them.
-  if (run.state === 'failed' && run.steps !== undefined && run.steps.version > 0) {
+  // Keep the run's steps, messages and own payload. Write them again, because other replicas may have pruned them.
+  if (run.state === 'failed' && run.steps !== undefined) {
     revived.steps = new Steps()
     revived.steps.merge(run.steps)
     revived.steps.markUnjournaled()
