@@ -190,7 +190,7 @@ export class Occurrences {
       return this.#catchUp(record, recurrence, now, waitingSince)
     if (recurrence === undefined) {
       const late = now - record.next
-      if (late > policy.misfire.afterMs && policy.misfire.kind === 'skip')
+      if (late > policy.misfire.afterMs && policy.misfire.kind === 'skip' && !hasMessageForNext(record))
         return this.#missOneShot(record, now, waitingSince)
       this.#openRun(record, record.next, NEVER)
       return
@@ -200,6 +200,7 @@ export class Occurrences {
       const following = this.#nextAfter(record, recurrence, instant)
       if (
         isMissed(instant, following, now, policy) &&
+        !hasMessageForNext(record) &&
         (waitingSince !== undefined || !this.#mayRunLate(record, now))
       )
         return this.#catchUp(record, recurrence, now, waitingSince)
@@ -264,7 +265,7 @@ export class Occurrences {
     const first = record.next
     const plan = catchUp(recurrence, first, now, policy)
     const most = policy.misfire.kind === 'all' ? policy.misfire.max : 1
-    const awaitingWorker = this.#runsAwaitingWorker(record)
+    const awaitingWorker = this.#runsAwaitingWorker(record).filter(run => !hasMessage(run))
     for (const run of awaitingWorker.slice(0, Math.max(0, awaitingWorker.length + plan.run.length - most)))
       this.#parts.end(run, 'missed', now, why)
     for (const instant of plan.run) {
@@ -396,12 +397,21 @@ function earlyRun({ runs }: LiveRecord, instant: number): LiveRun | undefined {
   return runs.find(each => each.instant === instant && isCreatedEarly(each))
 }
 
+/** The misfire policy spares such an unstarted run, because a later occurrence would not receive the message. */
+function hasMessage({ steps }: LiveRun): boolean {
+  return steps !== undefined
+}
+
+function hasMessageForNext(record: LiveRecord): boolean {
+  return earlyRun(record, record.next) !== undefined
+}
+
 // --- Misfire and overlap policies for queued runs
 
 /** Returns true if the misfire policy drops an unstarted run after downtime that lasted until `until`. */
 export function isDroppedByMisfire(run: LiveRun, until: number): boolean {
   const { record, instant } = run
-  if (until <= instant || isUserRequested(run)) return false
+  if (until <= instant || isUserRequested(run) || hasMessage(run)) return false
   const { policy, schedule } = record.definition
   // These runs are expected to start long after their scheduled time.
   if ((policy.backfill ?? policy.calendars) !== undefined || isDependencySchedule(schedule)) return false

@@ -74,8 +74,6 @@ function misfire({ host, now }: RunContext): StartRule {
   const isDropped = (run: LiveRun, at: number): boolean => {
     const { recurring, policy } = run.record.definition
     if (!recurring && policy.misfire.kind !== 'skip') return false
-    // A later occurrence would not receive the run's messages.
-    if (run.steps !== undefined) return false
     return awaitsFirstAttempt(run) && isDroppedByMisfire(run, Math.min(at, downtimeEnd(run)))
   }
   return {
