@@ -241,6 +241,7 @@ export const CALLS = {
    *
    * - `isRolledBack` is false if the sender does not know how the run has ended.
    * - `formerOwner` is set if the run's attempt has continued on the sender. It tells which step the attempt began with.
+   * - `endedAttempt` is the number of a cancelled attempt that has ended on the sender.
    * - `successor` is the run that has replaced this one, if both sides of a partition have created the task.
    * - `isLeaving` asks the owner to store the report if it cannot be handled yet.
    */
@@ -248,6 +249,7 @@ export const CALLS = {
     {
       ...{ steps: isString, cleanUp: isString, retryRound: isCount, isRolledBack: isBoolean },
       formerOwner: optional(isReportedStep),
+      endedAttempt: optional(isCount),
       successor: optional(isRunOfGeneration),
       isLeaving: optional(isBoolean),
     },

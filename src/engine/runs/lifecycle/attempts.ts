@@ -287,6 +287,8 @@ export class Attempts implements OwnRunsHost<LiveRun> {
 
   lateEnd(run: LiveRun, label: string, attempt: number, outcome: OutcomeMessage | undefined): void {
     this.#lifecycle.events.endedLate(run, label, attempt, outcome)
+    // Without an outcome, the handler may still be running in a worker that has disconnected.
+    if (outcome !== undefined) this.#lifecycle.steps.late.attemptEnded(run, attempt)
     this.#lifecycle.steps.cleanUps.attemptEnded(run)
   }
 

@@ -47,6 +47,9 @@ interface WorkflowSteps {
     beforeCancel(run: LiveRun, reason: AbortReason, attempt: 'here' | 'elsewhere' | undefined): void
     attemptEnded(run: LiveRun): void
   }
+  readonly late: {
+    attemptEnded(run: LiveRun, attempt: number): void
+  }
   readonly barrier: {
     holdsOutcome(run: LiveRun): boolean
     confirmEnd(run: LiveRun, confirmed: () => void): void

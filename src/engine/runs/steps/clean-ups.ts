@@ -56,8 +56,8 @@ import type { ResultChunks } from './result-chunks.ts'
 interface CancelledRun {
   readonly reason: AbortReason
   /**
-   * Where the attempt is running. A worker `here` will report when the attempt ends, but no such report comes from
-   * `elsewhere`.
+   * Where the attempt is running. A worker `here` will report when the attempt ends. A node `elsewhere` sends a step
+   * report (late-steps.ts), unless it stops or is cut off.
    */
   attempt: 'here' | 'elsewhere' | undefined
   cleanUp: LiveRun | undefined
@@ -301,9 +301,15 @@ export class CleanUps {
     const { cleanUp } = this.#cancelled.get(run) ?? {}
     this.#cancelled.delete(run)
     if (cleanUp === undefined) return
-    const { record } = cleanUp
     this.#awaitingAttempt.delete(cleanUp)
-    record.pins--
+    cleanUp.record.pins--
+    this.stopWaiting(cleanUp)
+  }
+
+  /** Starts a cleanup that waits for its cancelled attempt, unless that attempt is still running on this node. */
+  stopWaiting(cleanUp: LiveRun): void {
+    const { record } = cleanUp
+    if (this.#awaitingAttempt.has(cleanUp)) return
     if (record.gone || cleanUp.state !== 'waiting' || !this.#parts.ownership().ownsTask(record)) return
     cleanUp.retryAt = this.#parts.now()
     this.#lifecycle.writer.writeRun(cleanUp)

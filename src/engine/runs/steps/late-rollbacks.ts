@@ -104,7 +104,9 @@ export class LateRollbacks {
     const open = earlier.runs.find(({ end }) => end === undefined)
     // A run that was cancelled during its first step needs a cleanup even without `undo`, for its `finally` blocks.
     const awaitsAttempt = earlier.isFirst && request.formerOwner === 'first-step' && own?.end !== 'failed'
-    const joinsOpen = open !== undefined && request.formerOwner !== undefined
+    // The end of a superseded attempt does not count, because a later attempt may still be executing a step.
+    const hasAttemptEnded = own?.end === 'cancelled' && (request.endedAttempt ?? -1) >= own.run.attempt
+    const joinsOpen = open !== undefined && (request.formerOwner !== undefined || hasAttemptEnded)
     if (late.length === 0 && !awaitsAttempt && !joinsOpen) return true
     const task = store.inMemory(of.task)
     const run = task?.life === of.life ? task.findRun(of.instant) : undefined
@@ -115,6 +117,7 @@ export class LateRollbacks {
       cleanUp = open
         ? this.#join(open.id, steps, late)
         : this.#create(subject, report, late, earlier, awaitsAttempt)
+      if (hasAttemptEnded && cleanUp?.runs[0] !== undefined) this.#cleanUps.stopWaiting(cleanUp.runs[0])
       if (cleanUp === undefined || late.length === 0 || run?.state !== 'failed' || run.steps === undefined)
         return
       // A manual retry must not rely on the steps that the cleanup undoes.

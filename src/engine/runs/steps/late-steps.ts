@@ -47,6 +47,10 @@ export class LateSteps {
   readonly #successors = new WeakMap<LiveRun, { readonly life: number; readonly instant: number }>()
   /** The runs whose attempts have completed steps after this node lost the task, with the first of those steps. */
   readonly #atFormerOwner = new WeakMap<LiveRun, StepReport['formerOwner']>()
+  /** The strict runs that another node has cancelled. Their drafts on this node do not show the cancellation. */
+  readonly #cancelledElsewhere = new WeakSet<LiveRun>()
+  /** The numbers of the cancelled attempts that have ended here, and for which the owner's cleanup may be waiting. */
+  readonly #endedAttempts = new WeakMap<LiveRun, number>()
 
   constructor(parts: RunContext, cleanUps: CleanUps) {
     this.#parts = parts
@@ -116,11 +120,25 @@ export class LateSteps {
     this.#check(run)
   }
 
-  /** Reports the run if it has steps that no known rollback covers. */
+  cancelledElsewhere(run: LiveRun): void {
+    this.#cancelledElsewhere.add(run)
+  }
+
+  /** Called when the handler of an aborted attempt has returned. Only a report tells another owner to stop waiting. */
+  attemptEnded(run: LiveRun, attempt: number): void {
+    const isCancelled = run.state === 'cancelled' || this.#cancelledElsewhere.has(run)
+    const hasSteps = (run.steps?.version ?? 0) > 0 || this.#atFormerOwner.has(run)
+    if (!isCancelled || !hasSteps || !mayNeedCleanUp(run) || this.#cleanUps.awaitsAttempt(run)) return
+    this.#endedAttempts.set(run, Math.max(attempt, this.#endedAttempts.get(run) ?? 0))
+    this.#check(run)
+  }
+
+  /** Reports the run if it has steps that no known rollback covers, or if the owner may be waiting for its attempt. */
   #check(run: LiveRun): void {
     const { store, clock } = this.#parts
     if (!store.options.replicated || this.#changed.has(run)) return
-    const isReported = this.#reportKeys.has(run) || this.#atFormerOwner.has(run)
+    const isReported =
+      this.#reportKeys.has(run) || this.#atFormerOwner.has(run) || this.#endedAttempts.has(run)
     if (!isReported && uncoveredSteps(this.#stepsOf(run)).length === 0) return
     if (this.#changed.add(run).size === 1) clock.defer(() => this.#storeReports())
   }
@@ -157,7 +175,9 @@ export class LateSteps {
     const steps = this.#stepsOf(run)
     const [late] = uncoveredSteps(steps)
     const formerOwner = this.#atFormerOwner.get(run)
-    if ((run.state === 'completed' && !run.isFenced) || (late ?? formerOwner) === undefined) return undefined
+    const endedAttempt = this.#endedAttempts.get(run)
+    if (run.state === 'completed' && !run.isFenced) return undefined
+    if ((late ?? formerOwner ?? endedAttempt) === undefined) return undefined
     const isLocal = late !== undefined && this.#afterAbort.get(run)?.get('step', late.key) !== undefined
     const entries = [...steps.values()]
       .filter(({ kind }) => kind !== 'message')
@@ -171,6 +191,7 @@ export class LateSteps {
       retryRound: run.retryRound,
       isRolledBack: this.#knowsRollback(run, steps),
       formerOwner,
+      endedAttempt,
       successor: this.#successors.get(run),
     }
   }

@@ -7,6 +7,7 @@ import { isCarillonError } from '../../../errors.ts'
 import { cleanUpIdOf } from '../../../model/task/derived-ids.ts'
 import { parseRunId, runIdOf } from '../../../model/task/ids.ts'
 import { isStrict } from '../../../model/task/policy.ts'
+import { uncoveredSteps } from '../../../model/task/steps/rollback.ts'
 import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
 import type { LifecycleHost, RunContext } from '../lifecycle/host.ts'
 import type { CleanUps } from './clean-ups.ts'
@@ -22,7 +23,10 @@ export function isUnknownCallError(error: unknown): boolean {
 export async function deliverToLegacyOwner(host: LifecycleHost, report: StepReport): Promise<boolean> {
   const { id, steps, cleanUp, retryRound, isRolledBack, formerOwner, successor } = report
   if (successor !== undefined) return false
-  const { definition, of } = parseReport(report, 0)
+  const { definition, of, steps: parsed } = parseReport(report, 0)
+  // No call of that version reports only the end of an attempt.
+  const isOnlyEnd = report.endedAttempt !== undefined && formerOwner === undefined
+  if (isOnlyEnd && uncoveredSteps(parsed).length === 0) return true
   const strict = isStrict(definition.policy)
   if (formerOwner !== undefined) {
     const isFirst = formerOwner === 'first-step'

@@ -149,8 +149,9 @@ export class AttemptHandover {
   }
 
   #abort({ run }: DetachedAttempt, isCancelled: boolean): void {
-    if (run.place === 'sent')
-      this.#parts.lifecycle.dispatcher.abort(run, isCancelled ? 'cancelled' : 'elsewhere')
+    const { dispatcher, steps } = this.#parts.lifecycle
+    if (isCancelled) steps.late.cancelledElsewhere(run)
+    if (run.place === 'sent') dispatcher.abort(run, isCancelled ? 'cancelled' : 'elsewhere')
   }
 
   #report(
