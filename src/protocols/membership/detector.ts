@@ -152,6 +152,10 @@ export class Detector {
     if (suspicion?.withdraw(this.#options.self) === true) this.#clearSuspicion(store)
   }
 
+  wasHeardSince(store: StoreId, since: number): boolean {
+    return (this.#lastFrameAt.get(store) ?? -Infinity) >= since
+  }
+
   /** Records that `voter` suspects the member. Returns true if this is a new confirmation. */
   suspected(store: StoreId, boot: number, incarnation: number, voter: StoreId, now: number): boolean {
     const record = this.#actions.record(store)
@@ -286,7 +290,7 @@ export class Detector {
     const record = this.#actions.record(probe.store)
     if (record === undefined || record.state !== 'live') return
     // The member sent another frame during the probe, so the missing acknowledgement was only packet loss.
-    if ((this.#lastFrameAt.get(probe.store) ?? -Infinity) >= probe.startedAt) return
+    if (this.wasHeardSince(probe.store, probe.startedAt)) return
     if (this.#getOrCreateSuspicion(record, now).confirmOwn(this.#options.self, now))
       this.#actions.confirmed(record)
   }
@@ -334,7 +338,7 @@ export class Detector {
   #expireSuspicion(store: StoreId, suspicion: Suspicion, now: number): void {
     if (now < this.#suspicionDeadline(suspicion, now)) return
     const record = this.#actions.record(store)
-    const hadContact = (this.#lastFrameAt.get(store) ?? -Infinity) >= suspicion.startedAt
+    const hadContact = this.wasHeardSince(store, suspicion.startedAt)
     const hasAsked = suspicion.hasProbedIndirectly(INDIRECT_ROUNDS_MIN, now, this.#options.timings.ackMs)
     if (record !== undefined && !hadContact && !hasAsked) return
     this.#suspicions.delete(store)

@@ -206,11 +206,11 @@ export class Gossip {
       if (now >= peer.nextHelloAt) handshake.sendHello(peer, now)
       return
     }
-    if (message.type === 'state') return this.#onState(peer, message, now)
+    if (message.type === 'state') return this.#onState(peer, store, message, now)
     if (!this.#context.isAdmitted()) return
     if (message.type === 'nack') return members.detector.nacked(message.seq)
     if (message.type === 'ack') members.detector.onAck(message.seq, now)
-    members.receiveUpdates(message.news, now)
+    members.receiveUpdates(message.news, store, now)
     if (message.type === 'ping-req') members.detector.probeFor(peer.node, message.seq, message.target, now)
     if (message.type !== 'ping' && message.type !== 'ack') return
     this.#onPeerView(peer, store, message, now)
@@ -218,11 +218,16 @@ export class Gossip {
       this.ack(peer.node, message.seq)
   }
 
-  #onState(peer: ConnectedPeer, message: Extract<MembershipMessage, { type: 'state' }>, now: number): void {
+  #onState(
+    peer: ConnectedPeer,
+    sender: StoreId,
+    message: Extract<MembershipMessage, { type: 'state' }>,
+    now: number,
+  ): void {
     const { self, timings } = this.#context
     const members = this.#context.members()
     for (const store of message.marks) members.remove(store)
-    for (const record of message.records) members.merge(record)
+    for (const record of message.records) members.mergeReported(record, sender, now)
     // A full state has only the recent markers, so the peer may not learn of these removals otherwise.
     const marks = message.records.map(({ store }) => store).filter(store => members.roster.isRemoved(store))
     if (marks.length > 0) this.send(peer.node, { type: 'state', want: false, records: [], marks })

@@ -10,6 +10,8 @@
  *   An update that shows a later boot of this member, or another start of this boot, means that its data was rolled
  *   back.
  * - M4 A rejected start never reaches other members. Its boot number would stop the original of a cloned disk.
+ * - M5 A member that is in contact with this node gets time to refute another member's report that it is unreachable. A
+ *   node that returns from a partition would otherwise make the majority give up its own members.
  */
 
 import { InvariantError } from '../../errors.ts'
@@ -23,13 +25,20 @@ import type { MembershipOptions, MembershipSelf } from './options.ts'
 import type { MembershipDisk, StoredMember } from './persistence.ts'
 import { checkRollback, type StartClaim, type StartHistory, withJournalSeq } from './rollback-check.ts'
 import { Roster } from './roster.ts'
-import { crashWitnessesWanted, delayUntilGoneMs, type Timings, transmissionsMax } from './timings.ts'
-import { type MemberRecord, type StoreId, sameAddresses } from './view.ts'
+import {
+  crashWitnessesWanted,
+  delayUntilGoneMs,
+  suspicionMsMin,
+  type Timings,
+  transmissionsMax,
+} from './timings.ts'
+import { type MemberRecord, newerRecordOf, type StoreId, sameAddresses } from './view.ts'
 
 interface MembersActions
   extends Pick<DetectorActions, 'helpers' | 'ping' | 'pingThrough' | 'nack' | 'ackIndirectly'> {
   /** Returns the monotonic time in ms. */
   now(): number
+  isConnected(store: StoreId): boolean
   /** The view may have changed. */
   changed(): void
   /** Called when a gossip update is queued. */
@@ -69,6 +78,8 @@ export class Members {
   readonly #crashed = new Set<StoreId>()
   /** Members whose addresses have changed within a boot. Their updates carry the whole record. */
   readonly #movedMembers = new Set<StoreId>()
+  /** The reports that wait for a refutation (M5), each with the time at which it takes effect. */
+  readonly #disputed = new Map<StoreId, { readonly record: MemberRecord; readonly until: number }>()
   #ownRecord: MemberRecord
   #changedAt: number
 
@@ -116,6 +127,10 @@ export class Members {
 
   get hasPendingUpdates(): boolean {
     return this.#updates.size > 0
+  }
+
+  get hasDisputes(): boolean {
+    return this.#disputed.size > 0
   }
 
   /** Restores the persisted members without gossiping them. */
@@ -200,6 +215,40 @@ export class Members {
     return true
   }
 
+  /** Merges a record that `sender` has reported, unless the record's member must first get time to refute it (M5). */
+  mergeReported(record: MemberRecord, sender: StoreId, now: number): void {
+    const { store } = record
+    const known = this.roster.get(store)
+    const isAccusation =
+      record.state !== 'live' &&
+      known?.state === 'live' &&
+      record.boot === known.boot &&
+      record.incarnation >= known.incarnation
+    if (!isAccusation || store === sender || !this.#isInContact(store, now)) return void this.merge(record)
+    const earlier = this.#disputed.get(store)
+    if (earlier !== undefined && newerRecordOf(earlier.record, record) === earlier.record) return
+    // A worse state for the same incarnation does not extend the wait.
+    const isSame = earlier?.record.boot === record.boot && earlier.record.incarnation === record.incarnation
+    const until = isSame ? earlier.until : now + this.#deps.timings.probeMs
+    this.#disputed.set(store, { record, until })
+    this.detector.ping(store)
+  }
+
+  /** Merges the disputed reports whose wait is over. The merge has no effect if the member has refuted the report. */
+  settleDisputes(now: number): void {
+    for (const [store, { record, until }] of this.#disputed) {
+      if (now < until && this.#actions.isConnected(store)) continue
+      this.#disputed.delete(store)
+      this.merge(record)
+    }
+  }
+
+  /** No failure detector gives up a member that has been silent for less than the shortest suspicion. */
+  #isInContact(store: StoreId, now: number): boolean {
+    const since = now - suspicionMsMin(this.#deps.timings, this.roster.liveCount)
+    return this.#actions.isConnected(store) && this.detector.wasHeardSince(store, since)
+  }
+
   hasCrashed(store: StoreId): boolean {
     return this.#crashed.has(store)
   }
@@ -236,8 +285,8 @@ export class Members {
     return true
   }
 
-  receiveUpdates(news: readonly GossipUpdate[], now: number): void {
-    for (const item of news) this.#receiveUpdate(item, now)
+  receiveUpdates(news: readonly GossipUpdate[], sender: StoreId, now: number): void {
+    for (const item of news) this.#receiveUpdate(item, sender, now)
   }
 
   /** Records that a frame arrived directly from the member. */
@@ -309,9 +358,10 @@ export class Members {
    */
   takeUpdates(target: StoreId | undefined, bytes: number): Uint8Array[] {
     const first: Uint8Array[] = []
-    const record = target === undefined ? undefined : this.roster.get(target)
-    if (record !== undefined) {
-      const { store, boot, incarnation, state } = record
+    const known = target === undefined ? undefined : this.roster.get(target)
+    if (known !== undefined) {
+      const disputed = this.#disputed.get(known.store)?.record ?? known
+      const { store, boot, incarnation, state } = newerRecordOf(known, disputed)
       if (state !== 'live') first.push(encodeGossipUpdate({ kind: 'state', store, boot, incarnation, state }))
       else if (this.detector.isSuspect(store)) {
         first.push(
@@ -355,9 +405,9 @@ export class Members {
     this.#deps.disk.flush()
   }
 
-  #receiveUpdate(update: GossipUpdate, now: number): void {
+  #receiveUpdate(update: GossipUpdate, sender: StoreId, now: number): void {
     if (update.kind === 'record') {
-      this.merge(update.record)
+      this.mergeReported(update.record, sender, now)
       return
     }
     const { kind, store } = update
@@ -374,7 +424,7 @@ export class Members {
     const record = this.roster.get(store)
     if (record === undefined || record.boot !== update.boot) return
     if (kind === 'state') {
-      this.merge({ ...record, incarnation: update.incarnation, state: update.state })
+      this.mergeReported({ ...record, incarnation: update.incarnation, state: update.state }, sender, now)
     } else if (kind === 'suspect') {
       const known = this.detector.isSuspect(store)
       if (!this.detector.suspected(store, update.boot, update.incarnation, update.voter, now)) return

@@ -311,8 +311,13 @@ export class Membership {
   get #isBusy(): boolean {
     if (!this.#admitted || this.#bootstrapper !== undefined || this.#soloBootstrapper !== undefined)
       return true
-    const { detector, hasPendingUpdates } = this.#loadedMembers()
-    return detector.isWaiting || (hasPendingUpdates && this.#peers.hasAny) || this.#peers.hasPendingHandshake
+    const { detector, hasDisputes, hasPendingUpdates } = this.#loadedMembers()
+    return (
+      detector.isWaiting ||
+      hasDisputes ||
+      (hasPendingUpdates && this.#peers.hasAny) ||
+      this.#peers.hasPendingHandshake
+    )
   }
 
   #tick(now: number, late: number): void {
@@ -323,6 +328,7 @@ export class Membership {
     if (this.#admitted) {
       const members = this.#loadedMembers()
       members.detector.tick(now, late)
+      members.settleDisputes(now)
       if (now >= this.#nextGossipAt && members.hasPendingUpdates) {
         this.#nextGossipAt = now + this.#timings.gossipMs
         this.#gossip.gossip()
@@ -379,6 +385,7 @@ export class Membership {
     const gossip = this.#gossip
     return new Members(deps, own, {
       now: () => this.#now(),
+      isConnected: store => this.#peers.of(store) !== undefined,
       changed: () => this.#onViewChanged(),
       updateQueued: () => this.#ticker.reschedule(),
       suspected: store => this.#hostNotifier.later(host => host.suspected(store)),

@@ -397,6 +397,9 @@ function isOutdated(task: OwnedTask): boolean {
 // wrote it, which shows whether an attempt may still be running. An incarnation has ended if a later one replaced it or
 // its member is not live.
 //
+// A node that returns from a minority still lists healthy members as unreachable, until their refutations arrive. Their
+// incarnations count as live for that time. Otherwise, the node would restart the attempts of the majority side.
+//
 // Invariant: all current incarnations and the most recent former ones are known. An evicted incarnation counts as
 // unknown.
 
@@ -406,20 +409,32 @@ function isOutdated(task: OwnedTask): boolean {
  */
 export const FORMER_INCARNATIONS_MAX = 1000
 
+/** How long a node that returns from a minority waits for refutations, in failure-detector intervals. */
+const REFUTATION_PROBE_INTERVALS = 3
+
 export class IncarnationTracker {
   readonly #self: string
+  readonly #clock: Pick<Clock, 'monotonic'>
+  readonly #probeMs: number
+  /** Until this monotonic time, the view may wrongly list members as unreachable. */
+  #outdatedUntil = Number.NEGATIVE_INFINITY
   /** Whether each current incarnation is live, by the ID prefix that its actors share. */
   #current: ReadonlyMap<string, boolean> = new Map()
   /** Former incarnations, oldest first. */
   readonly #former = new Set<string>()
 
-  constructor(self: string) {
+  constructor(self: string, clock: Pick<Clock, 'monotonic'>, probeMs: number) {
     this.#self = prefixOf(self)
+    this.#clock = clock
+    this.#probeMs = probeMs
   }
 
   update({ stores }: MemberView): void {
     const before = this.#current
     this.#current = new Map(stores.map(({ startId, state }) => [prefixOf(startId), state === 'live']))
+    const wasInMinority = 2 * [...before.values()].filter(isLive => isLive).length <= before.size
+    if (wasInMinority && [...this.#current].some(([start, isLive]) => isLive && before.get(start) === false))
+      this.#outdatedUntil = this.#clock.monotonic() + REFUTATION_PROBE_INTERVALS * this.#probeMs
     for (const start of before.keys()) if (!this.#current.has(start)) this.#former.add(start)
     for (const start of this.#current.keys()) this.#former.delete(start)
     for (const oldest of this.#former) {
@@ -435,7 +450,9 @@ export class IncarnationTracker {
   isLive(startId: string): boolean | undefined {
     const prefix = prefixOf(startId)
     if (prefix === this.#self) return false
-    return this.#current.get(prefix) ?? (this.#former.has(prefix) ? false : undefined)
+    const isLive = this.#current.get(prefix)
+    if (isLive !== undefined) return isLive || this.#clock.monotonic() < this.#outdatedUntil
+    return this.#former.has(prefix) ? false : undefined
   }
 }
 

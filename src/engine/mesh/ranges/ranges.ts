@@ -129,7 +129,11 @@ export class Ranges {
     const nodeOf = (id: string): string | undefined => this.#nodes.get(id)
     this.#inheritedRanges = new InheritedRanges(store.shared, store.identity)
     this.#goneSince = new GoneSince(parts.isRemoved)
-    this.#incarnations = new IncarnationTracker(Buffer.from(actor.startId).toString('hex'))
+    this.#incarnations = new IncarnationTracker(
+      Buffer.from(actor.startId).toString('hex'),
+      clock,
+      parts.probeMs,
+    )
     const { goneRetireMs } = options.replication
     this.contact = new QuorumContact(clock, { probeMs: parts.probeMs, goneRetireMs })
     this.absences = new Absences({

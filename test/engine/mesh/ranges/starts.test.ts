@@ -14,7 +14,7 @@ function view(...entries: Array<readonly [store: string, startId: string, state:
 }
 
 test('an incarnation ends when its member is unreachable, restarts or leaves', () => {
-  const endedStarts = new IncarnationTracker('me')
+  const endedStarts = new IncarnationTracker('me', { monotonic: () => 0 }, 1000)
   endedStarts.update(view(['a', 'a1', 'live'], ['b', 'b1', 'live'], ['c', 'c1', 'live']))
   expect(['a1', 'b1', 'c1', 'x'].map(id => endedStarts.isLive(id))).toEqual([true, true, true, undefined])
   endedStarts.update(view(['a', 'a1', 'away'], ['b', 'b2', 'live']))
@@ -24,13 +24,13 @@ test('an incarnation ends when its member is unreachable, restarts or leaves', (
 })
 
 test('the local incarnation never counts as live elsewhere', () => {
-  const endedStarts = new IncarnationTracker('me')
+  const endedStarts = new IncarnationTracker('me', { monotonic: () => 0 }, 1000)
   endedStarts.update(view(['a', 'me', 'live']))
   expect(endedStarts.isLive('me')).toBe(false)
 })
 
 test('only current incarnations and the most recently ended ones are remembered', () => {
-  const endedStarts = new IncarnationTracker('me')
+  const endedStarts = new IncarnationTracker('me', { monotonic: () => 0 }, 1000)
   const idOf = (n: number): string => `${n}`.padStart(8, '0')
   const count = FORMER_INCARNATIONS_MAX + 10
   for (let n = 0; n < count; n++)
@@ -42,7 +42,7 @@ test('only current incarnations and the most recently ended ones are remembered'
 })
 
 test('an incarnation that reappears in the view is live again', () => {
-  const endedStarts = new IncarnationTracker('me')
+  const endedStarts = new IncarnationTracker('me', { monotonic: () => 0 }, 1000)
   for (const stores of [['a'], [], ['a']])
     endedStarts.update(view(...stores.map(a => [a, 'a1', 'live'] as const)))
   expect(endedStarts.isLive('a1')).toBe(true)
