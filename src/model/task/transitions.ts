@@ -10,7 +10,7 @@
 import type { Update } from './change.ts'
 import type { Definition } from './definition.ts'
 import { hasEnded } from './merge.ts'
-import { NEVER, NO_BYTES, type Run, type TaskRecord } from './record.ts'
+import { listOf, NEVER, NO_BYTES, type Run, type TaskRecord } from './record.ts'
 import { isHidden } from './record-kind.ts'
 import type { Schedule } from './schedule/schedule.ts'
 import { assertTransition, isRunEnd, type RunEnd, type RunState } from './states.ts'
@@ -162,11 +162,13 @@ export function advanceAfterRun<R extends Run>(
   deadMs: number,
 ): Update<R> {
   record.next = next
+  // In some processes, V8 pretenures an array literal here. Every finished task then survives until a full collection.
+  const runs = listOf(run)
   if (isTaskFinished(record)) {
     record.expiresAt = expiryOf(record, deadMs)
-    if (record.expiresAt === NEVER) return { runs: [run], dropped: true }
+    if (record.expiresAt === NEVER) return { runs, dropped: true }
   }
-  return { times: true, runs: [run] }
+  return { times: true, runs }
 }
 
 /**
