@@ -27,6 +27,21 @@ describe.each([
     expect(mesh.ran({ outcome: 'completed' }).map(({ payload }) => payload)).toEqual(['old', 'new'])
   })
 
+  test('does not pass a kept payload to another handler', async () => {
+    const remind = async (): Promise<void> => {
+      await mesh.sleep('5s')
+      throw new Error('not yet')
+    }
+    const mesh = await meshOf({ nodes, handlers: { remind, call: () => undefined } })
+    const task = { id: 'reminder', name: 'remind', guarantee }
+    await mesh.node.schedule({ ...task, payload: 'old' })
+    await mesh.advance('1s')
+    await mesh.node.schedule({ ...task, payload: 'new', after: '1m' })
+    await mesh.node.schedule({ ...task, name: 'call', payload: 'number', after: '1m' })
+    await mesh.advance('65s')
+    expect(mesh.ran('call').map(({ payload }) => payload)).toEqual(['number', 'number'])
+  })
+
   test.each([{ after: '1m' }, { debounce: '1m' }] as const)(
     'keeps the payload of a failed run for a manual retry (%o)',
     async delay => {

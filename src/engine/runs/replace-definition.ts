@@ -98,6 +98,7 @@ export function replaceTask(
   if (definition.hasExtendedSchedule) lifecycle.exceptions.startVersion(record, moved?.since ?? changedAt)
   store.created(record)
   if (requestHlc === undefined) lifecycle.actions.replaced(record, before)
+  if (before.name !== definition.name) lifecycle.steps.renewKeptPayloads(record)
   const isSameQueue =
     before.queue === definition.queue &&
     // Other workers may allow the new command.

@@ -489,6 +489,17 @@ export class StepRecorder {
     }
   }
 
+  /** Gives the task's payload to the runs without steps that have kept an earlier handler's payload. */
+  renewKeptPayloads(record: LiveRecord): void {
+    for (const run of record.runs)
+      if (
+        record.isOpen(run) &&
+        run.steps?.version === 0 &&
+        run.steps.changeKeptPayload(record.definition.payload)
+      )
+        this.#lifecycle.writer.writeIncomingEntries(run)
+  }
+
   transferMessages(record: LiveRecord, messages: readonly StepEntry[]): void {
     const run = messages.length === 0 ? undefined : this.#runToReceiveMessage(record, undefined, '')
     if (run === undefined) return

@@ -493,6 +493,12 @@ export class Steps {
     return this.add({ ...(begin ?? noteEntry(this, NOTE.payload, undefined)), body: payload.slice() })
   }
 
+  /** Replaces the payload in `NOTE.payload`. Returns false if the run has none. */
+  changeKeptPayload(payload: Uint8Array): boolean {
+    const kept = this.get('begin', NOTE.payload)
+    return kept !== undefined && this.add({ ...kept, at: kept.at - 1, body: payload.slice() })
+  }
+
   /** True for a run without real steps, which stores at most its payload and `NOTE.survived`. */
   get isOnlyPayload(): boolean {
     return this.size > 0 && this.workflowSize === (this.keptPayload === undefined ? 0 : 1)
