@@ -2,6 +2,7 @@
 
 import { describe, expect, test } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
+import { RateLimitError } from '../../src/index.ts'
 import { NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 const TINY = {
@@ -27,6 +28,23 @@ test.each(['shutdown', 'crash'])('occurrences that wait for a busy worker all ru
   await bed.start()
   await bed.clock.advanceBy(400_000)
   expect([...instants].map(at => at - anchor)).toEqual([0, 30_000, 60_000, 90_000, 120_000])
+  await bed.stop()
+})
+
+test('a task that a 429 pause has delayed is skipped after a restart, which forgets the pause', async () => {
+  const bed = new NodeFixture({})
+  await bed.start()
+  const started = []
+  bed.handle('work', run => {
+    if (started.push(run.taskId) === 1) throw new RateLimitError({ retryAfter: '1h' })
+  })
+  await bed.done(bed.node.schedule({ id: 'first', name: 'work' }))
+  await bed.done(bed.node.schedule({ ...SKIPPABLE, after: '1s' }))
+  await bed.clock.advanceBy(30_000)
+  await bed.stop()
+  await bed.start()
+  await bed.clock.advanceBy(7_200_000)
+  expect(started).toEqual(['first', 'first'])
   await bed.stop()
 })
 
@@ -76,6 +94,24 @@ describe.each([
       await bed.done(bed.node.task(SKIPPABLE.id))
     })
     expect(runs).toBe(1)
+  })
+
+  test.each([
+    ['shutdown', 5000, 1],
+    ['crash', 5000, 1],
+    ['shutdown', 20_000, 0],
+    ['crash', 20_000, 0],
+  ])('after a %s and %i ms of downtime, a queued task has %i runs', async (how, downMs, expected) => {
+    const runs = await runsAfter(async (bed, { serve, schedule }) => {
+      await serve()
+      await schedule()
+      await bed.clock.advanceBy(30_000)
+      if (how === 'crash') bed.crash()
+      else await bed.stop({ graceMs: 0 })
+      await bed.clock.advanceBy(downMs)
+      await bed.start()
+    })
+    expect(runs).toBe(expected)
   })
 
   test.each([

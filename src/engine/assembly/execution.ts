@@ -8,6 +8,7 @@ import type { PayloadWeigher } from '../../model/task/payload-weight.ts'
 import { isBulkHandler } from '../../model/task/record-kind.ts'
 import type { CallRequest, CallResponses, TaskRequest } from '../../model/wire/calls.ts'
 import { settingId } from '../../model/wire/settings.ts'
+import type { ViewMember } from '../../protocols/membership/view.ts'
 import { Dispatcher } from '../dispatch/dispatcher.ts'
 import type { ForwardedRun } from '../dispatch/forwarded-run.ts'
 import { ForwardedRuns } from '../dispatch/forwarded-runs.ts'
@@ -30,6 +31,7 @@ import { ClockRewind } from '../runs/clock-rewind.ts'
 import type { EngineContext } from '../runs/context.ts'
 import { Recovery } from '../runs/crash-recovery.ts'
 import { DeadLetterLimit } from '../runs/dead-letter-limit.ts'
+import { Downtime } from '../runs/downtime.ts'
 import { FollowUpBackpressure } from '../runs/follow-up-backpressure.ts'
 import type {
   FollowUpScheduler,
@@ -49,6 +51,7 @@ import {
   FREEZE_KEY,
   HANDLER_DEFAULTS_KEY,
   HAS_CALENDARS_KEY,
+  HEARTBEAT_KEY,
   QUEUE_CONTROLS_KEY,
 } from '../store/keys.ts'
 import { writeRegistrations } from '../store/meta.ts'
@@ -86,6 +89,7 @@ export class Execution implements LifecycleHost {
   readonly deadLetterLimit: DeadLetterLimit
   readonly recordCache: RecordCache
   readonly checkpoints: CheckpointWriter
+  readonly downtime: Downtime
   readonly recovery: Recovery
   readonly limits: Limits
   readonly followUpBackpressure: FollowUpBackpressure
@@ -126,6 +130,7 @@ export class Execution implements LifecycleHost {
     })
     this.recordCache = this.#createRecordCache(context)
     this.checkpoints = this.#createCheckpoints(context)
+    this.downtime = this.#createDowntime(context)
     this.recovery = this.#createRecovery(context)
     this.limits = this.#createLimits(context)
     this.followUpBackpressure = new FollowUpBackpressure({ ...context, log: engine.ports.log })
@@ -191,14 +196,16 @@ export class Execution implements LifecycleHost {
 
   /** Applies the stored freeze, queue controls, handler defaults and checkpoint. Call this before any run can start. */
   async loadDispatchState(): Promise<BacklogCheckpoint | undefined> {
-    const [freeze, controls, defaults, hasCalendars, backlog] =
+    const [freeze, controls, defaults, hasCalendars, backlog, heartbeat] =
       await this.lifecycle.context.store.shared.getMany([
         FREEZE_KEY,
         QUEUE_CONTROLS_KEY,
         HANDLER_DEFAULTS_KEY,
         HAS_CALENDARS_KEY,
         BACKLOG_CHECKPOINT_KEY,
+        HEARTBEAT_KEY,
       ])
+    this.downtime.start(heartbeat)
     this.calendars.load(hasCalendars)
     this.freeze.start(freeze)
     this.queueControls.start(controls)
@@ -216,6 +223,7 @@ export class Execution implements LifecycleHost {
     this.queueControls.stop()
     this.#storedDefaults.stop()
     this.checkpoints.stop()
+    this.downtime.stop()
     this.calendars.stop()
     this.recordTimers.stop()
     this.lifecycle.stop()
@@ -330,6 +338,19 @@ export class Execution implements LifecycleHost {
       queues: () => this.dispatcher.waitingRuns().keys(),
       queuedRuns: queue => this.dispatcher.queuedRuns(queue) as LiveRun[][],
       nextDueAt: () => this.recordTimers.nextDueAt,
+    })
+  }
+
+  #createDowntime(context: EngineContext): Downtime {
+    const { recordCache } = this
+    const isPeer = ({ store, state }: ViewMember): boolean =>
+      state !== 'gone' && store !== context.store.identity.meta.store
+    return new Downtime({
+      ...context,
+      hasWaitingRuns: () =>
+        this.dispatcher.counts().queued + recordCache.waiting + recordCache.blockedRuns > 0,
+      peers: () => this.#engine.mesh?.membership.view.stores.filter(isPeer) ?? [],
+      isConnected: store => this.#engine.mesh?.ranges.transport.isConnected(store) === true,
     })
   }
 

@@ -52,7 +52,7 @@ import { MissedRuns } from './lifecycle/missed-runs.ts'
 import { retryAfterFailure, retryAfterTimeout, retryOrFail } from './lifecycle/retries.ts'
 import { RunWriter } from './lifecycle/run-writer.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
-import type { Occurrences } from './occurrences.ts'
+import { hasDroppableRuns, type Occurrences } from './occurrences.ts'
 import { RunEvents } from './run-events.ts'
 import { isCleanedUp } from './steps/clean-ups.ts'
 
@@ -140,6 +140,7 @@ export class Lifecycle implements FeatureLifecycle {
       return host.recordCache.rearm(record)
     }
     if (record.actions !== undefined) this.corrector.check(record)
+    if (record.runs.length > 0 && hasDroppableRuns(record)) host.downtime.keepHeartbeat()
     for (const run of [...record.runs]) {
       if (record.gone) return
       if (run.place !== 'idle' || run.state !== 'running' || !record.isOpen(run)) continue

@@ -35,6 +35,8 @@ interface OccurrenceParts {
   readonly freeze: () => FreezeView | undefined
   /** Returns when the latest pause of the queue ended or will end. */
   readonly queuePauseEnd: (name: string, tenant: string | undefined) => number
+  /** Returns how much longer a 429 or a circuit breaker pauses the handler. */
+  readonly limitPauseMs: (name: string, tenant: string | undefined) => number
   readonly exceptions: TaskCalendarRules
   /** Returns true if any worker has this handler. */
   readonly hasWorker: (name: string) => boolean
@@ -54,12 +56,16 @@ interface OccurrenceParts {
   readonly missed: (record: LiveRecord, missed: MissedOccurrences) => void
   /** Journals the task's schedule position, together with its unwritten runs. */
   readonly journalPosition: (record: LiveRecord) => void
+  /** Lets the next engine tell an outage from a short restart (downtime.ts). */
+  readonly keepHeartbeat: () => void
   /** Ends a run that never started. `why` is shown to users. */
   readonly end: (run: LiveRun, state: RunEnd, at: number, why: string) => void
   readonly cancelRun: (run: LiveRun, reason: 'overlap') => void
 }
 
 export type { MissedOccurrences }
+
+export const OUTAGE_CAUSE = 'no node could run it in time'
 
 /** Clock corrections smaller than this do not rewind a schedule. They only delay its next run. */
 export const REWIND_MS_MIN = 10_000
@@ -143,10 +149,12 @@ export class Occurrences {
    * count their wait in the queue as downtime.
    */
   storeDroppableRuns(record: LiveRecord): void {
-    const { runs, definition } = record
-    // The other policies drop an occurrence only in favour of a later one.
-    const isDroppable = definition.policy.misfire.kind === 'skip' || hasSeveralQueued(runs)
-    if (isDroppable && runs.some(isUnwritten)) this.#parts.journalPosition(record)
+    if (!hasDroppableRuns(record)) return
+    // The next owner may not know this pause, which is downtime.
+    const { name, tenant, policy } = record.definition
+    if (this.#parts.limitPauseMs(name, tenant) > policy.misfire.afterMs) return
+    if (record.runs.some(isUnwritten)) this.#parts.journalPosition(record)
+    this.#parts.keepHeartbeat()
   }
 
   /** Called when the task enters the backlog. */
@@ -307,7 +315,7 @@ export class Occurrences {
       waitingSince !== undefined && waitingSince >= next && !isMissed(next, following, waitingSince, policy)
     const freeze = this.#parts.freeze()
     const wasPaused = this.#parts.queuePauseEnd(definition.name, definition.tenant) > next
-    const downtime = wasPaused ? QUEUE_PAUSED_CAUSE : 'no node could run it in time'
+    const downtime = wasPaused ? QUEUE_PAUSED_CAUSE : OUTAGE_CAUSE
     const otherwise = wasDelayedByFreeze(freeze, next, this.#parts.now()) ? wasFrozenText(freeze) : downtime
     const cause = wasInTime ? `no process with a handler "${queue}" was up` : otherwise
     return `${cause}, and misfire is "${policy.misfire.kind}"`
@@ -388,7 +396,9 @@ export class Occurrences {
   }
 }
 
-function hasSeveralQueued(runs: readonly LiveRun[]): boolean {
+/** Policies other than `skip` drop an occurrence only in favour of a later one. */
+export function hasDroppableRuns({ runs, definition }: LiveRecord): boolean {
+  if (definition.policy.misfire.kind === 'skip') return true
   return runs.length > 1 && runs.filter(({ state }) => state === 'queued').length > 1
 }
 

@@ -14,6 +14,7 @@
  * - `mg`: the members' starts that run a version after 0.5.0 (engine/mesh/auto-forget.ts).
  * - `mh`: the handlers' default `retry` and `timeout` (engine/dispatch/stored-defaults.ts).
  * - `mi`: recent event loop blocks and out-of-memory crashes (adapters/watchdog/incident-store.ts).
+ * - `mj`: the latest time at which queued runs were waiting on a running node (engine/runs/downtime.ts).
  * - `mk`: whether the mesh has calendars (engine/requests/calendars.ts).
  * - `ml<hash>`: the recent usage of a rate limit (engine/limits/usage-store.ts).
  * - `mn`: the ranges whose copies descend from a confirmed owner (engine/mesh/ranges/inherited-ranges.ts).
@@ -63,6 +64,7 @@ export const ARCHIVE_KEYS = {
   lt: Uint8Array.of(0x6d, 0x63, 0x30),
 } as const
 export const BACKLOG_CHECKPOINT_KEY = Uint8Array.of(0x6d, 0x62)
+export const HEARTBEAT_KEY = Uint8Array.of(0x6d, 0x6a)
 export const COUNTS_HEADER_KEY = Uint8Array.of(0x6d, 0x64)
 export const SHUTDOWN_MARKER_KEY = Uint8Array.of(0x6d, 0x65)
 export const REGISTRATIONS_KEY = Uint8Array.of(0x6d, 0x73)

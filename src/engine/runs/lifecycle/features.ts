@@ -134,6 +134,7 @@ export function createOccurrences(lifecycle: FeatureLifecycle): Occurrences {
     exceptions,
     freeze: () => context.host.freeze.latest,
     queuePauseEnd: (name, tenant) => context.host.limits.queuePauses.endOf(name, tenant),
+    limitPauseMs: (name, tenant) => context.host.limits.pauseEndMs(name, tenant),
     hasWorker: name => lifecycle.dispatcher.hasWorker(name),
     withoutWorkerUntil: (name, at) => lifecycle.dispatcher.withoutWorkerUntil(name, at),
     ownedSince: range => context.now() - context.ownership().ownedForMs(range),
@@ -145,6 +146,7 @@ export function createOccurrences(lifecycle: FeatureLifecycle): Occurrences {
     areWorkersReconnecting: () => context.ownership().areWorkersReconnecting,
     missed: (record, missed) => missedRuns.recordMisfires(record, missed),
     journalPosition: record => context.store.updated(record, { times: true }),
+    keepHeartbeat: () => context.host.downtime.keepHeartbeat(),
     end: (run, state, at, why) => missedRuns.endUnstarted(run, state, at, why),
     cancelRun: (run, reason) => cancellation.cancelRun(run, reason),
   })

@@ -9,6 +9,7 @@ import type { RunDispatcher } from '../../dispatch/dispatcher.ts'
 import type { Limits } from '../../limits/limits.ts'
 import type { EngineContext } from '../context.ts'
 import type { CrashMark, LostProcess } from '../crash-marks.ts'
+import type { Downtime } from '../downtime.ts'
 import type { OrderedTasks } from '../in-order.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { NodeCalendars } from '../schedule-exceptions.ts'
@@ -26,6 +27,7 @@ export interface LifecycleHost {
   /** `latest` is the most recent freeze, even if it has ended. `view` is the current freeze. */
   readonly freeze: { readonly latest: FreezeView | undefined; readonly view: FreezeView | undefined }
   readonly calendars: NodeCalendars
+  readonly downtime: Pick<Downtime, 'endFor' | 'keepHeartbeat'>
   readonly dispatcher: RunDispatcher<LiveRun>
   readonly limits: Pick<Limits, 'blockedReason' | 'pauseEndMs' | 'pauses' | 'queuePauses'>
   readonly recordCache: RecordScheduler

@@ -19,7 +19,7 @@ import {
   type LiveRun,
   startDeadlineOf,
 } from '../live-run.ts'
-import { isBlockedByOverlap, isDroppedByMisfire } from '../occurrences.ts'
+import { isBlockedByOverlap, isDroppedByMisfire, OUTAGE_CAUSE } from '../occurrences.ts'
 import { isHeldByCrashes } from '../poison-schedules.ts'
 import { calendarsOfRun, type QuietHours, quietHoursReason } from '../quiet-hours.ts'
 import { pausedText, QUEUE_PAUSED_CAUSE } from '../task-pauses.ts'
@@ -62,10 +62,11 @@ const START_WITHIN: StartRule = {
   },
 }
 
-/** A freeze, a paused handler or a forbidden command counts as downtime, also for the runs that are already queued. */
+/** An outage, a freeze, a paused handler or a forbidden command is downtime, also for the runs that are already queued. */
 function misfire({ host, now }: RunContext): StartRule {
   const downtimeEnd = (run: LiveRun): number =>
     Math.max(
+      host.downtime.endFor(run),
       host.dispatcher.forbiddenUntil(run),
       host.freeze.latest?.until ?? 0,
       host.limits.queuePauses.endOf(run.record.definition.name, run.tenant),
@@ -84,7 +85,8 @@ function misfire({ host, now }: RunContext): StartRule {
         ? QUEUE_PAUSED_CAUSE
         : `a rate limit error or the circuit breaker had paused handler "${run.name}"`
       const wait = host.dispatcher.forbiddenUntil(run) > 0 ? 'no process had allowed the command' : pause
-      const cause = wasDelayedByFreeze(latest, run.instant, at) ? wasFrozenText(latest) : wait
+      const otherwise = host.downtime.endFor(run) > 0 ? OUTAGE_CAUSE : wait
+      const cause = wasDelayedByFreeze(latest, run.instant, at) ? wasFrozenText(latest) : otherwise
       return `${cause}, and misfire is "${run.record.definition.policy.misfire.kind}"`
     },
     allowsAt: ({ run }, at) => (run !== undefined && isDropped(run, at) ? NEVER : at),
