@@ -1,7 +1,7 @@
 /** Bundles the ES modules and the CommonJS entry points. Native packages and peer dependencies stay external. */
 
 import { globSync } from 'node:fs'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import {
   type CodeSplittingGroup,
   type OutputChunk,
@@ -11,6 +11,7 @@ import {
 } from 'rolldown'
 import { minifySync } from 'rolldown/utils'
 import { cronFieldsOnly } from '../cron-parser-plugin.ts'
+import { withConstantBindings } from './constant-bindings.ts'
 import {
   COMMANDS,
   dependencies,
@@ -37,6 +38,8 @@ const STARTS = {
 }
 /** Pairs of startup paths that get their own chunk, because they share much code that no other path needs. */
 const PAIRS = ['user-worker', 'engine-client']
+/** The chunks whose code runs for every task. */
+const HOT_CHUNKS = ['engine', 'user', ...PAIRS, 'shared', 'base', 'mesh']
 
 /** A chunk with a smaller share of Carillon's own code gets shorter local names, which keeps the installation small. */
 const OWN_SHARE_MAX = 0.1
@@ -91,10 +94,22 @@ async function writeModules(
   await bundle.close()
   const chunks = output.filter(file => file.type === 'chunk')
   for (const chunk of chunks) {
-    const code = options.format === 'esm' && isThirdParty(chunk) ? withShortLocalNames(chunk) : chunk.code
+    const code = options.format === 'esm' ? esModuleOf(chunk, chunks) : chunk.code
     writeToDist(chunk.fileName, inLatin1(withRuntimeImports(code)))
   }
   return chunks
+}
+
+function esModuleOf(chunk: OutputChunk, all: readonly OutputChunk[]): string {
+  if (isThirdParty(chunk)) return withShortLocalNames(chunk)
+  if (!isHot(chunk)) return chunk.code
+  const hotFiles = all.filter(isHot).map(({ fileName }) => basename(fileName))
+  return withConstantBindings(chunk.fileName, chunk.code, source => hotFiles.includes(basename(source)))
+}
+
+/** A chunk without modules only repeats the exports of another chunk. */
+function isHot({ name, isEntry, moduleIds }: OutputChunk): boolean {
+  return !isEntry && moduleIds.length > 0 && HOT_CHUNKS.includes(name)
 }
 
 /**
