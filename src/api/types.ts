@@ -268,8 +268,8 @@ export interface Node<H = NoHandlers, Deferred extends 'deferred' = never>
   ): Promise<Task<unknown, Deferred> | Task<unknown, Deferred>[]>
   /**
    * Cancels a task, or a single run if you pass a run id. Pending runs do not start, and running handlers are
-   * aborted. Returns `false` if the task or run had already finished. With the `defer` option, returns `'deferred'`
-   * if the call was stored in the database.
+   * aborted. Returns `false` if the task or run had already finished, except that a dead letter is discarded and
+   * counts as cancelled. With the `defer` option, returns `'deferred'` if the call was stored in the database.
    * @example
    * ```ts
    * await node.cancel('welcome-42')
