@@ -156,6 +156,7 @@ export class Requests {
       creator,
       pacer,
       hasOlderMember: () => this.#engine.mesh?.hasOlderMember === true,
+      hasLimits: handler => limits.table.declared.has(handler),
       waitedCalls: this.#waitedCalls,
       order: this.#order,
       refusal: () => this.#engine.writeRefusal,

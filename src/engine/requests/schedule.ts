@@ -36,9 +36,13 @@ interface ScheduleCallsParts extends TaskUpsertParts {
   /** Returns true once the scan at startup has ended. */
   readonly hasLoaded: () => boolean
   readonly hasOlderMember: () => boolean
+  readonly hasLimits: (handler: string) => boolean
   /** Returns an error if the node currently accepts no new work. */
   readonly refusal: () => CarillonError | undefined
 }
+
+/** A smaller batch is queued so quickly that an earlier commit would gain nothing. */
+const COMMIT_FIRST_TASKS_MIN = 16
 
 export class ScheduleCalls {
   readonly #parts: ScheduleCallsParts
@@ -112,7 +116,10 @@ export class ScheduleCalls {
     store.requests.raiseMark(caller, mark, at)
     const delayMs = mayHaveRequestId ? this.#parts.pacer.delayOf(store.requests.callerBytes - bytesBefore) : 0
     const scheduleAll = (): ScheduledBatch => {
-      const batch = this.#scheduleAll(definitions, caller, mark, at, round)
+      const createAll = (): ScheduledBatch => this.#scheduleAll(definitions, caller, mark, at, round)
+      const batch = this.#mayCommitFirst(definitions)
+        ? this.#parts.creator.commitFirst(createAll)
+        : createAll()
       return delayMs === 0 ? batch : { ...batch, delayMs }
     }
     const isUnknown = (definition: Definition): boolean =>
@@ -127,6 +134,17 @@ export class ScheduleCalls {
       if (isCarillonError(error, 'STORE_UNREACHABLE'))
         return this.#rejectBatch(definitions, caller, round, error)
       throw error
+    })
+  }
+
+  /** A `waiting` limit counts the batch's earlier runs. A strict or skippable run needs a write in the same commit. */
+  #mayCommitFirst(definitions: readonly Definition[]): boolean {
+    const { ownership, hasLimits } = this.#parts
+    if (definitions.length < COMMIT_FIRST_TASKS_MIN || ownership().isShared) return false
+    return definitions.every(each => {
+      const { policy, name, isFromInbox } = each
+      const needsWrite = isStrict(policy) || policy.misfire.kind === 'skip' || isFromInbox
+      return isPlainTask(each) && !needsWrite && !hasLimits(name)
     })
   }
 

@@ -24,9 +24,27 @@ export interface TaskCreatorParts extends EngineContext {
 
 export class TaskCreator {
   readonly #parts: TaskCreatorParts
+  /** The records that `commitFirst` has yet to pass to the lifecycle. */
+  #unsettled: LiveRecord[] | undefined
 
   constructor(parts: TaskCreatorParts) {
     this.#parts = parts
+  }
+
+  /**
+   * Starts the commit of the tasks that `createAll` creates, and only then queues their runs. The callers wait for that
+   * commit, so the queueing overlaps with the sync. No task in the batch may depend on the run of an earlier one.
+   */
+  commitFirst<T>(createAll: () => T): T {
+    const records: LiveRecord[] = []
+    this.#unsettled = records
+    try {
+      return createAll()
+    } finally {
+      this.#unsettled = undefined
+      this.#parts.store.flush()
+      for (const record of records) this.#parts.lifecycle.settle(record)
+    }
   }
 
   /** `fired` is the number of occurrences from earlier generations that count towards `max`. `prepare` is called before a run opens. */
@@ -66,7 +84,8 @@ export class TaskCreator {
     if (before !== undefined) lifecycle.disarm(before)
     prepare?.(record)
     lifecycle.reporter.taskCreated(record)
-    lifecycle.settle(record)
+    if (this.#unsettled === undefined) lifecycle.settle(record)
+    else this.#unsettled.push(record)
     position?.add(record)
     return undefined
   }
