@@ -26,7 +26,7 @@ import { open as openFile, readdir, stat, statfs } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { ClassicLevel, Iterator as LevelIterator } from 'classic-level'
 import { CarillonError, invariant, isCarillonError } from '../../errors.ts'
-import { plainBytes } from '../../lib/bytes.ts'
+import { CopyBuffers, plainBytes } from '../../lib/bytes.ts'
 import type {
   CursorOptions,
   KeyRange,
@@ -73,6 +73,8 @@ interface LevelDatabase extends ClassicLevel<Uint8Array, Uint8Array> {
 
 type LevelWrite = (level: LevelDatabase, sync: boolean) => Promise<void>
 
+const HEAP_ARRAY_BYTES_MAX = 64
+const offHeapBuffers = new CopyBuffers(16 * 1024)
 const emptyKey = new Uint8Array(0)
 const noValue = new Uint8Array(0)
 const firstKey = Uint8Array.of(0)
@@ -263,7 +265,8 @@ export class LevelStore implements Store {
   async getMany(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
     try {
       const level = this.#requireOpen()
-      const values = this.#valueLog?.getMany(level, keys) ?? level.getMany(keys as Uint8Array[])
+      const copies = keys.map(offHeap)
+      const values = this.#valueLog?.getMany(level, copies) ?? level.getMany(copies)
       return (await values).map(toPlainBytes)
     } catch (error) {
       throw this.#translateError(error, 'read')
@@ -500,6 +503,11 @@ export class LevelStore implements Store {
   }
 }
 
+/** V8 keeps a small array on its heap. Native code can read it only after V8 has allocated a separate buffer for it. */
+function offHeap(bytes: Uint8Array): Uint8Array {
+  return bytes.length > HEAP_ARRAY_BYTES_MAX ? bytes : offHeapBuffers.copy(bytes)
+}
+
 function bytesOf(ops: readonly StoreOp[]): number {
   let sum = 0
   for (const op of ops) if (op.type === 'put') sum += op.value.length
@@ -511,14 +519,16 @@ function apply(level: LevelDatabase, ops: readonly StoreOp[], sync: boolean): Pr
   const first = ops[0]
   if (first === undefined) return sync ? level.del(emptyKey, { sync }) : Promise.resolve()
   if (ops.length === 1) {
-    return first.type === 'put' ? level.put(first.key, first.value, { sync }) : level.del(first.key, { sync })
+    return first.type === 'put'
+      ? level.put(offHeap(first.key), first.value, { sync })
+      : level.del(first.key, { sync })
   }
   // A chained batch is faster, but its native copy of the data is freed only by the garbage collector.
   if (bytesOf(ops) > ops.length * CHAINED_OP_BYTES_MAX) return level.batch(ops as StoreOp[], { sync })
   const batch = level.batch()
   for (const op of ops) {
-    if (op.type === 'put') batch.put(op.key, op.value)
-    else batch.del(op.key)
+    if (op.type === 'put') batch.put(offHeap(op.key), offHeap(op.value))
+    else batch.del(offHeap(op.key))
   }
   return batch.write({ sync })
 }
