@@ -140,10 +140,13 @@ export function countUnderReplicated(parts: RingParts): {
     const here = parts.known(range)
     let live = 0
     let ready = 0
-    for (const member of placement.list(range)) {
-      if (member.state !== 'live') continue
+    const list = placement.list(range)
+    // This code runs too rarely for V8 to optimize it, and `for...of` is slow in the interpreter.
+    for (let i = 0; i < list.length; i++) {
+      const { store, state } = list[i] as RingMember
+      if (state !== 'live') continue
       live++
-      if (isReady(here, member) !== false) ready++
+      if (here === undefined || here.isReadyAt(store) || !here.list.includes(store)) ready++
     }
     if (ready < wanted) belowReplicas++
     if (live < enough) belowQuorum++

@@ -54,6 +54,8 @@ interface AckQueue {
   waiting: WaitingChange[]
 }
 
+const NO_MEMBERS: ReadonlySet<string> = new Set()
+
 export class Acknowledgements {
   readonly #queues = new Map<string, AckQueue>()
   #length = 0
@@ -151,8 +153,8 @@ export class Acknowledgements {
 export function ackViewOf(replica: Replica): AckView {
   // If no replica has persistent storage, in-memory replicas count as durable.
   const hasDisks = replica.list.some(store => replica.isDurable(store))
-  const former = new Set<string>()
-  for (const { members } of replica.lists.open) for (const store of members) former.add(store)
+  const { open } = replica.lists
+  const former = open.length === 0 ? NO_MEMBERS : new Set(open.flatMap(({ members }) => members))
   return {
     list: replica.list,
     quorum: replica.parts.view().quorum,
@@ -211,9 +213,20 @@ function confirmedUpTo({ actor, copies }: AckQueue, view: AckView): number {
   const furthest = (): number => Math.max(0, ...view.list.map(reached))
   if (copies === 'any') return furthest()
   if (copies === 'up') return Math.min(furthest(), ...liveReplicasOf(view).map(reached))
-  const onDisk = view.list.filter(store => view.isDurable(store)).map(reached)
-  const most = onDisk.sort((a, b) => b - a)[view.quorum - 1] ?? 0
+  const most = highestReachedBy(view.quorum, view.list.filter(view.isDurable).map(reached))
   return copies === 'majority' ? most : Math.min(most, ...[...view.list, ...view.former].map(reached))
+}
+
+/** Returns the highest number that `count` of the numbers reach, or 0. Sorting so few numbers would cost more. */
+function highestReachedBy(count: number, numbers: readonly number[]): number {
+  let highest = 0
+  for (const n of numbers) {
+    if (n <= highest) continue
+    let reaching = 0
+    for (const other of numbers) if (other >= n) reaching++
+    if (reaching >= count) highest = n
+  }
+  return highest
 }
 
 function numberOf({ n }: WaitingChange): number {

@@ -7,7 +7,7 @@
  * the session then opens a new one.
  */
 
-import { ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
+import { ByteReader, ByteWriter, CorruptBytes, plainBytes } from '../../../lib/bytes.ts'
 import { JSON_BYTES_MAX } from '../../../model/wire/frame.ts'
 import type { Network } from '../../../ports/network.ts'
 import type { WorkerChannel, WorkerChannelEvents } from '../../../ports/worker-channel.ts'
@@ -227,7 +227,7 @@ class PeerChannel implements WorkerChannel {
       )
     this.#fragments.push(part)
     if (!isLast) return
-    const whole = this.#fragments.length === 1 ? part : Buffer.concat(this.#fragments)
+    const whole = this.#fragments.length === 1 ? part : plainBytes(Buffer.concat(this.#fragments))
     this.#fragments = []
     this.#fragmentBytes = 0
     this.#events?.frame(whole)
