@@ -141,7 +141,11 @@ export class Occurrences {
 
   /** Returns true if the task's due runs open before the task enters the backlog, so that they can be stored. */
   opensWithoutRoom(record: LiveRecord, now: number): boolean {
-    return record.definition.policy.misfire.kind === 'skip' && this.mayOpen(record, now)
+    const { name, tenant, policy } = record.definition
+    if (policy.misfire.kind !== 'skip') return false
+    // The occurrences that a long pause drops are reported together when it ends.
+    const pausedUntil = Math.max(this.#parts.freeze()?.until ?? 0, this.#parts.queuePauseEnd(name, tenant))
+    return pausedUntil - now <= policy.misfire.afterMs && this.mayOpen(record, now)
   }
 
   /**
