@@ -24,4 +24,8 @@ async function main(options) {
   console.log(`results ${results}, dashboard ${status}`)
 }
 
-void main(JSON.parse(process.argv[2]))
+// Node.js would first print the line that threw. In a minified bundle, that line can fill the pipe and cut off the message.
+main(JSON.parse(process.argv[2])).catch(error => {
+  console.error(error)
+  process.exit(1)
+})
