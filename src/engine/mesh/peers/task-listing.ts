@@ -72,6 +72,7 @@ export class MeshTaskListing {
     let position = from
     let bytes = 0
     let failures = 0
+    let cause: CarillonError | undefined
     while (position.range < ranges) {
       if (tasks.length >= max) return { tasks, after: cursor(position) }
       const nodePage = [...pagesByNode.values()].find(each => pageCoversPosition(each, position))
@@ -96,16 +97,11 @@ export class MeshTaskListing {
         for (let range = position.range; range < ranges; range++)
           if (ownerOf(range) === node && !answer.ranges.has(range)) checkOwner(range)
       }
+      // A last request with no time left fails whatever the reason for the wait is.
+      if (failures === 0 || remainingMs > 0) cause = answer instanceof CarillonError ? answer : undefined
       const waited = clock.monotonic() - beganAt
       if (position !== from && waited >= PARTIAL_PAGE_AFTER_MS) return { tasks, after: cursor(position) }
-      if (waited >= deadlineMs)
-        throw timeoutError(
-          position.range,
-          ranges,
-          node,
-          answer instanceof CarillonError ? answer : undefined,
-          waited,
-        )
+      if (waited >= deadlineMs) throw timeoutError(position.range, ranges, node, cause, waited)
       await sleep(clock, backoffMs(this.#options.again, failures++))
     }
     return { tasks, after: null }
