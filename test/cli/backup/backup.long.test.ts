@@ -76,6 +76,8 @@ test('tasks and run history migrate from two nodes to a single-range mesh and th
   await cli({ CARILLON_SECRET: SECRET }, 'backup', file, '--join', single.address as string)
 
   const [door, other] = await meshOf(3)
+  // Without a grace period, a node cannot hand over the ranges that the new nodes have yet to copy.
+  await expect.poll(async () => (await door.status()).mesh?.ranges.belowReplicas, PATIENT).toBe(0)
   await cli(envOf(door), 'restore', file)
   // The data must have reached all replicas, not only the node that received the restore.
   await door.close({ graceMs: 0 })
