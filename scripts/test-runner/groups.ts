@@ -63,7 +63,7 @@ export const GROUPS: readonly Group[] = [
     rest: ['test/model/task/schedule/**/*.long.test.ts'],
   },
   { name: 'browser', short: ['browser:{nodes,queues}'], rest: ['browser:*'] },
-  { name: 'older-apis', short: ['released:core'], rest: ['released:*', 'test/released/backlog-upgrade.*'] },
+  { name: 'older-apis', short: ['released:core'], rest: ['released:*', 'test/soak/backlog-upgrade.*'] },
   {
     name: 'workflow-deploys',
     short: ['test/testing/steps-deploys.*'],
