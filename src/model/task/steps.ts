@@ -495,8 +495,7 @@ export class Steps {
 
   /** Replaces the payload in `NOTE.payload`. Returns false if the run has none. */
   changeKeptPayload(payload: Uint8Array): boolean {
-    const kept = this.get('begin', NOTE.payload)
-    return kept !== undefined && this.add({ ...kept, at: kept.at - 1, body: payload.slice() })
+    return this.#replaceBody(NOTE.payload, payload.slice())
   }
 
   /** True for a run without real steps, which stores at most its payload and `NOTE.survived`. */
@@ -506,7 +505,11 @@ export class Steps {
 
   /** Replaces the run's payload and keeps its finished steps. Returns false if no handler has started the run. */
   changePayload(body: Uint8Array): boolean {
-    const begin = this.get('begin', '')
+    return this.#replaceBody('', body)
+  }
+
+  #replaceBody(key: string, body: Uint8Array): boolean {
+    const begin = this.get('begin', key)
     // The entry with the earlier timestamp wins a merge, so the replacement is backdated by 1 ms.
     return begin !== undefined && this.add({ ...begin, at: begin.at - 1, body })
   }
