@@ -152,7 +152,7 @@ export class Detector {
     if (suspicion?.withdraw(this.#options.self) === true) this.#clearSuspicion(store)
   }
 
-  wasHeardSince(store: StoreId, since: number): boolean {
+  hasReceivedSince(store: StoreId, since: number): boolean {
     return (this.#lastFrameAt.get(store) ?? -Infinity) >= since
   }
 
@@ -290,7 +290,7 @@ export class Detector {
     const record = this.#actions.record(probe.store)
     if (record === undefined || record.state !== 'live') return
     // The member sent another frame during the probe, so the missing acknowledgement was only packet loss.
-    if (this.wasHeardSince(probe.store, probe.startedAt)) return
+    if (this.hasReceivedSince(probe.store, probe.startedAt)) return
     if (this.#getOrCreateSuspicion(record, now).confirmOwn(this.#options.self, now))
       this.#actions.confirmed(record)
   }
@@ -338,7 +338,7 @@ export class Detector {
   #expireSuspicion(store: StoreId, suspicion: Suspicion, now: number): void {
     if (now < this.#suspicionDeadline(suspicion, now)) return
     const record = this.#actions.record(store)
-    const hadContact = this.wasHeardSince(store, suspicion.startedAt)
+    const hadContact = this.hasReceivedSince(store, suspicion.startedAt)
     const hasAsked = suspicion.hasProbedIndirectly(INDIRECT_ROUNDS_MIN, now, this.#options.timings.ackMs)
     if (record !== undefined && !hadContact && !hasAsked) return
     this.#suspicions.delete(store)

@@ -246,7 +246,7 @@ export class Members {
   /** No failure detector gives up a member that has been silent for less than the shortest suspicion. */
   #isInContact(store: StoreId, now: number): boolean {
     const since = now - suspicionMsMin(this.#deps.timings, this.roster.liveCount)
-    return this.#actions.isConnected(store) && this.detector.wasHeardSince(store, since)
+    return this.#actions.isConnected(store) && this.detector.hasReceivedSince(store, since)
   }
 
   hasCrashed(store: StoreId): boolean {
