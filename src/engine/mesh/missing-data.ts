@@ -31,10 +31,12 @@ interface MissingDataParts {
 /** How many members of each replica set must have passed their data to this node. */
 type Evidence = 'quorum' | 'one replica'
 
-const HISTORY_LISTS: ReadonlySet<CallRequest['method']> = new Set(['history', 'run-counts', 'search-runs'])
+const HISTORY_QUERIES = ['history', 'run-counts', 'search-runs'] as const
+/** The lists that wait until the run history has followed its range. */
+const HISTORY_LISTS: ReadonlySet<CallRequest['method']> = new Set([...HISTORY_QUERIES, 'copy-history'])
 /** The lists that must cover all requested ranges. A page of `tasks` names the ranges that it covers, and a backup warns. */
 const COMPLETE_LISTS: ReadonlySet<CallRequest['method']> = new Set([
-  ...HISTORY_LISTS,
+  ...HISTORY_QUERIES,
   'search-tasks',
   'scan-tasks',
 ])
@@ -70,28 +72,24 @@ export class MissingData implements MissingDataChecks {
   }
 
   listRejection(request: CallRequest): CarillonError | undefined {
-    if (!COMPLETE_LISTS.has(request.method) || !('ranges' in request) || request.ranges === undefined)
-      return undefined
+    const isComplete = COMPLETE_LISTS.has(request.method)
+    const isHistory = HISTORY_LISTS.has(request.method)
+    if (!(isComplete || isHistory) || !('ranges' in request) || request.ranges === undefined) return undefined
     for (const range of decodeRangeSet(request.ranges)) {
       const rejection =
-        this.rangeRejection(range) ??
-        (HISTORY_LISTS.has(request.method) ? this.historyRejection(range) : undefined)
+        (isComplete ? this.rangeRejection(range) : undefined) ??
+        (isHistory ? this.historyRejection(range) : undefined)
       if (rejection !== undefined) return rejection
     }
     return undefined
   }
 
-  /** On a shared database, a range has no other replica that could answer until its history has followed it. */
   historyRejection(range: number): CarillonError | undefined {
-    const { store, view, ranges } = this.#parts
-    if (view().isKeptOnce !== true) return undefined
+    const { store, ranges } = this.#parts
     // The history is marked as missing only when the range's copy is complete.
     const hasCopy = ranges.owners.owns(range) || ranges.replica(range)?.isReady === true
     if (hasCopy && store.historyTransfer?.arrivedRanges.has(range) !== true) return undefined
-    return new CarillonError(
-      'NOT_OWNER',
-      'The run history is still moving to another scheduler. Retry the call.',
-    )
+    return new CarillonError('NOT_OWNER', 'The run history is still moving to another node. Retry the call.')
   }
 
   lacksCurrentCopy(range: number): boolean {

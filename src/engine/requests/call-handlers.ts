@@ -46,15 +46,10 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
           wantsRunPayload === true ? services.details.taskWithRunPayload(id) : services.details.task(id),
         ({ task }) => task === null && isBestEffort !== true,
       ),
-    runs: ({ id, limit }) => {
-      const rejection = parts.mesh()?.missingData.historyRejection(parts.store.rangeOf(toTaskId(id)))
-      return readTask(parts, id, () => services.details.runs(id, limit)).catch((error: unknown) => {
-        throw isCarillonError(error, 'NOT_FOUND') ? (rejection ?? error) : error
-      })
-    },
+    runs: ({ id, limit }) => readHistory(parts, id, () => services.details.runs(id, limit)),
     'retry-plan': request => readTask(parts, request.id, () => services.commands.planRetry(request)),
     logs: async ({ id }) => ({
-      logs: await readTask(
+      logs: await readHistory(
         parts,
         id,
         () => services.details.logs(id),
@@ -217,6 +212,12 @@ async function readTask<T>(
   })
   if (await isAbsent?.(response)) throw rejection
   return response
+}
+
+/** Like `readTask`, but also rejects while the task's run history is still moving to this node. */
+const readHistory: typeof readTask = (parts, id, read, isAbsent) => {
+  const rejection = parts.mesh()?.missingData.historyRejection(parts.store.rangeOf(toTaskId(id)))
+  return rejection === undefined ? readTask(parts, id, read, isAbsent) : Promise.reject(rejection)
 }
 
 /** A node that is still joining announces no queue controls, because they may come from its time outside the mesh. */

@@ -416,7 +416,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const { host, history } = this.#parts
     // The merge ignores the runs of a superseded generation, so only other replicas have them in their history.
     if (applied.record === undefined && change.runs.some(({ state }) => isRunEnd(state)))
-      history.runHistory?.onIncomplete(range)
+      history.runHistory?.onIncomplete(range, false)
     host.applied?.(applied)
     const reinstated =
       applied.record?.outbox === false ? this.#applier.restoreDisplaced(range, change) : undefined
@@ -477,7 +477,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     journal.append(JOURNAL_ENTRY_KIND.extras, range, bytes, requests.storesAge ? Math.ceil(now) : 0)
     recordCopiedRequests(requests, extras, now)
     // The requests arrive with the last chunk of the copy, so the run history can be fetched now.
-    this.#parts.history.runHistory?.onIncomplete(range)
+    this.#parts.history.runHistory?.onIncomplete(range, true)
   }
 
   // --- deferred changes

@@ -983,7 +983,7 @@ export interface MissingDataChecks {
   absenceRejection(taskId: string): CarillonError | undefined
   /** Returns the error to send instead of listing the range. */
   rangeRejection(range: number): CarillonError | undefined
-  /** Returns the error to send instead of reporting a finished run as missing. Call it before the read. */
+  /** Returns the error to send while the range's run history is still moving to this node. Call it before the read. */
   historyRejection(range: number): CarillonError | undefined
   /** Like `rangeRejection`, for all ranges of a search, a count or a page of the run history. */
   listRejection(request: CallRequest): CarillonError | undefined

@@ -59,6 +59,53 @@ test('a joining node receives the run history and last successes of its ranges',
     })
 })
 
+const HISTORY_QUERIES: Record<string, (node: FixtureNode['api']) => Promise<number>> = {
+  list: async node => (await listed(node.runs({}))).length,
+  counts: async node => (await node.runs({}).counts()).reduce((sum, each) => sum + each.completed, 0),
+  backup: async node => (await node.copyHistory(undefined)).runs.length,
+  logs: async node => (await Promise.all(DAILY_IDS.map(id => node.logs(id)))).flat().length,
+  runs: async node =>
+    (await Promise.all(DAILY_IDS.map(id => node.runs(id)))).flat().filter(({ endedAt }) => endedAt).length,
+}
+const DAILY_IDS = Array.from({ length: 30 }, (_, i) => `daily-${i}`)
+
+test.each(Object.keys(HISTORY_QUERIES).flatMap(name => [1, 3].map(n => [name, n] as const)))(
+  'the %s query misses no run while ranges move to a joining node (replicas: %i)',
+  async (query, replicas) => {
+    bed = new MeshFixture(2, { routed: true, replicas, seed: 'joins' })
+    bed.handle('work', run => run.log('did'))
+    await bed.found()
+    const [first] = bed.nodes as [FixtureNode]
+    const start = bed.clock.now() + 1000
+    await bed.call(node => node.schedule(DAILY_IDS.map(id => ({ id, name: 'work', every: '1m', start }))))
+    await bed.advance(130_000)
+    const joined = bed.add()
+    await bed.restart(joined)
+    const counts: Array<Promise<number>> = []
+    for (let i = 0; i < 100; i++) {
+      counts.push(HISTORY_QUERIES[query](first.api))
+      await bed.advance(100)
+    }
+    expect(new Set(await bed.done(Promise.all(counts), 20_000))).toEqual(new Set([90]))
+    expect(DAILY_IDS.some(id => bed.ownerOf(id) === joined)).toBe(true)
+  },
+)
+
+test('a new owner lists its history while an unreachable member has not sent its part', async () => {
+  bed = new MeshFixture(3, { routed: true, seed: 'joins' })
+  bed.handle('work', run => run.log('did'))
+  await bed.found()
+  await bed.call(node => node.schedule(DAILY_IDS.map(id => ({ id, name: 'work' }))))
+  await bed.advance(5000)
+  const [first, , absent] = bed.nodes as [FixtureNode, FixtureNode, FixtureNode]
+  absent.crash()
+  const joined = bed.add()
+  await bed.restart(joined)
+  await bed.advance(20_000)
+  expect(DAILY_IDS.some(id => bed.ownerOf(id) === joined)).toBe(true)
+  expect(await bed.done(HISTORY_QUERIES.logs(first.api))).toBe(30)
+})
+
 test.each([
   ['at-most-once', 2],
   ['at-least-once', 1],

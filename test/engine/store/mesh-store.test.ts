@@ -564,7 +564,7 @@ describe('a range copy in a database', () => {
         op !== undefined && Buffer.compare(op.key, UNFETCHED_RANGES_KEY) === 0 ? 'list' : 'commit',
       )
     new TaskDriver(bed).carryOut('create', 'a', false, 0)
-    for (const range of [0, 1]) bed.tasks.history.runHistory?.onIncomplete(range)
+    for (const range of [0, 1]) bed.tasks.history.runHistory?.onIncomplete(range, true)
     await bed.drain()
     expect(writes).toEqual(['list', 'commit'])
     bed.crash()

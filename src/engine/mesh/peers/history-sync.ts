@@ -209,9 +209,13 @@ export class HistorySync {
     const others = view().stores.filter(
       ({ node, state }) => node !== self && (state !== 'gone' || isKeptOnce || link(node) !== undefined),
     )
-    const isFetched = (range: number): boolean =>
-      others.every(({ node }) => this.#wasFetchedFrom(node, range))
-    const fetched = [...copies.missingSince.keys()].filter(isFetched)
+    const isFetchedFrom = (members: typeof others, range: number): boolean =>
+      members.every(({ node }) => this.#wasFetchedFrom(node, range))
+    // In a mesh, queries do not wait for an unreachable member, because the other replicas have the same history.
+    const awaited = others.filter(({ node }) => isKeptOnce || link(node) !== undefined)
+    for (const range of copies.arrivedRanges)
+      if (isFetchedFrom(awaited, range)) copies.arrivedRanges.delete(range)
+    const fetched = [...copies.missingSince.keys()].filter(range => isFetchedFrom(others, range))
     if (this.#isStopped || fetched.length === 0) return
     for (const range of fetched) this.#fetchedFrom.delete(range)
     for (const { store, state } of view().stores) if (state === 'gone') this.#skip(store, fetched)

@@ -52,7 +52,7 @@ export class HistoryTransfer {
   readonly missingSince = new Map<number, number>()
   /** The ranges that this store has held continuously since it was opened. */
   readonly #heldRanges = new Set<number>()
-  /** The ranges that have moved to this store, and whose history has not followed yet. */
+  /** The ranges that were copied to this store, and whose history has not followed yet. Queries wait for it. */
   readonly arrivedRanges = new Set<number>()
   /** The ranges whose history another replica has fetched completely. */
   readonly servedRanges = new Set<number>()
@@ -75,7 +75,7 @@ export class HistoryTransfer {
     this.#history = past
     this.#reader = reader
     this.#store = store
-    past.onIncomplete = range => this.#markMissing(range)
+    past.onIncomplete = (range, isCopied) => this.#markMissing(range, isCopied)
     past.onRangeDeleted = range => {
       this.#heldRanges.delete(range)
       this.arrivedRanges.delete(range)
@@ -112,9 +112,9 @@ export class HistoryTransfer {
     if (this.#heldRanges.size > 0) this.#save()
   }
 
-  #markMissing(range: number): void {
+  #markMissing(range: number, isCopied: boolean): void {
     const since = this.#heldRanges.has(range) ? this.#completeUntil : 0
-    if (!this.#heldRanges.has(range)) this.arrivedRanges.add(range)
+    if (isCopied || !this.#heldRanges.has(range)) this.arrivedRanges.add(range)
     this.#heldRanges.add(range)
     if (since < (this.missingSince.get(range) ?? Number.POSITIVE_INFINITY)) {
       this.missingSince.set(range, since)
@@ -135,10 +135,7 @@ export class HistoryTransfer {
 
   /** Marks the history of these ranges as complete. */
   markFetched(ranges: Iterable<number>): void {
-    for (const range of ranges) {
-      this.missingSince.delete(range)
-      this.arrivedRanges.delete(range)
-    }
+    for (const range of ranges) this.missingSince.delete(range)
     this.#save()
   }
 

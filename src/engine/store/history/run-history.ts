@@ -115,7 +115,7 @@ export class RunHistoryStore {
   /** Called after `adopt` has stored new runs. */
   onRunsImported: () => void = () => undefined
   /** Called when other replicas have history for the range that this replica cannot derive from changes. */
-  onIncomplete: (range: number) => void = () => undefined
+  onIncomplete: (range: number, isCopied: boolean) => void = () => undefined
   /** Called when the range's tasks are deleted from this store. */
   onRangeDeleted: (range: number) => void = () => undefined
 
