@@ -30,6 +30,8 @@ export interface WaitingCall {
   readonly ids: readonly string[]
   /** True until the call has been sent completely, or has ended. */
   readonly isWaiting: boolean
+  /** True while the call must wait for the response to an earlier call. */
+  readonly isBlocked?: boolean
   /** Sends the call or its next part, and returns the number of new tasks in that part. */
   sendPart(): number
   /** Ends the unsent rest of the call. */
@@ -136,6 +138,7 @@ export class CallWindow {
 
   #advance(): void {
     for (let next = this.#queue.peek(); next !== undefined && this.#hasRoom; next = this.#queue.peek()) {
+      if (next.call.isBlocked === true && !this.#isLifted) return
       if (next.call.isWaiting) this.#unansweredTasks += next.call.sendPart()
       if (!next.call.isWaiting) this.#remove(next.call)
     }

@@ -40,6 +40,7 @@ import { isPlainTask } from '../model/wire/inbox-row.ts'
 import type { Random } from '../ports/random.ts'
 import { CallWindow, type WindowClock } from './call-window.ts'
 import type { EngineLink, LinkUser } from './engine-link.ts'
+import { FifoGate, fifoQueueOfInput, isInOrder } from './fifo-gate.ts'
 import { RetryDeduplicator, userIdsOf } from './request-ids.ts'
 import {
   isOutage,
@@ -97,6 +98,8 @@ interface Batch {
   readonly waiting: ScheduleWaiter[]
   /** The tasks with a user-supplied ID. They are tracked because the user may repeat the call. */
   tasksWithUserId: TaskWithUserId[] | undefined
+  /** The FIFO queues that the batch holds in the gate. */
+  fifoQueues: Set<string> | undefined
 }
 
 interface PendingCall {
@@ -161,6 +164,8 @@ export class EngineCalls implements LinkUser {
   #window: CallWindow | undefined
   #windowClock: WindowClock | undefined
   #batchWindow: CallWindow | undefined
+  /** Set with the `defer` option. */
+  readonly #fifoGate: FifoGate | undefined
   #isBatchDeferrable = false
   #unacknowledgedTaskCount = 0
   #unacknowledgedBytes = 0
@@ -178,6 +183,9 @@ export class EngineCalls implements LinkUser {
     this.#plainWindow = options.windowClock && new CallWindow(options.windowClock)
     this.#window = options.windowClock && new CallWindow(options.windowClock)
     this.#windowClock = options.windowClock
+    this.#fifoGate = options.defers === true ? new FifoGate(BATCH_BYTES_MAX) : undefined
+    // On a shared database, the mark 0 identifies the requests that the inbox may repeat.
+    if (options.windowClock !== undefined) this.#nextRequestNumber = 1
     this.#onEvent = onEvent
     this.#callerId = ports.random.bytes(CALLER_BYTES)
     this.#callerHex = Buffer.from(this.#callerId).toString('hex')
@@ -230,10 +238,12 @@ export class EngineCalls implements LinkUser {
     this.#unacknowledgedTaskCount += inputs.length
     const window =
       this.#plainWindow !== undefined && inputs.every(isPlainInput) ? this.#plainWindow : this.#window
-    if (window?.admit(inputs.length) === false)
-      return this.#scheduleLater(window, inputs, signal, part =>
-        this.#scheduleNow(window, part, signal, mayDefer),
-      )
+    const fifoGate = this.#fifoGate !== undefined && inputs.some(isInOrder) ? this.#fifoGate : undefined
+    if (window !== undefined && (fifoGate !== undefined || !window.admit(inputs.length)))
+      return this.#scheduleLater(window, inputs, signal, {
+        send: part => this.#scheduleNow(window, part, signal, mayDefer),
+        fifoGate,
+      })
     const sent = this.#scheduleNow(window, inputs, signal, mayDefer)
     if (signal === undefined) return sent
     const userIds = userIdsOf(inputs)
@@ -249,7 +259,7 @@ export class EngineCalls implements LinkUser {
     window: CallWindow,
     inputs: readonly DefinitionInput[],
     signal: AbortSignal | undefined,
-    send: WaitingListHost['send'],
+    { send, fifoGate }: Pick<WaitingListHost, 'send' | 'fifoGate'>,
     tracksRetries = true,
   ): Promise<ScheduleOutcomes> {
     const payloadLength = inputs.reduce((sum, { payload = '' }) => sum + payload.length, 0)
@@ -258,6 +268,7 @@ export class EngineCalls implements LinkUser {
     this.#unacknowledgedBytes += bytes
     const list = new WaitingList(inputs, signal, {
       now: this.#now,
+      fifoGate,
       dateCall: (calledAt, now) => window.dateCall(calledAt, now),
       send: (part, from) => {
         // The part's batch counts this memory from now on.
@@ -359,7 +370,7 @@ export class EngineCalls implements LinkUser {
     this.#unacknowledgedTaskCount += inputs.length
     const send: WaitingListHost['send'] = (part, from) => this.#scheduleNowAs(request, from, part, mayDefer)
     if (this.#window?.admit(inputs.length) === false)
-      return this.#scheduleLater(this.#window, inputs, signal, send, false)
+      return this.#scheduleLater(this.#window, inputs, signal, { send, fifoGate: undefined }, false)
     const sent = send(inputs, 0)
     return signal === undefined ? sent : abortable(sent, signal, () => undefined)
   }
@@ -597,6 +608,10 @@ export class EngineCalls implements LinkUser {
     const batch = this.#batch
     if (batch.count === 0) batch.firstN = this.#nextRequestNumber
     const index = batch.count++
+    if (this.#fifoGate !== undefined && isInOrder(input)) {
+      batch.fifoQueues ??= new Set()
+      batch.fifoQueues.add(fifoQueueOfInput(input))
+    }
     if (input.isGenerated) this.#write(input, this.#callerId, this.#nextRequestNumber++)
     else this.#appendWithUserId(input, index)
   }
@@ -624,6 +639,7 @@ export class EngineCalls implements LinkUser {
     const call = ++this.#lastCallId
     this.#batches.set(call, batch)
     batch.window = this.#batchWindow
+    if (batch.fifoQueues !== undefined) this.#fifoGate?.hold(batch.fifoQueues)
     batch.sentAt = this.#windowClock?.monotonic() ?? 0
     batch.bytes = pendingMemoryOf(batch.waiting.length, batch.count, this.#batchDefinitions.position)
     this.#unacknowledgedBytes += batch.bytes
@@ -666,6 +682,7 @@ export class EngineCalls implements LinkUser {
     const batch = this.#batches.get(call)
     if (batch === undefined) return
     this.#batches.delete(call)
+    if (batch.fifoQueues !== undefined) this.#fifoGate?.release(batch.fifoQueues)
     this.#unacknowledgedTaskCount -= batch.count
     this.#unacknowledgedBytes -= batch.bytes
     this.#overloadError = undefined
@@ -753,6 +770,7 @@ function newBatch(firstN: number): Batch {
     sentAt: 0,
     waiting: [],
     tasksWithUserId: undefined,
+    fifoQueues: undefined,
   }
 }
 

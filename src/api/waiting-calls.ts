@@ -3,6 +3,7 @@
 import type { CarillonError } from '../errors.ts'
 import type { DefinitionInput } from '../model/task/definition.ts'
 import { PART_TASKS_MAX, type WaitingCall } from './call-window.ts'
+import type { FifoGate } from './fifo-gate.ts'
 import { type DelayedInput, userIdsOf } from './request-ids.ts'
 import { isOutage, mergeOutcomes, type ScheduleOutcomes, type SentPart } from './schedule-outcomes.ts'
 
@@ -10,6 +11,8 @@ export interface WaitingListHost {
   now(): number
   /** Returns the creation time of a task that is sent now. */
   dateCall(calledAt: number, now: number): number
+  /** Set if the list has tasks that must wait for the earlier tasks of their FIFO queues. */
+  readonly fifoGate: FifoGate | undefined
   /** `from` is the position of the part's first task in the list. */
   send(part: readonly DelayedInput[], from: number): Promise<ScheduleOutcomes>
   /** Called once, when the list stops waiting. `unsent` is the number of tasks that will never be sent. */
@@ -38,6 +41,15 @@ export class WaitingList implements WaitingCall {
     this.#resolve = resolve
   }
 
+  get isBlocked(): boolean {
+    return this.#host.fifoGate?.blocks(this.#nextPart) === true
+  }
+
+  get #nextPart(): readonly DefinitionInput[] {
+    const tasks = this.#inputs.slice(this.sentCount, this.sentCount + PART_TASKS_MAX)
+    return this.#host.fifoGate?.firstRequestOf(tasks) ?? tasks
+  }
+
   sendPart(): number {
     const from = this.sentCount
     if (from === 0 && this.#signal?.aborted === true) {
@@ -46,7 +58,7 @@ export class WaitingList implements WaitingCall {
     }
     const now = this.#host.now()
     // The due times stay.
-    const part = this.#inputs.slice(from, from + PART_TASKS_MAX).map(input => {
+    const part = this.#nextPart.map(input => {
       const madeAt = this.#host.dateCall(input.madeAt, now)
       return madeAt === input.madeAt ? input : { ...input, madeAt, waitedMs: madeAt - input.madeAt }
     })

@@ -15,6 +15,7 @@ import { Calls } from '../requests/calls.ts'
 import { InboxGate } from '../requests/inbox/gate.ts'
 import { InboxReader } from '../requests/inbox/reader.ts'
 import { OutcomeReceipts } from '../requests/outcome-receipts.ts'
+import { RejectedRequests } from '../requests/rejected-requests.ts'
 import { RequestRouter, Subscribers } from '../requests/request-router.ts'
 import { FollowUps } from '../requests/schedule/follow-ups.ts'
 import { TaskCreator } from '../requests/schedule/task-creator.ts'
@@ -64,15 +65,18 @@ export class Requests {
   readonly #engine: RequestsHost
   readonly #order = new TaskCallSequencer()
   readonly #waitedCalls: WaitedCalls
+  readonly #rejectedRequests: RejectedRequests
 
   constructor(engine: RequestsHost, context: EngineContext) {
     this.#engine = engine
     const { clock, events, random } = context
     events.subscribe(this.subscribers)
-    this.#waitedCalls = new WaitedCalls(
-      () => clock.now(),
-      () => this.inbox?.deferredCalls.isInUse === true,
-    )
+    this.#waitedCalls = new WaitedCalls(() => clock.now())
+    this.#rejectedRequests = new RejectedRequests({
+      ...context,
+      isDeferralUsed: () => this.inbox?.deferredCalls.isInUse === true,
+      hasOlderMember: () => this.#engine.mesh?.hasOlderMember === true,
+    })
     const { lifecycle, recordCache } = engine.execution
     const creator = new TaskCreator({
       ...context,
@@ -158,6 +162,7 @@ export class Requests {
       hasOlderMember: () => this.#engine.mesh?.hasOlderMember === true,
       hasLimits: handler => limits.table.declared.has(handler),
       waitedCalls: this.#waitedCalls,
+      rejectedRequests: this.#rejectedRequests,
       order: this.#order,
       refusal: () => this.#engine.writeRefusal,
       hasLoaded: () => recordCache.hasLoaded,
@@ -205,6 +210,7 @@ export class Requests {
       refusal: () => engine.writeRefusal,
       inbox: this.inbox,
       waitedCalls: this.#waitedCalls,
+      rejectedRequests: this.#rejectedRequests,
       status: () => engine.status,
       standIns: engine.standIns,
       auditStore: engine.storage.audit,

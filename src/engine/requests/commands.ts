@@ -40,9 +40,10 @@ import { hasCalendars } from './calendars.ts'
 import type { RetryRound } from './call-order.ts'
 import { applyCommand, type Command, finishedTaskError, toTaskId } from './change-tasks.ts'
 import type { HistoryQueries } from './history.ts'
-import { journalOvertaken, journalResponse } from './journal-response.ts'
+import { journalResponse } from './journal-response.ts'
 import { isOpenRemotely, notReplicatedYet } from './merge-responses.ts'
 import { notFound } from './queries.ts'
+import { type RejectedRequests, storedRejectionOf } from './rejected-requests.ts'
 import { definitionOf, restore, retriedChildOf } from './restore.ts'
 import type { Responder } from './results.ts'
 import type { TaskCreator } from './schedule/task-creator.ts'
@@ -65,6 +66,7 @@ export interface CommandsParts {
   readonly commitLog: () => CommitLog
   readonly requestTurnEnd: () => void
   readonly waitedCalls: WaitedCalls
+  readonly rejectedRequests: RejectedRequests
   readonly creator: TaskCreator
 }
 
@@ -229,6 +231,8 @@ export class Commands {
     position.addStrict(task)
     position.needsMajority = true
     if (known?.answer !== undefined) {
+      const rejection = storedRejectionOf(known)
+      if (rejection !== undefined) throw rejection
       if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
       return this.#respondAfterCommit(responder, call, JSON.parse(known.answer) as object, position, method)
     }
@@ -238,7 +242,10 @@ export class Commands {
       (mayHaveRequestId(request, this.#parts.waitedCalls)
         ? store.requestIdRefusal(now(), isFirm ? 'essential' : 'ordinary')
         : undefined)
-    if (refusal !== undefined) throw round.checkChange(range, refusal)
+    if (refusal !== undefined) {
+      this.#rememberRejection(request, refusal)
+      throw round.checkChange(range, refusal)
+    }
     const isOver =
       method !== 'restore' &&
       (record === undefined || (isTaskFinished(record) && deadRunOf(record) === undefined))
@@ -282,6 +289,7 @@ export class Commands {
     } catch (error) {
       // A bulk operation can be rejected for more tasks than fit into memory.
       if (record !== undefined && 'ifUnchanged' in request) store.release(record)
+      if (isCarillonError(error)) this.#rememberRejection(request, error)
       // For an at-most-once or exactly-once task, the error may rest on uncommitted state. Send it only after that
       // state has committed and Raft has confirmed that this node is still the owner.
       if (position.strict.size === 0 || !isCarillonError(error)) throw error
@@ -295,14 +303,22 @@ export class Commands {
     }
   }
 
+  /** A bulk operation's change has a precondition instead. The inbox may have acknowledged a cancellation. */
+  #rememberRejection(request: CallRequest<Command>, error: CarillonError): void {
+    if (request.method !== 'cancel' && !('ifUnchanged' in request))
+      this.#parts.rejectedRequests.add(request, error)
+  }
+
   /** Commits a command together with the responses to the rejected requests that it has overtaken. */
   #withOvertaken(request: CallRequest<Command>, task: OwnedTask, apply: () => object): object {
-    const overtaken = this.#parts.waitedCalls.takeOvertaken(request)
-    if (overtaken.length === 0) return apply()
+    const { rejectedRequests } = this.#parts
+    if (!rejectedRequests.mayOvertake(request)) return apply()
     let answer!: object
     this.#parts.commitLog().atomically(task, () => {
-      journalOvertaken(this.#parts, request.id, overtaken)
+      // A cancellation removes the record with which a strict task's requests are committed.
+      if (request.method === 'cancel') rejectedRequests.journalOvertaken(request)
       answer = apply()
+      rejectedRequests.journalOvertaken(request)
     })
     return answer
   }

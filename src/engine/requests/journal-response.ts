@@ -1,7 +1,6 @@
 /** Stores the response to a request that changes no task, so that a repetition of the request has no effect either. */
 
 import type { RequestDedupEntry } from '../../model/task/change.ts'
-import { isStrict } from '../../model/task/policy.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
 import type { EngineContext } from '../runs/context.ts'
 
@@ -22,17 +21,4 @@ export function journalResponse(
     if (error === undefined && ownership().owns(range)) store.journalRequest(range, request)
     requestTurnEnd()
   })
-}
-
-/** For requests that a later call has overtaken. Call this in that call's transaction, so that both commit together. */
-export function journalOvertaken(
-  { store }: Pick<JournalParts, 'store'>,
-  taskId: string,
-  requests: readonly RequestDedupEntry[],
-): void {
-  for (const request of requests) {
-    const record = store.inMemory(taskId)
-    if (record !== undefined && isStrict(record.definition.policy)) store.updated(record, { request })
-    else store.journalRequest(store.rangeOf(taskId), request)
-  }
 }

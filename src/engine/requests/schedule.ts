@@ -23,7 +23,7 @@ import { pauseAging } from '../store/request-log.ts'
 import type { RequestPacer } from '../store/request-pacer.ts'
 import { hasCalendars } from './calendars.ts'
 import { fifoQueueOf, orderKeysOfTask, type RetryRound, type TaskCallSequencer } from './call-order.ts'
-import { journalOvertaken } from './journal-response.ts'
+import { type RejectedRequests, storedRejectionOf } from './rejected-requests.ts'
 import { outboxReceiptIdOf, writeOutboxReceipt } from './schedule/outbox-receipts.ts'
 import { EXISTS, findRequest, REPLACED, type ScheduleResult } from './schedule/results.ts'
 import { sameDefinition, TaskUpsert, type TaskUpsertParts } from './schedule/upsert.ts'
@@ -31,6 +31,7 @@ import { sameDefinition, TaskUpsert, type TaskUpsertParts } from './schedule/ups
 interface ScheduleCallsParts extends TaskUpsertParts {
   readonly order: TaskCallSequencer
   readonly pacer: RequestPacer
+  readonly rejectedRequests: RejectedRequests
   /** Calls `use` once the queue lengths that `queueRefusal` needs for these tasks are in memory. */
   readonly withQueueCounts: <T>(tasks: readonly Definition[], use: () => T | Promise<T>) => T | Promise<T>
   /** Returns true once the scan at startup has ended. */
@@ -155,9 +156,9 @@ export class ScheduleCalls {
     round: RetryRound,
     refusal: CarillonError,
   ): ScheduledBatch {
-    const { store, commitLog, waitedCalls } = this.#parts
+    const { store, commitLog, waitedCalls, rejectedRequests } = this.#parts
     // After such a temporary rejection, a row blocks the later calls about its tasks.
-    waitedCalls.rejected(definitions.filter(each => !waitedCalls.isDeferred(each)))
+    for (const each of definitions) if (!waitedCalls.isDeferred(each)) rejectedRequests.add(each, refusal)
     const position = commitLog().position()
     const results = definitions.map(definition =>
       findRequest(this.#parts, definition, false) === undefined
@@ -315,12 +316,15 @@ export class ScheduleCalls {
       if (known === undefined) return this.#define(definition, task, position)
       // This is a repeated request, and the original change may not be committed yet.
       if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
+      const rejection = storedRejectionOf(known)
+      // A later call has made a deferred task obsolete, so its row needs no warning and no retry.
+      if (rejection !== undefined) return this.#parts.waitedCalls.isDeferred(definition) ? EXISTS : rejection
       return known.answer === EXISTS || known.answer === REPLACED ? known.answer : undefined
     } catch (error) {
       if (isCarillonError(error, 'TOO_OLD')) return this.#resultOfLateRetry(definition, position, error)
       // The call is retried until the owner is ready, so it must not expire.
       if (delaysOnlyCall(error)) pauseAging(store.requests, now())
-      else this.#parts.waitedCalls.rejected([definition])
+      else if (isCarillonError(error)) this.#parts.rejectedRequests.add(definition, error)
       if (isCarillonError(error)) return error
       if (error instanceof CorruptBytes) {
         return new CarillonError(
@@ -337,7 +341,7 @@ export class ScheduleCalls {
     task: OwnedTask | undefined,
     position: LogPosition,
   ): ScheduleResult | undefined {
-    const { store, waitedCalls } = this.#parts
+    const { store, rejectedRequests } = this.#parts
     const receiptId = outboxReceiptIdOf(this.#parts, definition)
     const receipt = receiptId === undefined ? undefined : store.inMemory(receiptId)
     if (receipt !== undefined) {
@@ -345,7 +349,7 @@ export class ScheduleCalls {
       return EXISTS
     }
     if (task !== undefined) this.#upsert.moveDeadLetterFor(definition, position)
-    const mayOvertake = waitedCalls.hasRejected(definition)
+    const mayOvertake = rejectedRequests.mayOvertake(definition)
     if (!mayOvertake && receiptId === undefined && (task === undefined || task.definition === definition))
       return this.#upsert.define(definition, position)
     return this.#defineAtomically(definition, task, position, receiptId)
@@ -358,10 +362,9 @@ export class ScheduleCalls {
     position: LogPosition,
     receiptId: string | undefined,
   ): ScheduleResult | undefined {
-    const { waitedCalls } = this.#parts
     const define = (): ScheduleResult | undefined => {
       const result = this.#upsert.define(definition, position)
-      journalOvertaken(this.#parts, definition.id, waitedCalls.takeOvertaken(definition))
+      this.#parts.rejectedRequests.journalOvertaken(definition)
       // Version 0.5.0 would not expire the receipt.
       if (receiptId !== undefined && !this.#parts.hasOlderMember())
         position.add(writeOutboxReceipt(this.#parts, receiptId))

@@ -146,6 +146,10 @@ export class MeshRequestLog implements Requests {
     }
   }
 
+  markOf(caller: string): number {
+    return this.#callers.get(caller)?.mark ?? 0
+  }
+
   find(caller: string, n: number, madeAt: number, now: number): KnownRequest | undefined {
     const entry = this.proposed?.request(caller, n) ?? this.#findSurvivingExecution(caller, n)
     if (entry !== undefined) return entry

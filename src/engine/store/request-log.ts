@@ -48,6 +48,7 @@ export interface Requests {
   markAged?(at: number): void
   /** Records that the caller has received the responses to all requests below `mark`. */
   raiseMark(caller: string, mark: number, now: number): void
+  markOf(caller: string): number
   /**
    * Returns the executed request, or undefined if it is new. Throws TOO_OLD if it may have expired from the log. The
    * request's creation time, `madeAt`, is needed because idle callers are removed entirely.
@@ -138,6 +139,10 @@ export class RequestLog implements Requests {
     if (mark <= known.mark) return
     known.mark = mark
     if (known.spans.length > 0) known.spans = known.spans.filter(span => span.to >= mark)
+  }
+
+  markOf(caller: string): number {
+    return this.#callers.get(caller)?.mark ?? 0
   }
 
   find(caller: string, n: number, madeAt: number, now: number): KnownRequest | undefined {

@@ -6,11 +6,9 @@
  */
 
 import { RecentValues } from '../../../lib/recent-values.ts'
-import type { RequestDedupEntry } from '../../../model/task/change.ts'
 import { Definition, withRequest } from '../../../model/task/definition.ts'
 import type { CallRequest } from '../../../model/wire/calls.ts'
 import { isPlainTask } from '../../../model/wire/inbox-row.ts'
-import { EXISTS } from './results.ts'
 
 type Call = Definition | CallRequest<'cancel'>
 
@@ -21,36 +19,24 @@ interface LatestCall {
   readonly calledAt: number
 }
 
-interface RejectedRequest {
-  readonly n: number
-  /** In epoch ms. */
-  readonly at: number
-}
-
 /** A relay resends no older call. */
 const WINDOW_MS = 60_000
 /** Further tasks are ordered by the arrival of their calls. */
 const TASKS_MAX = 100_000
-const NO_REQUESTS: readonly RequestDedupEntry[] = []
 
 export class WaitedCalls {
   readonly #now: () => number
-  readonly #isDeferralUsed: () => boolean
   /** When each deferred task was scheduled, in epoch ms. */
   #deferredAt: WeakMap<Definition, number> | undefined
   readonly #fresh = new WeakSet<object>()
   readonly #latestByTask: RecentValues<LatestCall>
-  /** The rejected requests, by caller and task. */
-  readonly #rejectedRequests: RecentValues<RejectedRequest[]>
   #servingSince = Number.NEGATIVE_INFINITY
   /** A call that is executed after this time cannot overtake a waiting call. */
   #remembersUntil = Number.NEGATIVE_INFINITY
 
-  constructor(now: () => number, isDeferralUsed: () => boolean) {
+  constructor(now: () => number) {
     this.#now = now
-    this.#isDeferralUsed = isDeferralUsed
     this.#latestByTask = new RecentValues(now, WINDOW_MS, TASKS_MAX)
-    this.#rejectedRequests = new RecentValues(now, WINDOW_MS, TASKS_MAX)
   }
 
   /** Called when an engine on a database begins to accept calls. */
@@ -62,42 +48,6 @@ export class WaitedCalls {
   /** A call has not waited if it was made after its session began. `sessionAt` is that time by the caller's clock. */
   received(call: { readonly madeAt: number }, sessionAt: number): void {
     if (call.madeAt < this.#servingSince && call.madeAt >= sessionAt) this.#fresh.add(call)
-  }
-
-  /** Call this after a rejection. The inbox may repeat the call after its caller's later calls have removed the cause. */
-  rejected(definitions: readonly Definition[]): void {
-    if (!this.#isDeferralUsed()) return
-    const now = this.#now()
-    this.#remembersUntil = now + WINDOW_MS
-    for (const definition of definitions) {
-      // A caller does not know a generated ID before the response.
-      if (definition.isGenerated) continue
-      const key = definition.caller + definition.id
-      const requests = this.#rejectedRequests.get(key) ?? []
-      while ((requests[0]?.at ?? now) < now - WINDOW_MS) requests.shift()
-      requests.push({ n: definition.requestNumber, at: now })
-      this.#rejectedRequests.set(key, requests)
-    }
-  }
-
-  hasRejected(call: Call): boolean {
-    return !this.#rejectedRequests.isEmpty && this.#rejectedRequests.get(call.caller + call.id) !== undefined
-  }
-
-  /**
-   * Returns the responses to the caller's rejected requests that its executed calls about the task have overtaken. The
-   * engine must store them, because the next engine could otherwise execute such a request from the inbox.
-   */
-  takeOvertaken({ id, caller }: Pick<Call, 'id' | 'caller'>): readonly RequestDedupEntry[] {
-    if (this.#rejectedRequests.isEmpty) return NO_REQUESTS
-    const latest = this.#latestByTask.get(id)
-    const requests = this.#rejectedRequests.get(caller + id)
-    if (latest?.caller !== caller || requests === undefined) return NO_REQUESTS
-    this.#rejectedRequests.set(
-      caller + id,
-      requests.filter(({ n }) => n > latest.n),
-    )
-    return requests.filter(({ n }) => n < latest.n).map(({ n }) => ({ caller, n, answer: EXISTS }))
   }
 
   /** Dates a deferred call now, because an old request is rejected. The inbox flag must not be stored with its task. */

@@ -1,0 +1,49 @@
+/**
+ * Allows one unanswered request for each FIFO queue of a process with the `defer` option. Otherwise, a full queue could
+ * reject the first request and accept the second. If the first request is then deferred, its tasks would start last.
+ * The calls that wait here share the next request.
+ */
+
+import type { DefinitionInput } from '../model/task/definition.ts'
+import { decodePolicy } from '../model/task/policy-text.ts'
+
+export function isInOrder({ policyText }: DefinitionInput): boolean {
+  return decodePolicy(policyText).policy.inOrder === true
+}
+
+export function fifoQueueOfInput({ name, policyText }: DefinitionInput): string {
+  return `${name}\0${decodePolicy(policyText).tenant ?? ''}`
+}
+
+export class FifoGate {
+  readonly #requestBytes: number
+  readonly #heldQueues = new Set<string>()
+
+  /** A list is split into several requests once its payloads reach `requestBytes`. */
+  constructor(requestBytes: number) {
+    this.#requestBytes = requestBytes
+  }
+
+  hold(queues: ReadonlySet<string>): void {
+    for (const queue of queues) this.#heldQueues.add(queue)
+  }
+
+  release(queues: ReadonlySet<string>): void {
+    for (const queue of queues) this.#heldQueues.delete(queue)
+  }
+
+  blocks(tasks: readonly DefinitionInput[]): boolean {
+    if (this.#heldQueues.size === 0) return false
+    return tasks.some(task => isInOrder(task) && this.#heldQueues.has(fifoQueueOfInput(task)))
+  }
+
+  /** Returns the leading tasks that fit in one request. */
+  firstRequestOf(tasks: readonly DefinitionInput[]): readonly DefinitionInput[] {
+    let bytes = 0
+    const last = tasks.findIndex(({ payload = '' }) => {
+      bytes += payload.length
+      return bytes >= this.#requestBytes
+    })
+    return last < 0 ? tasks : tasks.slice(0, last + 1)
+  }
+}

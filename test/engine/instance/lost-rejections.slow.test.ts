@@ -1,0 +1,126 @@
+/** A rejection whose response is lost must not let the request take effect after its caller's later requests. */
+
+import { beforeAll, expect, test, vi } from 'vitest'
+import { defineHandler } from '../../../src/api/handlers/define-handler.ts'
+import { loadModules, type Member, onSharedDatabase, type SharedDatabase } from './shared-database.ts'
+
+beforeAll(loadModules)
+
+const outcomeOf = (call: Promise<unknown>) => call.catch(error => error.code)
+
+/** Starts a scheduler and a standby whose queue of one task is full, until `unblock` lets the handler finish. */
+async function withFullQueue(db: SharedDatabase, task: object, clientOptions = {}) {
+  let isBlocked = true
+  const work = defineHandler({ limit: { concurrency: 1, waiting: 1 } }, async ({ payload }) => {
+    while (isBlocked) await db.sleep(10)
+    db.ran.push(payload)
+  })
+  const scheduler = await db.node({ handlers: { work } })
+  const standby = await db.node({ handlers: { work } })
+  const web = await db.client(clientOptions)
+  await web.call(api => api.ready())
+  for (const payload of [1, 2]) await web.schedule({ ...task, payload }).then(() => db.sleep(3000))
+  const unblock = () => {
+    isBlocked = false
+    return db.sleep(400)
+  }
+  return { scheduler, standby, web, unblock }
+}
+
+/** Drops everything that reaches the client. The returned function replaces the scheduler, so that calls are resent. */
+function loseResponses(db: SharedDatabase, web: Member, scheduler: Member) {
+  const deaf = vi.spyOn(web.host.instance.peers.events, 'frame').mockReturnValue()
+  return async () => {
+    await db.sleep(200)
+    scheduler.host.process.stop(true)
+    await db.sleep(200)
+    deaf.mockRestore()
+  }
+}
+
+test.each(['at-least-once', 'exactly-once'])(
+  'a resent %s task does not outlive its cancellation',
+  guarantee =>
+    onSharedDatabase(async db => {
+      const task = { name: 'work', guarantee }
+      const { scheduler, standby, web, unblock } = await withFullQueue(db, task)
+      const failOver = loseResponses(db, web, scheduler)
+      const calls = [web.schedule({ ...task, id: 'x', payload: 'x' }), web.cancel('x')].map(outcomeOf)
+      await db.sleep(100).then(unblock).then(failOver)
+      expect(await Promise.all(calls)).toEqual(['QUEUE_FULL', 'NOT_FOUND'])
+      await db.sleep(5000)
+      expect([await standby.task('x'), db.ran.includes('x')]).toEqual([null, false])
+    }),
+)
+
+test.each([
+  ['at-least-once', 1],
+  ['at-least-once', 400],
+  ['exactly-once', 1],
+  ['exactly-once', 400],
+])('resent %s tasks do not start after their successor in a FIFO queue (%i rejected)', (guarantee, count) =>
+  onSharedDatabase(async db => {
+    const task = { name: 'work', guarantee, inOrder: true, tenant: 'a' }
+    const { scheduler, web, unblock } = await withFullQueue(db, task)
+    const failOver = loseResponses(db, web, scheduler)
+    const calls = Array.from({ length: count }, () => outcomeOf(web.schedule({ ...task, payload: 3 })))
+    await db.sleep(100).then(unblock)
+    calls.push(outcomeOf(web.schedule({ ...task, payload: 4 })))
+    await failOver()
+    expect(await Promise.all(calls)).toEqual([...Array(count).fill('QUEUE_FULL'), 'created'])
+    await db.sleep(5000)
+    expect([...new Set(db.ran)]).toEqual([1, 2, 4])
+  }),
+)
+
+test.each([1, 200_000])(
+  'a deferred task that met a full queue starts before its successor (%i bytes)',
+  bytes =>
+    onSharedDatabase(async db => {
+      const task = { name: 'work', inOrder: true, tenant: 'a' }
+      const { scheduler, web, unblock } = await withFullQueue(db, task, { defers: true })
+      const failOver = loseResponses(db, web, scheduler)
+      const list = [3, 4, 5, 6].map(n => ({ ...task, payload: `${n}`.repeat(bytes) }))
+      const calls = [web.call(api => api.schedule(list))]
+      await db.sleep(100).then(unblock)
+      calls.push(web.schedule({ ...task, payload: 7 }))
+      await failOver()
+      await Promise.all(calls)
+      await db.sleep(40_000)
+      expect([...new Set(db.ran.map(payload => `${payload}`[0]))].join('')).toBe('1234567')
+    }),
+)
+
+test('a resent command does not change a task that was created after its rejection', () =>
+  onSharedDatabase(async db => {
+    const { scheduler, standby, web } = await withFullQueue(db, { name: 'work' })
+    const failOver = loseResponses(db, web, scheduler)
+    const calls = [web.call(api => api.pause('x')), web.schedule({ id: 'x', name: 'work', after: '1d' })]
+    const outcomes = Promise.all(calls.map(outcomeOf))
+    await failOver()
+    expect(await outcomes).toEqual(['NOT_FOUND', 'created'])
+    expect(await standby.task('x')).toMatchObject({ state: 'scheduled' })
+  }))
+
+test('a rejection that its caller has received costs no write', () =>
+  onSharedDatabase(async db => {
+    const task = { name: 'work', inOrder: true, tenant: 'a' }
+    const { scheduler, web, unblock } = await withFullQueue(db, task)
+    using journaled = vi.spyOn(scheduler.host.instance.engine.storage.store, 'journalRequest')
+    expect(await outcomeOf(web.schedule(task))).toBe('QUEUE_FULL')
+    await unblock()
+    expect(await web.schedule(task)).toBe('created')
+    expect(journaled).not.toHaveBeenCalled()
+  }))
+
+test('the latest rejection is remembered after more than 50,000 others', () =>
+  onSharedDatabase(async db => {
+    const task = { name: 'work' }
+    const { scheduler, web, unblock } = await withFullQueue(db, task)
+    const flood = Array.from({ length: 51_000 }, (_, i) => ({ ...task, id: `flood-${i}` }))
+    expect(await outcomeOf(web.call(api => api.schedule(flood)))).toBe('QUEUE_FULL')
+    const failOver = loseResponses(db, web, scheduler)
+    const calls = [web.schedule({ ...task, id: 'x' }), web.cancel('x')].map(outcomeOf)
+    await db.sleep(100).then(unblock).then(failOver)
+    expect(await Promise.all(calls)).toEqual(['QUEUE_FULL', 'NOT_FOUND'])
+  }))
