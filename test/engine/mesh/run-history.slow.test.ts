@@ -1,6 +1,7 @@
 /** Run history is replicated with its range, so it survives the node that executed the runs. */
 
-import { afterEach, expect, test } from 'vitest'
+import { afterEach, expect, test, vi } from 'vitest'
+import { CarillonError } from '../../../src/errors.ts'
 import { listed } from '../../node/fixture.ts'
 import { type FixtureNode, MeshFixture } from './fixture.ts'
 
@@ -91,20 +92,27 @@ test.each(Object.keys(HISTORY_QUERIES).flatMap(name => [1, 3].map(n => [name, n]
   },
 )
 
-test('a new owner lists its history while an unreachable member has not sent its part', async () => {
-  bed = new MeshFixture(3, { routed: true, seed: 'joins' })
-  bed.handle('work', run => run.log('did'))
-  await bed.found()
-  await bed.call(node => node.schedule(DAILY_IDS.map(id => ({ id, name: 'work' }))))
-  await bed.advance(5000)
-  const [first, , absent] = bed.nodes as [FixtureNode, FixtureNode, FixtureNode]
-  absent.crash()
-  const joined = bed.add()
-  await bed.restart(joined)
-  await bed.advance(20_000)
-  expect(DAILY_IDS.some(id => bed.ownerOf(id) === joined)).toBe(true)
-  expect(await bed.done(HISTORY_QUERIES.logs(first.api))).toBe(30)
-})
+test.each(['unreachable', 'failing'])(
+  'a new owner lists its history without the part of a member that is %s',
+  async fault => {
+    bed = new MeshFixture(3, { routed: true, seed: 'joins' })
+    bed.handle('work', run => run.log('did'))
+    await bed.found()
+    await bed.call(node => node.schedule(DAILY_IDS.map(id => ({ id, name: 'work' }))))
+    await bed.advance(5000)
+    const [first, , absent] = bed.nodes as [FixtureNode, FixtureNode, FixtureNode]
+    if (fault === 'unreachable') absent.crash()
+    else
+      vi.spyOn(absent.engine.storage.store.historyTransfer, 'servePage').mockRejectedValue(
+        new CarillonError('STORE_UNREACHABLE', 'The disk does not respond.'),
+      )
+    const joined = bed.add()
+    await bed.restart(joined)
+    await bed.advance(20_000)
+    expect(DAILY_IDS.some(id => bed.ownerOf(id) === joined)).toBe(true)
+    expect(await bed.done(HISTORY_QUERIES.logs(first.api))).toBe(30)
+  },
+)
 
 test.each([
   ['at-most-once', 2],

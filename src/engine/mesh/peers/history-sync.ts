@@ -35,6 +35,8 @@ const MESSAGE_CHARS_MAX = 1024 * 1024
 const SEND_QUEUE_CHARS_MAX = 8 * 1024 * 1024
 const RESPONSE_TIMEOUT_MS = 5000
 const RETRY_MS = 5000
+/** In a mesh, queries stop waiting for a member's history after this many consecutive failed fetches. */
+const FAILED_FETCHES_MAX = 3
 /** Ranges that are copied within this window have their history fetched together. */
 const BATCH_WINDOW_MS = 1000
 
@@ -61,6 +63,8 @@ export class HistorySync {
    * to the time from which history is missing.
    */
   readonly #skippedFetches = new Map<string, Map<number, number>>()
+  /** The number of consecutive failed fetches, by node. */
+  readonly #failedFetches = new Map<string, number>()
   #isStopped = false
 
   constructor(parts: HistorySyncParts) {
@@ -201,7 +205,10 @@ export class HistorySync {
       const ranges = new Map([...copies.missingSince].filter(([range]) => !this.#wasFetchedFrom(node, range)))
       if (node === self || ranges.size === 0) continue
       const sources = [...ranges.keys()].map(range => this.#sourcesOf(range))
-      if (await this.#fetchHistoryFrom(node, ranges)) for (const each of sources) each.add(node)
+      if (await this.#fetchHistoryFrom(node, ranges)) {
+        for (const each of sources) each.add(node)
+        this.#failedFetches.delete(node)
+      } else this.#failedFetches.set(node, (this.#failedFetches.get(node) ?? 0) + 1)
     }
     // A draining member is `gone`, but stays connected until its history has been fetched. On a shared database, it
     // also returns if its engine stops during the drain.
@@ -211,8 +218,10 @@ export class HistorySync {
     )
     const isFetchedFrom = (members: typeof others, range: number): boolean =>
       members.every(({ node }) => this.#wasFetchedFrom(node, range))
-    // In a mesh, queries do not wait for an unreachable member, because the other replicas have the same history.
-    const awaited = others.filter(({ node }) => isKeptOnce || link(node) !== undefined)
+    // In a mesh, queries do not wait for an unreachable or failing member, because other replicas have the same history.
+    const isResponsive = (node: string): boolean =>
+      link(node) !== undefined && (this.#failedFetches.get(node) ?? 0) < FAILED_FETCHES_MAX
+    const awaited = others.filter(({ node }) => isKeptOnce || isResponsive(node))
     for (const range of copies.arrivedRanges)
       if (isFetchedFrom(awaited, range)) copies.arrivedRanges.delete(range)
     const fetched = [...copies.missingSince.keys()].filter(range => isFetchedFrom(others, range))
