@@ -243,7 +243,7 @@ export class Commands {
         ? store.requestIdRefusal(now(), isFirm ? 'essential' : 'ordinary')
         : undefined)
     if (refusal !== undefined) {
-      this.#rememberRejection(request, refusal)
+      this.#parts.rejectedRequests.addCommand(request, refusal)
       throw round.checkChange(range, refusal)
     }
     const isOver =
@@ -289,7 +289,7 @@ export class Commands {
     } catch (error) {
       // A bulk operation can be rejected for more tasks than fit into memory.
       if (record !== undefined && 'ifUnchanged' in request) store.release(record)
-      if (isCarillonError(error)) this.#rememberRejection(request, error)
+      if (isCarillonError(error)) this.#parts.rejectedRequests.addCommand(request, error)
       // For an at-most-once or exactly-once task, the error may rest on uncommitted state. Send it only after that
       // state has committed and Raft has confirmed that this node is still the owner.
       if (position.strict.size === 0 || !isCarillonError(error)) throw error
@@ -301,12 +301,6 @@ export class Commands {
           )
       })
     }
-  }
-
-  /** A bulk operation's change has a precondition instead. The inbox may have acknowledged a cancellation. */
-  #rememberRejection(request: CallRequest<Command>, error: CarillonError): void {
-    if (request.method !== 'cancel' && !('ifUnchanged' in request))
-      this.#parts.rejectedRequests.add(request, error)
   }
 
   /** Commits a command together with the responses to the rejected requests that it has overtaken. */

@@ -7,7 +7,7 @@
  * Any owner then repeats the rejection. A rejection that no request overtakes costs no write.
  */
 
-import type { CarillonError } from '../../errors.ts'
+import { type CarillonError, isCarillonError } from '../../errors.ts'
 import { Definition } from '../../model/task/definition.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import type { CallRequest } from '../../model/wire/calls.ts'
@@ -16,14 +16,15 @@ import type { EngineContext } from '../runs/context.ts'
 import type { KnownRequest } from '../store/request-log.ts'
 import { fifoQueueOf, isRetryableRejection } from './call-order.ts'
 import { type Command, toTaskId } from './change-tasks.ts'
+import { EXISTS } from './schedule/results.ts'
 
 type Call = Definition | CallRequest<Command>
 
 interface Rejection {
   readonly n: number
   readonly answer: string
-  /** True if the inbox may repeat the request. Its caller is then told that it was deferred. */
-  readonly mayBeDeferred: boolean
+  /** True if the inbox or the caller repeats the request on purpose. Only a call that makes it obsolete may stop it. */
+  readonly isRepeatable: boolean
 }
 
 interface RejectedRequestsParts extends Pick<EngineContext, 'store' | 'ownership' | 'now'> {
@@ -31,6 +32,8 @@ interface RejectedRequestsParts extends Pick<EngineContext, 'store' | 'ownership
   readonly hasOlderMember: () => boolean
 }
 
+/** After these errors, a caller's retry repeats the request (api/request-ids.ts). */
+const RETRIED_CODES: ReadonlySet<string> = new Set(['STORE_FULL', 'STORE_UNREACHABLE'])
 /** No older request is resent. */
 const WINDOW_MS = 60_000
 /** At least this many of the latest rejections are remembered, and at most twice as many. */
@@ -55,20 +58,30 @@ export class RejectedRequests {
     this.#parts = parts
   }
 
-  add(call: Call, error: CarillonError): void {
-    const { store, ownership, now, isDeferralUsed, hasOlderMember } = this.#parts
-    // A standalone node gets no resent requests, and version 0.5.0 would take a stored rejection for a success.
-    if (!ownership().isShared || hasOlderMember()) return
-    const mayBeDeferred =
-      call instanceof Definition && isDeferralUsed() && store.requests.markOf(call.caller) === 0
+  /** `mark` is the watermark of the task's batch. A process with the `defer` option always sends 0. */
+  addTask(task: Definition, mark: number, error: CarillonError): void {
+    const mayBeDeferred = mark === 0 && this.#parts.isDeferralUsed()
     // The forwarder repeats such a request before the later ones (call-order.ts).
     if (isRetryableRejection(error) && !mayBeDeferred) return
-    // A deferred task must not be dropped for a full queue, so its caller keeps the FIFO order (api/fifo-gate.ts).
-    const keys = keysOf(call, !mayBeDeferred)
+    this.#add(task, error, mayBeDeferred || RETRIED_CODES.has(error.code))
+  }
+
+  /** A bulk operation's change has a precondition instead. The inbox may have acknowledged a cancellation. */
+  addCommand(request: CallRequest<Command>, error: CarillonError): void {
+    if (request.method === 'cancel' || 'ifUnchanged' in request) return
+    if (!isRetryableRejection(error) && !RETRIED_CODES.has(error.code)) this.#add(request, error, false)
+  }
+
+  #add(call: Call, error: CarillonError, isRepeatable: boolean): void {
+    const { ownership, now, hasOlderMember } = this.#parts
+    // A standalone node gets no resent requests, and version 0.5.0 would take a stored rejection for a success.
+    if (!ownership().isShared || hasOlderMember()) return
+    // A process with `defer` keeps the order of its FIFO queues itself (api/fifo-gate.ts).
+    const keys = keysOf(call, !isRepeatable)
     if (keys.length === 0) return
-    const answer = responseOf(error)
+    const answer = isRetryableRejection(error) ? EXISTS : responseOf(error)
     if (answer !== this.#lastAnswer) this.#lastAnswer = answer
-    const rejection = { n: numberOf(call), answer: this.#lastAnswer, mayBeDeferred }
+    const rejection = { n: numberOf(call), answer: this.#lastAnswer, isRepeatable }
     if (this.#newerCount++ === REJECTIONS_MIN) {
       this.#older = this.#newer
       this.#newer = new Map()
@@ -98,7 +111,7 @@ export class RejectedRequests {
     const mark = store.requests.markOf(caller)
     for (const [n, answer] of this.#takeOvertaken(call)) {
       // The caller may have received the rejection, or a repetition of the request may have been accepted.
-      if (n < mark || store.requests.peek(caller, n) !== undefined) continue
+      if (n < mark || this.#mayHaveExecuted(caller, n)) continue
       const request = { caller, n, answer }
       const record = store.inMemory(taskId)
       if (record !== undefined && isStrict(record.definition.policy)) store.updated(record, { request })
@@ -106,16 +119,27 @@ export class RejectedRequests {
     }
   }
 
-  /** Returns the responses by request number. */
+  /** Also true for a request that has expired from the log, or whose change is not committed yet. */
+  #mayHaveExecuted(caller: string, n: number): boolean {
+    const { store, now } = this.#parts
+    try {
+      return store.requests.find(caller, n, now(), now()) !== undefined
+    } catch (error) {
+      if (isCarillonError(error, 'TOO_OLD')) return true
+      throw error
+    }
+  }
+
+  /** Returns the responses by request number. Forgets the call's own rejections too, because it has now taken effect. */
   #takeOvertaken(call: Call): Map<number, string> {
     const answers = new Map<number, string>()
     for (const key of keysOf(call))
       for (const generation of [this.#older, this.#newer]) {
         const kept: Rejection[] = []
         for (const rejection of generation.get(key) ?? []) {
-          const { n, answer, mayBeDeferred } = rejection
-          if (n < numberOf(call) && (!mayBeDeferred || replacesTask(call))) answers.set(n, answer)
-          else kept.push(rejection)
+          const { n, answer, isRepeatable } = rejection
+          if (n < numberOf(call) && (!isRepeatable || replacesTask(call))) answers.set(n, answer)
+          else if (n !== numberOf(call)) kept.push(rejection)
         }
         if (kept.length === 0) generation.delete(key)
         else generation.set(key, kept)
@@ -145,9 +169,7 @@ function numberOf(call: Call): number {
   return call instanceof Definition ? call.requestNumber : call.n
 }
 
-/** Only such a call makes a deferred task obsolete. */
 function replacesTask(call: Call): boolean {
-  return call instanceof Definition
-    ? !call.ifAbsent
-    : call.method === 'cancel' && call.ifUnchanged === undefined
+  if (call instanceof Definition) return !call.ifAbsent
+  return call.method === 'cancel' && call.ifUnchanged === undefined && toTaskId(call.id) === call.id
 }

@@ -83,7 +83,7 @@ export class ScheduleCalls {
       await this.#parts.lifecycle.exceptions.calendars.refresh()
     } catch (error) {
       if (!isCarillonError(error)) throw error
-      return this.#rejectBatch(definitions, definitions[0]!.caller, round, error)
+      return this.#rejectBatch(definitions, mark, round, error)
     }
     return this.#schedule(definitions, mark, round)
   }
@@ -112,7 +112,7 @@ export class ScheduleCalls {
       (mayHaveRequestId ? store.requestIdRefusal(at, first.recurring ? 'essential' : 'ordinary') : undefined)
     // A bulk cancellation is a way to free disk space.
     const isExempt = refusal?.code === 'STORE_FULL' && definitions.every(({ name }) => isBulkHandler(name))
-    if (refusal !== undefined && !isExempt) return this.#rejectBatch(definitions, caller, round, refusal)
+    if (refusal !== undefined && !isExempt) return this.#rejectBatch(definitions, mark, round, refusal)
     // This registers the caller, so a rejected call must not get here.
     store.requests.raiseMark(caller, mark, at)
     const delayMs = mayHaveRequestId ? this.#parts.pacer.delayOf(store.requests.callerBytes - bytesBefore) : 0
@@ -133,7 +133,7 @@ export class ScheduleCalls {
     const ids = definitions.filter(mayExist).map(({ id }) => id)
     return store.load([...ids, ...receipts]).then(scheduleAll, (error: unknown) => {
       if (isCarillonError(error, 'STORE_UNREACHABLE'))
-        return this.#rejectBatch(definitions, caller, round, error)
+        return this.#rejectBatch(definitions, mark, round, error)
       throw error
     })
   }
@@ -152,18 +152,19 @@ export class ScheduleCalls {
   /** Rejects a batch, except for repeated requests. Those were already accepted and get their original result. */
   #rejectBatch(
     definitions: readonly Definition[],
-    caller: string,
+    mark: number,
     round: RetryRound,
     refusal: CarillonError,
   ): ScheduledBatch {
     const { store, commitLog, waitedCalls, rejectedRequests } = this.#parts
     // After such a temporary rejection, a row blocks the later calls about its tasks.
-    for (const each of definitions) if (!waitedCalls.isDeferred(each)) rejectedRequests.add(each, refusal)
+    for (const each of definitions)
+      if (!waitedCalls.isDeferred(each)) rejectedRequests.addTask(each, mark, refusal)
     const position = commitLog().position()
     const results = definitions.map(definition =>
       findRequest(this.#parts, definition, false) === undefined
         ? round.checkChange(store.rangeOf(definition.id), refusal)
-        : this.#scheduleOne(definition, caller, round, position),
+        : this.#scheduleOne(definition, definition.caller, mark, round, position),
     )
     return { results, position }
   }
@@ -192,7 +193,7 @@ export class ScheduleCalls {
       const refusal = undecidable?.get(this.#rangeOf(definition)) ?? noQuorum
       const result =
         held?.get(this.#rangeOf(definition)) ??
-        this.#scheduleOne(definition, caller, round, position, refusal)
+        this.#scheduleOne(definition, caller, mark, round, position, refusal)
       if (result !== undefined) {
         if (delaysOnlyCall(result)) held = (held ?? new Map()).set(this.#rangeOf(definition), result)
         results ??= new Array<ScheduleResult | undefined>(definitions.length).fill(undefined)
@@ -282,6 +283,7 @@ export class ScheduleCalls {
   #scheduleOne(
     definition: Definition,
     caller: string,
+    mark: number,
     round: RetryRound,
     position: LogPosition,
     noQuorum?: CarillonError,
@@ -324,7 +326,7 @@ export class ScheduleCalls {
       if (isCarillonError(error, 'TOO_OLD')) return this.#resultOfLateRetry(definition, position, error)
       // The call is retried until the owner is ready, so it must not expire.
       if (delaysOnlyCall(error)) pauseAging(store.requests, now())
-      else if (isCarillonError(error)) this.#parts.rejectedRequests.add(definition, error)
+      else if (isCarillonError(error)) this.#parts.rejectedRequests.addTask(definition, mark, error)
       if (isCarillonError(error)) return error
       if (error instanceof CorruptBytes) {
         return new CarillonError(

@@ -2,6 +2,7 @@
 
 import { beforeAll, expect, test, vi } from 'vitest'
 import { defineHandler } from '../../../src/api/handlers/define-handler.ts'
+import { CarillonError } from '../../../src/errors.ts'
 import { loadModules, type Member, onSharedDatabase, type SharedDatabase } from './shared-database.ts'
 
 beforeAll(loadModules)
@@ -123,4 +124,56 @@ test('the latest rejection is remembered after more than 50,000 others', () =>
     const calls = [web.schedule({ ...task, id: 'x' }), web.cancel('x')].map(outcomeOf)
     await db.sleep(100).then(unblock).then(failOver)
     expect(await Promise.all(calls)).toEqual(['QUEUE_FULL', 'NOT_FOUND'])
+  }))
+
+test('a retry that a strict FIFO queue has accepted is never answered as rejected', () =>
+  onSharedDatabase(async db => {
+    const task = { name: 'work', guarantee: 'exactly-once', inOrder: true, tenant: 'a' }
+    const { web, unblock } = await withFullQueue(db, task)
+    const list = [
+      { ...task, payload: 3 },
+      { ...task, payload: 4, after: '1h' },
+    ]
+    const schedule = (tasks: object[]) => outcomeOf(web.call(api => api.schedule(tasks, { requestId: 'r' })))
+    expect(await schedule([list[0], { ...task, payload: 4 }])).toBe('QUEUE_FULL')
+    await unblock()
+    for (const _ of [1, 2])
+      expect(await schedule(list)).toMatchObject([{ status: 'created' }, { status: 'created' }])
+  }))
+
+test('cancelling one run does not drop a deferred replacement whose direct copy was rejected', () =>
+  onSharedDatabase(async db => {
+    const scheduler = await db.node({ handlers: { work: () => db.sleep(600_000) } })
+    const web = await db.client({ defers: true })
+    await web.call(api => api.ready())
+    const task = { id: 'x', name: 'work', every: '1m' }
+    await web.schedule({ ...task, payload: 'old' })
+    await db.sleep(90_000)
+    const [{ id }] = await web.call(api => api.runs('x'))
+    const full = vi.spyOn(scheduler.host.instance.engine.storage.store, 'memoryRefusal', 'get')
+    full.mockReturnValue(new CarillonError('TOO_MANY', 'The memory is full.'))
+    const deaf = vi.spyOn(web.host.instance.peers.events, 'frame').mockReturnValue()
+    const calls = Promise.all([web.schedule({ ...task, payload: 'new' }), web.cancel(id)])
+    await db.sleep(300)
+    full.mockRestore()
+    await db.sleep(1500)
+    deaf.mockRestore()
+    expect((await calls)[0]).toBe('deferred')
+    expect(await scheduler.task('x')).toMatchObject({ payload: 'new' })
+  }))
+
+test('the retry of a task that a full store has rejected succeeds after its successor', () =>
+  onSharedDatabase(async db => {
+    const scheduler = await db.node()
+    const web = await db.client()
+    const task = { name: 'work', inOrder: true, tenant: 'a', key: 'first' }
+    await web.schedule({ ...task, key: 'earlier' })
+    const full = vi.spyOn(scheduler.host.instance.engine.storage.store, 'memoryRefusal', 'get')
+    full.mockReturnValue(new CarillonError('STORE_FULL', 'The disk is full.'))
+    expect(await outcomeOf(web.schedule(task))).toBe('STORE_FULL')
+    full.mockRestore()
+    expect([await web.schedule({ ...task, key: 'second' }), await web.schedule(task)]).toEqual([
+      'created',
+      'created',
+    ])
   }))
