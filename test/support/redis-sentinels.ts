@@ -114,6 +114,13 @@ export class SentinelSet {
     return stopReplication(this.primary, this.replicas, this.sentinels)
   }
 
+  /** Stops the replica from applying writes until `CLIENT UNPAUSE`. The sentinels keep counting it as healthy. */
+  pauseReplica(replica: RedisServer): void {
+    // The pause would block a sentinel's next PUBLISH, and the pings behind it. After 5 seconds, the replica would be down.
+    for (const sentinel of this.sentinels) sentinel.cli('sentinel', 'debug', 'publish-period', '600000')
+    replica.cli('client', 'pause', '60000', 'write')
+  }
+
   /** Lets the sentinels replace a primary that has been silent for two seconds. */
   allowFailover(sentinels: readonly Sentinel[] = this.sentinels): void {
     for (const sentinel of sentinels)

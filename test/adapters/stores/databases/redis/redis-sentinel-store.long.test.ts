@@ -102,9 +102,8 @@ describe.runIf(hasSentinel)('by default', () => {
     const connect = () => connectDuring(context, set.url)
     const [{ inbox }, claimer, founder] = await Promise.all([connect(), connect(), connect()])
     await inbox.insert({ id: 'old', bytes: Buffer.from('row') })
-    // The pause also silences the replica towards the sentinels, so it counts as healthy for only 5 more seconds. Each
-    // wait blocks its connection for a second, so the changes use several connections.
-    set.replicas[0].cli('client', 'pause', '60000', 'write')
+    set.pauseReplica(set.replicas[0])
+    // Each wait blocks its connection for a second, so the changes use several connections.
     const changes = [
       store.write([put('a', 'unconfirmed')], SYNC),
       claimer.slots.take(2, { token: 'token', holder: thisProcess(), dead: '', asMesh: false }),
@@ -125,7 +124,7 @@ describe.runIf(hasSentinel)('by default', () => {
     const knowsPriority = (sentinel: Sentinel): boolean =>
       sentinel.cli('sentinel', 'replicas', MASTER_NAME).includes('slave-priority\n0')
     await eventually(() => set.sentinels.every(knowsPriority), 'the sentinels know the priority')
-    promotable.cli('client', 'pause', '60000', 'write')
+    set.pauseReplica(promotable)
     await context.expect(store.write([put('a', 'unconfirmed')], SYNC)).rejects.toThrow('Only 1 of 2 replicas')
     promotable.cli('client', 'unpause')
     unpromotable.cli('client', 'pause', '600000', 'write')
