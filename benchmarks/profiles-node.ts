@@ -36,6 +36,8 @@ export interface Measurement {
 const BULK = 1000
 /** The bulk workload pauses while this many tasks have not started, so it measures a rate that leaves no backlog. */
 const UNSTARTED_MAX = 4000
+/** Tasks can start before their commit, so a store that stalls would otherwise make the calls fail with TOO_MANY. */
+const UNACKNOWLEDGED_CALLS_MAX = 100
 const WARM_UP_SECONDS = 3
 /** The steady workload makes one call per interval, for the tasks that are due a second later. */
 const CALL_INTERVAL_MS = 10
@@ -78,7 +80,8 @@ async function bulk(seconds: number): Promise<void> {
   const until = performance.now() + seconds * 1000
   const calls: Array<Promise<void>> = []
   while (performance.now() < until) {
-    if (scheduledCount - startedCount < UNSTARTED_MAX) calls.push(schedule(Array(BULK).fill(TASK)))
+    if (calls.length === UNACKNOWLEDGED_CALLS_MAX) await calls.shift()
+    else if (scheduledCount - startedCount < UNSTARTED_MAX) calls.push(schedule(Array(BULK).fill(TASK)))
     else await sleep(1)
   }
   await Promise.all(calls)
