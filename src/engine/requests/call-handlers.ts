@@ -216,8 +216,14 @@ async function readTask<T>(
 
 /** Like `readTask`, but also rejects while the task's run history is still moving to this node. */
 const readHistory: typeof readTask = (parts, id, read, isAbsent) => {
-  const rejection = parts.mesh()?.missingData.historyRejection(parts.store.rangeOf(toTaskId(id)))
-  return rejection === undefined ? readTask(parts, id, read, isAbsent) : Promise.reject(rejection)
+  const taskId = toTaskId(id)
+  const rejection = parts.mesh()?.missingData.historyRejection(parts.store.rangeOf(taskId))
+  const record = rejection && parts.store.inMemory(taskId)
+  // A one-off task's only run is in its record until that run ends.
+  const needsHistory = record === undefined || record.definition.recurring || !record.hasOpenRun
+  return rejection !== undefined && needsHistory
+    ? Promise.reject(rejection)
+    : readTask(parts, id, read, isAbsent)
 }
 
 /** A node that is still joining announces no queue controls, because they may come from its time outside the mesh. */

@@ -114,6 +114,22 @@ test.each(['unreachable', 'failing'])(
   },
 )
 
+test('the run and logs of a running one-off task do not wait for the history of its range', async () => {
+  bed = new MeshFixture(2, { routed: true })
+  bed.handle('work', (run, node) => {
+    run.log('started')
+    return node.sleep(60_000)
+  })
+  await bed.found()
+  await bed.call(node => node.schedule({ id: 'long', name: 'work' }))
+  await bed.advance(3000)
+  const { api, engine } = bed.ownerOf('long')
+  const { store } = engine.storage
+  store.historyTransfer.arrivedRanges.add(store.rangeOf('long'))
+  expect(await bed.done(api.runs('long'), 100)).toMatchObject([{ state: 'running' }])
+  expect(await bed.done(api.logs('long'), 100)).toMatchObject([{ line: 'started' }])
+})
+
 test.each([
   ['at-most-once', 2],
   ['at-least-once', 1],
