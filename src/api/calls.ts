@@ -608,9 +608,10 @@ export class EngineCalls implements LinkUser {
     const batch = this.#batch
     if (batch.count === 0) batch.firstN = this.#nextRequestNumber
     const index = batch.count++
-    if (this.#fifoGate !== undefined && isInOrder(input)) {
+    const fifoQueue = this.#fifoGate && fifoQueueOfInput(input)
+    if (fifoQueue !== undefined) {
       batch.fifoQueues ??= new Set()
-      batch.fifoQueues.add(fifoQueueOfInput(input))
+      batch.fifoQueues.add(fifoQueue)
     }
     if (input.isGenerated) this.#write(input, this.#callerId, this.#nextRequestNumber++)
     else this.#appendWithUserId(input, index)

@@ -4,15 +4,17 @@
  * The calls that wait here share the next request.
  */
 
+import { fifoQueueOf } from '../engine/requests/call-order.ts'
 import type { DefinitionInput } from '../model/task/definition.ts'
 import { decodePolicy } from '../model/task/policy-text.ts'
 
-export function isInOrder({ policyText }: DefinitionInput): boolean {
-  return decodePolicy(policyText).policy.inOrder === true
+/** Returns undefined unless the task has `inOrder`. */
+export function fifoQueueOfInput({ name, policyText }: DefinitionInput): string | undefined {
+  return fifoQueueOf({ ...decodePolicy(policyText), name })
 }
 
-export function fifoQueueOfInput({ name, policyText }: DefinitionInput): string {
-  return `${name}\0${decodePolicy(policyText).tenant ?? ''}`
+export function isInOrder(input: DefinitionInput): boolean {
+  return fifoQueueOfInput(input) !== undefined
 }
 
 export class FifoGate {
@@ -34,7 +36,10 @@ export class FifoGate {
 
   blocks(tasks: readonly DefinitionInput[]): boolean {
     if (this.#heldQueues.size === 0) return false
-    return tasks.some(task => isInOrder(task) && this.#heldQueues.has(fifoQueueOfInput(task)))
+    return tasks.some(task => {
+      const queue = fifoQueueOfInput(task)
+      return queue !== undefined && this.#heldQueues.has(queue)
+    })
   }
 
   /** Returns the leading tasks that fit in one request. */
