@@ -544,6 +544,13 @@ export class Mesh implements MeshCalls {
     return this.ranges.replication?.holdDeliveries(except)
   }
 
+  async fetchHistoryOf(taskId: string, limit: number): Promise<boolean> {
+    const range = this.#store.rangeOf(taskId)
+    return (
+      this.ranges.owners.owns(range) && (await this.#historySync?.fetchTask(range, taskId, limit)) === true
+    )
+  }
+
   /** Returns an error if this node is on the minority side. Even if both sides are primary, settings need half of the nodes. */
   inSmallerPart(): CarillonError | undefined {
     const { stores } = this.membership.view

@@ -19,8 +19,10 @@ import type { CallServices, CallsParts } from './call-services.ts'
 import { type Command, toTaskId } from './change-tasks.ts'
 import { withIncidents } from './explain/incidents.ts'
 import { handleHistorySync } from './history.ts'
+import { RUNS_MAX } from './queries.ts'
 import { listQueues } from './queue-list.ts'
 import type { Responder } from './results.ts'
+import { RUNS_WITH_LOGS_MAX } from './task-details.ts'
 
 /**
  * The methods in the handler table. Commands (change-tasks.ts) and result calls (results.ts) send their own responses
@@ -46,13 +48,14 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
           wantsRunPayload === true ? services.details.taskWithRunPayload(id) : services.details.task(id),
         ({ task }) => task === null && isBestEffort !== true,
       ),
-    runs: ({ id, limit }) => readHistory(parts, id, () => services.details.runs(id, limit)),
+    runs: ({ id, limit }) =>
+      readTask(parts, id, () => withHistory(parts, id, limit, () => services.details.runs(id, limit))),
     'retry-plan': request => readTask(parts, request.id, () => services.commands.planRetry(request)),
     logs: async ({ id }) => ({
-      logs: await readHistory(
+      logs: await readTask(
         parts,
         id,
-        () => services.details.logs(id),
+        () => withHistory(parts, id, RUNS_WITH_LOGS_MAX, () => services.details.logs(id)),
         async logs => logs.length === 0 && (await services.details.task(toTaskId(id))).task === null,
       ),
     }),
@@ -214,16 +217,26 @@ async function readTask<T>(
   return response
 }
 
-/** Like `readTask`, but also rejects while the task's run history is still moving to this node. */
-const readHistory: typeof readTask = (parts, id, read, isAbsent) => {
+/** Calls `read` once this node has the task's newest runs, up to `limit`. A run ID can also name an older run. */
+async function withHistory<T>(
+  parts: CallsParts,
+  id: string,
+  limit: number,
+  read: () => Promise<T>,
+): Promise<T> {
   const taskId = toTaskId(id)
-  const rejection = parts.mesh()?.missingData.historyRejection(parts.store.rangeOf(taskId))
+  const mesh = parts.mesh()
+  const rejection = mesh?.missingData.historyRejection(parts.store.rangeOf(taskId))
   const record = rejection && parts.store.inMemory(taskId)
   // A one-off task's only run is in its record until that run ends.
   const needsHistory = record === undefined || record.definition.recurring || !record.hasOpenRun
-  return rejection !== undefined && needsHistory
-    ? Promise.reject(rejection)
-    : readTask(parts, id, read, isAbsent)
+  if (
+    rejection !== undefined &&
+    needsHistory &&
+    !(await mesh?.fetchHistoryOf(taskId, taskId === id ? limit : RUNS_MAX))
+  )
+    throw rejection
+  return await read()
 }
 
 /** A node that is still joining announces no queue controls, because they may come from its time outside the mesh. */

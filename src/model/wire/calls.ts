@@ -101,6 +101,7 @@ const isSelection = check<Selection>(
 const isReportedStep = check<'first-step' | 'later-step'>(
   value => value === 'first-step' || value === 'later-step',
 )
+const isRejectionReceipt = check<RejectionReceipt>(value => value === 'received' || value === 'deferred')
 const isRunOfGeneration = check<{ readonly life: number; readonly instant: number }>(
   value => isObject<Record<string, unknown>>(value) && isNumber(value.life) && isNumber(value.instant),
 )
@@ -480,8 +481,22 @@ export const CALLS = {
     answer<{ after: string; batches: readonly string[] }>(),
     { waits: 'up to waitMs' },
   ),
-  /** Cancels a waiting call. `sessionAt` is the time at which the session began, by the caller's clock. */
-  forget: defineNodeCall({ call: isCount, sessionAt: optional(isNumber) }, answer<EmptyResponse>()),
+  /**
+   * Cancels a waiting call. No call has the number 0, so that call carries notices that version 0.5.0 can ignore.
+   *
+   * - `sessionAt` is the time at which the session began, by the caller's clock.
+   * - `resendsUpTo` marks the following calls up to that number as resent. A relay that sends it also sends receipts.
+   * - `rejection` is the receipt for the call's rejection.
+   */
+  forget: defineNodeCall(
+    {
+      call: isCount,
+      sessionAt: optional(isNumber),
+      resendsUpTo: optional(isCount),
+      rejection: optional(isRejectionReceipt),
+    },
+    answer<EmptyResponse>(),
+  ),
   /** Returns the addresses of the live members. The list is empty on a standalone node. */
   peers: defineNodeCall({}, answer<{ addresses: readonly string[] }>()),
   /** Creates a join token for one other node, valid for `ttlMs`. */
@@ -568,9 +583,18 @@ export const CALLS = {
    * Returns what this node recorded about the attempts of the run scheduled for `at`. The task's owner sends this call.
    */
   noted: defineNodeCall({ ...TASK_ID_FIELD, at: isNumber }, answer<RunNotesReport>()),
-  /** Returns a page of these ranges' run history, for a replica that has copied their tasks. */
+  /**
+   * Returns a page of these ranges' run history, for a replica that has copied their tasks. With `task`, the pages have
+   * only that task's newest runs, up to `limit`. Version 0.5.0 ignores both fields.
+   */
   'past-runs': defineNodeCall(
-    { ranges: isRangeBitmap, since: isNumber, after: PAGINATION_FIELDS.after },
+    {
+      ranges: isRangeBitmap,
+      since: isNumber,
+      after: PAGINATION_FIELDS.after,
+      task: optional(isString),
+      limit: optional(isCount),
+    },
     answer<CopiedRuns>(),
   ),
   /**
@@ -958,6 +982,9 @@ export type MeshRequest = CallRequest<
   'forget-stores' | 'drain' | 'recover' | 'abandon-commits' | 'ring' | 'ready' | 'attempt' | 'outbox'
 >
 
+/** With `deferred`, the inbox may repeat the rejected call. */
+export type RejectionReceipt = 'received' | 'deferred'
+
 export interface ForgottenStore {
   readonly store: string
   readonly node: string
@@ -1095,6 +1122,8 @@ export interface MeshCalls {
   /** The ranges that this member keeps because a replica has different contents. */
   readonly mismatchedRanges: readonly number[]
   readonly missingData: MissingDataChecks
+  /** Fetches a task's newest runs ahead of its range's history. Returns false if a member has not sent them. */
+  fetchHistoryOf(taskId: string, limit: number): Promise<boolean>
   readonly queueListing: { collect(): Promise<CollectedQueues> }
   readonly others: PeerCalls & {
     readonly self: string

@@ -198,7 +198,7 @@ export class HistorySync {
    * hold the only copy.
    */
   async #fetchMissingHistory(): Promise<void> {
-    const { self, link, links, view, copies } = this.#parts
+    const { self, links, view, copies } = this.#parts
     for (const range of this.#fetchedFrom.keys())
       if (!copies.missingSince.has(range)) this.#fetchedFrom.delete(range)
     for (const { node } of [...links()]) {
@@ -210,18 +210,9 @@ export class HistorySync {
         this.#failedFetches.delete(node)
       } else this.#failedFetches.set(node, (this.#failedFetches.get(node) ?? 0) + 1)
     }
-    // A draining member is `gone`, but stays connected until its history has been fetched. On a shared database, it
-    // also returns if its engine stops during the drain.
-    const isKeptOnce = view().isKeptOnce === true
-    const others = view().stores.filter(
-      ({ node, state }) => node !== self && (state !== 'gone' || isKeptOnce || link(node) !== undefined),
-    )
+    const { others, awaited } = this.#sources()
     const isFetchedFrom = (members: typeof others, range: number): boolean =>
       members.every(({ node }) => this.#wasFetchedFrom(node, range))
-    // In a mesh, queries do not wait for an unreachable or failing member, because other replicas have the same history.
-    const isResponsive = (node: string): boolean =>
-      link(node) !== undefined && (this.#failedFetches.get(node) ?? 0) < FAILED_FETCHES_MAX
-    const awaited = others.filter(({ node }) => isKeptOnce || isResponsive(node))
     for (const range of copies.arrivedRanges)
       if (isFetchedFrom(awaited, range)) copies.arrivedRanges.delete(range)
     const fetched = [...copies.missingSince.keys()].filter(range => isFetchedFrom(others, range))
@@ -229,6 +220,29 @@ export class HistorySync {
     for (const range of fetched) this.#fetchedFrom.delete(range)
     for (const { store, state } of view().stores) if (state === 'gone') this.#skip(store, fetched)
     copies.markFetched(fetched)
+  }
+
+  /** Fetches a task's newest runs ahead of its range's history. Returns false if a member has not sent them. */
+  async fetchTask(range: number, task: string, limit: number): Promise<boolean> {
+    const nodes = this.#sources().awaited.filter(({ node }) => !this.#wasFetchedFrom(node, range))
+    const ranges = new Map([[range, 0]])
+    const fetches = nodes.map(({ node }) => this.#fetchHistoryFrom(node, ranges, { task, limit }))
+    return (await Promise.all(fetches)).every(Boolean) && !this.#isStopped
+  }
+
+  /** Returns the members that may have history, and those among them for which queries wait. */
+  #sources(): Record<'others' | 'awaited', MemberView['stores']> {
+    const { self, link, view } = this.#parts
+    // A draining member is `gone`, but stays connected until its history has been fetched. On a shared database, it
+    // also returns if its engine stops during the drain.
+    const isKeptOnce = view().isKeptOnce === true
+    const others = view().stores.filter(
+      ({ node, state }) => node !== self && (state !== 'gone' || isKeptOnce || link(node) !== undefined),
+    )
+    // In a mesh, queries do not wait for an unreachable or failing member, because other replicas have the same history.
+    const isResponsive = (node: string): boolean =>
+      link(node) !== undefined && (this.#failedFetches.get(node) ?? 0) < FAILED_FETCHES_MAX
+    return { others, awaited: others.filter(({ node }) => isKeptOnce || isResponsive(node)) }
   }
 
   #wasFetchedFrom(node: string, range: number): boolean {
@@ -242,14 +256,18 @@ export class HistorySync {
   }
 
   /** Returns false if the fetch failed and must be retried. */
-  async #fetchHistoryFrom(node: string, ranges: ReadonlyMap<number, number>): Promise<boolean> {
+  async #fetchHistoryFrom(
+    node: string,
+    ranges: ReadonlyMap<number, number>,
+    only?: Pick<CallRequest<'past-runs'>, 'task' | 'limit'>,
+  ): Promise<boolean> {
     const { link, copies, requestTurnEnd } = this.#parts
     const text = encodeRangeSet(ranges.keys())
     const since = Math.min(...ranges.values())
     let after: string | null | undefined
     while (after !== null && !this.#isStopped) {
       if (link(node) === undefined) return false
-      const request: CallRequest<'past-runs'> = { method: 'past-runs', ranges: text, since, after }
+      const request: CallRequest<'past-runs'> = { method: 'past-runs', ranges: text, since, after, ...only }
       const response = ask(this.#parts, node, request, 2 * RESPONSE_TIMEOUT_MS)
       requestTurnEnd()
       try {

@@ -20,6 +20,7 @@ import {
   decodePosition,
   encodePosition,
   HISTORY_KEY_PREFIX_BYTES,
+  type HistoryRun,
   historyKeysOlderThan,
   historyPositionOf,
   hourOf,
@@ -169,7 +170,7 @@ export class HistoryTransfer {
     after: Uint8Array | undefined,
   ): Promise<HistoryTransferPage> {
     const hours: Array<CopiedRuns['counts'][number]> = []
-    const { nodesByStartId, counts } = this.#history
+    const { counts } = this.#history
     if (after === undefined)
       for await (const { hour, range, counts: all } of counts.between(hourOf(since), Number.MAX_SAFE_INTEGER))
         if (ranges.has(range)) hours.push([hour, range, Object.fromEntries(all)])
@@ -185,10 +186,28 @@ export class HistoryTransfer {
       ...{ since, until: Number.MAX_VALUE, state: undefined, ranges, after, limit: PAGE_SIZE },
       fits: () => true,
     })
-    const notes = await this.#reader.notesOf(page.runs)
+    return { ...(await this.#copyOf(page.runs)), counts: hours, successes, after: page.after }
+  }
+
+  /** Returns a page of one task's newest runs. */
+  async pageOfTask(
+    { range, id }: { readonly range: number; readonly id: string },
+    limit: number,
+    after: Uint8Array | undefined,
+  ): Promise<HistoryTransferPage> {
+    const placeOf = ({ ended }: HistoryRun): Uint8Array => encodePosition(historyPositionOf(ended))
+    const all = await this.#reader.runsOfTask(range, id, limit)
+    const rest = after === undefined ? all : all.filter(run => Buffer.compare(placeOf(run), after) > 0)
+    const last = rest.length > PAGE_SIZE ? rest[PAGE_SIZE - 1] : undefined
+    const copy = await this.#copyOf(rest.slice(0, PAGE_SIZE))
+    return { ...copy, counts: [], successes: [], after: last && placeOf(last) }
+  }
+
+  async #copyOf(found: readonly HistoryRun[]): Promise<Pick<CopiedRuns, 'runs' | 'starts'>> {
+    const notes = await this.#reader.notesOf(found)
     const named: Record<string, string> = {}
     const runs: Array<CopiedRuns['runs'][number]> = []
-    for (const [i, run] of page.runs.entries()) {
+    for (const [i, run] of found.entries()) {
       const { kind, value } = run
       const note = notes[i]
       const place = encodePosition(historyPositionOf(run.ended))
@@ -198,10 +217,10 @@ export class HistoryTransfer {
         toBase64(value),
         note === undefined ? '' : toBase64(encodeNotes(note)),
       ])
-      const node = nodesByStartId.nodeOf(run.start)
+      const node = this.#history.nodesByStartId.nodeOf(run.start)
       if (node !== undefined) named[hexOf(run.start)] = node
     }
-    return { runs, starts: named, counts: hours, successes, after: page.after }
+    return { runs, starts: named }
   }
 
   /** Stores a page from another replica, and returns the next cursor. Throws CorruptBytes without changing anything. */

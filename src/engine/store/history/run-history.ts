@@ -98,6 +98,7 @@ export class RunHistoryStore {
   version = 0
   #countedSeq = 0
   #isCounting = true
+  #lastAdoption = Promise.resolve()
   /** True if the store had no run history when it was opened. */
   isNew = false
   /** Attempt notes that are waiting to be written. */
@@ -403,10 +404,21 @@ export class RunHistoryStore {
   }
 
   /** Stores runs from another replica. `extraOps` are written in the same batch. */
-  async adopt(
+  adopt(
     runs: readonly Pick<UnflushedRun, 'kind' | 'place' | 'value'>[],
     extraOps: readonly StoreOp[],
     sync = false,
+  ): Promise<void> {
+    const adopt = (): Promise<void> => this.#adopt(runs, extraOps, sync)
+    // Concurrent copies of one run would both count towards the history's size.
+    this.#lastAdoption = this.#lastAdoption.then(adopt, adopt)
+    return this.#lastAdoption
+  }
+
+  async #adopt(
+    runs: readonly Pick<UnflushedRun, 'kind' | 'place' | 'value'>[],
+    extraOps: readonly StoreOp[],
+    sync: boolean,
   ): Promise<void> {
     const keys = runs.map(({ kind, place }) => historyKey(kind, place))
     const known = await this.#store.getMany(keys)
