@@ -184,8 +184,6 @@ export class EngineCalls implements LinkUser {
     this.#window = options.windowClock && new CallWindow(options.windowClock)
     this.#windowClock = options.windowClock
     this.#fifoGate = options.defers === true ? new FifoGate(BATCH_BYTES_MAX) : undefined
-    // On a shared database, the mark 0 identifies the requests that the inbox may repeat.
-    if (options.windowClock !== undefined) this.#nextRequestNumber = 1
     this.#onEvent = onEvent
     this.#callerId = ports.random.bytes(CALLER_BYTES)
     this.#callerHex = Buffer.from(this.#callerId).toString('hex')
@@ -238,7 +236,7 @@ export class EngineCalls implements LinkUser {
     this.#unacknowledgedTaskCount += inputs.length
     const window =
       this.#plainWindow !== undefined && inputs.every(isPlainInput) ? this.#plainWindow : this.#window
-    const fifoGate = this.#fifoGate !== undefined && inputs.some(isInOrder) ? this.#fifoGate : undefined
+    const fifoGate = this.#fifoGateFor(inputs)
     if (window !== undefined && (fifoGate !== undefined || !window.admit(inputs.length)))
       return this.#scheduleLater(window, inputs, signal, {
         send: part => this.#scheduleNow(window, part, signal, mayDefer),
@@ -248,6 +246,10 @@ export class EngineCalls implements LinkUser {
     if (signal === undefined) return sent
     const userIds = userIdsOf(inputs)
     return abortable(sent, signal, () => this.#recordAborted(userIds))
+  }
+
+  #fifoGateFor(inputs: readonly DefinitionInput[]): FifoGate | undefined {
+    return this.#fifoGate !== undefined && inputs.some(isInOrder) ? this.#fifoGate : undefined
   }
 
   #recordAborted(userIds: readonly string[]): void {
@@ -369,8 +371,10 @@ export class EngineCalls implements LinkUser {
     if (rejection !== undefined) return Promise.reject(rejection)
     this.#unacknowledgedTaskCount += inputs.length
     const send: WaitingListHost['send'] = (part, from) => this.#scheduleNowAs(request, from, part, mayDefer)
-    if (this.#window?.admit(inputs.length) === false)
-      return this.#scheduleLater(this.#window, inputs, signal, { send, fifoGate: undefined }, false)
+    const window = this.#window
+    const fifoGate = this.#fifoGateFor(inputs)
+    if (window !== undefined && (fifoGate !== undefined || !window.admit(inputs.length)))
+      return this.#scheduleLater(window, inputs, signal, { send, fifoGate }, false)
     const sent = send(inputs, 0)
     return signal === undefined ? sent : abortable(sent, signal, () => undefined)
   }
@@ -608,16 +612,16 @@ export class EngineCalls implements LinkUser {
     const batch = this.#batch
     if (batch.count === 0) batch.firstN = this.#nextRequestNumber
     const index = batch.count++
-    const fifoQueue = this.#fifoGate && fifoQueueOfInput(input)
-    if (fifoQueue !== undefined) {
-      batch.fifoQueues ??= new Set()
-      batch.fifoQueues.add(fifoQueue)
-    }
     if (input.isGenerated) this.#write(input, this.#callerId, this.#nextRequestNumber++)
     else this.#appendWithUserId(input, index)
   }
 
   #write(input: DefinitionInput, caller: Uint8Array, n: number): void {
+    const fifoQueue = this.#fifoGate && fifoQueueOfInput(input)
+    if (fifoQueue !== undefined) {
+      this.#batch.fifoQueues ??= new Set()
+      this.#batch.fifoQueues.add(fifoQueue)
+    }
     const at = this.#batchDefinitions.position
     this.#batchDefinitions.u32le(0)
     writeDefinition(this.#batchDefinitions, input, caller, n)

@@ -3,7 +3,7 @@
  * ready.
  */
 
-import { fifoQueueOf, type TaskCallSequencer } from '../engine/requests/call-order.ts'
+import type { TaskCallSequencer } from '../engine/requests/call-order.ts'
 import { CarillonError, isCarillonError, withCallerStack } from '../errors.ts'
 import { inParallel } from '../lib/in-parallel.ts'
 import { nodeText } from '../lib/text.ts'
@@ -15,7 +15,7 @@ import { isExported } from '../model/task/options/export.ts'
 import type { AnyTaskOptions, CommandOptions } from '../model/task/options/options.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { defineTask, type TaskDefaults } from '../model/task/options/validate.ts'
-import { decodePolicy, type Origin, queueNameOf } from '../model/task/policy-text.ts'
+import { type Origin, queueNameOf } from '../model/task/policy-text.ts'
 import { BROADCAST_ID_PREFIX } from '../model/task/record-kind.ts'
 import { hasScheduleEnded, recurrenceOf } from '../model/task/schedule/recurrence.ts'
 import { hasPendingRuns, type StatusView, type TaskView } from '../model/task/views.ts'
@@ -27,6 +27,7 @@ import { type EngineCalls, pendingMemoryOf, type SendOptions } from './calls.ts'
 import type { ScheduledBody } from './contracts/common-calls.ts'
 import { FOR_REMOTE_CALLER } from './contracts/constants.ts'
 import type { HostSelector } from './fan-out/plan.ts'
+import { fifoQueueOfInput } from './fifo-gate.ts'
 import type { HandlerRegistry } from './handlers/handler-registry.ts'
 import { runOutcomeError } from './handlers/run-errors.ts'
 import { tracing } from './handlers/tracing.ts'
@@ -466,8 +467,8 @@ export class Scheduling {
   }
 }
 
-function fifoKeysOf({ name, policyText }: DefinitionInput): Array<{ readonly id: string }> {
-  const id = fifoQueueOf({ ...decodePolicy(policyText), name })
+function fifoKeysOf(input: DefinitionInput): Array<{ readonly id: string }> {
+  const id = fifoQueueOfInput(input)
   return id === undefined ? [] : [{ id }]
 }
 

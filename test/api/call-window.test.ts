@@ -113,7 +113,7 @@ test('the retry of a call that has waited repeats its request', async () => {
   void calls.schedule(tasks('b', 1, 60_000))
   await pass()
   const [first, retry] = sent().slice(500)
-  expect([retry?.requestNumber, retry?.at]).toEqual([501, first?.at])
+  expect([retry?.requestNumber, retry?.at]).toEqual([500, first?.at])
 })
 
 test('the parts of a list with a request ID keep their positions', async () => {
@@ -167,7 +167,7 @@ test('an aborted list is sent completely once its first part is sent, and its re
   await answerAll()
   void calls.schedule(list)
   await answerAll()
-  const numbers = list.map((_, i) => i + 1)
+  const numbers = [...list.keys()]
   expect(sent().map(({ requestNumber }) => requestNumber)).toEqual([...numbers, ...numbers])
 })
 

@@ -72,11 +72,7 @@ export class Requests {
     const { clock, events, random } = context
     events.subscribe(this.subscribers)
     this.#waitedCalls = new WaitedCalls(() => clock.now())
-    this.#rejectedRequests = new RejectedRequests({
-      ...context,
-      isDeferralUsed: () => this.inbox?.deferredCalls.isInUse === true,
-      hasOlderMember: () => this.#engine.mesh?.hasOlderMember === true,
-    })
+    this.#rejectedRequests = new RejectedRequests({ ...context, waitedCalls: this.#waitedCalls })
     const { lifecycle, recordCache } = engine.execution
     const creator = new TaskCreator({
       ...context,

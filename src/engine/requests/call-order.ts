@@ -81,6 +81,9 @@ export class TaskCallSequencer {
 // A rejection that only preserves order is not recorded, so it cannot cause more rejections. The state is one number
 // per range and session. The cost is an occasional retry of an unrelated task in the same range.
 //
+// A rejection that the forwarder does not retry ends the round too, but only once the caller has received it. The owner
+// executes the round's later calls, and stores the rejection with them (rejected-requests.ts).
+//
 // A batch that waits for the scan at startup is rejected in every round, so the unrelated tasks would never get through.
 // Such a rejection therefore holds only the batch's keys, which are its task IDs and FIFO queues. A batch that is
 // rejected because of a held key holds its own keys too. The keys are forgotten after the scan.
@@ -90,16 +93,24 @@ export function isRetryableRejection(rejection: unknown): boolean {
   return isCarillonError(rejection, 'NOT_OWNER') || isCarillonError(rejection, 'CLOSED')
 }
 
+let sessionCount = 0
+
 /** Tracks the rejected rounds of one session. */
 export class RejectedRounds {
-  /** For each range, the latest round in which a change was rejected. */
-  readonly #rejectedRounds = new Map<number, RejectedRound>()
-  /** For each task ID and FIFO queue, the latest round that holds it. */
-  readonly #heldKeys = new Map<string, HeldKey>()
+  readonly #session: SessionRounds = { number: sessionCount++, rejected: new Map(), heldKeys: new Map() }
 
-  at(number: number): RetryRound {
-    return new NumberedRound(this.#rejectedRounds, this.#heldKeys, number)
+  at(number: number, isResend = false): RetryRound {
+    return new NumberedRound(this.#session, number, isResend)
   }
+}
+
+interface SessionRounds {
+  /** Unique in this process. */
+  readonly number: number
+  /** For each range, the latest round in which a change was rejected. */
+  readonly rejected: Map<number, RejectedRound>
+  /** For each task ID and FIFO queue, the latest round that holds it. */
+  readonly heldKeys: Map<string, HeldKey>
 }
 
 /**
@@ -107,6 +118,10 @@ export class RejectedRounds {
  * one change is rejected, the round's later calls to that range are rejected too.
  */
 export interface RetryRound {
+  /** Tells the round from all others, including those of other sessions. Undefined if calls are not forwarded. */
+  readonly name: string | undefined
+  /** True if an owner may have rejected this call before, without the caller's knowledge. */
+  readonly isResend: boolean
   /**
    * Returns the error for a change, or undefined if it may execute. `rejection` is the node's own reason to reject it,
    * and ends the round if it is retryable.
@@ -130,6 +145,8 @@ export interface RetryRound {
  * unchanged.
  */
 export const NO_RETRY_ROUND: RetryRound = {
+  name: undefined,
+  isResend: false,
   checkChange: (_, rejection) => rejection,
   checkQuery: (_, rejection) => rejection,
   about: () => NO_RETRY_ROUND,
@@ -151,51 +168,51 @@ interface HeldKey extends RejectedRound {
 }
 
 class NumberedRound implements RetryRound {
-  readonly #rejectedRounds: Map<number, RejectedRound>
-  readonly #heldKeys: Map<string, HeldKey>
+  readonly isResend: boolean
+  readonly #session: SessionRounds
   readonly #number: number
   readonly #id: string | undefined
 
-  constructor(
-    rejectedRounds: Map<number, RejectedRound>,
-    heldKeys: Map<string, HeldKey>,
-    number: number,
-    id?: string,
-  ) {
-    this.#rejectedRounds = rejectedRounds
-    this.#heldKeys = heldKeys
+  constructor(session: SessionRounds, number: number, isResend: boolean, id?: string) {
+    this.isResend = isResend
+    this.#session = session
     this.#number = number
     this.#id = id
   }
 
+  get name(): string {
+    return `${this.#session.number} ${this.#number} `
+  }
+
   about(id: string): RetryRound {
-    return new NumberedRound(this.#rejectedRounds, this.#heldKeys, this.#number, id)
+    return new NumberedRound(this.#session, this.#number, this.isResend, id)
   }
 
   get hasHeldKeys(): boolean {
-    return this.#heldKeys.size > 0
+    return this.#session.heldKeys.size > 0
   }
 
   hold(range: number, key: string, reason: CarillonError): void {
-    if (this.checkKey(key) === undefined) this.#heldKeys.set(key, { number: this.#number, reason, range })
+    if (this.checkKey(key) === undefined)
+      this.#session.heldKeys.set(key, { number: this.#number, reason, range })
   }
 
   checkKey(key: string): CarillonError | undefined {
-    const held = this.hasHeldKeys ? this.#heldKeys.get(key) : undefined
+    const held = this.hasHeldKeys ? this.#session.heldKeys.get(key) : undefined
     return held !== undefined && this.#number <= held.number ? held.reason : undefined
   }
 
   releaseKeys(): void {
-    for (const held of this.#heldKeys.values())
-      if (held.number > (this.#rejectedRounds.get(held.range)?.number ?? -1))
-        this.#rejectedRounds.set(held.range, held)
-    this.#heldKeys.clear()
+    for (const held of this.#session.heldKeys.values())
+      if (held.number > (this.#session.rejected.get(held.range)?.number ?? -1))
+        this.#session.rejected.set(held.range, held)
+    this.#session.heldKeys.clear()
   }
 
   checkChange(range: number, rejection: CarillonError | undefined): CarillonError | undefined {
     if (rejection === undefined) return this.checkQuery(range, undefined)
     if (isRetryableRejection(rejection) && this.#rejectionIn(range) === undefined)
-      this.#rejectedRounds.set(range, { number: this.#number, reason: rejection })
+      this.#session.rejected.set(range, { number: this.#number, reason: rejection })
     return rejection
   }
 
@@ -208,7 +225,7 @@ class NumberedRound implements RetryRound {
   }
 
   #rejectionIn(range: number): RejectedRound | undefined {
-    const latest = this.#rejectedRounds.size === 0 ? undefined : this.#rejectedRounds.get(range)
+    const latest = this.#session.rejected.size === 0 ? undefined : this.#session.rejected.get(range)
     return latest !== undefined && this.#number <= latest.number ? latest : undefined
   }
 }

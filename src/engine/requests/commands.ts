@@ -43,7 +43,7 @@ import type { HistoryQueries } from './history.ts'
 import { journalResponse } from './journal-response.ts'
 import { isOpenRemotely, notReplicatedYet } from './merge-responses.ts'
 import { notFound } from './queries.ts'
-import { type RejectedRequests, storedRejectionOf } from './rejected-requests.ts'
+import type { RejectedRequests } from './rejected-requests.ts'
 import { definitionOf, restore, retriedChildOf } from './restore.ts'
 import type { Responder } from './results.ts'
 import type { TaskCreator } from './schedule/task-creator.ts'
@@ -231,10 +231,14 @@ export class Commands {
     position.addStrict(task)
     position.needsMajority = true
     if (known?.answer !== undefined) {
-      const rejection = storedRejectionOf(known)
-      if (rejection !== undefined) throw rejection
       if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
       return this.#respondAfterCommit(responder, call, JSON.parse(known.answer) as object, position, method)
+    }
+    const rejected = this.#parts.rejectedRequests.find(request, round)
+    if (rejected !== undefined) {
+      if (!this.#parts.waitedCalls.isDeferred(request)) throw rejected.error
+      if (rejected.dot !== undefined) position.addAll(rejected.dot.range, [rejected.dot])
+      return this.#finish(responder, call, request, record, { id, cancelled: false }, position)
     }
     const refusal =
       (isFirm ? undefined : this.#parts.refusal()) ??
@@ -243,7 +247,7 @@ export class Commands {
         ? store.requestIdRefusal(now(), isFirm ? 'essential' : 'ordinary')
         : undefined)
     if (refusal !== undefined) {
-      this.#parts.rejectedRequests.addCommand(request, refusal)
+      this.#parts.rejectedRequests.add(request, round, refusal)
       throw round.checkChange(range, refusal)
     }
     const isOver =
@@ -261,7 +265,7 @@ export class Commands {
       return this.#finish(responder, call, request, record, { id, cancelled: false }, position)
     const isUnknown = record === undefined && !hasEnded && store.lastGenerationOf(taskId) === undefined
     if (isUnknown && method === 'cancel') {
-      const answer = this.#withOvertaken(request, task, () => ({ id, cancelled: false, isUnknown }))
+      const answer = this.#withOvertaken(request, round, task, () => ({ id, cancelled: false, isUnknown }))
       return this.#finish(responder, call, request, record, answer, position)
     }
     const parts = {
@@ -282,14 +286,16 @@ export class Commands {
         const restored = restore({ ...parts, events: this.#parts.events }, request, record)
         return this.#finish(responder, call, request, restored.record, restored.answer, position)
       }
-      const answer = this.#withOvertaken(request, task, () => applyCommand(parts, request, record, role))
+      const answer = this.#withOvertaken(request, round, task, () =>
+        applyCommand(parts, request, record, role),
+      )
       // A retry with a new payload can give the task a new record.
       const changed = (method === 'retry' ? store.inMemory(taskId) : undefined) ?? record
       this.#finish(responder, call, request, changed, answer, position)
     } catch (error) {
       // A bulk operation can be rejected for more tasks than fit into memory.
       if (record !== undefined && 'ifUnchanged' in request) store.release(record)
-      if (isCarillonError(error)) this.#parts.rejectedRequests.addCommand(request, error)
+      if (isCarillonError(error)) this.#parts.rejectedRequests.add(request, round, error)
       // For an at-most-once or exactly-once task, the error may rest on uncommitted state. Send it only after that
       // state has committed and Raft has confirmed that this node is still the owner.
       if (position.strict.size === 0 || !isCarillonError(error)) throw error
@@ -304,15 +310,20 @@ export class Commands {
   }
 
   /** Commits a command together with the responses to the rejected requests that it has overtaken. */
-  #withOvertaken(request: CallRequest<Command>, task: OwnedTask, apply: () => object): object {
+  #withOvertaken(
+    request: CallRequest<Command>,
+    round: RetryRound,
+    task: OwnedTask,
+    apply: () => object,
+  ): object {
     const { rejectedRequests } = this.#parts
-    if (!rejectedRequests.mayOvertake(request)) return apply()
+    if (!rejectedRequests.mayOvertake(request, round)) return apply()
     let answer!: object
     this.#parts.commitLog().atomically(task, () => {
       // A cancellation removes the record with which a strict task's requests are committed.
-      if (request.method === 'cancel') rejectedRequests.journalOvertaken(request)
+      if (request.method === 'cancel') rejectedRequests.journalOvertaken(request, round)
       answer = apply()
-      rejectedRequests.journalOvertaken(request)
+      rejectedRequests.journalOvertaken(request, round)
     })
     return answer
   }

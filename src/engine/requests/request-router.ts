@@ -11,6 +11,7 @@ import {
   callDefinitionOf,
   type EngineEvent,
   isTaskRequest,
+  type RejectionReceipt,
   type TaskFilter,
   type TaskRequest,
 } from '../../model/wire/calls.ts'
@@ -35,9 +36,18 @@ import type { Session, SessionHost } from './session.ts'
 
 /** Receives the responses to its calls. Usually a session. */
 export interface Client {
+  /** Set if the client resends calls after a failover, and sends a receipt for each rejection. */
+  readonly resendsUpTo?: number | undefined
   scheduled(call: number, results: ScheduleResults, count: number, copies: number): void
   answerText(call: number, json: string): void
   refuse(call: number, error: unknown): void
+}
+
+/** A batch of tasks that one caller schedules. */
+export interface TaskBatch {
+  readonly method: 'schedule'
+  readonly definitions: readonly Definition[]
+  readonly mark: number
 }
 
 /** The mesh components that send calls to other nodes (src/engine/mesh/peers). */
@@ -45,7 +55,9 @@ interface Peers {
   readonly forwarder: {
     schedule(client: Client, call: number, definitions: readonly Definition[], mark: number): void
     call(client: Client, call: number, request: TaskRequest): void
+    reject(client: Client, call: number, request: TaskBatch | TaskRequest, error: CarillonError): void
     forget(client: Client, call: number): void
+    confirmRejection(client: Client, call: number, receipt: RejectionReceipt): void
     gone(client: Client): void
   }
   readonly taskListing: {
@@ -110,7 +122,7 @@ export class RequestRouter implements SessionHost {
       const count = definitions.length
       const scheduled = (results: ScheduleResults, copies: number): void =>
         session.scheduled(call, results, count, copies)
-      this.scheduleHere(definitions, mark, { scheduled }, session.round)
+      this.scheduleHere(definitions, mark, { scheduled }, session.roundOf(call))
     }
   }
 
@@ -118,18 +130,29 @@ export class RequestRouter implements SessionHost {
     const isLocalOnly = callDefinitionOf(request.method)?.isLocal === true
     if (session.options.remote === true && isLocalOnly) return session.refuse(call, localOnlyError())
     const peers = this.#peersFor(session)
-    if (peers === undefined) return this.callHere(session, call, request, session.round)
+    if (peers === undefined) return this.callHere(session, call, request, session.roundOf(call))
     if (isTaskRequest(request)) return peers.forwarder.call(session, call, request)
     if (request.method === 'forget') {
-      peers.forwarder.forget(session, request.call)
+      if (request.rejection === undefined) peers.forwarder.forget(session, request.call)
+      else peers.forwarder.confirmRejection(session, request.call, request.rejection)
       return session.answer(call, {})
     }
     const listed = startMeshListing(peers, request)
-    if (listed === undefined) return this.callHere(session, call, request, session.round)
+    if (listed === undefined) return this.callHere(session, call, request, session.roundOf(call))
     listed.then(
       page => session.answer(call, page),
       (error: unknown) => this.#reject(session, call, error),
     )
+  }
+
+  /** Rejects a change without routing it. The forwarder keeps the session's later calls behind the rejection. */
+  rejectChange(session: Session, call: number, request: TaskBatch | CallRequest, error: CarillonError): void {
+    const forwarder = this.#peersFor(session)?.forwarder
+    if (forwarder !== undefined && (request.method === 'schedule' || isTaskRequest(request)))
+      return forwarder.reject(session, call, request, error)
+    if (request.method !== 'schedule') return session.refuse(call, error)
+    const count = request.definitions.length
+    session.scheduled(call, new Array(count).fill(error), count, 0)
   }
 
   /** Routes a call that the engine makes itself. */

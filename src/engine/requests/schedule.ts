@@ -23,7 +23,7 @@ import { pauseAging } from '../store/request-log.ts'
 import type { RequestPacer } from '../store/request-pacer.ts'
 import { hasCalendars } from './calendars.ts'
 import { fifoQueueOf, orderKeysOfTask, type RetryRound, type TaskCallSequencer } from './call-order.ts'
-import { type RejectedRequests, storedRejectionOf } from './rejected-requests.ts'
+import type { RejectedRequests } from './rejected-requests.ts'
 import { outboxReceiptIdOf, writeOutboxReceipt } from './schedule/outbox-receipts.ts'
 import { EXISTS, findRequest, REPLACED, type ScheduleResult } from './schedule/results.ts'
 import { sameDefinition, TaskUpsert, type TaskUpsertParts } from './schedule/upsert.ts'
@@ -83,7 +83,7 @@ export class ScheduleCalls {
       await this.#parts.lifecycle.exceptions.calendars.refresh()
     } catch (error) {
       if (!isCarillonError(error)) throw error
-      return this.#rejectBatch(definitions, mark, round, error)
+      return this.#rejectBatch(definitions, round, error)
     }
     return this.#schedule(definitions, mark, round)
   }
@@ -112,7 +112,7 @@ export class ScheduleCalls {
       (mayHaveRequestId ? store.requestIdRefusal(at, first.recurring ? 'essential' : 'ordinary') : undefined)
     // A bulk cancellation is a way to free disk space.
     const isExempt = refusal?.code === 'STORE_FULL' && definitions.every(({ name }) => isBulkHandler(name))
-    if (refusal !== undefined && !isExempt) return this.#rejectBatch(definitions, mark, round, refusal)
+    if (refusal !== undefined && !isExempt) return this.#rejectBatch(definitions, round, refusal)
     // This registers the caller, so a rejected call must not get here.
     store.requests.raiseMark(caller, mark, at)
     const delayMs = mayHaveRequestId ? this.#parts.pacer.delayOf(store.requests.callerBytes - bytesBefore) : 0
@@ -132,8 +132,7 @@ export class ScheduleCalls {
     // Include the records that are in memory. They could be evicted during the read and would then look new.
     const ids = definitions.filter(mayExist).map(({ id }) => id)
     return store.load([...ids, ...receipts]).then(scheduleAll, (error: unknown) => {
-      if (isCarillonError(error, 'STORE_UNREACHABLE'))
-        return this.#rejectBatch(definitions, mark, round, error)
+      if (isCarillonError(error, 'STORE_UNREACHABLE')) return this.#rejectBatch(definitions, round, error)
       throw error
     })
   }
@@ -152,19 +151,16 @@ export class ScheduleCalls {
   /** Rejects a batch, except for repeated requests. Those were already accepted and get their original result. */
   #rejectBatch(
     definitions: readonly Definition[],
-    mark: number,
     round: RetryRound,
     refusal: CarillonError,
   ): ScheduledBatch {
-    const { store, commitLog, waitedCalls, rejectedRequests } = this.#parts
-    // After such a temporary rejection, a row blocks the later calls about its tasks.
-    for (const each of definitions)
-      if (!waitedCalls.isDeferred(each)) rejectedRequests.addTask(each, mark, refusal)
+    const { store, commitLog, rejectedRequests } = this.#parts
+    for (const each of definitions) rejectedRequests.add(each, round, refusal)
     const position = commitLog().position()
     const results = definitions.map(definition =>
       findRequest(this.#parts, definition, false) === undefined
         ? round.checkChange(store.rangeOf(definition.id), refusal)
-        : this.#scheduleOne(definition, definition.caller, mark, round, position),
+        : this.#scheduleOne(definition, definition.caller, round, position),
     )
     return { results, position }
   }
@@ -193,7 +189,7 @@ export class ScheduleCalls {
       const refusal = undecidable?.get(this.#rangeOf(definition)) ?? noQuorum
       const result =
         held?.get(this.#rangeOf(definition)) ??
-        this.#scheduleOne(definition, caller, mark, round, position, refusal)
+        this.#scheduleOne(definition, caller, round, position, refusal)
       if (result !== undefined) {
         if (delaysOnlyCall(result)) held = (held ?? new Map()).set(this.#rangeOf(definition), result)
         results ??= new Array<ScheduleResult | undefined>(definitions.length).fill(undefined)
@@ -283,7 +279,6 @@ export class ScheduleCalls {
   #scheduleOne(
     definition: Definition,
     caller: string,
-    mark: number,
     round: RetryRound,
     position: LogPosition,
     noQuorum?: CarillonError,
@@ -303,6 +298,12 @@ export class ScheduleCalls {
         position.addStrict(task)
       }
       const known = store.requests.find(caller, definition.requestNumber, definition.madeAt, now())
+      const rejected = known === undefined ? this.#parts.rejectedRequests.find(definition, round) : undefined
+      if (rejected !== undefined) {
+        if (rejected.dot !== undefined) position.addAll(rejected.dot.range, [rejected.dot])
+        // A later call has made a deferred task obsolete, so its row needs no warning and no retry.
+        return this.#parts.waitedCalls.isDeferred(definition) ? EXISTS : rejected.error
+      }
       const unchanged =
         known === undefined && !definition.isGenerated && this.#unchangedInMinority(definition)
       if (unchanged) {
@@ -315,18 +316,15 @@ export class ScheduleCalls {
       // A creation overrides no task, so the lease is enough and the voters need no ping.
       if (!definition.isGenerated && store.inMemory(definition.id) !== undefined)
         position.needsMajority = true
-      if (known === undefined) return this.#define(definition, task, position)
+      if (known === undefined) return this.#define(definition, task, round, position)
       // This is a repeated request, and the original change may not be committed yet.
       if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
-      const rejection = storedRejectionOf(known)
-      // A later call has made a deferred task obsolete, so its row needs no warning and no retry.
-      if (rejection !== undefined) return this.#parts.waitedCalls.isDeferred(definition) ? EXISTS : rejection
       return known.answer === EXISTS || known.answer === REPLACED ? known.answer : undefined
     } catch (error) {
       if (isCarillonError(error, 'TOO_OLD')) return this.#resultOfLateRetry(definition, position, error)
       // The call is retried until the owner is ready, so it must not expire.
       if (delaysOnlyCall(error)) pauseAging(store.requests, now())
-      else if (isCarillonError(error)) this.#parts.rejectedRequests.addTask(definition, mark, error)
+      else if (isCarillonError(error)) this.#parts.rejectedRequests.add(definition, round, error)
       if (isCarillonError(error)) return error
       if (error instanceof CorruptBytes) {
         return new CarillonError(
@@ -341,6 +339,7 @@ export class ScheduleCalls {
   #define(
     definition: Definition,
     task: OwnedTask | undefined,
+    round: RetryRound,
     position: LogPosition,
   ): ScheduleResult | undefined {
     const { store, rejectedRequests } = this.#parts
@@ -351,22 +350,23 @@ export class ScheduleCalls {
       return EXISTS
     }
     if (task !== undefined) this.#upsert.moveDeadLetterFor(definition, position)
-    const mayOvertake = rejectedRequests.mayOvertake(definition)
+    const mayOvertake = rejectedRequests.mayOvertake(definition, round)
     if (!mayOvertake && receiptId === undefined && (task === undefined || task.definition === definition))
       return this.#upsert.define(definition, position)
-    return this.#defineAtomically(definition, task, position, receiptId)
+    return this.#defineAtomically(definition, task, round, position, receiptId)
   }
 
   /** This is a separate method so that its closures cause no allocation for ordinary tasks. */
   #defineAtomically(
     definition: Definition,
     task: OwnedTask | undefined,
+    round: RetryRound,
     position: LogPosition,
     receiptId: string | undefined,
   ): ScheduleResult | undefined {
     const define = (): ScheduleResult | undefined => {
       const result = this.#upsert.define(definition, position)
-      this.#parts.rejectedRequests.journalOvertaken(definition)
+      this.#parts.rejectedRequests.journalOvertaken(definition, round)
       // Version 0.5.0 would not expire the receipt.
       if (receiptId !== undefined && !this.#parts.hasOlderMember())
         position.add(writeOutboxReceipt(this.#parts, receiptId))

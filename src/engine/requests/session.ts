@@ -77,7 +77,9 @@ export class Session {
   readonly #out = new FrameWriter(16 * 1024)
   readonly #rejectedRounds = new RejectedRounds()
   /** The retry round of the messages being decoded (call-order.ts). */
-  round: RetryRound = NO_RETRY_ROUND
+  #round: number | undefined
+  /** The calls up to this number are resent. Undefined until the client has sent that number. */
+  resendsUpTo: number | undefined
   #open = true
 
   constructor(
@@ -103,6 +105,12 @@ export class Session {
 
   get isOpen(): boolean {
     return this.#open
+  }
+
+  /** Returns the retry round of the call that is being decoded. */
+  roundOf(call: number): RetryRound {
+    if (this.#round === undefined) return NO_RETRY_ROUND
+    return this.#rejectedRounds.at(this.#round, call <= (this.resendsUpTo ?? -1))
   }
 
   /** Sends the messages buffered during this turn. */
@@ -212,10 +220,12 @@ export class Session {
     if (type === MESSAGE.schedule) return this.#readSchedule(reader)
     if (type === MESSAGE.call) {
       const call = reader.varuint()
-      return this.#host.call(this, call, parseRequest(reader.utf8(JSON_BYTES_MAX)))
+      const request = parseRequest(reader.utf8(JSON_BYTES_MAX))
+      if (request.method === 'forget') this.resendsUpTo = request.resendsUpTo ?? this.resendsUpTo
+      return this.#host.call(this, call, request)
     }
     if (type === MESSAGE.round) {
-      this.round = this.#rejectedRounds.at(reader.varuint())
+      this.#round = reader.varuint()
       return
     }
     if (!this.connection.handleMessage(type, reader)) throw new CorruptBytes(`unknown message type ${type}`)

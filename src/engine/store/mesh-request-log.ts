@@ -114,11 +114,7 @@ export class MeshRequestLog implements Requests {
   /** The request log from before the store joined a mesh. */
   #standaloneLog: { readonly log: RequestLog; readonly until: number } | undefined
   #sweptAt = Number.NEGATIVE_INFINITY
-  /**
-   * Looks up requests whose changes still await a consensus commit. `find` returns them, but they are not persisted or
-   * sent to other replicas.
-   */
-  proposed: { request(caller: string, n: number): KnownRequest | undefined } | undefined
+  proposed: Requests['proposed']
 
   isLost: (dot: RequestChangeId) => boolean = () => false
 
@@ -144,10 +140,6 @@ export class MeshRequestLog implements Requests {
       if (n >= mark) break
       known.entries.delete(n)
     }
-  }
-
-  markOf(caller: string): number {
-    return this.#callers.get(caller)?.mark ?? 0
   }
 
   find(caller: string, n: number, madeAt: number, now: number): KnownRequest | undefined {

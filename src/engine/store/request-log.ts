@@ -37,6 +37,11 @@ export interface Requests {
   readonly callerBytes: number
   /** Returns true if no reachable replica has this change, so its request may be executed again. Only set in a mesh. */
   isLost?: (dot: RequestChangeId) => boolean
+  /**
+   * Looks up requests whose changes still await a consensus commit. `find` returns them, but they are not persisted or
+   * sent to other replicas. Only set in a mesh.
+   */
+  proposed?: { request(caller: string, n: number): KnownRequest | undefined } | undefined
   /** Requests age only up to this time, in epoch ms, because a deferred call in the inbox may repeat them. */
   agesUntil: number
   /**
@@ -48,7 +53,6 @@ export interface Requests {
   markAged?(at: number): void
   /** Records that the caller has received the responses to all requests below `mark`. */
   raiseMark(caller: string, mark: number, now: number): void
-  markOf(caller: string): number
   /**
    * Returns the executed request, or undefined if it is new. Throws TOO_OLD if it may have expired from the log. The
    * request's creation time, `madeAt`, is needed because idle callers are removed entirely.
@@ -139,10 +143,6 @@ export class RequestLog implements Requests {
     if (mark <= known.mark) return
     known.mark = mark
     if (known.spans.length > 0) known.spans = known.spans.filter(span => span.to >= mark)
-  }
-
-  markOf(caller: string): number {
-    return this.#callers.get(caller)?.mark ?? 0
   }
 
   find(caller: string, n: number, madeAt: number, now: number): KnownRequest | undefined {

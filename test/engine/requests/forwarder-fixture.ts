@@ -30,6 +30,7 @@ export class StubLink {
   isOpen = true
   isFull = false
   forgotten = 0
+  resends = 0
   heard: () => void = () => undefined
   #next = 1
   /** The rejection state of the remote session. */
@@ -46,6 +47,10 @@ export class StubLink {
 
   call(request: TaskRequest, asker: LinkResponder, round: number): number {
     return this.#ask([keyOf(request)], false, request.method === 'result', asker, round)
+  }
+
+  announceResend(): void {
+    this.resends++
   }
 
   forget(number: number): void {

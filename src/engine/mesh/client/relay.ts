@@ -30,6 +30,7 @@ import { HeldPermits } from './held-permits.ts'
 import { OutcomeConfirmation } from './outcome-confirmation.ts'
 import { type PendingRequest, PendingRequests } from './pending-requests.ts'
 import { type ClientAttempt, ProxiedRuns } from './proxied-runs.ts'
+import { RejectionReceipts } from './rejection-receipts.ts'
 import { GATEWAY_TRANSITIONS, type GatewayState, RELAY_TRANSITIONS, type RelayState } from './relay-states.ts'
 import { SilenceWatch } from './silence-watch.ts'
 import { type AppMessage, AppOutbox, readAppMessage, statusOf } from './user-channel.ts'
@@ -114,6 +115,9 @@ export class Relay {
   readonly #runs: ProxiedRuns
   readonly #confirmation: OutcomeConfirmation
   readonly #permits = new HeldPermits()
+  readonly #receipts = new RejectionReceipts()
+  /** The highest call number so far. */
+  #lastCall = 0
   /** The pending `schedule` requests that neither a gateway nor the inbox has seen. */
   readonly #unsentRequests = new Set<number>()
   #inboxWriteCount = 0
@@ -303,6 +307,7 @@ export class Relay {
       ? undefined
       : new GatewayCheck(this.#clock, session, stallEndedAt)
     this.#host.greet(session)
+    this.#receipts.begin(session, this.#lastCall)
     this.#sendHello()
     this.#permits.claimIn(session)
     this.#silence?.watch()
@@ -394,15 +399,17 @@ export class Relay {
 
   #onResponse({ call, kind, count, codes, bytes }: GatewayResponse): void {
     const message = this.#pendingRequests.get(call)
+    const isRejected = codes.length > 0
     // The call has already been settled.
-    if (message === undefined) return
+    if (message === undefined) return isRejected ? this.#receipts.arrivedLate(call) : undefined
     if (message.kind !== kind || message.count !== count)
       throw new CorruptBytes(`the response to call ${call} does not match the request`)
     // The gateway did not execute the call, so keep it for the next gateway.
     if (codes.some(code => GATEWAY_GONE_CODES.has(code))) return this.#leaveGateway()
     // Until its row is stored, a call still precedes the later requests at the next gateway.
-    if (this.#deferral?.release(call) === false) return
+    if (this.#deferral?.release(call) === false) return isRejected ? this.#receipts.ignored(call) : undefined
     this.#pendingRequests.settle(call)
+    if (isRejected) this.#receipts.delivered(call)
     if (message.hasNoDeadline) this.#permits.settled(call, codes[0])
     if (message.isStatus === true && codes.length === 0 && this.#host.ownStatus !== undefined)
       this.#outbox.answer(call, { status: this.#host.ownStatus(statusOf(bytes)) })
@@ -492,6 +499,7 @@ export class Relay {
     const since = this.#clock.monotonic()
     const pending = { call, kind, count, hasNoDeadline, isLongPoll, bytes, isStatus, since }
     if (this.#pendingRequests.add(pending)) {
+      this.#lastCall = Math.max(this.#lastCall, call)
       if (!isWithheld) this.#write(pending, decoded)
       if (kind === 'schedule') this.#silence?.watch()
       if (isDeferrable) this.#deferral?.add(pending, decoded, !isWithheld)
@@ -506,6 +514,7 @@ export class Relay {
 
   #write({ call, bytes }: PendingRequest, decoded: CallRequest | undefined): void {
     const session = this.#session
+    this.#receipts.sendTo(session)
     for (const earlier of this.#deferral?.takeUnsent() ?? []) session?.out.bytes(earlier.bytes)
     // The gateway knows the run under its own handle.
     if (decoded?.method === 'take-permit' && decoded.startsRun !== undefined)
@@ -584,6 +593,8 @@ export class Relay {
     if (this.#state === 'stopped') return
     this.#closeIfDone()
     if (this.#runs.isHelloDue) this.#sendHello()
+    // If no request waits, the receipts travel with the next one.
+    if (this.#pendingRequests.size > 0) this.#receipts.sendTo(this.#session)
     this.#session?.flush()
     this.#armDeadline()
     if (this.#appChannel !== undefined) this.#outbox.flush(this.#appChannel)
@@ -643,6 +654,7 @@ export class Relay {
       unavailableError: waitedMs => this.#host.unavailableError(waitedMs),
       settle: (request, error) => {
         this.#pendingRequests.settle(request.call)
+        this.#receipts.deferred(request.call)
         if (error === undefined) this.#outbox.deferred(request.call)
         else this.#outbox.reject(request, error)
         this.flush()

@@ -11,7 +11,7 @@ import { callDefinitionOf, type TaskRequest } from '../../../model/wire/calls.ts
 import type { Clock } from '../../../ports/clock.ts'
 import { fifoQueueOf } from '../../requests/call-order.ts'
 import { toTaskId } from '../../requests/change-tasks.ts'
-import type { Client } from '../../requests/request-router.ts'
+import type { Client, TaskBatch } from '../../requests/request-router.ts'
 import type { ScheduleResult } from '../../requests/schedule/results.ts'
 import type { ScheduleResults } from '../../requests/schedule.ts'
 
@@ -26,13 +26,6 @@ const EXTENDED_MS_MAX = 20_000
 /** Returns how long a query may wait. Like a call about a task, it waits longer for ranges that are moving. */
 export function queryDeadlineMs(callDeadlineMs: number, isRebalancing: boolean): number {
   return callDeadlineMs + (isRebalancing ? EXTENDED_MS_MAX : 0)
-}
-
-/** A batch of tasks that one caller schedules. */
-export interface TaskBatch {
-  readonly method: 'schedule'
-  readonly definitions: readonly Definition[]
-  readonly mark: number
 }
 
 /** One unanswered try of a part. */
@@ -60,14 +53,21 @@ export interface CallPart {
   unresponsiveNode: string | undefined
   /** Set while the owner keeps responding that it may lack the task. `since` is in monotonic ms. */
   missingData: { readonly error: CarillonError; readonly since: number } | undefined
+  /** True if an owner may have rejected some of the part's tasks without the caller's knowledge. */
+  isResend: boolean
   isSettled: boolean
+  /**
+   * Set for a rejected change until the caller has received the rejection. `lastTry` is undefined if no owner has
+   * the part.
+   */
+  rejection: { readonly lastTry: CallTry | undefined } | undefined
   /** The part's position among the pending changes to each of its tasks and FIFO queues. */
   positions: readonly OrderPosition[]
   /** The later parts that wait for this part. */
   readonly followers: CallPart[]
 }
 
-interface OrderPosition {
+export interface OrderPosition {
   /** A task ID or a FIFO queue. */
   readonly key: string
   readonly part: CallPart
@@ -117,7 +117,9 @@ export class ForwardedCall {
       tries: 0,
       unresponsiveNode: undefined,
       missingData: undefined,
+      isResend: number <= (client.resendsUpTo ?? -1),
       isSettled: false,
+      rejection: undefined,
       positions: EMPTY_LIST,
       followers: [],
     }))
@@ -156,9 +158,9 @@ export class ForwardedCall {
 
   /** Settles a part of a batch. `results` has one entry per task, or is empty if all tasks were created. */
   scheduled(part: CallPart, results: ScheduleResults, copies: number): void {
-    if (!this.#settle(part)) return
+    if (!this.#settle(part, results.some(isError))) return
     const count = this.request.method === 'schedule' ? this.request.definitions.length : 1
-    if (results.length === 0 || results.some(result => !(result instanceof CarillonError)))
+    if (results.length === 0 || !results.every(isError))
       this.#replicaCountMin = Math.min(this.#replicaCountMin, copies)
     if (results.length > 0) {
       this.#results ??= new Array<ScheduleResult | undefined>(count)
@@ -175,7 +177,7 @@ export class ForwardedCall {
   rejectPart(part: CallPart, error: CarillonError): void {
     if (this.request.method === 'schedule')
       this.scheduled(part, new Array<CarillonError>(part.indexes.length).fill(error), 0)
-    else if (this.#settle(part)) this.client.refuse(this.number, error)
+    else if (this.#settle(part, true)) this.client.refuse(this.number, error)
   }
 
   /**
@@ -191,15 +193,20 @@ export class ForwardedCall {
     for (const part of this.parts) this.#settle(part)
   }
 
-  #settle(part: CallPart): boolean {
+  #settle(part: CallPart, isRejected = false): boolean {
     if (part.isSettled) return false
     part.isSettled = true
+    if (isRejected && this.isChange && part.positions.length > 0) part.rejection = { lastTry: part.inFlight }
     this.pendingParts--
     return true
   }
 }
 
-const EMPTY_LIST: readonly never[] = Object.freeze([])
+export const EMPTY_LIST: readonly never[] = Object.freeze([])
+
+export function isError(result: unknown): result is CarillonError {
+  return result instanceof CarillonError
+}
 
 /** Returns true if an earlier try of the part may have taken effect. */
 export function mayHaveChanged({ call, unresponsiveNode }: CallPart): boolean {
@@ -386,72 +393,4 @@ export class CallLimits {
       `${what} are waiting for a response from other nodes, and the limit is ${isByCount ? callsMax : bytesMax}. Await earlier calls first.`,
     )
   }
-}
-
-// --- Ordering of one client's pending calls
-//
-// Invariant: changes to a task execute in the client's order, even across ownership changes, and a query sees all
-// earlier changes. A call is therefore sent only when each earlier change to its tasks has settled, or is in flight to
-// the same node in the same round. After a node rejects a call, it rejects the rest of that round
-// (engine/requests/call-order.ts). The tasks of one FIFO queue are created in order too. Other calls about different tasks are
-// not ordered.
-
-export class ClientCalls {
-  readonly byNumber = new Map<number, ForwardedCall>()
-  /** The latest unsettled change, by task ID or FIFO queue. */
-  readonly #lastChangeByTask = new Map<string, OrderPosition>()
-
-  add(call: ForwardedCall): void {
-    this.byNumber.set(call.number, call)
-    for (const part of call.parts) {
-      const positions: OrderPosition[] = []
-      for (const index of part.indexes) {
-        const queue = call.fifoQueueOf(index)
-        if (queue !== undefined) this.#append(part, queue, positions)
-        if (!call.hasGeneratedId(index)) this.#append(part, call.taskId(index), positions)
-      }
-      part.positions = positions
-    }
-  }
-
-  #append(part: CallPart, key: string, positions: OrderPosition[]): void {
-    const previous = this.#lastChangeByTask.get(key)
-    if (previous?.part === part) return
-    const position = { key, part, previous }
-    positions.push(position)
-    if (part.call.isChange) this.#lastChangeByTask.set(key, position)
-  }
-
-  /** Stops tracking a settled part. */
-  settled(part: CallPart): void {
-    const { call } = part
-    if (call.pendingParts === 0 && this.byNumber.get(call.number) === call) this.byNumber.delete(call.number)
-    for (const position of part.positions) {
-      const pending = pendingBefore(position)
-      if (this.#lastChangeByTask.get(position.key) !== position) continue
-      if (pending === undefined) this.#lastChangeByTask.delete(position.key)
-      else this.#lastChangeByTask.set(position.key, pending)
-    }
-    part.positions = EMPTY_LIST
-  }
-}
-
-/** Returns the latest unsettled change before this position. Unlinks the settled ones, so that they can leave memory. */
-function pendingBefore(position: OrderPosition): OrderPosition | undefined {
-  while (position.previous?.part.isSettled === true) position.previous = position.previous.previous
-  return position.previous
-}
-
-/** Returns the first earlier change that prevents sending the part to this node in this round. */
-export function findBlockingChange(
-  { positions }: CallPart,
-  node: string,
-  round: number,
-): CallPart | undefined {
-  for (const position of positions) {
-    const earlier = pendingBefore(position)?.part
-    if (earlier !== undefined && (earlier.inFlight?.node !== node || earlier.inFlight.round !== round))
-      return earlier
-  }
-  return undefined
 }

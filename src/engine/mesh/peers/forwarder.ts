@@ -9,7 +9,7 @@
  * - If an earlier try may have succeeded, the caller never gets an error that implies that nothing changed. For
  *   example, a full store could reject the retry of a change that has already taken effect.
  * - Calls from other nodes are never forwarded again (engine/requests/request-router.ts), which prevents loops.
- * - One client's calls about the same task stay in order (forwarded-calls.ts).
+ * - One client's calls about the same task stay in order (client-order.ts).
  * - When a client disconnects, its retries stop and its waits are cancelled on all nodes.
  *
  * Pending calls are limited in total and per link. Further calls are rejected with TOO_MANY.
@@ -18,23 +18,22 @@
 import { CarillonError, isCarillonError, isTransientStoreError } from '../../../errors.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import { delaysOnlyCall } from '../../../model/wire/busy-owner-error.ts'
-import type { TaskRequest } from '../../../model/wire/calls.ts'
+import type { RejectionReceipt, TaskRequest } from '../../../model/wire/calls.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import { isRetryableRejection, RejectedRounds } from '../../requests/call-order.ts'
 import { isMissingDataError } from '../../requests/merge-responses.ts'
-import type { Client, RequestRouter } from '../../requests/request-router.ts'
+import type { Client, RequestRouter, TaskBatch } from '../../requests/request-router.ts'
 import type { Responder } from '../../requests/results.ts'
 import type { ScheduleResults } from '../../requests/schedule.ts'
 import { isUndecided } from '../../runs/commit-log.ts'
+import { ClientCalls, findBlockingChange } from './client-order.ts'
 import {
   CallLimits,
   type CallLimitsOptions,
   type CallPart,
-  ClientCalls,
   ForwardedCall,
-  findBlockingChange,
+  isError,
   mayHaveChanged,
-  type TaskBatch,
   timeoutError,
 } from './forwarded-calls.ts'
 import type { LinkResponder, PeerLink } from './links.ts'
@@ -82,7 +81,7 @@ export class Forwarder {
   /** Keeps locally executed calls in order after a rejection. */
   readonly #rejectedRounds = new RejectedRounds()
   /**
-   * A counter that is sent with each call and incremented after a retryable rejection. Receivers use it to keep later
+   * A counter that is sent with each call and incremented after a rejection. Receivers use it to keep later
    * calls from overtaking the rejected call (engine/requests/call-order.ts).
    */
   #round = 0
@@ -124,11 +123,30 @@ export class Forwarder {
   }
 
   schedule(client: Client, number: number, definitions: readonly Definition[], mark: number): void {
-    this.#accept(client, number, { method: 'schedule', definitions, mark })
+    this.#route(this.#accept(client, number, { method: 'schedule', definitions, mark }))
   }
 
   call(client: Client, number: number, request: TaskRequest): void {
-    this.#accept(client, number, request)
+    this.#route(this.#accept(client, number, request))
+  }
+
+  /** Rejects a call that must not be routed. */
+  reject(client: Client, number: number, request: TaskBatch | TaskRequest, error: CarillonError): void {
+    for (const part of this.#accept(client, number, request)) this.#reject(part, error)
+  }
+
+  /** Lets later calls pass a rejected call that the client will not resend. */
+  confirmRejection(client: Client, number: number, receipt: RejectionReceipt): void {
+    const calls = this.#clients.get(client)
+    const call = calls?.unconfirmed.get(number)
+    if (calls === undefined || call === undefined) return
+    calls.unconfirmed.delete(number)
+    const rejected = call.parts.filter(({ rejection }) => rejection !== undefined)
+    // These changes arrived before the call's row was stored, so the inbox's gate has not ordered them.
+    const early = receipt === 'deferred' ? rejected.flatMap(part => [...calls.waitingChangesAfter(part)]) : []
+    for (const part of early) part.call.rejectPart(part, overtakesDeferredError(part))
+    for (const part of rejected) this.#endRejection(part)
+    for (const part of [...early, ...rejected]) this.#onSettled(part)
   }
 
   /** Cancels a client's wait for a result. */
@@ -166,6 +184,8 @@ export class Forwarder {
 
   /** Retries the queued calls. Called when this node gains ranges or a link opens. */
   retryNow(): void {
+    // An owner does not remember the rejections that it sent on an earlier link.
+    if ([...this.#clients.values()].some(({ unconfirmed }) => unconfirmed.size > 0)) this.#round++
     this.#waiting.retryNow()
     this.#delayed.retryNow()
   }
@@ -179,16 +199,20 @@ export class Forwarder {
 
   // --- routing
 
-  #accept(client: Client, number: number, request: TaskBatch | TaskRequest): void {
+  /** Returns the parts of a new call, or none if the call was rejected. */
+  #accept(client: Client, number: number, request: TaskBatch | TaskRequest): readonly CallPart[] {
     const calls = this.#clients.get(client) ?? new ClientCalls()
     this.#clients.set(client, calls)
     const same = calls.byNumber.get(number)
     if (same !== undefined) this.#end([same])
     const call = new ForwardedCall(client, number, request, this.#parts.rangeOf)
     const full = call.hasNoDeadline ? this.#limits.add(call) : undefined
-    if (full !== undefined) return client.refuse(number, full)
+    if (full !== undefined) {
+      client.refuse(number, full)
+      return []
+    }
     calls.add(call)
-    this.#route(call.parts)
+    return call.parts
   }
 
   /** Sends parts of one call to their owners, and queues the parts that cannot be sent yet. */
@@ -245,7 +269,9 @@ export class Forwarder {
     for (const part of parts) part.inFlight = at
     if (peer !== undefined && !call.hasNoDeadline) this.onForwarded?.(node, parts[0] as CallPart)
     const responder = this.#responder(parts, at)
-    const round = this.#rejectedRounds.at(at.round)
+    const isResend = call.isChange && parts.some(part => part.isResend && part.positions.length > 0)
+    if (isResend) peer?.announceResend()
+    const round = this.#rejectedRounds.at(at.round, isResend)
     if (request.method === 'schedule') {
       const definitions: Definition[] = []
       for (const { indexes } of parts)
@@ -341,8 +367,10 @@ export class Forwarder {
       const own = results.slice(from, from + part.indexes.length)
       from += part.indexes.length
       const rejection = own.find(result => this.#shouldRetry(part, result))
-      if (rejection instanceof CarillonError) refused.set(part, rejection)
-      else answered.push([part, own])
+      if (isError(rejection)) {
+        refused.set(part, rejection)
+        part.isResend ||= own.some(result => isError(result) && !isRetryableRejection(result))
+      } else answered.push([part, own])
     }
     this.#retry(refused, node)
     for (const [part, own] of answered) {
@@ -368,6 +396,7 @@ export class Forwarder {
       if (part.isSettled) continue
       this.retryCount++
       part.inFlight = undefined
+      part.isResend ||= !isRetryableRejection(error)
       if (error === undefined) part.missingData = undefined
       else if (this.#parts.isOwnerBusy(error)) this.#limits.ownerIsBusy(part.range)
       if (error === undefined || isUndecided(error) || error.code === 'NOT_DURABLE')
@@ -441,12 +470,26 @@ export class Forwarder {
   #onSettled(part: CallPart): void {
     const { call } = part
     part.inFlight = undefined
+    if (call.client.resendsUpTo === undefined) this.#endRejection(part)
     this.#waiting.remove(part)
     this.#delayed.remove(part)
     this.#clients.get(call.client)?.settled(part)
     if (call.pendingParts === 0) this.#limits.remove(call)
     this.#routeFollowers(part)
   }
+
+  /** Ends the round of a rejection that the caller has received. The owner then need not store it with later calls. */
+  #endRejection(part: CallPart): void {
+    if (part.rejection?.lastTry?.round === this.#round) this.#round++
+    part.rejection = undefined
+  }
+}
+
+function overtakesDeferredError(part: CallPart): CarillonError {
+  const why = 'An earlier call about the same task or FIFO queue was deferred, and must take effect first.'
+  return mayHaveChanged(part)
+    ? new CarillonError('NOT_DURABLE', `${why} This call may or may not have taken effect.`)
+    : new CarillonError('NOT_OWNER', `${why} Retry the call.`)
 }
 
 /** Whether a transient rejection leaves the outcome unknown, because an earlier unanswered try may have succeeded. */

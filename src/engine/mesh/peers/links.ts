@@ -143,6 +143,12 @@ export class PeerLink {
     return call
   }
 
+  /** Marks the next call as resent (engine/requests/rejected-requests.ts). */
+  announceResend(): void {
+    const call = this.#nextCall++
+    this.#write(call, { method: 'forget', call: 0, resendsUpTo: call + 1 })
+  }
+
   /** Cancels a pending call on both nodes. */
   forget(call: number): void {
     if (!this.#isOpen || !this.#take(call)) return

@@ -13,6 +13,7 @@ import { isPlainTask } from '../../../model/wire/inbox-row.ts'
 import type { Timer } from '../../../ports/clock.ts'
 import type { EngineContext } from '../../runs/context.ts'
 import { toTaskId } from '../change-tasks.ts'
+import type { RequestRouter } from '../request-router.ts'
 import type { WaitedCalls } from '../schedule/waited-calls.ts'
 import type { Session, SessionHost } from '../session.ts'
 import type { DeferredCalls } from './deferred-calls.ts'
@@ -20,7 +21,7 @@ import { orderKeysOf, reasonFor, reasonsOf } from './deferred-pass.ts'
 import { isTransientPassError, TRANSIENT_STUCK_MS } from './passes.ts'
 
 interface InboxGateParts extends Pick<EngineContext, 'store' | 'ownership' | 'clock'> {
-  readonly router: SessionHost
+  readonly router: SessionHost & Pick<RequestRouter, 'rejectChange'>
   readonly deferredCalls: DeferredCalls
   readonly waitedCalls: WaitedCalls
 }
@@ -75,7 +76,7 @@ export class InboxGate implements SessionHost {
     // A bulk operation reads the inbox itself, and must start even if the deferred calls are stuck.
     if (definitions.every(task => isPlainTask(task) || isBulkHandler(task.name))) return route()
     this.#hold(session, definitions, route, error =>
-      session.scheduled(call, new Array(definitions.length).fill(error), definitions.length, 0),
+      this.#parts.router.rejectChange(session, call, { method: 'schedule', definitions, mark }, error),
     )
   }
 
@@ -86,7 +87,10 @@ export class InboxGate implements SessionHost {
     if (request.method === 'cancel') this.#received(session, [request])
     if (!this.#applies(session)) return route()
     const tasks = isTaskRequest(request) ? [request] : []
-    if (isTaskChange(request)) this.#hold(session, tasks, route, error => session.refuse(call, error))
+    if (isTaskChange(request))
+      this.#hold(session, tasks, route, error =>
+        this.#parts.router.rejectChange(session, call, request, error),
+      )
     else if (!this.#needsPass(request)) route()
     else if (TASK_QUERIES.has(request.method)) this.#holdQuery(session, call, tasks, route)
     else this.#hold(session, tasks, route, route)
@@ -126,6 +130,7 @@ export class InboxGate implements SessionHost {
   }
 
   #needsPass(request: CallRequest): boolean {
+    if (request.method === 'forget' && request.rejection === 'received') return false
     // These two must follow the held calls. The relay's pings forget call 0.
     if (request.method === 'close' || (request.method === 'forget' && request.call > 0))
       return this.#held.length > 0

@@ -9,8 +9,10 @@ import { RecentValues } from '../../../lib/recent-values.ts'
 import { Definition, withRequest } from '../../../model/task/definition.ts'
 import type { CallRequest } from '../../../model/wire/calls.ts'
 import { isPlainTask } from '../../../model/wire/inbox-row.ts'
+import type { Command } from '../change-tasks.ts'
 
 type Call = Definition | CallRequest<'cancel'>
+type AnyCall = Definition | CallRequest<Command>
 
 interface LatestCall {
   readonly caller: string
@@ -60,7 +62,7 @@ export class WaitedCalls {
     return admitted
   }
 
-  isDeferred(call: Call): boolean {
+  isDeferred(call: AnyCall): boolean {
     return this.#deferredTimeOf(call) !== undefined
   }
 
@@ -71,7 +73,7 @@ export class WaitedCalls {
     if (latest?.caller === call.caller) return this.isDeferred(call) && numberOf(call) < latest.n
     if (latest === undefined || !isOrdered(call)) return false
     const hasWaited = this.isDeferred(call) || (call.madeAt < this.#servingSince && !this.#fresh.has(call))
-    return hasWaited && this.#calledAt(call) < latest.calledAt
+    return hasWaited && this.calledAt(call) < latest.calledAt
   }
 
   /** A call without effect supersedes only its own caller's earlier calls. */
@@ -82,20 +84,22 @@ export class WaitedCalls {
     const { id, caller } = call
     const latest = this.#latestByTask.get(id)
     if (now > this.#remembersUntil && latest === undefined) return
-    const calledAt = hasEffect ? this.#calledAt(call) : (latest?.calledAt ?? Number.NEGATIVE_INFINITY)
+    const calledAt = hasEffect ? this.calledAt(call) : (latest?.calledAt ?? Number.NEGATIVE_INFINITY)
     this.#latestByTask.set(id, { caller, n: numberOf(call), calledAt })
   }
 
-  #deferredTimeOf(call: Call): number | undefined {
-    return call instanceof Definition ? this.#deferredAt?.get(call) : call.deferredAt
+  /** Returns when the user made the call, in epoch ms. */
+  calledAt(call: AnyCall): number {
+    return this.#deferredTimeOf(call) ?? call.madeAt
   }
 
-  #calledAt(call: Call): number {
-    return this.#deferredTimeOf(call) ?? call.madeAt
+  #deferredTimeOf(call: AnyCall): number | undefined {
+    if (call instanceof Definition) return this.#deferredAt?.get(call)
+    return call.method === 'cancel' ? call.deferredAt : undefined
   }
 }
 
-function numberOf(call: Call): number {
+export function numberOf(call: AnyCall): number {
   return call instanceof Definition ? call.requestNumber : call.n
 }
 
