@@ -544,11 +544,11 @@ export class Mesh implements MeshCalls {
     return this.ranges.replication?.holdDeliveries(except)
   }
 
-  async fetchHistoryOf(taskId: string, limit: number): Promise<boolean> {
+  async fetchHistoryOf(taskId: string): Promise<boolean> {
     const range = this.#store.rangeOf(taskId)
-    return (
-      this.ranges.owners.owns(range) && (await this.#historySync?.fetchTask(range, taskId, limit)) === true
-    )
+    // Version 0.5.0 would send the whole range for every task.
+    if (this.hasOlderMember || !this.ranges.owners.owns(range)) return false
+    return (await this.#historySync?.fetchTask(range, taskId)) === true
   }
 
   /** Returns an error if this node is on the minority side. Even if both sides are primary, settings need half of the nodes. */

@@ -19,10 +19,8 @@ import type { CallServices, CallsParts } from './call-services.ts'
 import { type Command, toTaskId } from './change-tasks.ts'
 import { withIncidents } from './explain/incidents.ts'
 import { handleHistorySync } from './history.ts'
-import { RUNS_MAX } from './queries.ts'
 import { listQueues } from './queue-list.ts'
 import type { Responder } from './results.ts'
-import { RUNS_WITH_LOGS_MAX } from './task-details.ts'
 
 /**
  * The methods in the handler table. Commands (change-tasks.ts) and result calls (results.ts) send their own responses
@@ -49,13 +47,13 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
         ({ task }) => task === null && isBestEffort !== true,
       ),
     runs: ({ id, limit }) =>
-      readTask(parts, id, () => withHistory(parts, id, limit, () => services.details.runs(id, limit))),
+      readTask(parts, id, () => withHistory(parts, id, () => services.details.runs(id, limit))),
     'retry-plan': request => readTask(parts, request.id, () => services.commands.planRetry(request)),
     logs: async ({ id }) => ({
       logs: await readTask(
         parts,
         id,
-        () => withHistory(parts, id, RUNS_WITH_LOGS_MAX, () => services.details.logs(id)),
+        () => withHistory(parts, id, () => services.details.logs(id)),
         async logs => logs.length === 0 && (await services.details.task(toTaskId(id))).task === null,
       ),
     }),
@@ -217,25 +215,15 @@ async function readTask<T>(
   return response
 }
 
-/** Calls `read` once this node has the task's newest runs, up to `limit`. A run ID can also name an older run. */
-async function withHistory<T>(
-  parts: CallsParts,
-  id: string,
-  limit: number,
-  read: () => Promise<T>,
-): Promise<T> {
+/** Calls `read` once this node has the task's newest runs. */
+async function withHistory<T>(parts: CallsParts, id: string, read: () => Promise<T>): Promise<T> {
   const taskId = toTaskId(id)
   const mesh = parts.mesh()
   const rejection = mesh?.missingData.historyRejection(parts.store.rangeOf(taskId))
   const record = rejection && parts.store.inMemory(taskId)
   // A one-off task's only run is in its record until that run ends.
   const needsHistory = record === undefined || record.definition.recurring || !record.hasOpenRun
-  if (
-    rejection !== undefined &&
-    needsHistory &&
-    !(await mesh?.fetchHistoryOf(taskId, taskId === id ? limit : RUNS_MAX))
-  )
-    throw rejection
+  if (rejection !== undefined && needsHistory && !(await mesh?.fetchHistoryOf(taskId))) throw rejection
   return await read()
 }
 

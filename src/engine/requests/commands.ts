@@ -108,7 +108,7 @@ export class Commands {
       (isNew || !this.#isUnknownTask(request.id, record))
     )
       return this.#apply(responder, call, request, round, record)
-    return this.#loadForCommand(request).then(loaded =>
+    return this.#loadOrReject(request, round).then(loaded =>
       !isNew && this.#isUnknownTask(request.id, loaded)
         ? this.#checkReplicasAndApply(responder, call, request, round)
         : this.#apply(responder, call, request, round, loaded),
@@ -148,7 +148,7 @@ export class Commands {
   ): Promise<void> {
     const taskId = toTaskId(request.id)
     const known = await (this.#parts.mesh() as MeshCalls).others.known(taskId)
-    const record = await this.#loadForCommand(request)
+    const record = await this.#loadOrReject(request, round)
     const { store, ownership, mesh } = this.#parts
     const range = store.rangeOf(taskId)
     if (record === undefined && isOpenRemotely(known))
@@ -160,6 +160,14 @@ export class Commands {
       )
     const hasEnded = known.answers.some(({ task, runs }) => task !== null || runs.length > 0)
     this.#apply(responder, call, request, round, record, hasEnded)
+  }
+
+  #loadOrReject(request: CallRequest<Command>, round: RetryRound): Promise<LiveRecord | undefined> {
+    const loading = this.#loadForCommand(request)
+    loading.catch((error: unknown) => {
+      if (isCarillonError(error)) this.#parts.rejectedRequests.add(request, round, error)
+    })
+    return loading
   }
 
   /** Loads the record, and any calendars or failed run that the command needs. */
@@ -283,7 +291,9 @@ export class Commands {
       const role = this.#parentRoles.get(request) ?? NO_ROLE
       if (request.method === 'restore') {
         checkParentAllowsRetry(`task ${id}`, role)
-        const restored = restore({ ...parts, events: this.#parts.events }, request, record)
+        const restored = this.#withOvertaken(request, round, task, () =>
+          restore({ ...parts, events: this.#parts.events }, request, record),
+        )
         return this.#finish(responder, call, request, restored.record, restored.answer, position)
       }
       const answer = this.#withOvertaken(request, round, task, () =>
@@ -310,15 +320,10 @@ export class Commands {
   }
 
   /** Commits a command together with the responses to the rejected requests that it has overtaken. */
-  #withOvertaken(
-    request: CallRequest<Command>,
-    round: RetryRound,
-    task: OwnedTask,
-    apply: () => object,
-  ): object {
+  #withOvertaken<T>(request: CallRequest<Command>, round: RetryRound, task: OwnedTask, apply: () => T): T {
     const { rejectedRequests } = this.#parts
     if (!rejectedRequests.mayOvertake(request, round)) return apply()
-    let answer!: object
+    let answer!: T
     this.#parts.commitLog().atomically(task, () => {
       // A cancellation removes the record with which a strict task's requests are committed.
       if (request.method === 'cancel') rejectedRequests.journalOvertaken(request, round)

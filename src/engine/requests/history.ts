@@ -315,13 +315,13 @@ export async function handleHistorySync(
     if (runs.length > 0) await past.adopt(runs, [])
     return {}
   }
-  const { since, after, task: id, limit = PAGE_SIZE_MAX } = request
+  const { since, after, task: id } = request
   const ranges = decodeRangeSet(request.ranges)
   const [range = 0] = ranges
   const place = after === undefined ? undefined : parseHistoryCursor(after)
   const page = await (id === undefined
     ? copies.servePage(ranges, since, place)
-    : copies.pageOfTask({ range, id }, Math.min(limit, PAGE_SIZE_MAX), place))
+    : copies.pageOfTask({ range, id }, PAGE_SIZE_MAX, place))
   return { ...page, after: page.after === undefined ? null : cursorText(page.after) }
 }
 

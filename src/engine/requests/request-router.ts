@@ -11,7 +11,6 @@ import {
   callDefinitionOf,
   type EngineEvent,
   isTaskRequest,
-  type RejectionReceipt,
   type TaskFilter,
   type TaskRequest,
 } from '../../model/wire/calls.ts'
@@ -57,7 +56,7 @@ interface Peers {
     call(client: Client, call: number, request: TaskRequest): void
     reject(client: Client, call: number, request: TaskBatch | TaskRequest, error: CarillonError): void
     forget(client: Client, call: number): void
-    confirmRejection(client: Client, call: number, receipt: RejectionReceipt): void
+    confirmRejection(client: Client, call: number, earlyUpTo: number): void
     gone(client: Client): void
   }
   readonly taskListing: {
@@ -133,8 +132,8 @@ export class RequestRouter implements SessionHost {
     if (peers === undefined) return this.callHere(session, call, request, session.roundOf(call))
     if (isTaskRequest(request)) return peers.forwarder.call(session, call, request)
     if (request.method === 'forget') {
-      if (request.rejection === undefined) peers.forwarder.forget(session, request.call)
-      else peers.forwarder.confirmRejection(session, request.call, request.rejection)
+      if (request.receipt === undefined) peers.forwarder.forget(session, request.call)
+      else peers.forwarder.confirmRejection(session, request.call, request.receipt)
       return session.answer(call, {})
     }
     const listed = startMeshListing(peers, request)

@@ -22,7 +22,7 @@ import { NO_RETRY_ROUND, type RetryRound, type TaskCallSequencer } from './call-
 import { toTaskId } from './change-tasks.ts'
 import type { InboxReader } from './inbox/reader.ts'
 import { missingDataError, remoteResult } from './merge-responses.ts'
-import { type Queries, RUNS_MAX } from './queries.ts'
+import type { Queries } from './queries.ts'
 
 /** Receives the response to a call. It is a session or the forwarder. */
 export interface Responder {
@@ -216,30 +216,23 @@ export class ResultCalls {
   }
 
   /** Looks up the result locally, and then on the other replicas. Returns undefined if the run has not finished. */
-  async #findResult(
-    id: string,
-    wait: boolean,
-    position: LogPosition,
-    hasHistory = false,
-  ): Promise<RunView | undefined> {
+  async #findResult(id: string, wait: boolean, position: LogPosition): Promise<RunView | undefined> {
     const mesh = this.#parts.mesh()
     const taskId = toTaskId(id)
+    const { store } = this.#parts
     const absence = mesh?.missingData.absenceRejection(taskId)
-    const moving = hasHistory
-      ? undefined
-      : mesh?.missingData.historyRejection(this.#parts.store.rangeOf(taskId))
+    const moving = mesh?.missingData.historyRejection(store.rangeOf(taskId))
+    const needsHistory = moving !== undefined && (id !== taskId || store.inMemory(taskId) === undefined)
+    const hasFetched = needsHistory && (await mesh?.fetchHistoryOf(taskId)) === true
+    const rejection = absence ?? (hasFetched ? undefined : moving)
     try {
       return await this.#parts.queries.result(id, position)
     } catch (error) {
       if (mesh === undefined || !isCarillonError(error)) throw error
       const end = remoteResult(id, await mesh.others.known(toTaskId(id)))
       if (end !== 'open' && end !== undefined) return end
-      const isMissing = error.code === 'NOT_FOUND' || error.code === 'NO_RESULT'
-      if (isMissing && absence !== undefined) throw absence
-      if (isMissing && moving !== undefined) {
-        if (!(await mesh.fetchHistoryOf(taskId, RUNS_MAX))) throw moving
-        return this.#findResult(id, wait, position, true)
-      }
+      if (rejection !== undefined && (error.code === 'NOT_FOUND' || error.code === 'NO_RESULT'))
+        throw rejection
       if (end === undefined || error.code !== 'NOT_FOUND') throw error
       if (wait) throw missingDataError(toTaskId(id), AWAITS_REPLICAS, mesh.others.self)
       return undefined

@@ -191,6 +191,7 @@ export class ScheduleCalls {
         held?.get(this.#rangeOf(definition)) ??
         this.#scheduleOne(definition, caller, round, position, refusal)
       if (result !== undefined) {
+        if (result instanceof CarillonError) this.#parts.rejectedRequests.add(definition, round, result)
         if (delaysOnlyCall(result)) held = (held ?? new Map()).set(this.#rangeOf(definition), result)
         results ??= new Array<ScheduleResult | undefined>(definitions.length).fill(undefined)
         results[i] = result
@@ -324,7 +325,6 @@ export class ScheduleCalls {
       if (isCarillonError(error, 'TOO_OLD')) return this.#resultOfLateRetry(definition, position, error)
       // The call is retried until the owner is ready, so it must not expire.
       if (delaysOnlyCall(error)) pauseAging(store.requests, now())
-      else if (isCarillonError(error)) this.#parts.rejectedRequests.add(definition, round, error)
       if (isCarillonError(error)) return error
       if (error instanceof CorruptBytes) {
         return new CarillonError(

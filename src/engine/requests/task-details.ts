@@ -24,7 +24,7 @@ interface TaskDetailsParts {
 }
 
 /** The number of finished runs whose log lines are returned. */
-export const RUNS_WITH_LOGS_MAX = 10
+const RUNS_WITH_LOGS_MAX = 10
 /** The maximum number of a task's runs reported to another node. */
 const REPORTED_RUNS_MAX = 100
 

@@ -101,7 +101,6 @@ const isSelection = check<Selection>(
 const isReportedStep = check<'first-step' | 'later-step'>(
   value => value === 'first-step' || value === 'later-step',
 )
-const isRejectionReceipt = check<RejectionReceipt>(value => value === 'received' || value === 'deferred')
 const isRunOfGeneration = check<{ readonly life: number; readonly instant: number }>(
   value => isObject<Record<string, unknown>>(value) && isNumber(value.life) && isNumber(value.instant),
 )
@@ -486,14 +485,15 @@ export const CALLS = {
    *
    * - `sessionAt` is the time at which the session began, by the caller's clock.
    * - `resendsUpTo` marks the following calls up to that number as resent. A relay that sends it also sends receipts.
-   * - `rejection` is the receipt for the call's rejection.
+   * - `receipt` confirms the call's rejection. If the call was deferred, it is the number of the last call that was made
+   *   before the row was stored. Otherwise, it is 0.
    */
   forget: defineNodeCall(
     {
       call: isCount,
       sessionAt: optional(isNumber),
       resendsUpTo: optional(isCount),
-      rejection: optional(isRejectionReceipt),
+      receipt: optional(isCount),
     },
     answer<EmptyResponse>(),
   ),
@@ -585,7 +585,7 @@ export const CALLS = {
   noted: defineNodeCall({ ...TASK_ID_FIELD, at: isNumber }, answer<RunNotesReport>()),
   /**
    * Returns a page of these ranges' run history, for a replica that has copied their tasks. With `task`, the pages have
-   * only that task's newest runs, up to `limit`. Version 0.5.0 ignores both fields.
+   * only that task's newest runs. Version 0.5.0 ignores that field.
    */
   'past-runs': defineNodeCall(
     {
@@ -593,7 +593,6 @@ export const CALLS = {
       since: isNumber,
       after: PAGINATION_FIELDS.after,
       task: optional(isString),
-      limit: optional(isCount),
     },
     answer<CopiedRuns>(),
   ),
@@ -982,9 +981,6 @@ export type MeshRequest = CallRequest<
   'forget-stores' | 'drain' | 'recover' | 'abandon-commits' | 'ring' | 'ready' | 'attempt' | 'outbox'
 >
 
-/** With `deferred`, the inbox may repeat the rejected call. */
-export type RejectionReceipt = 'received' | 'deferred'
-
 export interface ForgottenStore {
   readonly store: string
   readonly node: string
@@ -1123,7 +1119,7 @@ export interface MeshCalls {
   readonly mismatchedRanges: readonly number[]
   readonly missingData: MissingDataChecks
   /** Fetches a task's newest runs ahead of its range's history. Returns false if a member has not sent them. */
-  fetchHistoryOf(taskId: string, limit: number): Promise<boolean>
+  fetchHistoryOf(taskId: string): Promise<boolean>
   readonly queueListing: { collect(): Promise<CollectedQueues> }
   readonly others: PeerCalls & {
     readonly self: string

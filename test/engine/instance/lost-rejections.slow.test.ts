@@ -1,6 +1,7 @@
 /** A rejection whose response is lost must not let the request take effect after its caller's later requests. */
 
 import { beforeAll, expect, test, vi } from 'vitest'
+import { SeededRandom } from '../../../sim/seeded-random.ts'
 import { defineHandler } from '../../../src/api/handlers/define-handler.ts'
 import { CarillonError } from '../../../src/errors.ts'
 import { loadModules, type Member, onSharedDatabase, type SharedDatabase } from './shared-database.ts'
@@ -103,6 +104,27 @@ test('a resent command does not change a task that was created after its rejecti
     expect(await standby.task('x')).toMatchObject({ state: 'scheduled' })
   }))
 
+test('a command whose read has failed is not resent after a later command', () =>
+  onSharedDatabase(async db => {
+    const [scheduler, standby, web] = [await db.node(), await db.node(), await db.client()]
+    await web.schedule({ id: 'x', name: 'work', after: '1d' })
+    const failOver = loseResponses(db, web, scheduler)
+    const { store } = scheduler.host.instance.engine.storage
+    const spies = [
+      vi.spyOn(store, 'peek').mockReturnValue(undefined),
+      vi
+        .spyOn(store, 'load')
+        .mockRejectedValue(new CarillonError('STORE_UNREACHABLE', 'The database is down.')),
+    ]
+    const calls = [outcomeOf(web.call(api => api.pause('x')))]
+    await db.sleep(100)
+    for (const spy of spies) spy.mockRestore()
+    calls.push(web.call(api => api.resume('x')))
+    await failOver()
+    expect(await Promise.all(calls)).toEqual(['STORE_UNREACHABLE', false])
+    expect(await standby.task('x')).toMatchObject({ state: 'scheduled' })
+  }))
+
 test('a rejection that its caller has received costs no write', () =>
   onSharedDatabase(async db => {
     const task = { name: 'work', inOrder: true, tenant: 'a' }
@@ -177,3 +199,172 @@ test('the retry of a task that a full store has rejected succeeds after its succ
       'created',
     ])
   }))
+
+/** Makes the scheduler reject new tasks until the returned spy is restored. */
+function rejectTasks(scheduler: Member, code = 'STORE_FULL') {
+  const refusal = vi.spyOn(scheduler.host.instance.engine.storage.store, 'memoryRefusal', 'get')
+  return refusal.mockReturnValue(new CarillonError(code, 'There is no room.'))
+}
+
+const REQUEST_IDS = [
+  [{ requestId: 'first' }, {}],
+  [{}, { requestId: 'second' }],
+  [{ requestId: 'first' }, { requestId: 'second' }],
+]
+
+test.each(REQUEST_IDS.flatMap(options => [false, true].map(defers => [...options, defers])))(
+  'a rejected call with %j does not outlive a cancellation with %j (defer: %s)',
+  (first, second, defers) =>
+    onSharedDatabase(async db => {
+      const { scheduler, standby, web, unblock } = await withFullQueue(db, { name: 'work' }, { defers })
+      const failOver = loseResponses(db, web, scheduler)
+      const task = { name: 'work', id: 'x', payload: 'x' }
+      const calls = [web.schedule(task, first), web.call(api => api.cancel('x', second))].map(outcomeOf)
+      await db.sleep(100).then(unblock).then(failOver)
+      await Promise.all(calls)
+      await db.sleep(40_000)
+      expect([await standby.task('x'), db.ran.includes('x')]).toEqual([null, false])
+    }),
+)
+
+test.each(REQUEST_IDS.flatMap(options => [false, true].map(defers => [...options, defers])))(
+  'a rejected task with %j does not start after its successor with %j (defer: %s)',
+  (first, second, defers) =>
+    onSharedDatabase(async db => {
+      const task = { name: 'work', inOrder: true, tenant: 'a' }
+      const { scheduler, web, unblock } = await withFullQueue(db, task, { defers })
+      const failOver = loseResponses(db, web, scheduler)
+      const calls = [outcomeOf(web.schedule({ ...task, payload: 3 }, first))]
+      await db.sleep(100).then(unblock)
+      calls.push(outcomeOf(web.schedule({ ...task, payload: 4 }, second)))
+      await failOver()
+      const [outcome] = await Promise.all(calls)
+      await db.sleep(40_000)
+      expect([outcome, ...new Set(db.ran)]).toEqual(
+        defers ? ['deferred', 1, 2, 3, 4] : ['QUEUE_FULL', 1, 2, 4],
+      )
+    }),
+)
+
+test.each(['STORE_FULL', 'STORE_UNREACHABLE', 'TOO_MANY'])(
+  'a task that was rejected with %s is not resent after its successor, but its retry succeeds',
+  code =>
+    onSharedDatabase(async db => {
+      const [scheduler, , web] = [await db.node(), await db.node(), await db.client()]
+      const task = { name: 'work', inOrder: true, tenant: 'a', key: 'first', payload: 1 }
+      await web.call(api => api.ready())
+      const failOver = loseResponses(db, web, scheduler)
+      const full = rejectTasks(scheduler, code)
+      const calls = [outcomeOf(web.schedule(task))]
+      await db.sleep(100)
+      full.mockRestore()
+      calls.push(web.schedule({ ...task, key: 'second', payload: 2 }))
+      await failOver()
+      expect(await Promise.all(calls)).toEqual([code, 'created'])
+      await db.sleep(5000)
+      expect([...new Set(db.ran)]).toEqual([2])
+      expect(await web.schedule(task)).toBe('created')
+    }),
+)
+
+test('a retry that was rejected and overtaken can be retried again', () =>
+  onSharedDatabase(async db => {
+    const [scheduler, web] = [await db.node(), await db.client()]
+    const task = { name: 'work', inOrder: true, tenant: 'a', key: 'first' }
+    await web.schedule({ ...task, key: 'earlier' })
+    for (const code of ['STORE_FULL', 'TOO_MANY']) {
+      const full = rejectTasks(scheduler, code)
+      expect(await outcomeOf(web.schedule(task))).toBe(code)
+      full.mockRestore()
+    }
+    await web.schedule({ ...task, key: 'second' })
+    expect(await web.schedule(task)).toBe('created')
+  }))
+
+/** Makes the inbox's gate reject the calls that it holds. */
+function failPasses(scheduler: Member) {
+  const { passes } = scheduler.host.instance.engine.requests.inbox.deferredCalls
+  const error = new CarillonError('STORE_UNREACHABLE', 'The database is down.')
+  return vi.spyOn(passes, 'read').mockImplementation(() => Promise.reject(error))
+}
+
+test("a call that the inbox's gate has rejected is not resent after a cancellation", () =>
+  onSharedDatabase(async db => {
+    const [scheduler, standby, web] = [await db.node({ defers: true }), await db.node(), await db.client()]
+    await web.call(api => api.ready())
+    await db.sleep(15_000)
+    const failOver = loseResponses(db, web, scheduler)
+    const failing = failPasses(scheduler)
+    const calls = [outcomeOf(web.schedule({ name: 'work', id: 'x', after: '1d' }))]
+    await db.sleep(100)
+    failing.mockRestore()
+    calls.push(outcomeOf(web.cancel('x')))
+    await failOver()
+    expect(await Promise.all(calls)).toEqual(['created', true])
+    expect(await standby.task('x')).toBeNull()
+  }))
+
+async function gatewayOf(web: Member, schedulers: Member[]) {
+  const spies = schedulers.map(({ host }) => vi.spyOn(host.instance.engine.requests.router, 'call'))
+  await web.task('probe')
+  const isFromWeb = ([session, , request]) => request.id === 'probe' && !session.options.direct
+  return schedulers[spies.findIndex(({ mock }) => mock.calls.some(isFromWeb))]
+}
+
+const UNKNOWN_OUTCOMES = ['NOT_DURABLE', 'NOT_CONNECTED']
+
+test.each(Array.from({ length: 60 }, (_, seed) => seed))(
+  'calls that are not awaited take effect in order through rejections and a failover (seed %i)',
+  seed =>
+    onSharedDatabase(async db => {
+      const random = new SeededRandom(`calls-${seed}`)
+      const below = (limit: number) => Math.floor(random.float() * limit)
+      const chance = (share: number) => random.float() < share
+      const schedulers = seed % 3 === 2 ? 2 : 1
+      const nodes = [
+        await db.node({ schedulers }),
+        await db.node({ schedulers }),
+        await db.node({ schedulers }),
+      ]
+      const web = await db.client({ defers: seed % 2 === 1 })
+      await web.call(api => api.ready())
+      await db.sleep(15_000)
+      const active = nodes.filter(({ host }) => host.instance.engine !== undefined)
+      const failOver = loseResponses(db, web, await gatewayOf(web, active))
+      const calls = []
+      for (let n = 0; n < 30; n++) {
+        const spies = chance(0.4)
+          ? active.map(node => rejectTasks(node, chance(0.5) ? 'STORE_FULL' : 'TOO_MANY'))
+          : []
+        const options = chance(0.4) ? { requestId: `call-${n}` } : {}
+        const id = chance(0.4) ? undefined : `task-${below(4)}`
+        const isCancel = id !== undefined && chance(0.4)
+        const task = id === undefined ? { inOrder: true, tenant: 'a' } : { id, after: '1d' }
+        const call = isCancel
+          ? web.call(api => api.cancel(id, options))
+          : web.schedule({ name: 'work', payload: n, ...task }, options)
+        calls.push(outcomeOf(call).then(outcome => ({ n, id, isCancel, outcome })))
+        await db.sleep(below(50))
+        for (const spy of spies) spy.mockRestore()
+      }
+      await failOver()
+      const ended = await Promise.all(calls)
+      await db.sleep(60_000)
+      const isAccepted = ({ outcome }) => !/^[A-Z_]+$/.test(outcome) || outcome === 'NOT_FOUND'
+      const isUnknown = ({ outcome }) => UNKNOWN_OUTCOMES.includes(outcome)
+      const ran = [...new Set(db.ran)]
+      const queued = ended.filter(call => call.id === undefined)
+      expect(ran).toEqual(
+        queued
+          .filter(call => isAccepted(call) || (isUnknown(call) && ran.includes(call.n)))
+          .map(({ n }) => n),
+      )
+      for (let i = 0; i < 4; i++) {
+        const own = ended.filter(call => call.id === `task-${i}` && (isAccepted(call) || isUnknown(call)))
+        const last = own.findLastIndex(isAccepted)
+        const possible = own.slice(Math.max(0, last)).map(({ n, isCancel }) => (isCancel ? null : n))
+        const payload = (await web.task(`task-${i}`))?.payload ?? null
+        expect(last < 0 ? [null, ...possible] : possible, JSON.stringify(own)).toContain(payload)
+      }
+    }, `calls-${seed}`),
+)

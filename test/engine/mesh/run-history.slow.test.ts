@@ -1,6 +1,7 @@
 /** Run history is replicated with its range, so it survives the node that executed the runs. */
 
 import { afterEach, expect, test, vi } from 'vitest'
+import { encodePosition } from '../../../src/engine/store/history/history-format.ts'
 import { CarillonError } from '../../../src/errors.ts'
 import { listed } from '../../node/fixture.ts'
 import { type FixtureNode, MeshFixture } from './fixture.ts'
@@ -113,6 +114,58 @@ test.each(['unreachable', 'failing'])(
     expect(await bed.done(HISTORY_QUERIES.logs(first.api))).toBe(30)
   },
 )
+
+test.each([1, 3])(
+  'queries about one task do not wait for a slow move of the history (replicas: %i)',
+  async replicas => {
+    bed = new MeshFixture(2, { routed: true, replicas, seed: 'joins' })
+    bed.handle('work', run => run.log('did'))
+    await bed.found()
+    const start = bed.clock.now() + 1000
+    await bed.call(node =>
+      node.schedule(DAILY_IDS.map(id => ({ id, name: 'work', every: '1m', start, max: 3 }))),
+    )
+    await bed.advance(130_000)
+    slowDownHistoryMoves()
+    const joined = bed.add()
+    await bed.restart(joined)
+    await bed.advance(20_000)
+    const { store } = joined.engine.storage
+    const moved = DAILY_IDS.filter(id => bed.ownerOf(id) === joined)
+    expect(moved.filter(id => store.historyTransfer.arrivedRanges.has(store.rangeOf(id)))).not.toEqual([])
+    for (const query of ['runs', 'logs'])
+      expect(await bed.done(HISTORY_QUERIES[query](joined.api), 500)).toBe(90)
+    const unknown = Array.from({ length: 30 }, (_, i) =>
+      joined.api.result(`unknown-${i}`).catch(({ code }) => code),
+    )
+    expect(new Set(await bed.done(Promise.all(unknown), 500))).toEqual(new Set(['NOT_FOUND']))
+  },
+)
+
+test("a new owner fetches more than one page of a task's runs", async () => {
+  bed = new MeshFixture(1, { routed: true, replicas: 1, seed: 'joins' })
+  bed.handle('work', () => undefined)
+  await bed.found()
+  const ids = DAILY_IDS.slice(0, 4)
+  await bed.call(node => node.schedule(ids.map(id => ({ id, name: 'work', every: '1s', max: 620 }))))
+  await bed.advance(630_000)
+  slowDownHistoryMoves()
+  const joined = bed.add()
+  await bed.restart(joined)
+  await bed.advance(20_000)
+  const moved = ids.find(id => bed.ownerOf(id) === joined)
+  expect(await bed.done(joined.api.runs(moved, { limit: 1000 }), 500)).toHaveLength(620)
+})
+
+/** Makes the current nodes serve an endless series of empty pages. */
+function slowDownHistoryMoves() {
+  const after = encodePosition({ endedAt: bed.clock.now(), range: 0, instant: 0, id: 'a' })
+  for (const node of bed.nodes)
+    vi.spyOn(node.engine.storage.store.historyTransfer, 'servePage').mockImplementation(async () => {
+      await node.sleep(1000)
+      return { runs: [], starts: {}, counts: [], successes: [], after }
+    })
+}
 
 test('the run and logs of a running one-off task do not wait for the history of its range', async () => {
   bed = new MeshFixture(2, { routed: true })

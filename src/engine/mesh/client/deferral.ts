@@ -32,7 +32,7 @@ interface DeferralHost {
   processName(): string
   unavailableError(waitedMs: number): CarillonError
   /** Answers the request as deferred, or with the error. */
-  settle(request: PendingRequest, error?: CarillonError): void
+  settle(request: PendingRequest, wasSent: boolean, error?: CarillonError): void
 }
 
 interface WaitingRequest {
@@ -159,8 +159,7 @@ export class Deferral {
     this.#storing.add(request.call)
     const settle = (error?: CarillonError): void => {
       this.#storing.delete(request.call)
-      this.#unsent.delete(request)
-      this.#host.settle(request, error)
+      this.#host.settle(request, !this.#unsent.delete(request), error)
     }
     stored.then(() => settle(), settle)
   }

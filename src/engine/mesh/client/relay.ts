@@ -116,8 +116,6 @@ export class Relay {
   readonly #confirmation: OutcomeConfirmation
   readonly #permits = new HeldPermits()
   readonly #receipts = new RejectionReceipts()
-  /** The highest call number so far. */
-  #lastCall = 0
   /** The pending `schedule` requests that neither a gateway nor the inbox has seen. */
   readonly #unsentRequests = new Set<number>()
   #inboxWriteCount = 0
@@ -307,7 +305,7 @@ export class Relay {
       ? undefined
       : new GatewayCheck(this.#clock, session, stallEndedAt)
     this.#host.greet(session)
-    this.#receipts.begin(session, this.#lastCall)
+    this.#receipts.begin(session)
     this.#sendHello()
     this.#permits.claimIn(session)
     this.#silence?.watch()
@@ -392,7 +390,10 @@ export class Relay {
     kept.expire(Math.max(session?.openedAt ?? now, this.#outageSeenAt))
     kept.retentionShare = 1 / (this.#host.relayCount?.() ?? 1)
     if (session !== undefined && kept.engineLoadingAt < now)
-      kept.queryOwners((request, then) => session.sendInternalCall(request, undefined, then))
+      kept.queryOwners((request, then) => {
+        this.#receipts.sendTo(session)
+        session.sendInternalCall(request, undefined, then)
+      })
   }
 
   // --- from the gateway to the application thread
@@ -401,15 +402,16 @@ export class Relay {
     const message = this.#pendingRequests.get(call)
     const isRejected = codes.length > 0
     // The call has already been settled.
-    if (message === undefined) return isRejected ? this.#receipts.arrivedLate(call) : undefined
+    if (message === undefined) return this.#receipts.answered(call, isRejected)
     if (message.kind !== kind || message.count !== count)
       throw new CorruptBytes(`the response to call ${call} does not match the request`)
     // The gateway did not execute the call, so keep it for the next gateway.
     if (codes.some(code => GATEWAY_GONE_CODES.has(code))) return this.#leaveGateway()
     // Until its row is stored, a call still precedes the later requests at the next gateway.
-    if (this.#deferral?.release(call) === false) return isRejected ? this.#receipts.ignored(call) : undefined
+    const isStoring = this.#deferral?.release(call) === false
+    this.#receipts.answered(call, isRejected, isStoring)
+    if (isStoring) return
     this.#pendingRequests.settle(call)
-    if (isRejected) this.#receipts.delivered(call)
     if (message.hasNoDeadline) this.#permits.settled(call, codes[0])
     if (message.isStatus === true && codes.length === 0 && this.#host.ownStatus !== undefined)
       this.#outbox.answer(call, { status: this.#host.ownStatus(statusOf(bytes)) })
@@ -499,7 +501,7 @@ export class Relay {
     const since = this.#clock.monotonic()
     const pending = { call, kind, count, hasNoDeadline, isLongPoll, bytes, isStatus, since }
     if (this.#pendingRequests.add(pending)) {
-      this.#lastCall = Math.max(this.#lastCall, call)
+      this.#receipts.requested(call)
       if (!isWithheld) this.#write(pending, decoded)
       if (kind === 'schedule') this.#silence?.watch()
       if (isDeferrable) this.#deferral?.add(pending, decoded, !isWithheld)
@@ -652,9 +654,9 @@ export class Relay {
       session: () => this.#session,
       processName: () => this.#hello?.worker ?? '',
       unavailableError: waitedMs => this.#host.unavailableError(waitedMs),
-      settle: (request, error) => {
+      settle: (request, wasSent, error) => {
         this.#pendingRequests.settle(request.call)
-        this.#receipts.deferred(request.call)
+        if (wasSent && this.#session !== undefined) this.#receipts.deferred(request.call)
         if (error === undefined) this.#outbox.deferred(request.call)
         else this.#outbox.reject(request, error)
         this.flush()

@@ -16,6 +16,13 @@ export class ClientCalls {
   /** The latest pending change, by task ID or FIFO queue. */
   readonly #lastChangeByTask = new Map<string, OrderPosition>()
 
+  /** Distinguishes this client's rounds from those of other clients. */
+  readonly slot: number
+
+  constructor(slot: number) {
+    this.slot = slot
+  }
+
   add(call: ForwardedCall): void {
     this.byNumber.set(call.number, call)
     for (const part of call.parts) {

@@ -63,6 +63,8 @@ export interface CallPart {
   rejection: { readonly lastTry: CallTry | undefined } | undefined
   /** The part's position among the pending changes to each of its tasks and FIFO queues. */
   positions: readonly OrderPosition[]
+  /** The first call in the chain of changes for which this part waits. */
+  blocker: ForwardedCall | undefined
   /** The later parts that wait for this part. */
   readonly followers: CallPart[]
 }
@@ -121,6 +123,7 @@ export class ForwardedCall {
       isSettled: false,
       rejection: undefined,
       positions: EMPTY_LIST,
+      blocker: undefined,
       followers: [],
     }))
     this.pendingParts = this.parts.length
@@ -363,6 +366,9 @@ export class CallLimits {
       isSettled || (missingData === undefined && this.#parts.isRebalancing(range))
     const hasBusyOwner = ({ isSettled, range }: CallPart): boolean =>
       !isSettled && now - (this.#busyAt.get(range) ?? Number.NEGATIVE_INFINITY) < this.#options.callDeadlineMs
+    // Such a call has outlasted its own deadline, or is executing on this node.
+    const followsSlowCall = ({ isSettled, blocker }: CallPart): boolean =>
+      !isSettled && blocker !== undefined && blocker.pendingParts > 0 && blocker.deadline > now
     let isAtWorkingOwner = false
     for (const { range, inFlight } of call.parts) {
       if (inFlight === undefined || !this.#parts.isWorking(inFlight.node)) continue
@@ -370,7 +376,7 @@ export class CallLimits {
       // A recent try proves nothing, because the owner may reject every try.
       if (now - inFlight.sentAt >= EXTENSION_MS) this.ownerIsBusy(range)
     }
-    if (!isAtWorkingOwner && !call.parts.some(hasBusyOwner)) {
+    if (!isAtWorkingOwner && !call.parts.some(hasBusyOwner) && !call.parts.some(followsSlowCall)) {
       if (call.extendedMs >= EXTENDED_MS_MAX || !call.parts.every(isWaiting)) return false
       call.extendedMs += EXTENSION_MS
     } else if (call.pendingParts < call.parts.length && now - this.#partlyAnsweredAt >= PARTLY_ANSWERED_MS) {

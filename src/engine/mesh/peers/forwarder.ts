@@ -18,7 +18,7 @@
 import { CarillonError, isCarillonError, isTransientStoreError } from '../../../errors.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import { delaysOnlyCall } from '../../../model/wire/busy-owner-error.ts'
-import type { RejectionReceipt, TaskRequest } from '../../../model/wire/calls.ts'
+import type { TaskRequest } from '../../../model/wire/calls.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import { isRetryableRejection, RejectedRounds } from '../../requests/call-order.ts'
 import { isMissingDataError } from '../../requests/merge-responses.ts'
@@ -69,6 +69,12 @@ interface ForwarderParts extends OwnerLookupParts {
   readonly forgetHere: (responder: Responder) => void
 }
 
+/**
+ * Each round has this many numbers on the wire, and each relay's session uses its own. An owner thus tells their calls
+ * apart, and one process's call never overtakes another's rejection.
+ */
+const CLIENT_SLOTS = 2 ** 16
+
 export class Forwarder {
   readonly #parts: ForwarderParts
   readonly #options: ForwarderOptions
@@ -85,6 +91,7 @@ export class Forwarder {
    * calls from overtaking the rejected call (engine/requests/call-order.ts).
    */
   #round = 0
+  #relayCount = 0
   /** The queue of parts that no longer wait for an earlier change and need routing. */
   readonly #unblocked: CallPart[] = []
   /** A task ID in each range that `checkOwner` has come across. */
@@ -135,15 +142,18 @@ export class Forwarder {
     for (const part of this.#accept(client, number, request)) this.#reject(part, error)
   }
 
-  /** Lets later calls pass a rejected call that the client will not resend. */
-  confirmRejection(client: Client, number: number, receipt: RejectionReceipt): void {
+  /**
+   * Lets later calls pass a rejected call that the client will not resend. If the call was deferred, the changes up to
+   * `earlyUpTo` are rejected instead. They were made before its row was stored, so the inbox's gate has not ordered them.
+   */
+  confirmRejection(client: Client, number: number, earlyUpTo: number): void {
     const calls = this.#clients.get(client)
     const call = calls?.unconfirmed.get(number)
     if (calls === undefined || call === undefined) return
     calls.unconfirmed.delete(number)
     const rejected = call.parts.filter(({ rejection }) => rejection !== undefined)
-    // These changes arrived before the call's row was stored, so the inbox's gate has not ordered them.
-    const early = receipt === 'deferred' ? rejected.flatMap(part => [...calls.waitingChangesAfter(part)]) : []
+    const later = earlyUpTo === 0 ? [] : rejected.flatMap(part => [...calls.waitingChangesAfter(part)])
+    const early = later.filter(part => part.call.number <= earlyUpTo)
     for (const part of early) part.call.rejectPart(part, overtakesDeferredError(part))
     for (const part of rejected) this.#endRejection(part)
     for (const part of [...early, ...rejected]) this.#onSettled(part)
@@ -201,7 +211,7 @@ export class Forwarder {
 
   /** Returns the parts of a new call, or none if the call was rejected. */
   #accept(client: Client, number: number, request: TaskBatch | TaskRequest): readonly CallPart[] {
-    const calls = this.#clients.get(client) ?? new ClientCalls()
+    const calls = this.#clients.get(client) ?? new ClientCalls(this.#slotFor(client))
     this.#clients.set(client, calls)
     const same = calls.byNumber.get(number)
     if (same !== undefined) this.#end([same])
@@ -215,11 +225,16 @@ export class Forwarder {
     return call.parts
   }
 
+  #slotFor({ resendsUpTo }: Client): number {
+    return resendsUpTo === undefined ? 0 : 1 + (this.#relayCount++ % (CLIENT_SLOTS - 1))
+  }
+
   /** Sends parts of one call to their owners, and queues the parts that cannot be sent yet. */
   #route(parts: readonly CallPart[]): void {
     const byNode = new Map<string, CallPart[]>()
     for (const part of parts) {
       if (part.isSettled) continue
+      part.blocker = undefined
       const node = this.#waiting.has(part.range) ? undefined : this.#owners.reachableOwner(part.range)
       const before = node === undefined ? undefined : findBlockingChange(part, node, this.#round)
       if (node === undefined || before !== undefined) this.#enqueue(part, before)
@@ -236,8 +251,11 @@ export class Forwarder {
   #enqueue(part: CallPart, before?: CallPart, why?: string, queue = this.#waiting): void {
     const full = this.#limits.add(part.call)
     if (full !== undefined) this.#rejectAtLimit(part, full)
-    else if (before !== undefined) before.followers.push(part)
-    else queue.add(part, why)
+    else if (before === undefined) queue.add(part, why)
+    else {
+      before.followers.push(part)
+      part.blocker = before.isSettled ? before.call : (before.blocker ?? before.call)
+    }
   }
 
   /** A call that ran on this node first is counted only when it is retried. The limit's error would hide that try. */
@@ -271,20 +289,21 @@ export class Forwarder {
     const responder = this.#responder(parts, at)
     const isResend = call.isChange && parts.some(part => part.isResend && part.positions.length > 0)
     if (isResend) peer?.announceResend()
-    const round = this.#rejectedRounds.at(at.round, isResend)
+    const number = at.round * CLIENT_SLOTS + (this.#clients.get(call.client)?.slot ?? 0)
+    const round = this.#rejectedRounds.at(number, isResend)
     if (request.method === 'schedule') {
       const definitions: Definition[] = []
       for (const { indexes } of parts)
         for (let i = 0; i < indexes.length; i++)
           definitions.push(request.definitions[indexes[i] as number] as Definition)
       if (peer === undefined) router.scheduleHere(definitions, request.mark, responder, round)
-      else peer.schedule(definitions, request.mark, responder, at.round)
+      else peer.schedule(definitions, request.mark, responder, number)
     } else if (peer === undefined) {
       at.forget = () => forgetHere(responder)
       router.callHere(responder, 0, request, round)
     } else {
-      const number = peer.call(request, responder, at.round)
-      at.forget = () => peer.forget(number)
+      const linkCall = peer.call(request, responder, number)
+      at.forget = () => peer.forget(linkCall)
     }
     for (const part of parts) this.#routeFollowers(part)
   }
@@ -315,7 +334,7 @@ export class Forwarder {
       onResult(isRefused ? lastResponseText(link.node, error) : undefined)
     }
     const responder = { answered: () => onResult(undefined), refused, lost: () => undefined }
-    link.call({ method: 'task', id }, responder, this.#round)
+    link.call({ method: 'task', id }, responder, this.#round * CLIENT_SLOTS)
   }
 
   // --- responses
@@ -395,6 +414,8 @@ export class Forwarder {
     for (const [part, error] of parts) {
       if (part.isSettled) continue
       this.retryCount++
+      // In the same round, the retry would seem to overtake the rejections of later calls.
+      if (error !== undefined && part.inFlight?.round === this.#round) this.#round++
       part.inFlight = undefined
       part.isResend ||= !isRetryableRejection(error)
       if (error === undefined) part.missingData = undefined

@@ -37,6 +37,8 @@ const RESPONSE_TIMEOUT_MS = 5000
 const RETRY_MS = 5000
 /** In a mesh, queries stop waiting for a member's history after this many consecutive failed fetches. */
 const FAILED_FETCHES_MAX = 3
+/** Beyond this number of tasks, a repeated query fetches its task's runs again. */
+const TASK_FETCHES_MAX = 10_000
 /** Ranges that are copied within this window have their history fetched together. */
 const BATCH_WINDOW_MS = 1000
 
@@ -65,12 +67,15 @@ export class HistorySync {
   readonly #skippedFetches = new Map<string, Map<number, number>>()
   /** The number of consecutive failed fetches, by node. */
   readonly #failedFetches = new Map<string, number>()
+  /** Queries about one task share its fetch, until another range arrives. */
+  readonly #taskFetches = new Map<string, Promise<boolean>>()
   #isStopped = false
 
   constructor(parts: HistorySyncParts) {
     this.#parts = parts
     parts.past.onNotesWritten = (notes, runs) => this.#replicateNotes(notes, runs)
     parts.copies.onMissing = range => {
+      this.#taskFetches.clear()
       this.#fetchedFrom.delete(range)
       this.#scheduleFetch(BATCH_WINDOW_MS)
     }
@@ -223,11 +228,18 @@ export class HistorySync {
   }
 
   /** Fetches a task's newest runs ahead of its range's history. Returns false if a member has not sent them. */
-  async fetchTask(range: number, task: string, limit: number): Promise<boolean> {
+  fetchTask(range: number, task: string): Promise<boolean> {
+    const known = this.#taskFetches.get(task)
+    if (known !== undefined) return known
+    if (this.#taskFetches.size >= TASK_FETCHES_MAX) this.#taskFetches.clear()
     const nodes = this.#sources().awaited.filter(({ node }) => !this.#wasFetchedFrom(node, range))
-    const ranges = new Map([[range, 0]])
-    const fetches = nodes.map(({ node }) => this.#fetchHistoryFrom(node, ranges, { task, limit }))
-    return (await Promise.all(fetches)).every(Boolean) && !this.#isStopped
+    const fetches = nodes.map(({ node }) => this.#fetchHistoryFrom(node, new Map([[range, 0]]), task))
+    const fetch = Promise.all(fetches).then(results => {
+      if (results.includes(false)) this.#taskFetches.delete(task)
+      return !results.includes(false) && !this.#isStopped
+    })
+    this.#taskFetches.set(task, fetch)
+    return fetch
   }
 
   /** Returns the members that may have history, and those among them for which queries wait. */
@@ -259,7 +271,7 @@ export class HistorySync {
   async #fetchHistoryFrom(
     node: string,
     ranges: ReadonlyMap<number, number>,
-    only?: Pick<CallRequest<'past-runs'>, 'task' | 'limit'>,
+    task?: string,
   ): Promise<boolean> {
     const { link, copies, requestTurnEnd } = this.#parts
     const text = encodeRangeSet(ranges.keys())
@@ -267,7 +279,7 @@ export class HistorySync {
     let after: string | null | undefined
     while (after !== null && !this.#isStopped) {
       if (link(node) === undefined) return false
-      const request: CallRequest<'past-runs'> = { method: 'past-runs', ranges: text, since, after, ...only }
+      const request: CallRequest<'past-runs'> = { method: 'past-runs', ranges: text, since, after, task }
       const response = ask(this.#parts, node, request, 2 * RESPONSE_TIMEOUT_MS)
       requestTurnEnd()
       try {

@@ -36,6 +36,8 @@ import { parseCounts } from './run-counts.ts'
 import type { RunHistoryStore } from './run-history.ts'
 
 const PAGE_SIZE = 500
+/** Even with the largest attempt logs, a page of this many runs fits into a response. */
+const TASK_PAGE_SIZE = 40
 /** A safety margin: runs that ended this long before the store went offline may be missing too. */
 const FETCH_OVERLAP_MS = 600_000
 /**
@@ -198,8 +200,8 @@ export class HistoryTransfer {
     const placeOf = ({ ended }: HistoryRun): Uint8Array => encodePosition(historyPositionOf(ended))
     const all = await this.#reader.runsOfTask(range, id, limit)
     const rest = after === undefined ? all : all.filter(run => Buffer.compare(placeOf(run), after) > 0)
-    const last = rest.length > PAGE_SIZE ? rest[PAGE_SIZE - 1] : undefined
-    const copy = await this.#copyOf(rest.slice(0, PAGE_SIZE))
+    const last = rest.length > TASK_PAGE_SIZE ? rest[TASK_PAGE_SIZE - 1] : undefined
+    const copy = await this.#copyOf(rest.slice(0, TASK_PAGE_SIZE))
     return { ...copy, counts: [], successes: [], after: last && placeOf(last) }
   }
 
