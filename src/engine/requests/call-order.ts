@@ -74,7 +74,7 @@ export class TaskCallSequencer {
 // must not overtake the retry, even if the node could execute it by then. Each call therefore carries a round number.
 //
 // - The sender (engine/mesh/peers/forwarder.ts) starts a new round after a rejection. It pipelines changes to a task
-//   only within one round (engine/mesh/peers/forwarded-calls.ts).
+//   only within one round (engine/mesh/peers/client-order.ts).
 // - For each range, the receiver remembers the latest round in which it rejected a change. It rejects all further calls
 //   from that round or earlier ones.
 //

@@ -130,7 +130,7 @@ test('a change does not expire while the rejected call before it waits for a slo
   bed.forwarder.schedule(client, 1, [definition('0-a', '1'), definition('1-a', '1')], 0)
   bed.links.get('a').isFull = false
   schedule(2)
-  await advance(5 * DEADLINE_MS)
+  await advance(5.3 * DEADLINE_MS)
   expect(client.answers.size).toBe(0)
   bed.mute.clear()
   bed.lose('b')
