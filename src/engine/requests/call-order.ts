@@ -93,6 +93,11 @@ export function isRetryableRejection(rejection: unknown): boolean {
   return isCarillonError(rejection, 'NOT_OWNER') || isCarillonError(rejection, 'CLOSED')
 }
 
+/** Whether the inbox drops a deferred call after this rejection. */
+export function isPermanentRejection({ code }: CarillonError): boolean {
+  return code === 'INVALID' || code === 'CONFLICT' || code === 'UNSUPPORTED'
+}
+
 let sessionCount = 0
 
 /** Tracks the rejected rounds of one session. */

@@ -244,7 +244,7 @@ export class Commands {
     }
     const rejected = this.#parts.rejectedRequests.find(request, round)
     if (rejected !== undefined) {
-      if (!this.#parts.waitedCalls.isDeferred(request)) throw rejected.error
+      if (!rejected.isObsolete) throw rejected.error
       if (rejected.dot !== undefined) position.addAll(rejected.dot.range, [rejected.dot])
       return this.#finish(responder, call, request, record, { id, cancelled: false }, position)
     }

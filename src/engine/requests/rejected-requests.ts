@@ -14,19 +14,29 @@ import type { CallRequest } from '../../model/wire/calls.ts'
 import { readError } from '../../model/wire/frame.ts'
 import type { EngineContext } from '../runs/context.ts'
 import type { KnownRequest } from '../store/request-log.ts'
-import { isRetryableRejection, orderKeysOfTask, type RetryRound } from './call-order.ts'
+import { isPermanentRejection, isRetryableRejection, orderKeysOfTask, type RetryRound } from './call-order.ts'
 import { type Command, toTaskId } from './change-tasks.ts'
 import { numberOf, type WaitedCalls } from './schedule/waited-calls.ts'
 
 type Call = Definition | CallRequest<Command>
 
-/** The copy of a request to which a stored rejection applies. The inbox's copy is rejected only once it is obsolete. */
+/** The copy of a request to which a stored rejection applies. The inbox's copy is rejected only if it is obsolete or invalid. */
 type Copy = 'resent' | 'deferred'
 
-interface Rejection {
+interface Request {
   readonly caller: string
   readonly n: number
+  /** Distinguishes the calls with one `requestId`. */
   readonly madeAt: number
+}
+
+interface StoredRejection extends Pick<KnownRequest, 'dot'> {
+  readonly error: CarillonError
+  /** True if a later call has replaced or cancelled a deferred call's task. Its row then needs no warning and no retry. */
+  readonly isObsolete: boolean
+}
+
+interface Rejection extends Request {
   readonly taskId: string
   readonly answer: string
   isStored: boolean
@@ -67,11 +77,16 @@ export class RejectedRequests {
     if (keys.length === 0) return
     const answer = responseOf(error)
     if (answer !== this.#lastAnswer) this.#lastAnswer = answer
-    const { caller, madeAt } = call
+    const { store, waitedCalls } = this.#parts
     const rejection = {
-      ...{ caller, n: numberOf(call), madeAt, taskId: toTaskId(call.id) },
-      ...{ answer: this.#lastAnswer, isStored: false },
+      ...this.#requestOf(call),
+      taskId: toTaskId(call.id),
+      answer: this.#lastAnswer,
+      isStored: false,
     }
+    // The inbox drops this call and continues, but may read its row again after a crash.
+    if (waitedCalls.isDeferred(call) && isPermanentRejection(error) && store.writesBlockedBy === undefined)
+      return this.#journal(rejection.taskId, rejection, 'deferred')
     if (this.#newerCount++ === REJECTIONS_MIN) {
       this.#older = this.#newer
       this.#newer = new Map()
@@ -111,15 +126,19 @@ export class RejectedRequests {
   }
 
   /** Returns the stored rejection of a resent or deferred request. A user's own retry may succeed, so it gets none. */
-  find(call: Call, round: RetryRound): (Pick<KnownRequest, 'dot'> & { error: CarillonError }) | undefined {
-    const { store, waitedCalls } = this.#parts
-    const isDeferred = waitedCalls.isDeferred(call)
+  find(call: Call, round: RetryRound): StoredRejection | undefined {
+    const { requests } = this.#parts.store
+    const isDeferred = this.#parts.waitedCalls.isDeferred(call)
     if (!isDeferred && !round.isResend) return undefined
-    const request = { caller: call.caller, n: numberOf(call), madeAt: waitedCalls.calledAt(call) }
-    const n = entryNumberOf(request, isDeferred ? 'deferred' : 'resent')
-    const { proposed } = store.requests
-    const known = proposed?.request(REJECTIONS_CALLER, n) ?? store.requests.peek(REJECTIONS_CALLER, n)
-    return known?.answer === undefined ? undefined : { error: readError(known.answer), dot: known.dot }
+    const n = entryNumberOf(this.#requestOf(call), isDeferred ? 'deferred' : 'resent')
+    const known = requests.proposed?.request(REJECTIONS_CALLER, n) ?? requests.peek(REJECTIONS_CALLER, n)
+    if (known?.answer === undefined) return undefined
+    const error = readError(known.answer)
+    return { error, isObsolete: isDeferred && !isPermanentRejection(error), dot: known.dot }
+  }
+
+  #requestOf(call: Call): Request {
+    return { caller: call.caller, n: numberOf(call), madeAt: this.#parts.waitedCalls.calledAt(call) }
   }
 
   #journal(taskId: string, rejection: Rejection, copy: Copy): void {
@@ -130,19 +149,15 @@ export class RejectedRequests {
     else store.journalRequest(store.rangeOf(taskId), request)
   }
 
-  /** The inbox orders its own calls, and a bulk operation's change has a precondition instead. */
+  /** A bulk operation's change has a precondition instead. */
   #keysOf(call: Call, { name }: RetryRound): string[] {
-    if (name === undefined || this.#parts.waitedCalls.isDeferred(call) || 'ifUnchanged' in call) return []
+    if (name === undefined || 'ifUnchanged' in call) return []
     const keys = call instanceof Definition ? orderKeysOfTask(call) : [toTaskId(call.id)]
     return keys.map(key => name + key)
   }
 }
 
-/** Calls with the same `requestId` differ in their time. */
-function entryNumberOf(
-  { caller, n, madeAt }: Pick<Rejection, 'caller' | 'n' | 'madeAt'>,
-  copy: Copy,
-): number {
+function entryNumberOf({ caller, n, madeAt }: Request, copy: Copy): number {
   return Number.parseInt(hashText(`${copy} ${caller} ${n} ${madeAt}`).slice(0, 13), 16)
 }
 

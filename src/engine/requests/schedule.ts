@@ -302,8 +302,7 @@ export class ScheduleCalls {
       const rejected = known === undefined ? this.#parts.rejectedRequests.find(definition, round) : undefined
       if (rejected !== undefined) {
         if (rejected.dot !== undefined) position.addAll(rejected.dot.range, [rejected.dot])
-        // A later call has made a deferred task obsolete, so its row needs no warning and no retry.
-        return this.#parts.waitedCalls.isDeferred(definition) ? EXISTS : rejected.error
+        return rejected.isObsolete ? EXISTS : rejected.error
       }
       const unchanged =
         known === undefined && !definition.isGenerated && this.#unchangedInMinority(definition)

@@ -7,7 +7,7 @@
  * A call that cannot be executed now blocks its task and its FIFO queue for the rest of the pass. Other calls continue.
  */
 
-import { CarillonError, type ErrorCode, isCarillonError } from '../../../errors.ts'
+import { CarillonError, isCarillonError } from '../../../errors.ts'
 import { printable } from '../../../lib/text.ts'
 import { CALLER_BYTES, Definition, withRequest } from '../../../model/task/definition.ts'
 import { hashText } from '../../../model/task/derived-ids.ts'
@@ -22,7 +22,7 @@ import {
 import type { Inbox } from '../../../ports/inbox.ts'
 import { isCoalesced } from '../../runs/coalescing.ts'
 import type { EngineContext } from '../../runs/context.ts'
-import { fifoQueueOf } from '../call-order.ts'
+import { fifoQueueOf, isPermanentRejection } from '../call-order.ts'
 import { toTaskId } from '../change-tasks.ts'
 import type { ScheduleResults } from '../schedule.ts'
 import type { PassExecutor } from './passes.ts'
@@ -61,8 +61,6 @@ interface Entry {
 
 type Outcome = 'created' | 'replaced' | 'exists' | 'cancelled' | 'finished' | CarillonError
 
-/** A repetition would be rejected again, so the call is dropped. */
-const PERMANENT_CODES: readonly ErrorCode[] = ['INVALID', 'CONFLICT', 'UNSUPPORTED']
 /** With more blocked tasks, the pass ends early. All tasks then count as blocked. */
 const BLOCKED_KEYS_MAX = 10_000
 
@@ -120,7 +118,7 @@ export class DeferredPass implements PassExecutor<DeferredRow> {
       for (const [i, entry] of requests.flat().entries()) {
         const outcome = outcomes[i] as Outcome
         if (!isCarillonError(outcome)) changes.push(...auditChangeOf(entry, outcome))
-        else if (PERMANENT_CODES.includes(outcome.code)) this.#logRejection(entry.call, outcome)
+        else if (isPermanentRejection(outcome)) this.#logRejection(entry.call, outcome)
         else if (outcome.code !== 'TOO_OLD') {
           this.#block(entry.call, outcome)
           continue
