@@ -41,10 +41,15 @@ export class Calls {
       const id = toTaskId(request.id)
       const inbox = this.#parts.inbox?.plainTasks
       const execute = () => this.#services.commands.execute(responder, call, request, round)
+      const reject = (error: unknown): never => {
+        this.#services.commands.recordRejection(request, round, error)
+        throw error
+      }
       return this.#parts.order.change(
         request.method === 'restore' ? orderKeysOf(request) : [{ id }],
         () =>
-          (method === 'cancel' ? inbox?.waitToCancel(id) : inbox?.waitFor(id))?.then(execute) ?? execute(),
+          (method === 'cancel' ? inbox?.waitToCancel(id) : inbox?.waitFor(id))?.then(execute, reject) ??
+          execute(),
       )
     }
     if (isTaskRequest(request) && kind === 'question')

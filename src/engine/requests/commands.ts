@@ -162,11 +162,14 @@ export class Commands {
     this.#apply(responder, call, request, round, record, hasEnded)
   }
 
+  /** Keeps a resend of the command from taking effect after later calls. */
+  recordRejection(request: CallRequest<Command>, round: RetryRound, error: unknown): void {
+    if (isCarillonError(error)) this.#parts.rejectedRequests.add(request, round, error)
+  }
+
   #loadOrReject(request: CallRequest<Command>, round: RetryRound): Promise<LiveRecord | undefined> {
     const loading = this.#loadForCommand(request)
-    loading.catch((error: unknown) => {
-      if (isCarillonError(error)) this.#parts.rejectedRequests.add(request, round, error)
-    })
+    loading.catch((error: unknown) => this.recordRejection(request, round, error))
     return loading
   }
 
@@ -244,6 +247,7 @@ export class Commands {
     }
     const rejected = this.#parts.rejectedRequests.find(request, round)
     if (rejected !== undefined) {
+      this.recordRejection(request, round, rejected.error)
       if (!rejected.isObsolete) throw rejected.error
       if (rejected.dot !== undefined) position.addAll(rejected.dot.range, [rejected.dot])
       return this.#finish(responder, call, request, record, { id, cancelled: false }, position)
@@ -255,7 +259,7 @@ export class Commands {
         ? store.requestIdRefusal(now(), isFirm ? 'essential' : 'ordinary')
         : undefined)
     if (refusal !== undefined) {
-      this.#parts.rejectedRequests.add(request, round, refusal)
+      this.recordRejection(request, round, refusal)
       throw round.checkChange(range, refusal)
     }
     const isOver =
@@ -305,7 +309,7 @@ export class Commands {
     } catch (error) {
       // A bulk operation can be rejected for more tasks than fit into memory.
       if (record !== undefined && 'ifUnchanged' in request) store.release(record)
-      if (isCarillonError(error)) this.#parts.rejectedRequests.add(request, round, error)
+      this.recordRejection(request, round, error)
       // For an at-most-once or exactly-once task, the error may rest on uncommitted state. Send it only after that
       // state has committed and Raft has confirmed that this node is still the owner.
       if (position.strict.size === 0 || !isCarillonError(error)) throw error

@@ -162,7 +162,7 @@ function entryNumberOf({ caller, n, madeAt }: Request, copy: Copy): number {
 }
 
 function responseOf({ code, message, field }: CarillonError): string {
-  return JSON.stringify({ code, message: message.slice(0, MESSAGE_CHARS_MAX), field })
+  return JSON.stringify({ code, message: message.slice(0, MESSAGE_CHARS_MAX), field, isStored: true })
 }
 
 function replacesTask(call: Call): boolean {

@@ -7,6 +7,7 @@
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import type { Definition } from '../../model/task/definition.ts'
+import { parseRunId } from '../../model/task/ids.ts'
 import { parsedPayload, taskLabel } from '../../model/task/task-label.ts'
 import type { RunView } from '../../model/task/views.ts'
 import type { MeshCalls } from '../../model/wire/calls.ts'
@@ -219,14 +220,14 @@ export class ResultCalls {
   async #findResult(id: string, wait: boolean, position: LogPosition): Promise<RunView | undefined> {
     const mesh = this.#parts.mesh()
     const taskId = toTaskId(id)
-    const { store } = this.#parts
     const absence = mesh?.missingData.absenceRejection(taskId)
-    const moving = mesh?.missingData.historyRejection(store.rangeOf(taskId))
-    const needsHistory = moving !== undefined && (id !== taskId || store.inMemory(taskId) === undefined)
+    const moving = mesh?.missingData.historyRejection(this.#parts.store.rangeOf(taskId))
+    const needsHistory = moving !== undefined && !this.#isInRecord(id)
     const hasFetched = needsHistory && (await mesh?.fetchHistoryOf(taskId)) === true
     const rejection = absence ?? (hasFetched ? undefined : moving)
+    let run: RunView | undefined
     try {
-      return await this.#parts.queries.result(id, position)
+      run = await this.#parts.queries.result(id, position)
     } catch (error) {
       if (mesh === undefined || !isCarillonError(error)) throw error
       const end = remoteResult(id, await mesh.others.known(toTaskId(id)))
@@ -237,6 +238,17 @@ export class ResultCalls {
       if (wait) throw missingDataError(toTaskId(id), AWAITS_REPLICAS, mesh.others.self)
       return undefined
     }
+    // The local history may end with an earlier run of the task.
+    if (run !== undefined && needsHistory && !hasFetched && id === taskId) throw moving
+    return run
+  }
+
+  /** Whether the task's record in memory decides the result of this task or run. */
+  #isInRecord(id: string): boolean {
+    const record = this.#parts.store.inMemory(toTaskId(id))
+    const instant = parseRunId(id)?.instant
+    if (record === undefined) return false
+    return instant === undefined || record.nextAt <= instant || record.findRun(instant) !== undefined
   }
 
   #respondAfterCommit(responder: Responder, call: number, view: RunView, position: LogPosition): void {

@@ -11,6 +11,7 @@ import { type ByteReader, type ByteWriter, CorruptBytes } from '../../lib/bytes.
 import { RANGES_MAX } from '../../lib/hash.ts'
 import { BusyOwnerError } from './busy-owner-error.ts'
 import { typeText } from './shapes.ts'
+import { StoredRejectionError } from './stored-rejection-error.ts'
 
 export const MESSAGE = {
   // client -> engine
@@ -152,6 +153,7 @@ export function wireError(error: unknown): WireError {
       field: error.field,
       owner: error.owner,
       ...(error instanceof BusyOwnerError && { busyScope: error.scope }),
+      ...(error instanceof StoredRejectionError && { isStored: true }),
       stack: error.stack,
     }
   }
@@ -160,10 +162,13 @@ export function wireError(error: unknown): WireError {
 }
 
 /** Rebuilds a CarillonError from its serialized form. */
-export function fromWireError(error: WireError & { readonly busyScope?: unknown }): CarillonError {
+export function fromWireError(
+  error: WireError & { readonly busyScope?: unknown; readonly isStored?: unknown },
+): CarillonError {
   if (error.code === 'NOT_OWNER' && (error.busyScope === 'range' || error.busyScope === 'call'))
     return new BusyOwnerError(error.message, error.busyScope)
-  return new CarillonError((error.code ?? 'ENGINE_STOPPED') as ErrorCode, error.message, {
+  const Class = error.isStored === true ? StoredRejectionError : CarillonError
+  return new Class((error.code ?? 'ENGINE_STOPPED') as ErrorCode, error.message, {
     field: error.field,
     owner: error.owner,
   })

@@ -402,7 +402,8 @@ export class Relay {
     const message = this.#pendingRequests.get(call)
     const isRejected = codes.length > 0
     // The call has already been settled.
-    if (message === undefined) return this.#receipts.answered(call, isRejected)
+    if (message === undefined)
+      return this.#receipts.answered(call, isRejected, this.#deferral?.release(call) === false)
     if (message.kind !== kind || message.count !== count)
       throw new CorruptBytes(`the response to call ${call} does not match the request`)
     // The gateway did not execute the call, so keep it for the next gateway.

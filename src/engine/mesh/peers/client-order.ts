@@ -44,13 +44,11 @@ export class ClientCalls {
     if (part.call.isChange) this.#lastChangeByTask.set(key, position)
   }
 
-  /** Returns the unsettled changes that follow this part and are not in flight. */
-  waitingChangesAfter(part: CallPart): Set<CallPart> {
-    const later = new Set<CallPart>()
+  /** Returns the later changes to this part's tasks and FIFO queues. */
+  *changesAfter(part: CallPart): Generator<CallPart> {
     for (const own of part.positions)
       for (let at = this.#lastChangeByTask.get(own.key); at !== undefined && at !== own; at = at.previous)
-        if (!at.part.isSettled && at.part.inFlight === undefined) later.add(at.part)
-    return later
+        yield at.part
   }
 
   /** Stops tracking a settled part, unless its rejection still needs a receipt. */
@@ -87,6 +85,8 @@ export function findBlockingChange(
 ): CallPart | undefined {
   for (const position of positions) {
     const earlier = pendingBefore(position)?.part
+    // An owner does not remember the rejection of a backfill.
+    if (earlier?.call.request.method === 'backfill') return earlier
     const sent = earlier?.rejection?.lastTry ?? earlier?.inFlight
     if (earlier !== undefined && (sent?.node !== node || sent.round !== round)) return earlier
   }

@@ -63,6 +63,8 @@ export interface CallPart {
   rejection: { readonly lastTry: CallTry | undefined } | undefined
   /** The part's position among the pending changes to each of its tasks and FIFO queues. */
   positions: readonly OrderPosition[]
+  /** True if the part must not be sent again, because it would overtake a call in the inbox. */
+  followsDeferredCall: boolean
   /** The first call in the chain of changes for which this part waits. */
   blocker: ForwardedCall | undefined
   /** The later parts that wait for this part. */
@@ -88,6 +90,7 @@ export class ForwardedCall {
   /** When the call times out, in monotonic ms. */
   deadline = Number.POSITIVE_INFINITY
   extendedMs = 0
+  hasExpired = false
   #results: Array<ScheduleResult | undefined> | undefined
   #replicaCountMin = Number.POSITIVE_INFINITY
   /** The number of unsettled parts. */
@@ -123,6 +126,7 @@ export class ForwardedCall {
       isSettled: false,
       rejection: undefined,
       positions: EMPTY_LIST,
+      followsDeferredCall: false,
       blocker: undefined,
       followers: [],
     }))
@@ -355,7 +359,8 @@ export class CallLimits {
     for (const calls of [this.#extendedCalls, this.#calls])
       for (const call of calls) {
         if (call.deadline > now) break
-        if (!this.#extend(call, now)) expired.push(call)
+        call.hasExpired = !this.#extend(call, now)
+        if (call.hasExpired) expired.push(call)
       }
     return expired
   }
@@ -366,9 +371,12 @@ export class CallLimits {
       isSettled || (missingData === undefined && this.#parts.isRebalancing(range))
     const hasBusyOwner = ({ isSettled, range }: CallPart): boolean =>
       !isSettled && now - (this.#busyAt.get(range) ?? Number.NEGATIVE_INFINITY) < this.#options.callDeadlineMs
-    // Such a call has outlasted its own deadline, or is executing on this node.
-    const followsSlowCall = ({ isSettled, blocker }: CallPart): boolean =>
-      !isSettled && blocker !== undefined && blocker.pendingParts > 0 && blocker.deadline > now
+    const followsSlowCall = (part: CallPart): boolean => {
+      const { isSettled, blocker } = part
+      // After the blocker's response, one more extension leaves time for a receipt.
+      if (blocker?.pendingParts === 0) part.blocker = undefined
+      return !isSettled && blocker?.hasExpired === false
+    }
     let isAtWorkingOwner = false
     for (const { range, inFlight } of call.parts) {
       if (inFlight === undefined || !this.#parts.isWorking(inFlight.node)) continue

@@ -19,6 +19,7 @@ import { CarillonError, isCarillonError, isTransientStoreError } from '../../../
 import type { Definition } from '../../../model/task/definition.ts'
 import { delaysOnlyCall } from '../../../model/wire/busy-owner-error.ts'
 import type { TaskRequest } from '../../../model/wire/calls.ts'
+import { StoredRejectionError } from '../../../model/wire/stored-rejection-error.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import { isRetryableRejection, RejectedRounds } from '../../requests/call-order.ts'
 import { isMissingDataError } from '../../requests/merge-responses.ts'
@@ -152,11 +153,11 @@ export class Forwarder {
     if (calls === undefined || call === undefined) return
     calls.unconfirmed.delete(number)
     const rejected = call.parts.filter(({ rejection }) => rejection !== undefined)
-    const later = earlyUpTo === 0 ? [] : rejected.flatMap(part => [...calls.waitingChangesAfter(part)])
-    const early = later.filter(part => part.call.number <= earlyUpTo)
-    for (const part of early) part.call.rejectPart(part, overtakesDeferredError(part))
+    for (const part of earlyUpTo === 0 ? [] : rejected)
+      for (const later of calls.changesAfter(part))
+        later.followsDeferredCall ||= later.call.number <= earlyUpTo
     for (const part of rejected) this.#endRejection(part)
-    for (const part of [...early, ...rejected]) this.#onSettled(part)
+    for (const part of rejected) this.#onSettled(part)
   }
 
   /** Cancels a client's wait for a result. */
@@ -234,6 +235,10 @@ export class Forwarder {
     const byNode = new Map<string, CallPart[]>()
     for (const part of parts) {
       if (part.isSettled) continue
+      if (part.followsDeferredCall) {
+        this.#reject(part, overtakesDeferredError(part))
+        continue
+      }
       part.blocker = undefined
       const node = this.#waiting.has(part.range) ? undefined : this.#owners.reachableOwner(part.range)
       const before = node === undefined ? undefined : findBlockingChange(part, node, this.#round)
@@ -401,6 +406,7 @@ export class Forwarder {
   }
 
   #shouldRetry(part: CallPart, result: unknown): boolean {
+    if (result instanceof StoredRejectionError) return false
     if (isRetryableRejection(result) || isOutcomeUnknown(part, result)) return true
     return isCarillonError(result, 'NOT_DURABLE') && this.#parts.isRebalancing(part.range)
   }

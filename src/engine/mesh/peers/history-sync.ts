@@ -39,6 +39,8 @@ const RETRY_MS = 5000
 const FAILED_FETCHES_MAX = 3
 /** Beyond this number of tasks, a repeated query fetches its task's runs again. */
 const TASK_FETCHES_MAX = 10_000
+/** Further queries are retried, so that the fetches do not fill a link. */
+const RUNNING_TASK_FETCHES_MAX = 200
 /** Ranges that are copied within this window have their history fetched together. */
 const BATCH_WINDOW_MS = 1000
 
@@ -69,6 +71,7 @@ export class HistorySync {
   readonly #failedFetches = new Map<string, number>()
   /** Queries about one task share its fetch, until another range arrives. */
   readonly #taskFetches = new Map<string, Promise<boolean>>()
+  #runningTaskFetches = 0
   #isStopped = false
 
   constructor(parts: HistorySyncParts) {
@@ -231,10 +234,18 @@ export class HistorySync {
   fetchTask(range: number, task: string): Promise<boolean> {
     const known = this.#taskFetches.get(task)
     if (known !== undefined) return known
+    const { others, awaited } = this.#sources()
+    // A live member's link reopens shortly, and that member may hold the only copy.
+    const lacksLink = others.some(
+      ({ node, state }) => state === 'live' && this.#parts.link(node) === undefined,
+    )
+    if (lacksLink || this.#runningTaskFetches >= RUNNING_TASK_FETCHES_MAX) return Promise.resolve(false)
     if (this.#taskFetches.size >= TASK_FETCHES_MAX) this.#taskFetches.clear()
-    const nodes = this.#sources().awaited.filter(({ node }) => !this.#wasFetchedFrom(node, range))
+    const nodes = awaited.filter(({ node }) => !this.#wasFetchedFrom(node, range))
     const fetches = nodes.map(({ node }) => this.#fetchHistoryFrom(node, new Map([[range, 0]]), task))
+    this.#runningTaskFetches++
     const fetch = Promise.all(fetches).then(results => {
+      this.#runningTaskFetches--
       if (results.includes(false)) this.#taskFetches.delete(task)
       return !results.includes(false) && !this.#isStopped
     })

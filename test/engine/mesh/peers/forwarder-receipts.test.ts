@@ -1,6 +1,7 @@
 /** A client may resend a rejected call until it has sent the receipt, so later calls must not overtake that call. */
 
 import { beforeEach, expect, test, vi } from 'vitest'
+import { fromWireError } from '../../../../src/model/wire/frame.ts'
 import { DEADLINE_MS, definition, ForwarderFixture, StubClient } from '../../requests/forwarder-fixture.ts'
 
 let bed: ForwarderFixture
@@ -139,4 +140,35 @@ test('a change does not expire while the rejected call before it waits for a slo
   bed.forwarder.confirmRejection(client, 1, 0)
   await advance(200)
   expect(bed.done).toEqual(['1-a/1', '0-a/2'])
+})
+
+test("a change that was in flight at a deferred call's receipt is not sent to the next owner", async () => {
+  await rejectAtOwner()
+  bed.mute.add('a')
+  schedule(2)
+  bed.forwarder.confirmRejection(client, 1, 2)
+  bed.lose('a')
+  bed.owners[0] = 'b'
+  bed.open('b')
+  await advance(200)
+  expect([codeOf(2), bed.done]).toEqual(['NOT_DURABLE', []])
+})
+
+test('a stored rejection is not retried', async () => {
+  bed.open('a')
+  schedule(1)
+  bed.lose('a')
+  const stored = fromWireError({ code: 'STORE_FULL', message: 'The disk is full.', isStored: true })
+  vi.spyOn(bed, 'carryOut').mockImplementation((_, key) => (key.endsWith('?') ? undefined : stored))
+  bed.open('a')
+  await advance(100)
+  expect(codeOf(1)).toBe('STORE_FULL')
+})
+
+test('a long chain of changes to an unavailable range fails within two deadlines', async () => {
+  for (let number = 1; number <= 50; number++) schedule(number)
+  bed.open('a').isFull = true
+  for (let number = 51; number <= 100; number++) await advance(7).then(() => schedule(number))
+  await advance(2 * DEADLINE_MS)
+  expect(client.answers.size).toBe(100)
 })
