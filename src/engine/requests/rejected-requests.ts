@@ -3,7 +3,7 @@
  *
  * A later request about the same task or FIFO queue can arrive in the same round (call-order.ts), before the caller has
  * received the rejection. The commit of that request then stores the rejection in the request log, where any owner finds
- * it if the rejected request is resent. A rejection that no request overtakes costs no write.
+ * it if the rejected request is resent. Otherwise, only the permanent rejection of a deferred call costs a write.
  */
 
 import type { CarillonError } from '../../errors.ts'

@@ -79,16 +79,17 @@ function pendingBefore(position: OrderPosition): OrderPosition | undefined {
 
 /** Returns the first earlier change that prevents sending the part to this node in this round. */
 export function findBlockingChange(
-  { positions }: CallPart,
+  { call, positions }: CallPart,
   node: string,
   round: number,
 ): CallPart | undefined {
   for (const position of positions) {
     const earlier = pendingBefore(position)?.part
-    // An owner does not remember the rejection of a backfill.
-    if (earlier?.call.request.method === 'backfill') return earlier
-    const sent = earlier?.rejection?.lastTry ?? earlier?.inFlight
-    if (earlier !== undefined && (sent?.node !== node || sent.round !== round)) return earlier
+    if (earlier === undefined) continue
+    const sent = earlier.rejection?.lastTry ?? earlier.inFlight
+    // A backfill takes several commits, so an owner neither stores its rejection nor stores a rejection with it.
+    const hasBackfill = call.request.method === 'backfill' || earlier.call.request.method === 'backfill'
+    if (hasBackfill || sent?.node !== node || sent.round !== round) return earlier
   }
   return undefined
 }

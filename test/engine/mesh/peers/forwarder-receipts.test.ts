@@ -172,3 +172,12 @@ test('a long chain of changes to an unavailable range fails within two deadlines
   await advance(2 * DEADLINE_MS)
   expect(client.answers.size).toBe(100)
 })
+
+test.each([
+  ['backfill', 'cancel'],
+  ['cancel', 'backfill'],
+])('%s and %s are never in flight together', (...methods) => {
+  const link = bed.open('a')
+  for (const [n, method] of methods.entries()) bed.forwarder.call(client, n + 1, { method, id: '0-a', n })
+  expect(link.pending.size).toBe(1)
+})
