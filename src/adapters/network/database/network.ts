@@ -68,6 +68,8 @@ const BACKOFF_MS = 250
 const BACKOFF_MS_MAX = 5000
 /** How long to wait for the response to a hello. */
 const HELLO_TIMEOUT_MS = 5000
+/** A reconnection must not take the 5 seconds for which an engine waits for an instance's attempts. */
+const HELLO_RESEND_MS = 1000
 /** Retry delay after a transient database error. */
 const RETRY_MS = 200
 /** Calls to other nodes wait through a shorter database outage. */
@@ -256,8 +258,17 @@ export class DatabaseNetwork implements Network {
       if (this.#connectionsByMailbox.has(box) || this.#pendingHellos.has(box)) continue
       const connection = Math.floor(this.#random.float() * 2 ** 32)
       this.#pendingHellos.set(box, { connection, address, until: performance.now() + HELLO_TIMEOUT_MS })
-      this.#enqueue(box, { kind: 'hello', connection, node: this.self, address: this.#address })
+      this.#sendHello(box, connection)
     }
+  }
+
+  /** Repeats the hello for as long as it is pending, because it or its welcome can be lost. */
+  #sendHello(box: string, connection: number): void {
+    const hello = this.#pendingHellos.get(box)
+    if (this.#events === undefined || hello?.connection !== connection || performance.now() >= hello.until)
+      return
+    this.#enqueue(box, { kind: 'hello', connection, node: this.self, address: this.#address })
+    setTimeout(() => this.#sendHello(box, connection), HELLO_RESEND_MS).unref()
   }
 
   #onDialFailed(address: string, why: DialFailure): void {

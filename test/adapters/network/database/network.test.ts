@@ -138,3 +138,29 @@ test("closes a connection when the peer's lease expires", async () => {
   await network.stop()
   expect(disconnects).toEqual(['b timeout'])
 })
+
+test('a hello is repeated until it is answered', async () => {
+  const tables = new Tables()
+  const [a, b] = [tables.table('a'), tables.table('b')]
+  let sendCount = 0
+  const send: MessageTable['send'] = async messages => (sendCount++ === 0 ? undefined : a.send(messages))
+  const networks = [{ ...a, send }, b].map(
+    table =>
+      new DatabaseNetwork(
+        { table, random: new SystemRandom() },
+        { self: table.box, address: `database:${table.box}` },
+      ),
+  )
+  const outcome = Promise.withResolvers<string>()
+  const ignore = () => undefined
+  const events = { disconnected: ignore, drained: ignore, frame: ignore }
+  for (const network of networks)
+    await network.start({
+      ...events,
+      connected: () => outcome.resolve('connected'),
+      dialFailed: (_, why) => outcome.resolve(why),
+    })
+  networks[0].connect('database:b')
+  expect(await outcome.promise).toBe('connected')
+  await Promise.all(networks.map(network => network.stop()))
+})
