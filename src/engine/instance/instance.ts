@@ -479,6 +479,7 @@ export class Instance {
         ...SESSION_OPTIONS[kind],
         names: this.engine.mesh?.names,
         keepsPermits: true,
+        isOtherProcess: origin.isHosted !== true,
         ...origin,
       })
     else channel.close()
