@@ -479,7 +479,6 @@ export class Instance {
         ...SESSION_OPTIONS[kind],
         names: this.engine.mesh?.names,
         keepsPermits: true,
-        isOtherProcess: origin.isHosted !== true,
         ...origin,
       })
     else channel.close()

@@ -35,8 +35,6 @@ import type { Session, SessionHost } from './session.ts'
 
 /** Receives the responses to its calls. Usually a session. */
 export interface Client {
-  /** True if the client's calls arrive through the database. It then notices an outage itself. */
-  readonly isOtherProcess?: boolean
   /** Set if the client resends calls after a failover, and sends a receipt for each rejection. */
   readonly resendsUpTo?: number | undefined
   scheduled(call: number, results: ScheduleResults, count: number, copies: number): void

@@ -48,8 +48,6 @@ export interface SessionOptions {
   readonly isInstance?: boolean | undefined
   /** The client is the instance whose process hosts this engine. */
   readonly isHosted?: boolean | undefined
-  /** The client is in another process, and its calls arrive through the database. */
-  readonly isOtherProcess?: boolean | undefined
   /** Replaces the node IDs in error messages. */
   readonly names?: { inText(text: string): string } | undefined
   /** The client claims its permits again in its next session. */
@@ -103,10 +101,6 @@ export class Session {
 
   get keepsPermits(): boolean {
     return this.options.keepsPermits === true
-  }
-
-  get isOtherProcess(): boolean {
-    return this.options.isOtherProcess === true
   }
 
   get isOpen(): boolean {

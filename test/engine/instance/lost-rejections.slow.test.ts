@@ -112,14 +112,16 @@ test('a command whose read has failed is not resent after a later command', () =
     const { store } = scheduler.host.instance.engine.storage
     const spies = [
       vi.spyOn(store, 'peek').mockReturnValue(undefined),
-      vi.spyOn(store, 'load').mockRejectedValue(new CarillonError('TOO_MANY', 'Too many reads are waiting.')),
+      vi
+        .spyOn(store, 'load')
+        .mockRejectedValue(new CarillonError('STORE_UNREACHABLE', 'The database is down.')),
     ]
     const calls = [outcomeOf(web.call(api => api.pause('x')))]
     await db.sleep(100)
     for (const spy of spies) spy.mockRestore()
     calls.push(web.call(api => api.resume('x')))
     await failOver()
-    expect(await Promise.all(calls)).toEqual(['TOO_MANY', false])
+    expect(await Promise.all(calls)).toEqual(['STORE_UNREACHABLE', false])
     expect(await standby.task('x')).toMatchObject({ state: 'scheduled' })
   }))
 
@@ -244,7 +246,7 @@ test.each(REQUEST_IDS.flatMap(options => [false, true].map(defers => [...options
     }),
 )
 
-test.each(['STORE_FULL', 'TOO_MANY'])(
+test.each(['STORE_FULL', 'STORE_UNREACHABLE', 'TOO_MANY'])(
   'a task that was rejected with %s is not resent after its successor, but its retry succeeds',
   code =>
     onSharedDatabase(async db => {
@@ -264,20 +266,6 @@ test.each(['STORE_FULL', 'TOO_MANY'])(
       expect(await web.schedule(task)).toBe('created')
     }),
 )
-
-test("another process's tasks wait in order while the scheduler reconnects to the database", () =>
-  onSharedDatabase(async db => {
-    const [scheduler, web] = [await db.node(), await db.client()]
-    await web.call(api => api.ready())
-    const schedule = (payload: number) => web.schedule({ name: 'work', inOrder: true, tenant: 'a', payload })
-    const down = rejectTasks(scheduler, 'STORE_UNREACHABLE')
-    const first = schedule(1)
-    await db.sleep(3000)
-    down.mockRestore()
-    expect(await Promise.all([first, schedule(2)])).toEqual(['created', 'created'])
-    await db.sleep(5000)
-    expect(db.ran).toEqual([1, 2])
-  }))
 
 test('a retry that was rejected and overtaken can be retried again', () =>
   onSharedDatabase(async db => {

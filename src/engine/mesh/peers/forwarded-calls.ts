@@ -277,11 +277,6 @@ interface CallLimitsParts {
   readonly databaseOutage?: (() => Error | undefined) | undefined
 }
 
-/** Another process could get the error only after the outage, when its call can succeed. */
-function failsInOutage({ client }: ForwardedCall): boolean {
-  return client.isOtherProcess !== true
-}
-
 export class CallLimits {
   readonly #parts: CallLimitsParts
   readonly #options: CallLimitsOptions
@@ -311,7 +306,7 @@ export class CallLimits {
   add(call: ForwardedCall): CarillonError | undefined {
     const { callDeadlineMs, callsMax, bytesMax } = this.#options
     if (call.items > 0) return undefined
-    const outage = call.hasNoDeadline || !failsInOutage(call) ? undefined : this.outageError()
+    const outage = call.hasNoDeadline ? undefined : this.outageError()
     if (outage !== undefined) return outage
     if (this.#items >= callsMax || this.#bytes >= bytesMax) return this.#tooManyCallsError()
     const { request } = call
@@ -345,7 +340,7 @@ export class CallLimits {
     this.#earliestTimer.stop()
   }
 
-  /** Returns an error while the database that carries the calls is down. This process's own calls then fail early. */
+  /** Returns an error while the database that carries the calls is down. All deadlines then end early. */
   outageError(): CarillonError | undefined {
     const cause = this.#parts.databaseOutage?.()
     return cause && new CarillonError('STORE_UNREACHABLE', cause.message, { cause })
@@ -358,13 +353,13 @@ export class CallLimits {
   }
 
   #expired(): ForwardedCall[] {
-    const isOutage = this.#parts.databaseOutage?.() !== undefined
+    if (this.#parts.databaseOutage?.() !== undefined) return [...this.#calls, ...this.#extendedCalls]
     const now = this.#parts.clock.monotonic()
     const expired: ForwardedCall[] = []
     for (const calls of [this.#extendedCalls, this.#calls])
       for (const call of calls) {
-        if (call.deadline > now && !isOutage) break
-        call.hasExpired = isOutage ? failsInOutage(call) || call.deadline <= now : !this.#extend(call, now)
+        if (call.deadline > now) break
+        call.hasExpired = !this.#extend(call, now)
         if (call.hasExpired) expired.push(call)
       }
     return expired

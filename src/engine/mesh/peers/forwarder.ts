@@ -408,9 +408,6 @@ export class Forwarder {
   #shouldRetry(part: CallPart, result: unknown): boolean {
     if (result instanceof StoredRejectionError) return false
     if (isRetryableRejection(result) || isOutcomeUnknown(part, result)) return true
-    // The call or the rejection has passed through the database, so the outage is over or affects only the owner.
-    if (isCarillonError(result, 'STORE_UNREACHABLE') && this.#parts.databaseOutage !== undefined)
-      return part.call.client.isOtherProcess === true || part.inFlight?.node !== this.#parts.self
     return isCarillonError(result, 'NOT_DURABLE') && this.#parts.isRebalancing(part.range)
   }
 
@@ -429,12 +426,7 @@ export class Forwarder {
       part.isResend ||= !isRetryableRejection(error)
       if (error === undefined) part.missingData = undefined
       else if (this.#parts.isOwnerBusy(error)) this.#limits.ownerIsBusy(part.range)
-      // A commit that has failed with STORE_UNREACHABLE may still succeed.
-      if (
-        error === undefined ||
-        isUndecided(error) ||
-        ['NOT_DURABLE', 'STORE_UNREACHABLE'].includes(error.code)
-      )
+      if (error === undefined || isUndecided(error) || error.code === 'NOT_DURABLE')
         part.unresponsiveNode = node
       const isRedirected = this.#owners.recordRejection(part.range, node, error?.owner)
       // Follow only the first redirect immediately, because two nodes may redirect to each other.

@@ -33,7 +33,7 @@ interface HeldCall {
   readonly route: () => void
   /** Called if an earlier deferred call about one of the tasks cannot be executed. */
   readonly onFailure: (error: CarillonError) => void
-  /** How long the call waits for the engine to reconnect to the database. This process's own changes do not wait. */
+  /** How long the call waits for the engine to reconnect to the database. Changes do not wait. */
   readonly outageMs: number
   /** In monotonic ms. */
   readonly since: number
@@ -72,7 +72,7 @@ export class InboxGate implements SessionHost {
   schedule(session: Session, call: number, definitions: readonly Definition[], mark: number): void {
     const route = (): void => this.#parts.router.schedule(session, call, definitions, mark)
     this.#received(session, definitions)
-    if (!this.#applies(session) || (this.#isUnreachable && !session.isOtherProcess)) return route()
+    if (!this.#applies(session) || this.#isUnreachable) return route()
     // A bulk operation reads the inbox itself, and must start even if the deferred calls are stuck.
     if (definitions.every(task => isPlainTask(task) || isBulkHandler(task.name))) return route()
     this.#hold(session, definitions, route, error =>
@@ -171,7 +171,7 @@ export class InboxGate implements SessionHost {
     tasks: HeldCall['tasks'],
     route: () => void,
     onFailure: HeldCall['onFailure'],
-    outageMs = session.isOtherProcess ? TRANSIENT_STUCK_MS : 0,
+    outageMs = 0,
   ): HeldCall {
     const since = this.#parts.clock.monotonic()
     const held = { session, tasks, route, onFailure, outageMs, since, pass: this.#nextPass() }
