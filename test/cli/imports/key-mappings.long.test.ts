@@ -99,7 +99,9 @@ describe.runIf(hasPostgres).each([false, true])('if the first job fails is %s', 
     // The guide names both differences.
     if ('debounce' in options) expect(ours).toEqual(theirs.with(0, 'while waiting'))
     else if ('inOrder' in options && firstFails) expect([theirs.length, ours.length]).toEqual([1, 4])
-    else expect(ours).toEqual(theirs)
+    else if ('inOrder' in options) expect(ours).toEqual(theirs)
+    // Without `inOrder`, a later run can overtake a prefetched run.
+    else expect(ours.toSorted()).toEqual(theirs.toSorted())
   })
 
   test("pg-boss's singletonSeconds maps to a key that includes the time slot", async () => {
