@@ -3,7 +3,7 @@
  * are sent together. The client gets one response after all parts have settled.
  */
 
-import { CarillonError } from '../../../errors.ts'
+import { CarillonError, isCarillonError } from '../../../errors.ts'
 import { EarliestTimer } from '../../../lib/earliest-timer.ts'
 import { LastLookupCachingMap } from '../../../lib/fast-maps.ts'
 import type { Definition } from '../../../model/task/definition.ts'
@@ -165,9 +165,10 @@ export class ForwardedCall {
 
   /** Settles a part of a batch. `results` has one entry per task, or is empty if all tasks were created. */
   scheduled(part: CallPart, results: ScheduleResults, copies: number): void {
-    if (!this.#settle(part, results.some(isError))) return
+    const isRejected = results.some(result => isCarillonError(result))
+    if (!this.#settle(part, isRejected)) return
     const count = this.request.method === 'schedule' ? this.request.definitions.length : 1
-    if (results.length === 0 || !results.every(isError))
+    if (!isRejected || results.some(result => !isCarillonError(result)))
       this.#replicaCountMin = Math.min(this.#replicaCountMin, copies)
     if (results.length > 0) {
       this.#results ??= new Array<ScheduleResult | undefined>(count)
@@ -210,10 +211,6 @@ export class ForwardedCall {
 }
 
 export const EMPTY_LIST: readonly never[] = Object.freeze([])
-
-export function isError(result: unknown): result is CarillonError {
-  return result instanceof CarillonError
-}
 
 /** Returns true if an earlier try of the part may have taken effect. */
 export function mayHaveChanged({ call, unresponsiveNode }: CallPart): boolean {

@@ -33,7 +33,6 @@ import {
   type CallLimitsOptions,
   type CallPart,
   ForwardedCall,
-  isError,
   mayHaveChanged,
   timeoutError,
 } from './forwarded-calls.ts'
@@ -391,9 +390,9 @@ export class Forwarder {
       const own = results.slice(from, from + part.indexes.length)
       from += part.indexes.length
       const rejection = own.find(result => this.#shouldRetry(part, result))
-      if (isError(rejection)) {
+      if (isCarillonError(rejection)) {
         refused.set(part, rejection)
-        part.isResend ||= own.some(result => isError(result) && !isRetryableRejection(result))
+        part.isResend ||= own.some(result => isCarillonError(result) && !isRetryableRejection(result))
       } else answered.push([part, own])
     }
     this.#retry(refused, node)
