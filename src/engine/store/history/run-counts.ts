@@ -129,10 +129,12 @@ export class RunCounts {
     } finally {
       await cursor.close()
     }
-    for (const bucketId of [...this.#unflushed.keys()]) {
+    // The cursor misses a bucket whose first write is in progress. Its counts are already in the cache.
+    for (const bucketId of new Set([...this.#unflushed.keys(), ...this.#cache.keys()])) {
       const hour = Math.floor(bucketId / BUCKETS_PER_HOUR)
-      if (hour >= from && hour < to && !seen.has(bucketId))
-        yield { hour, range: bucketId % BUCKETS_PER_HOUR, counts: this.#withUnflushed(bucketId, new Map()) }
+      if (hour < from || hour >= to || seen.has(bucketId)) continue
+      const counts = this.#withUnflushed(bucketId, this.#cache.get(bucketId) ?? new Map())
+      yield { hour, range: bucketId % BUCKETS_PER_HOUR, counts }
     }
   }
 

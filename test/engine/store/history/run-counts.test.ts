@@ -18,3 +18,15 @@ test('loading finishes when more counters have changed than the cache holds', as
     expect(counts.takeOps()).toHaveLength(hours * 100)
   }
 })
+
+test('counts stay visible while their first write is in progress', async () => {
+  const counts = new RunCounts({
+    cursor: () => ({ next: async () => [], close: async () => undefined }),
+    getMany: async keys => keys.map(() => undefined),
+  })
+  counts.add(7, 'mail', 'completed', 0, 3)
+  await counts.load()
+  counts.takeOps()
+  const buckets = await Array.fromAsync(counts.between(0, 1))
+  expect(buckets.map(({ range, counts }) => [range, counts.get('mail')?.[0]])).toEqual([[7, 3]])
+})
