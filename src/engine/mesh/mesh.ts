@@ -59,6 +59,7 @@ import type { Placement } from './ranges/placement/placement.ts'
 import { Ranges, type RangesOptions } from './ranges/ranges.ts'
 import { MeshRejection, Readiness } from './readiness.ts'
 import { abandonLostCommits, recover } from './recovery.ts'
+import { ReplicaCatchUp } from './replica-catch-up.ts'
 import { ReplicaLocator } from './replica-locator.ts'
 import { meshView, type RingParts, ringView } from './status.ts'
 
@@ -138,6 +139,7 @@ export class Mesh implements MeshCalls {
   readonly #historySync: HistorySync | undefined
   /** The mesh interface that rate and concurrency limits use. */
   readonly forLimits: LimitsMeshAdapter
+  readonly #replicaCatchUp: ReplicaCatchUp
   readonly #readiness: Readiness
   readonly missingData: MissingData
   readonly others: OtherNodes
@@ -267,6 +269,7 @@ export class Mesh implements MeshCalls {
       store,
       ranges: this.ranges,
       view: () => this.membership.view,
+      catchUp: ranges => this.#replicaCatchUp.catchUp(ranges),
     })
     const peers = {
       ...{ clock, self: network.self, ranges: meta.ranges, requestTurnEnd, failed },
@@ -286,6 +289,7 @@ export class Mesh implements MeshCalls {
         owners.isPrimary &&
         !this.#replicas.mayLackWrites(range),
     }
+    this.#replicaCatchUp = new ReplicaCatchUp({ ...peers, store, ranges: this.ranges })
     this.links = new PeerLinks(
       {
         ...peers,
@@ -372,6 +376,7 @@ export class Mesh implements MeshCalls {
         ...peers,
         past: history.runHistory,
         copies: historyTransfer,
+        applyDeferredIn: ranges => store.mesh.applyDeferredIn(ranges),
         links: () => this.links.all,
       })
     this.forLimits = createLimitsMesh({ ...peers, missingMajority: nodes => this.#missingMajority(nodes) })
@@ -501,6 +506,8 @@ export class Mesh implements MeshCalls {
         return this.strictRuns.inbox.stateOf(request)
       case 'outbox':
         return this.strictRuns.receipts.undelivered(request)
+      case 'await-replica':
+        return this.#replicaCatchUp.awaitReplica(request)
       case 'drain':
         return { drain: this.departure.beginDrain() }
       case 'recover':

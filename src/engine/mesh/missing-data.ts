@@ -26,6 +26,7 @@ interface MissingDataParts {
   readonly ranges: Pick<Ranges, 'absences' | 'owners' | 'contact' | 'voters' | 'strict' | 'replica'>
   readonly view: () => MemberView
   readonly wasRefused: (address: string) => boolean
+  readonly catchUp: (ranges: readonly number[]) => Promise<CarillonError | undefined>
 }
 
 /** How many members of each replica set must have passed their data to this node. */
@@ -71,14 +72,23 @@ export class MissingData implements MissingDataChecks {
     return reason === undefined ? undefined : new CarillonError('NOT_OWNER', reason)
   }
 
-  listRejection(request: CallRequest): CarillonError | undefined {
-    const isComplete = COMPLETE_LISTS.has(request.method)
-    const isHistory = HISTORY_LISTS.has(request.method)
-    if (!(isComplete || isHistory) || !('ranges' in request) || request.ranges === undefined) return undefined
-    for (const range of decodeRangeSet(request.ranges)) {
+  listRejection(request: CallRequest): ReturnType<MissingDataChecks['listRejection']> {
+    const { method } = request
+    if (!(COMPLETE_LISTS.has(method) || HISTORY_LISTS.has(method))) return undefined
+    if (!('ranges' in request) || request.ranges === undefined) return undefined
+    const ranges = [...decodeRangeSet(request.ranges)]
+    const rejection = this.#firstRejection(method, ranges)
+    if (rejection !== undefined || !HISTORY_LISTS.has(method)) return rejection
+    if (ranges.every(range => this.#parts.ranges.owners.owns(range))) return undefined
+    // A replica can catch up through a new copy of a range. It then lacks that range's history.
+    return this.#parts.catchUp(ranges).then(lagging => lagging ?? this.#firstRejection(method, ranges))
+  }
+
+  #firstRejection(method: CallRequest['method'], ranges: readonly number[]): CarillonError | undefined {
+    for (const range of ranges) {
       const rejection =
-        (isComplete ? this.rangeRejection(range) : undefined) ??
-        (isHistory ? this.historyRejection(range) : undefined)
+        (COMPLETE_LISTS.has(method) ? this.rangeRejection(range) : undefined) ??
+        (HISTORY_LISTS.has(method) ? this.historyRejection(range) : undefined)
       if (rejection !== undefined) return rejection
     }
     return undefined

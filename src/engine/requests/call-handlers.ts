@@ -111,7 +111,11 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
     'search-runs': request => services.searchRuns(request),
     'run-counts': ({ filter, ranges }) => services.history.counts(filter, rangesOf(ranges)),
     noted: ({ id, at }) => services.attemptHistory.here(id, at),
-    'past-runs': request => syncHistory(parts, request),
+    'past-runs': async request => {
+      if (parts.mesh() !== undefined) await parts.store.mesh.applyDeferredIn(decodeRangeSet(request.ranges))
+      return syncHistory(parts, request)
+    },
+    'await-replica': request => delegateToMesh(parts, request),
     'run-notes': request => syncHistory(parts, request),
 
     // Backups

@@ -56,7 +56,8 @@ export class Calls {
       return this.#queryTask(responder, call, request.id, round, () =>
         Promise.resolve(this.#invokeHandler(request, responder, round)),
       )
-    const incomplete = this.#parts.mesh()?.missingData.listRejection(request)
+    const check = this.#parts.mesh()?.missingData.listRejection(request)
+    const incomplete = check instanceof Promise ? await check : check
     if (incomplete !== undefined) throw incomplete
     const handle = this.#invokeHandler(request, responder, round)
     this.#answer(responder, call, handle instanceof Promise ? await handle : handle)

@@ -34,7 +34,7 @@ export class QueueCounter {
     const { store, ownership, inbox } = this.#parts
     const includesInbox = inbox === undefined || (await inbox.waitToCount())
     const { isShared } = ownership()
-    if (isShared) await Promise.all([...ranges].map(range => store.mesh.applyDeferred(range)))
+    if (isShared) await store.mesh.applyDeferredIn(ranges)
     const counts = this.#count(isShared ? ranges : undefined)
     return includesInbox ? counts : { ...counts, isLoading: true }
   }

@@ -577,6 +577,11 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     return late.then(() => this.applyDeferred(range, before, segment))
   }
 
+  /** Applies the deferred changes of several ranges, so that their history and their counts are current. */
+  async applyDeferredIn(ranges: Iterable<number>): Promise<void> {
+    await Promise.all([...ranges].map(range => this.applyDeferred(range)))
+  }
+
   /**
    * Returns the tasks of the leading batches that fit in one read, or undefined if no batch needs a read. A batch is not
    * split, because its writer had all of its records in memory too.

@@ -596,6 +596,8 @@ export const CALLS = {
     },
     answer<CopiedRuns>(),
   ),
+  /** Responds once the member `store` has every change of these ranges. The receiver must own the ranges. */
+  'await-replica': defineNodeCall({ ranges: isRangeBitmap, store: isString }, answer<EmptyResponse>()),
   /**
    * Sends another replica the run history that the journal does not replicate: details of attempts, and some finished
    * runs. The data is in base64.
@@ -978,7 +980,15 @@ export function decodeRangeSet(text: unknown): Set<number> {
 // --- Mesh administration calls.
 
 export type MeshRequest = CallRequest<
-  'forget-stores' | 'drain' | 'recover' | 'abandon-commits' | 'ring' | 'ready' | 'attempt' | 'outbox'
+  | 'forget-stores'
+  | 'drain'
+  | 'recover'
+  | 'abandon-commits'
+  | 'ring'
+  | 'ready'
+  | 'attempt'
+  | 'outbox'
+  | 'await-replica'
 >
 
 export interface ForgottenStore {
@@ -1008,8 +1018,11 @@ export interface MissingDataChecks {
   rangeRejection(range: number): CarillonError | undefined
   /** Returns the error to send while the range's run history is still moving to this node. Call it before the read. */
   historyRejection(range: number): CarillonError | undefined
-  /** Like `rangeRejection`, for all ranges of a search, a count or a page of the run history. */
-  listRejection(request: CallRequest): CarillonError | undefined
+  /**
+   * Like `rangeRejection`, for all ranges of a search, a count or a page of the run history. Returns a promise if this
+   * node must first catch up with a range's owner.
+   */
+  listRejection(request: CallRequest): CarillonError | undefined | Promise<CarillonError | undefined>
   /** Whether this node is cut off from the majority, or from all replicas of the range. */
   lacksCurrentCopy(range: number): boolean
 }

@@ -1,5 +1,3 @@
-/** Reproduces a known bug (docs/reference/known-bugs.md). Remove `fails` when it is fixed. */
-
 import { expect, test } from 'vitest'
 import { MeshFixture } from './fixture.ts'
 
@@ -32,6 +30,94 @@ async function vanishedRuns(seed: number): Promise<string[]> {
   return vanished
 }
 
-test.fails('a run that was listed stays listed while a node joins', async () => {
-  for (let seed = 4; seed < 16; seed++) expect(await vanishedRuns(seed)).toEqual([])
+test('a run that was listed stays listed while a node joins', async () => {
+  for (let seed = 0; seed < 24; seed++) expect(await vanishedRuns(seed)).toEqual([])
+})
+
+/** Completes tasks one by one during `change`. Returns those that a list or a count has omitted after their result. */
+async function omittedAfterResult(
+  seed: number,
+  change: (bed: MeshFixture) => Promise<void>,
+): Promise<string[]> {
+  const bed = new MeshFixture(3, { routed: true, seed: `lists${seed}` })
+  bed.handle('work', () => undefined)
+  await bed.found()
+  bed.add()
+  const [caller] = bed.nodes
+  // A quorum does not need this replica, so it lags.
+  const slow = bed.nodes[seed % 2 === 0 ? 0 : 2]
+  const others = bed.nodes.filter(node => node !== slow && node !== caller).map(({ host }) => host)
+  bed.switch.disturb(others, [slow.host], { bytesPerMs: 40 })
+  const omitted: string[] = []
+  let isChanging = true
+  const work = async () => {
+    for (let count = 1; isChanging; count++) {
+      const id = `t${count}`
+      await caller.sleep(25)
+      await caller.api.schedule({ id, name: 'work' })
+      await caller.api.result(id)
+      const [runs, counts] = await Promise.all([
+        Array.fromAsync(caller.api.runs({})),
+        caller.api.runs({}).counts(),
+      ])
+      if (runs.length !== count) omitted.push(`${id} in the list`)
+      if (counts.reduce((sum, { completed }) => sum + completed, 0) !== count)
+        omitted.push(`${id} in the counts`)
+    }
+  }
+  const working = work()
+  await change(bed)
+  await bed.advance(4000)
+  isChanging = false
+  await bed.done(working, 30_000)
+  await bed.stop()
+  return omitted
+}
+
+test.each([
+  ['joins', (bed: MeshFixture) => bed.restart(bed.nodes[3])],
+  [
+    'restarts',
+    async (bed: MeshFixture) => {
+      await bed.nodes[1].stop(5000)
+      await bed.advance(500)
+      await bed.restart(bed.nodes[1])
+    },
+  ],
+])('lists and counts include a run whose result has arrived while a node %s', async (_, change) => {
+  for (let seed = 0; seed < 16; seed++)
+    expect(await omittedAfterResult(seed, change), `seed ${seed}`).toEqual([])
+})
+
+test('a replica lists the runs while their owner does not respond', async () => {
+  const bed = new MeshFixture(3, { routed: true })
+  bed.handle('work', () => undefined)
+  await bed.found()
+  await bed.call(node => node.schedule({ id: 't', name: 'work' }))
+  await bed.call(node => node.result('t'))
+  await bed.advance(200)
+  const owner = bed.ownerOf('t')
+  const caller = bed.nodes.find(node => node !== owner)
+  owner.pause(true)
+  const runs = await bed.done(Array.fromAsync(caller.api.runs({})), 5500)
+  expect(runs.map(({ task }) => task)).toEqual(['t'])
+  owner.pause(false)
+  await bed.stop()
+})
+
+test('the hourly counts keep the runs that end while a node joins', async () => {
+  const bed = new MeshFixture(3, { routed: true })
+  bed.handle('work', () => undefined)
+  await bed.found()
+  const [{ api }] = bed.nodes
+  const calls: Array<Promise<unknown>> = []
+  while (calls.length < 1000) {
+    if (calls.length === 400) await bed.restart(bed.add())
+    calls.push(api.schedule({ id: `t${calls.length}`, name: 'work' }))
+    await bed.advance(10)
+  }
+  await bed.done(Promise.all(calls))
+  await bed.advance(8000)
+  expect(await bed.done(api.runs({}).counts())).toMatchObject([{ completed: 1000 }])
+  await bed.stop()
 })

@@ -147,7 +147,10 @@ export class RangeFanOut {
   ): Promise<CallResponses[M] | CarillonError> {
     const { self, missingData } = this.#parts
     const call = request(encodeRangeSet(ranges))
-    if (node === self) return missingData.listRejection(call as CallRequest) ?? here(ranges)
+    if (node === self) {
+      const check = missingData.listRejection(call as CallRequest)
+      return (check instanceof Promise ? await check : check) ?? here(ranges)
+    }
     try {
       const response = await ask<M>(this.#parts, node, call, RESPONSE_TIMEOUT_MS)
       verify?.(response)

@@ -23,6 +23,7 @@ interface HistorySyncParts extends Peers {
   readonly copies: HistoryTransfer
   /** Returns the range's replica nodes, owner first. */
   readonly replicas: (range: number) => readonly string[]
+  readonly applyDeferredIn: (ranges: Iterable<number>) => Promise<void>
   readonly links: () => Iterable<PeerLink>
   readonly view: () => MemberView
   readonly requestTurnEnd: () => void
@@ -294,7 +295,10 @@ export class HistorySync {
       const response = ask(this.#parts, node, request, 2 * RESPONSE_TIMEOUT_MS)
       requestTurnEnd()
       try {
-        after = await copies.adopt(await response)
+        const page = await response
+        // The page's counts include the runs of changes that this node has deferred. They must not be added twice.
+        if (after === undefined) await this.#parts.applyDeferredIn(ranges.keys())
+        after = await copies.adopt(page)
       } catch (error) {
         if (isCarillonError(error) || error instanceof CorruptBytes) return false
         throw error
