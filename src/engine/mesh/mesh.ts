@@ -596,6 +596,7 @@ export class Mesh implements MeshCalls {
     this.#autoForget?.stop()
     this.#peerStatus.stop()
     this.#historySync?.stop()
+    this.#replicaCatchUp.stop()
     this.forwarder.stop()
     this.links.stop()
     this.ranges.stop()

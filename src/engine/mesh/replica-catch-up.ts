@@ -24,22 +24,30 @@ interface ReplicaCatchUpParts extends Peers {
   readonly requestTurnEnd: () => void
 }
 
-/** How long an owner waits for a replica, and how often it checks. */
-const REPLICA_WAIT = { forMs: 1000, pauseMs: 5 }
+/** A takeover that lasts longer is waiting for a failing member. The range then counts as having no responsive owner. */
+const TAKEOVER_WAIT_MS = 500
+/** How long an owner waits for a replica. */
+const REPLICA_WAIT_MS = 1000
+const POLL_MS = 5
 /** This is shorter than the timeout of the query that waits for the response (peers/fan-out.ts). */
 const OWNER_TIMEOUT_MS = 2000
 
 export class ReplicaCatchUp {
   readonly #parts: ReplicaCatchUpParts
+  readonly #stopped = new AbortController()
 
   constructor(parts: ReplicaCatchUpParts) {
     this.#parts = parts
   }
 
+  stop(): void {
+    this.#stopped.abort()
+  }
+
   /** Resolves once this node's history of the ranges is current, or with the error to send instead of an answer. */
   async catchUp(ranges: readonly number[]): Promise<CarillonError | undefined> {
     const { owners } = this.#parts.ranges
-    const replicated = ranges.filter(range => !owners.owns(range))
+    const replicated = (await this.#withoutStalledTakeovers(ranges)).filter(range => !owners.owns(range))
     if (replicated.some(range => this.#parts.ranges.replica(range)?.role !== 'replica')) return laggingError()
     const byOwner = Map.groupBy(replicated, range => owners.nodeFor(range))
     const lags = await Promise.all([...byOwner].map(([owner, own]) => this.#lagsBehind(owner, own)))
@@ -60,23 +68,35 @@ export class ReplicaCatchUp {
       return false
     } catch (error) {
       if (!isCarillonError(error)) throw error
-      return error.code === 'NOT_OWNER'
+      return error.code === 'NOT_OWNER' || error.code === 'TOO_MANY'
     }
   }
 
   /** Handles the call on the owner. Resolves once the replica has confirmed the changes that this node has now. */
   async awaitReplica(request: CallRequest<'await-replica'>): Promise<CallResponses['await-replica']> {
-    const { clock, ranges } = this.#parts
-    const checks = [...decodeRangeSet(request.ranges)].map(range => {
+    const { ranges } = this.#parts
+    const requested = await this.#withoutStalledTakeovers([...decodeRangeSet(request.ranges)])
+    const checks = requested.map(range => {
       const replica = ranges.replica(range)
       if (replica === undefined || !ranges.owners.owns(range)) throw laggingError()
       const { applied } = replica
       return () => replica.confirmed(request.store).contains(applied)
     })
     const hasCaughtUp = (): boolean => checks.every(check => check())
-    await waitUntil(clock, hasCaughtUp, REPLICA_WAIT)
+    await this.#waitUntil(hasCaughtUp, REPLICA_WAIT_MS)
     if (!hasCaughtUp()) throw laggingError()
     return {}
+  }
+
+  /** Waits briefly for the ranges that this node is taking over, and omits those that it is then still taking over. */
+  async #withoutStalledTakeovers(ranges: readonly number[]): Promise<number[]> {
+    const isTakingOver = (range: number): boolean => this.#parts.ranges.replica(range)?.role === 'activating'
+    await this.#waitUntil(() => !ranges.some(isTakingOver), TAKEOVER_WAIT_MS)
+    return ranges.filter(range => !isTakingOver(range))
+  }
+
+  #waitUntil(isDone: () => boolean, forMs: number): Promise<void> {
+    return waitUntil(this.#parts.clock, isDone, { forMs, pauseMs: POLL_MS, signal: this.#stopped.signal })
   }
 }
 

@@ -121,3 +121,26 @@ test('the hourly counts keep the runs that end while a node joins', async () => 
   expect(await bed.done(api.runs({}).counts())).toMatchObject([{ completed: 1000 }])
   await bed.stop()
 })
+
+test('the runs can be listed while a takeover waits for a node with a full disk', async () => {
+  const bed = new MeshFixture(3, { routed: true })
+  bed.handle('work', () => undefined)
+  await bed.found()
+  const [caller, full, lost] = bed.nodes
+  await bed.done(caller.api.schedule({ id: 't', name: 'work' }))
+  await bed.done(caller.api.result('t'))
+  full.fillDisk(true)
+  for (let i = 0; i < 50; i++)
+    caller.api.schedule({ id: `later${i}`, name: 'work', in: '1h' }).catch(() => undefined)
+  await bed.advance(200)
+  lost.crash()
+  let longestMs = 0
+  for (const until = bed.now + 15_000; bed.now < until; await bed.advance(20)) {
+    const beganAt = bed.now
+    expect(await bed.done(Array.fromAsync(caller.api.runs({})), 30_000)).toHaveLength(1)
+    longestMs = Math.max(longestMs, bed.now - beganAt)
+  }
+  expect(longestMs).toBeLessThan(800)
+  full.fillDisk(false)
+  await bed.stop()
+})
