@@ -6,8 +6,8 @@
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
-import { createNode } from '../src/index.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
+import { createNode } from './built-package.ts'
 import { freshDir, PAYLOAD, percentiles, removeDir, sleep, stopwatch } from './measure.ts'
 import { BenchMesh } from './mesh-nodes.ts'
 

@@ -1,7 +1,7 @@
 /** Measures the cost of an idle node, and how much a busy engine delays the application's event loop. */
 
-import { createNode } from '../src/index.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
+import { createNode } from './built-package.ts'
 import { freshDir, PAYLOAD, percentiles, removeDir, sleep, stopwatch } from './measure.ts'
 
 export const idle: Benchmark = {

@@ -3,8 +3,8 @@
  * second for 15 s.
  */
 
-import { createNode } from '../src/index.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
+import { createNode } from './built-package.ts'
 import { freshDir, PAYLOAD, percentiles, removeDir, sleep, stopwatch } from './measure.ts'
 
 export const lateness: Benchmark = {

@@ -1,7 +1,8 @@
 /** Compares the precision classes at 3,000 one-off tasks per second, with and without a full background load. */
 
-import { createNode, type Precision } from '../src/index.ts'
+import type { Precision } from '../src/index.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
+import { createNode } from './built-package.ts'
 import { freshDir, PAYLOAD, percentiles, removeDir, sleep, stopwatch } from './measure.ts'
 
 export const precision: Benchmark = {

@@ -1,8 +1,9 @@
 /** Measures a search through pending tasks on disk, and the lateness of other tasks that are due during the search. */
 
 import assert from 'node:assert/strict'
-import { type ContentFilter, createNode, type Run } from '../src/index.ts'
+import type { ContentFilter, Run } from '../src/index.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
+import { createNode } from './built-package.ts'
 import { freshDir, PAYLOAD, percentiles, removeDir, sleep, stopwatch } from './measure.ts'
 
 const BULK = 1000

@@ -5,9 +5,10 @@
  */
 
 import { DBOS } from '@dbos-inc/dbos-sdk'
-import { type CreateNodeOptions, createNode, type Run } from '../src/index.ts'
+import type { CreateNodeOptions, Run } from '../src/index.ts'
 import { PostgresServer } from '../test/support/postgres-server.ts'
 import type { Benchmark, BenchmarkOptions, BenchmarkResult } from './benchmark.ts'
+import { createNode } from './built-package.ts'
 import { freshDir, percentiles, removeDir, sleep, stopwatch } from './measure.ts'
 
 const BULK = 1000

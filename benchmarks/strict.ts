@@ -3,9 +3,9 @@
  * three nodes, and call latency. Also measures exactly-once failover after `kill -9`.
  */
 
-import { createNode } from '../src/index.ts'
 import type { Guarantee } from '../src/model/task/policy.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
+import { createNode } from './built-package.ts'
 import { killed } from './failover.ts'
 import { freshDir, PAYLOAD, percentiles, removeDir, sleep } from './measure.ts'
 import { BenchMesh } from './mesh-nodes.ts'

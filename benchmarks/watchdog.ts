@@ -2,8 +2,9 @@
 
 import { execFileSync, spawnSync } from 'node:child_process'
 import { url as debuggerUrl } from 'node:inspector'
-import { createNode, type Run } from '../src/index.ts'
+import type { Run } from '../src/index.ts'
 import type { Benchmark } from './benchmark.ts'
+import { createNode } from './built-package.ts'
 import { sleep } from './measure.ts'
 
 const BLOCK_MS = 2000

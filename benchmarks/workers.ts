@@ -4,8 +4,9 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
 import { Worker as Thread } from 'node:worker_threads'
-import { createNode, type HandlerAtOptions, type Node } from '../src/index.ts'
+import type { HandlerAtOptions, Node } from '../src/index.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
+import { createNode } from './built-package.ts'
 import { percentiles, sleep, stopwatch } from './measure.ts'
 
 const BULK = 1000
