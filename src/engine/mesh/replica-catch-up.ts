@@ -1,8 +1,11 @@
 /**
  * Brings a replica up to date before it answers a query of the run history in place of a range's owner.
  *
- * Invariant: while the owner responds, a replica's answer includes every run that the owner had finished when the query
- * arrived. Otherwise a list could omit a run that an earlier list or a result has shown, because a replica lags.
+ * Invariant: a replica's answer includes every run that the owner had finished when the query arrived. Otherwise a list
+ * could omit a run that an earlier list or a result has shown, because a replica lags.
+ *
+ * The history must stay readable during a failure. A replica therefore answers without the owner's latest changes if it
+ * cannot call the owner, if it cannot store those changes, or if a takeover has stalled.
  */
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
@@ -56,9 +59,9 @@ export class ReplicaCatchUp {
     return undefined
   }
 
-  /** Returns false if the owner does not respond, so that the history stays readable. Version 0.5.0 rejects the call as INVALID. */
+  /** Only the owner's NOT_OWNER counts as a lag. Version 0.5.0 rejects the call as INVALID. */
   async #lagsBehind(owner: string | undefined, ranges: readonly number[]): Promise<boolean> {
-    if (owner === undefined) return false
+    if (owner === undefined || this.#parts.store.writesBlockedBy !== undefined) return false
     const { store } = this.#parts.store.identity.meta
     const request = { method: 'await-replica', ranges: encodeRangeSet(ranges), store } as const
     const response = ask(this.#parts, owner, request, OWNER_TIMEOUT_MS)
@@ -68,7 +71,7 @@ export class ReplicaCatchUp {
       return false
     } catch (error) {
       if (!isCarillonError(error)) throw error
-      return error.code === 'NOT_OWNER' || error.code === 'TOO_MANY'
+      return error.code === 'NOT_OWNER'
     }
   }
 

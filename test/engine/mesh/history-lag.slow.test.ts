@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { MeshFixture } from './fixture.ts'
+import { type FixtureNode, MeshFixture } from './fixture.ts'
 
 /** Lists the runs continuously while a node joins over a slow link. Returns the runs that a later list has omitted. */
 async function vanishedRuns(seed: number): Promise<string[]> {
@@ -122,25 +122,72 @@ test('the hourly counts keep the runs that end while a node joins', async () => 
   await bed.stop()
 })
 
-test('the runs can be listed while a takeover waits for a node with a full disk', async () => {
-  const bed = new MeshFixture(3, { routed: true })
+/** Creates a mesh in which 60 runs have finished. */
+async function meshWithRuns(size: number): Promise<MeshFixture> {
+  const bed = new MeshFixture(size, { routed: true })
   bed.handle('work', () => undefined)
   await bed.found()
-  const [caller, full, lost] = bed.nodes
-  await bed.done(caller.api.schedule({ id: 't', name: 'work' }))
-  await bed.done(caller.api.result('t'))
-  full.fillDisk(true)
-  for (let i = 0; i < 50; i++)
-    caller.api.schedule({ id: `later${i}`, name: 'work', in: '1h' }).catch(() => undefined)
-  await bed.advance(200)
-  lost.crash()
+  await bed.done(
+    bed.nodes[0].api.schedule(Array.from({ length: 60 }, (_, i) => ({ id: `t${i}`, name: 'work' }))),
+  )
+  await bed.advance(2000)
+  return bed
+}
+
+/** Changes every range. A full disk can keep the calls from being acknowledged. */
+function writeToAllRanges({ api }: FixtureNode, prefix = 'later'): void {
+  for (let i = 0; i < 60; i++)
+    api
+      .schedule({ id: `${prefix}${i}`, name: 'work', after: '1h' })
+      .catch(error => expect(error.code).not.toBe('INVALID'))
+}
+
+/** Lists the 60 runs repeatedly, and returns the longest duration of a list. */
+async function longestListMs(bed: MeshFixture, { api }: FixtureNode): Promise<number> {
   let longestMs = 0
-  for (const until = bed.now + 15_000; bed.now < until; await bed.advance(20)) {
+  for (const until = bed.now + 15_000; bed.now < until; await bed.advance(100)) {
     const beganAt = bed.now
-    expect(await bed.done(Array.fromAsync(caller.api.runs({})), 30_000)).toHaveLength(1)
+    expect(await bed.done(Array.fromAsync(api.runs({})), 30_000)).toHaveLength(60)
     longestMs = Math.max(longestMs, bed.now - beganAt)
   }
-  expect(longestMs).toBeLessThan(800)
+  return longestMs
+}
+
+test.each([0, 1])('node %i lists the runs while one disk is full and a node has crashed', async caller => {
+  const bed = await meshWithRuns(3)
+  const [healthy, full, lost] = bed.nodes
+  full.fillDisk(true)
+  writeToAllRanges(healthy)
+  await bed.advance(200)
+  lost.crash()
+  expect(await longestListMs(bed, bed.nodes[caller])).toBeLessThan(800)
   full.fillDisk(false)
+  await bed.stop()
+})
+
+test.each([0, 1])('the runs can be listed if the disk of node %i fills up during a join', async full => {
+  for (const delayMs of [100, 300, 500, 700, 900, 1100]) {
+    const bed = await meshWithRuns(1)
+    await bed.restart(bed.add())
+    await bed.advance(delayMs)
+    bed.nodes[full].fillDisk(true)
+    writeToAllRanges(bed.nodes[0])
+    await bed.advance(100)
+    writeToAllRanges(bed.nodes[1], 'last')
+    await longestListMs(bed, bed.nodes[0])
+    bed.nodes[full].fillDisk(false)
+    await bed.stop()
+  }
+})
+
+test('the runs can be listed while waiting calls fill the link of a pair', async () => {
+  const bed = await meshWithRuns(2)
+  const [caller] = bed.nodes
+  const tasks = Array.from({ length: 30_000 }, (_, i) => ({ id: `later${i}`, name: 'work', after: '1h' }))
+  await bed.done(caller.api.schedule(tasks), 30_000)
+  for (const { id } of tasks) caller.api.result(id).catch(() => undefined)
+  await bed.advance(2000)
+  expect([...caller.engine.mesh.links.all].map(({ isFull }) => isFull)).toEqual([true])
+  expect(await bed.done(Array.fromAsync(caller.api.runs({})), 1000)).toHaveLength(60)
   await bed.stop()
 })
