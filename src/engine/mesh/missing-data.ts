@@ -26,7 +26,7 @@ interface MissingDataParts {
   readonly ranges: Pick<Ranges, 'absences' | 'owners' | 'contact' | 'voters' | 'strict' | 'replica'>
   readonly view: () => MemberView
   readonly wasRefused: (address: string) => boolean
-  readonly catchUp: (ranges: readonly number[]) => Promise<CarillonError | undefined>
+  readonly catchUp: (ranges: readonly number[]) => Promise<void>
 }
 
 /** How many members of each replica set must have passed their data to this node. */
@@ -81,7 +81,7 @@ export class MissingData implements MissingDataChecks {
     if (rejection !== undefined || !HISTORY_LISTS.has(method)) return rejection
     if (ranges.every(range => this.#parts.ranges.owners.owns(range))) return undefined
     // A replica can catch up through a new copy of a range. It then lacks that range's history.
-    return this.#parts.catchUp(ranges).then(lagging => lagging ?? this.#firstRejection(method, ranges))
+    return this.#parts.catchUp(ranges).then(() => this.#firstRejection(method, ranges))
   }
 
   #firstRejection(method: CallRequest['method'], ranges: readonly number[]): CarillonError | undefined {

@@ -1,14 +1,12 @@
 /**
- * Brings a replica up to date before it answers a query of the run history in place of a range's owner.
- *
- * Invariant: a replica's answer includes every run that the owner had finished when the query arrived. Otherwise a list
+ * Brings a replica up to date before it answers a query of the run history in place of a range's owner. Otherwise a list
  * could omit a run that an earlier list or a result has shown, because a replica lags.
  *
- * The history must stay readable during a failure. A replica therefore answers without the owner's latest changes if it
- * cannot call the owner, if it cannot store those changes, or if a takeover has stalled.
+ * Catching up only delays an answer, and never rejects the query. The history must stay readable while a node, a disk
+ * or a link is failing, so the replica answers with the changes that it has when the time limit expires.
  */
 
-import { CarillonError, isCarillonError } from '../../errors.ts'
+import { isCarillonError } from '../../errors.ts'
 import { waitUntil } from '../../lib/try-again.ts'
 import {
   type CallRequest,
@@ -22,18 +20,20 @@ import { ask, type Peers } from './peers/ask.ts'
 import type { Ranges } from './ranges/ranges.ts'
 
 interface ReplicaCatchUpParts extends Peers {
+  readonly self: string
   readonly store: TaskStore<LiveRun>
   readonly ranges: Pick<Ranges, 'owners' | 'replica'>
   readonly requestTurnEnd: () => void
 }
 
-/** A takeover that lasts longer is waiting for a failing member. The range then counts as having no responsive owner. */
+/** A takeover that lasts longer is waiting for a failing member. */
 const TAKEOVER_WAIT_MS = 500
 /** How long an owner waits for a replica. */
 const REPLICA_WAIT_MS = 1000
-const POLL_MS = 5
-/** This is shorter than the timeout of the query that waits for the response (peers/fan-out.ts). */
 const OWNER_TIMEOUT_MS = 2000
+const POLL_MS = 5
+/** The longest time for which a replica waits for other nodes. */
+export const CATCH_UP_MS_MAX = TAKEOVER_WAIT_MS + OWNER_TIMEOUT_MS
 
 export class ReplicaCatchUp {
   readonly #parts: ReplicaCatchUpParts
@@ -47,62 +47,49 @@ export class ReplicaCatchUp {
     this.#stopped.abort()
   }
 
-  /** Resolves once this node's history of the ranges is current, or with the error to send instead of an answer. */
-  async catchUp(ranges: readonly number[]): Promise<CarillonError | undefined> {
+  /** Resolves once this node has applied the changes that the owners of these ranges have now. */
+  async catchUp(ranges: readonly number[]): Promise<void> {
     const { owners } = this.#parts.ranges
-    const replicated = (await this.#withoutStalledTakeovers(ranges)).filter(range => !owners.owns(range))
-    if (replicated.some(range => this.#parts.ranges.replica(range)?.role !== 'replica')) return laggingError()
-    const byOwner = Map.groupBy(replicated, range => owners.nodeFor(range))
-    const lags = await Promise.all([...byOwner].map(([owner, own]) => this.#lagsBehind(owner, own)))
-    if (lags.includes(true)) return laggingError()
+    await this.#awaitTakeovers(ranges)
+    const byOwner = Map.groupBy(ranges, range => owners.nodeFor(range))
+    await Promise.all([...byOwner].map(([owner, own]) => this.#awaitChangesOf(owner, own)))
     await this.#parts.store.mesh.applyDeferredIn(ranges)
-    return undefined
   }
 
-  /** Only the owner's NOT_OWNER counts as a lag. Version 0.5.0 rejects the call as INVALID. */
-  async #lagsBehind(owner: string | undefined, ranges: readonly number[]): Promise<boolean> {
-    if (owner === undefined || this.#parts.store.writesBlockedBy !== undefined) return false
-    const { store } = this.#parts.store.identity.meta
-    const request = { method: 'await-replica', ranges: encodeRangeSet(ranges), store } as const
-    const response = ask(this.#parts, owner, request, OWNER_TIMEOUT_MS)
-    this.#parts.requestTurnEnd()
-    try {
-      await response
-      return false
-    } catch (error) {
+  async #awaitChangesOf(owner: string | undefined, ranges: readonly number[]): Promise<void> {
+    const { self, store, requestTurnEnd } = this.#parts
+    // A node that cannot write would never confirm the changes.
+    if (owner === undefined || owner === self || store.writesBlockedBy !== undefined) return
+    const request = { ranges: encodeRangeSet(ranges), store: store.identity.meta.store }
+    const response = ask(this.#parts, owner, { method: 'await-replica', ...request }, OWNER_TIMEOUT_MS)
+    requestTurnEnd()
+    // The owner may be unreachable, or may run version 0.5.0, which lacks the call.
+    await response.catch((error: unknown) => {
       if (!isCarillonError(error)) throw error
-      return error.code === 'NOT_OWNER'
-    }
+    })
   }
 
   /** Handles the call on the owner. Resolves once the replica has confirmed the changes that this node has now. */
   async awaitReplica(request: CallRequest<'await-replica'>): Promise<CallResponses['await-replica']> {
-    const { ranges } = this.#parts
-    const requested = await this.#withoutStalledTakeovers([...decodeRangeSet(request.ranges)])
-    const checks = requested.map(range => {
-      const replica = ranges.replica(range)
-      if (replica === undefined || !ranges.owners.owns(range)) throw laggingError()
-      const { applied } = replica
-      return () => replica.confirmed(request.store).contains(applied)
-    })
-    const hasCaughtUp = (): boolean => checks.every(check => check())
-    await this.#waitUntil(hasCaughtUp, REPLICA_WAIT_MS)
-    if (!hasCaughtUp()) throw laggingError()
+    const ranges = [...decodeRangeSet(request.ranges)]
+    await this.#awaitTakeovers(ranges)
+    const awaited = ranges
+      .flatMap(range => this.#parts.ranges.replica(range) ?? [])
+      .map(replica => ({ replica, applied: replica.applied }))
+    await this.#waitUntil(
+      () => awaited.every(({ replica, applied }) => replica.confirmed(request.store).contains(applied)),
+      REPLICA_WAIT_MS,
+    )
     return {}
   }
 
-  /** Waits briefly for the ranges that this node is taking over, and omits those that it is then still taking over. */
-  async #withoutStalledTakeovers(ranges: readonly number[]): Promise<number[]> {
+  /** A node that is taking a range over may still lack the previous owner's last changes. */
+  #awaitTakeovers(ranges: readonly number[]): Promise<void> {
     const isTakingOver = (range: number): boolean => this.#parts.ranges.replica(range)?.role === 'activating'
-    await this.#waitUntil(() => !ranges.some(isTakingOver), TAKEOVER_WAIT_MS)
-    return ranges.filter(range => !isTakingOver(range))
+    return this.#waitUntil(() => !ranges.some(isTakingOver), TAKEOVER_WAIT_MS)
   }
 
   #waitUntil(isDone: () => boolean, forMs: number): Promise<void> {
     return waitUntil(this.#parts.clock, isDone, { forMs, pauseMs: POLL_MS, signal: this.#stopped.signal })
   }
-}
-
-function laggingError(): CarillonError {
-  return new CarillonError('NOT_OWNER', 'The latest runs have not reached this node yet. Retry the call.')
 }

@@ -596,7 +596,7 @@ export const CALLS = {
     },
     answer<CopiedRuns>(),
   ),
-  /** Responds once the member `store` has every change of these ranges. The receiver must own the ranges. */
+  /** Responds once the member `store` has the receiver's changes of these ranges, or after a time limit. */
   'await-replica': defineNodeCall({ ranges: isRangeBitmap, store: isString }, answer<EmptyResponse>()),
   /**
    * Sends another replica the run history that the journal does not replicate: details of attempts, and some finished

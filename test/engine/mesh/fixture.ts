@@ -75,6 +75,7 @@ export class FixtureNode {
   network!: SimulatedNetwork
   api!: Node
   isUp = false
+  diskLatencyMs = 0.2
 
   constructor(bed: MeshFixture, number: number, host: SimulatedHost) {
     this.#bed = bed
@@ -86,7 +87,7 @@ export class FixtureNode {
   #emptyDisk(): SimulatedDisk {
     const { clock, seed } = this.#bed
     const random = new SeededRandom(`${seed} disk ${this.number} ${this.#lives}`)
-    return new SimulatedDisk({ clock, random }, { latencyMs: () => 0.2 })
+    return new SimulatedDisk({ clock, random }, { latencyMs: () => this.diskLatencyMs })
   }
 
   wipe(): void {

@@ -191,3 +191,23 @@ test('the runs can be listed while waiting calls fill the link of a pair', async
   expect(await bed.done(Array.fromAsync(caller.api.runs({})), 1000)).toHaveLength(60)
   await bed.stop()
 })
+
+test.each([1000, 1200])('the runs can be listed during a join while disks take %i ms', async latencyMs => {
+  const bed = await meshWithRuns(1)
+  const [first] = bed.nodes
+  await bed.restart(bed.add())
+  await bed.advance(600)
+  for (const node of bed.nodes) node.diskLatencyMs = latencyMs
+  let isWriting = true
+  const write = async () => {
+    for (; isWriting; await first.sleep(40))
+      first.api.schedule({ name: 'work', after: '1h' }).catch(error => expect(error.code).not.toBe('INVALID'))
+  }
+  const writing = write()
+  for (let i = 0; i < 6; i++)
+    expect(await bed.done(Array.fromAsync(first.api.runs({})), 40_000)).toHaveLength(60)
+  isWriting = false
+  for (const node of bed.nodes) node.diskLatencyMs = 0.2
+  await bed.done(writing)
+  await bed.stop()
+})

@@ -22,6 +22,7 @@ import {
 } from '../../../model/wire/calls.ts'
 import type { PeerMethod } from '../../../model/wire/responses.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
+import { CATCH_UP_MS_MAX } from '../replica-catch-up.ts'
 import { ask, askAll, type Peers } from './ask.ts'
 import { queryDeadlineMs } from './forwarded-calls.ts'
 import type { KnownOwners, RetryBackoffOptions } from './owner-lookup.ts'
@@ -52,7 +53,7 @@ interface RangesQuery<M extends PeerMethod> {
   readonly verify?: (response: CallResponses[M]) => unknown
 }
 
-/** After this timeout, the query moves on to another replica. */
+/** After this timeout, the query moves on to another replica. A node that is not the owner also gets time to catch up. */
 const RESPONSE_TIMEOUT_MS = 3000
 
 /** Creates a fan-out for queries about active tasks, which only the owner of a range can answer. */
@@ -145,14 +146,16 @@ export class RangeFanOut {
     ranges: ReadonlySet<number>,
     { request, here, verify }: RangesQuery<M>,
   ): Promise<CallResponses[M] | CarillonError> {
-    const { self, missingData } = this.#parts
+    const { self, missingData, replicas } = this.#parts
     const call = request(encodeRangeSet(ranges))
     if (node === self) {
       const check = missingData.listRejection(call as CallRequest)
       return (check instanceof Promise ? await check : check) ?? here(ranges)
     }
+    const isOwner = [...ranges].every(range => replicas(range)[0] === node)
+    const timeoutMs = RESPONSE_TIMEOUT_MS + (isOwner ? 0 : CATCH_UP_MS_MAX)
     try {
-      const response = await ask<M>(this.#parts, node, call, RESPONSE_TIMEOUT_MS)
+      const response = await ask<M>(this.#parts, node, call, timeoutMs)
       verify?.(response)
       return response
     } catch (error) {
