@@ -192,18 +192,20 @@ test('the runs can be listed while waiting calls fill the link of a pair', async
   await bed.stop()
 })
 
-test.each([1000, 1200])('the runs can be listed during a join while disks take %i ms', async latencyMs => {
-  const bed = await meshWithRuns(1)
-  const [first] = bed.nodes
-  await bed.restart(bed.add())
-  await bed.advance(600)
-  for (const node of bed.nodes) node.diskLatencyMs = latencyMs
+test('the runs can be listed while both disks of a pair are slow', async () => {
+  const bed = await meshWithRuns(2)
+  const [first, second] = bed.nodes
+  first.diskLatencyMs = 1500
+  second.diskLatencyMs = 5000
   let isWriting = true
   const write = async () => {
     for (; isWriting; await first.sleep(40))
-      first.api.schedule({ name: 'work', after: '1h' }).catch(error => expect(error.code).not.toBe('INVALID'))
+      first.api
+        .schedule({ id: `later${bed.now}`, name: 'work', after: '1h' })
+        .catch(error => expect(error.code).not.toBe('INVALID'))
   }
   const writing = write()
+  await bed.advance(3000)
   for (let i = 0; i < 6; i++)
     expect(await bed.done(Array.fromAsync(first.api.runs({})), 40_000)).toHaveLength(60)
   isWriting = false
