@@ -17,6 +17,7 @@ import {
 import type { LiveRun } from '../runs/live-run.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { ask, type Peers } from './peers/ask.ts'
+import { CATCH_UP_MS_MAX } from './peers/fan-out.ts'
 import type { Ranges } from './ranges/ranges.ts'
 
 interface ReplicaCatchUpParts extends Peers {
@@ -30,10 +31,8 @@ interface ReplicaCatchUpParts extends Peers {
 const TAKEOVER_WAIT_MS = 500
 /** How long an owner waits for a replica. */
 const REPLICA_WAIT_MS = 1000
-const OWNER_TIMEOUT_MS = 2000
+const OWNER_TIMEOUT_MS = CATCH_UP_MS_MAX - TAKEOVER_WAIT_MS
 const POLL_MS = 5
-/** The longest time for which a replica waits for other nodes. */
-export const CATCH_UP_MS_MAX = TAKEOVER_WAIT_MS + OWNER_TIMEOUT_MS
 
 export class ReplicaCatchUp {
   readonly #parts: ReplicaCatchUpParts

@@ -22,7 +22,6 @@ import {
 } from '../../../model/wire/calls.ts'
 import type { PeerMethod } from '../../../model/wire/responses.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
-import { CATCH_UP_MS_MAX } from '../replica-catch-up.ts'
 import { ask, askAll, type Peers } from './ask.ts'
 import { queryDeadlineMs } from './forwarded-calls.ts'
 import type { KnownOwners, RetryBackoffOptions } from './owner-lookup.ts'
@@ -53,8 +52,10 @@ interface RangesQuery<M extends PeerMethod> {
   readonly verify?: (response: CallResponses[M]) => unknown
 }
 
-/** After this timeout, the query moves on to another replica. A node that is not the owner also gets time to catch up. */
+/** After this timeout, the query moves on to another replica. */
 const RESPONSE_TIMEOUT_MS = 3000
+/** A node that is not the owner gets this much more time, in which it catches up with the owner. */
+export const CATCH_UP_MS_MAX = 2500
 
 /** Creates a fan-out for queries about active tasks, which only the owner of a range can answer. */
 export function ownerFanOut(parts: RangeFanOutParts & KnownOwners, options: RangeFanOutOptions): RangeFanOut {
