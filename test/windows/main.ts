@@ -63,7 +63,10 @@ function addRandomLibrary(): void {
 function runNode(cwd: string, args: readonly string[]): number {
   const log = join(work, 'output')
   const output = openSync(log, 'w')
-  const script = 'ip link set lo up && wine winecfg -v win10 2>/dev/null && wine node.exe "$@"'
+  const setUp =
+    'wine winecfg -v win10 2>"$WINEPREFIX/setup" || { echo "Wine setup failed ($?):"; cat "$WINEPREFIX/setup"; false; }'
+  // Wine's setup can fail before any check has run, so it gets a second try.
+  const script = `ip link set lo up && { ${setUp} || ${setUp}; } && wine node.exe "$@"`
   const { status } = spawnSync('unshare', ['--map-root-user', '--net', 'sh', '-c', script, 'sh', ...args], {
     cwd,
     env,
