@@ -81,14 +81,13 @@ describe.each(['thread', 'process'] as const)('a handler in a %s', run => {
   test.each([
     ['exit', 'exit code 3'],
     ['throw-later', run === 'thread' ? 'nobody caught this' : 'exit code 1'],
-    // In a process, V8's heap limit can end the worker before the memory watcher does.
-    ['fill', run === 'thread' ? 'memory' : /memory|SIGABRT, with a heap of 128 MB/],
+    ['fill', 'memory'],
   ] as const)('that kills its worker (%s) fails as poison without failing other runs', async (what, why) => {
     const beside = node.schedule({ name: 'obedient', payload: { do: 'answer', ms: 100 } })
     const deadly = await ran({ do: what })
     expect([deadly.state, deadly.error?.code]).toEqual(['failed', 'ATTEMPT_LOST'])
     expect(deadly.attempt).toBe(3)
-    expect(deadly.error?.message).toMatch(why)
+    expect(deadly.error?.message).toContain(why)
     const lines = (await node.logs(deadly.task)).map(({ line }) => line)
     expect(lines).toEqual(Array(deadly.attempt).fill(what))
     expect(await (await beside).result()).toMatchObject({ attempt: 1 })

@@ -127,7 +127,10 @@ export function startWorkerProcess(spec: WorkerSpec): WorkerHandle {
       child.once('error', error => closed(`the handler's process can't be started: ${error.message}`))
       child.once('exit', (code, signal) => {
         clearInterval(watch)
-        const limit = signal === 'SIGABRT' && memoryMb !== undefined ? `, with a heap of ${memoryMb} MB` : ''
+        const limit =
+          signal === 'SIGABRT' && memoryMb !== undefined
+            ? `, possibly because it exceeded its memory limit of ${memoryMb} MB`
+            : ''
         exitReason ??= `the handler's process ended with ${signal ?? `exit code ${code}`}${limit}`
         kill()
         endGuard?.()
