@@ -8,10 +8,8 @@
 import { randomBytes } from 'node:crypto'
 import { closeSync, fdatasyncSync, openSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
-import { pathToFileURL } from 'node:url'
 import type { CreateNodeOptions } from '../src/index.ts'
 import type { Benchmark, BenchmarkOptions, BenchmarkResult } from './benchmark.ts'
-import { packageEntry } from './built.ts'
 import { freshDir, PAYLOAD, percentiles, removeDir, sleep, stopwatch } from './measure.ts'
 
 const BULK = 1000
@@ -63,7 +61,7 @@ export async function carillon(
   place: Pick<CreateNodeOptions<object>, 'dataDir' | 'store' | 'encryption'>,
   ran: () => void,
 ): Promise<Scheduler> {
-  const { createNode }: typeof import('../src/index.ts') = await import(pathToFileURL(packageEntry()).href)
+  const { createNode } = await import('./built-package.ts')
   const node = await createNode({ ...place, concurrency: 2000, handlers: { work: async () => ran() } })
   const task = { name: 'work', payload: PAYLOAD } as const
   return {
