@@ -577,9 +577,10 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     return late.then(() => this.applyDeferred(range, before, segment))
   }
 
-  /** Applies the deferred changes of several ranges, so that their history and their counts are current. */
-  async applyDeferredIn(ranges: Iterable<number>): Promise<void> {
-    await Promise.all([...ranges].map(range => this.applyDeferred(range)))
+  /** Applies the deferred changes of several ranges. Returns a promise only if records must be loaded first. */
+  applyDeferredIn(ranges: Iterable<number>): Promise<unknown> | undefined {
+    const pending = [...ranges].flatMap(range => this.applyDeferred(range) ?? [])
+    return pending.length === 0 ? undefined : Promise.all(pending)
   }
 
   /**

@@ -510,9 +510,8 @@ export class TaskStore<R extends Run> {
   #loadStored(ids: readonly string[]): Promise<Array<TaskRecord<R> | undefined>> {
     const mesh = this.#mesh
     if (mesh?.hasNoDeferred === false) {
-      const ranges = new Set(ids.map(id => this.rangeOf(id)))
-      const pending = [...ranges].map(range => mesh.applyDeferred(range)).filter(each => each !== undefined)
-      if (pending.length > 0) return Promise.all(pending).then(() => this.#reader.load(ids))
+      const applying = mesh.applyDeferredIn(new Set(ids.map(id => this.rangeOf(id))))
+      if (applying !== undefined) return applying.then(() => this.#reader.load(ids))
     }
     return this.#reader.load(ids)
   }

@@ -23,7 +23,7 @@ interface HistorySyncParts extends Peers {
   readonly copies: HistoryTransfer
   /** Returns the range's replica nodes, owner first. */
   readonly replicas: (range: number) => readonly string[]
-  readonly applyDeferredIn: (ranges: Iterable<number>) => Promise<void>
+  readonly applyDeferredIn: (ranges: Iterable<number>) => Promise<unknown> | undefined
   readonly links: () => Iterable<PeerLink>
   readonly view: () => MemberView
   readonly requestTurnEnd: () => void
