@@ -19,6 +19,7 @@ import type { LiveRun } from '../runs/live-run.ts'
 import { findStagedItems } from '../store/staged-records.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { Ranges } from './ranges/ranges.ts'
+import type { CatchUpResult } from './replica-catch-up.ts'
 
 interface MissingDataParts {
   readonly self: string
@@ -26,7 +27,7 @@ interface MissingDataParts {
   readonly ranges: Pick<Ranges, 'absences' | 'owners' | 'contact' | 'voters' | 'strict' | 'replica'>
   readonly view: () => MemberView
   readonly wasRefused: (address: string) => boolean
-  readonly catchUp: (ranges: readonly number[]) => Promise<void>
+  readonly catchUp: (ranges: readonly number[]) => Promise<CatchUpResult>
 }
 
 /** How many members of each replica set must have passed their data to this node. */
@@ -80,8 +81,13 @@ export class MissingData implements MissingDataChecks {
     const rejection = this.#firstRejection(method, ranges)
     if (rejection !== undefined || !HISTORY_LISTS.has(method)) return rejection
     if (ranges.every(range => this.#parts.ranges.owners.owns(range))) return undefined
-    // A replica can catch up through a new copy of a range. It then lacks that range's history.
-    return this.#parts.catchUp(ranges).then(() => this.#firstRejection(method, ranges))
+    const mustBeCurrent = 'mustBeCurrent' in request && request.mustBeCurrent === true
+    return this.#parts.catchUp(ranges).then(({ shouldRetry }) => {
+      if (mustBeCurrent && shouldRetry)
+        return new CarillonError('TIMEOUT', 'The node has not received the latest runs yet. Retry the call.')
+      // A replica can catch up through a new copy of a range. It then lacks that range's history.
+      return this.#firstRejection(method, ranges)
+    })
   }
 
   #firstRejection(method: CallRequest['method'], ranges: readonly number[]): CarillonError | undefined {

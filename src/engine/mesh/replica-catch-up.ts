@@ -2,8 +2,8 @@
  * Brings a replica up to date before it answers a query of the run history in place of a range's owner. Otherwise a list
  * could omit a run that an earlier list or a result has shown, because a replica lags.
  *
- * Catching up only delays an answer, and never rejects the query. The history must stay readable while a node, a disk
- * or a link is failing, so the replica answers with the changes that it has when the time limit expires.
+ * Each wait has a time limit, because the history must stay readable while a node, a disk or a link is failing. The
+ * sender of the query decides whether a replica that still lags may answer (peers/fan-out.ts).
  */
 
 import { isCarillonError } from '../../errors.ts'
@@ -27,6 +27,8 @@ interface ReplicaCatchUpParts extends Peers {
   readonly requestTurnEnd: () => void
 }
 
+export type CatchUpResult = CallResponses['await-replica']
+
 /** A takeover that lasts longer is waiting for a failing member. */
 const TAKEOVER_WAIT_MS = 500
 /** How long an owner waits for a replica. */
@@ -46,40 +48,53 @@ export class ReplicaCatchUp {
     this.#stopped.abort()
   }
 
-  /** Resolves once this node has applied the changes that the owners of these ranges have now. */
-  async catchUp(ranges: readonly number[]): Promise<void> {
+  /**
+   * Applies the changes that the owners of these ranges have now. Resolves with `shouldRetry` if the time limit has
+   * expired and a later attempt can succeed.
+   */
+  async catchUp(ranges: readonly number[]): Promise<CatchUpResult> {
     const { owners } = this.#parts.ranges
     await this.#awaitTakeovers(ranges)
     const byOwner = Map.groupBy(ranges, range => owners.nodeFor(range))
-    await Promise.all([...byOwner].map(([owner, own]) => this.#awaitChangesOf(owner, own)))
+    const results = await Promise.all([...byOwner].map(([owner, own]) => this.#awaitChangesOf(owner, own)))
     await this.#parts.store.mesh.applyDeferredIn(ranges)
+    return { shouldRetry: results.some(({ shouldRetry }) => shouldRetry) }
   }
 
-  async #awaitChangesOf(owner: string | undefined, ranges: readonly number[]): Promise<void> {
+  async #awaitChangesOf(owner: string | undefined, ranges: readonly number[]): Promise<CatchUpResult> {
     const { self, store, requestTurnEnd } = this.#parts
     // A node that cannot write would never confirm the changes.
-    if (owner === undefined || owner === self || store.writesBlockedBy !== undefined) return
-    const request = { ranges: encodeRangeSet(ranges), store: store.identity.meta.store }
-    const response = ask(this.#parts, owner, { method: 'await-replica', ...request }, OWNER_TIMEOUT_MS)
+    if (owner === undefined || owner === self || store.writesBlockedBy !== undefined)
+      return { shouldRetry: false }
+    const request = {
+      method: 'await-replica',
+      ranges: encodeRangeSet(ranges),
+      store: store.identity.meta.store,
+    } as const
+    const response = ask(this.#parts, owner, request, OWNER_TIMEOUT_MS)
     requestTurnEnd()
-    // The owner may be unreachable, or may run version 0.5.0, which lacks the call.
-    await response.catch((error: unknown) => {
+    try {
+      return await response
+    } catch (error) {
       if (!isCarillonError(error)) throw error
-    })
+      // Version 0.5.0 always rejects the call as unknown.
+      return { shouldRetry: error.code === 'UNREACHABLE' || error.code === 'TOO_MANY' }
+    }
   }
 
-  /** Handles the call on the owner. Resolves once the replica has confirmed the changes that this node has now. */
-  async awaitReplica(request: CallRequest<'await-replica'>): Promise<CallResponses['await-replica']> {
+  /** Handles the call on the owner. Waits a limited time until the replica has confirmed this node's current changes. */
+  async awaitReplica(request: CallRequest<'await-replica'>): Promise<CatchUpResult> {
+    const { self, ranges: local } = this.#parts
     const ranges = [...decodeRangeSet(request.ranges)]
     await this.#awaitTakeovers(ranges)
+    const isOwner = ranges.every(range => local.owners.nodeFor(range) === self)
     const awaited = ranges
-      .flatMap(range => this.#parts.ranges.replica(range) ?? [])
+      .flatMap(range => local.replica(range) ?? [])
       .map(replica => ({ replica, applied: replica.applied }))
-    await this.#waitUntil(
-      () => awaited.every(({ replica, applied }) => replica.confirmed(request.store).contains(applied)),
-      REPLICA_WAIT_MS,
-    )
-    return {}
+    const hasConfirmed = (): boolean =>
+      awaited.every(({ replica, applied }) => replica.confirmed(request.store).contains(applied))
+    await this.#waitUntil(hasConfirmed, REPLICA_WAIT_MS)
+    return { shouldRetry: !isOwner || !hasConfirmed() }
   }
 
   /** A node that is taking a range over may still lack the previous owner's last changes. */

@@ -124,6 +124,8 @@ const PRECONDITION_FIELD = { ifUnchanged: optional(isObject<Precondition>) }
  * Paging fields. `after` is the previous page's cursor. Nodes use `ranges` to limit a query to some of a peer's ranges.
  */
 const PAGINATION_FIELDS = { after: optional(isString), limit: isNumber, ranges: optional(isRangeBitmap) }
+/** Tells a replica to reject a query of the run history if it cannot catch up with the owner. Version 0.5.0 ignores it. */
+const CURRENT_HISTORY_FIELD = { mustBeCurrent: optional(isBoolean) }
 
 export const CALLS = {
   // --- Changes to one task. `copies` is the number of replicas that have the change. `firm` means that no replica can
@@ -323,7 +325,7 @@ export const CALLS = {
   ),
   /** Lists the run history, newest first. */
   history: defineListCall(
-    { filter: isObject<RunFilter>, ...PAGINATION_FIELDS },
+    { filter: isObject<RunFilter>, ...PAGINATION_FIELDS, ...CURRENT_HISTORY_FIELD },
     answer<{ runs: readonly RunView[]; after: string | null }>(),
   ),
   /** Searches by contents for a limited time (engine/requests/search). */
@@ -333,7 +335,7 @@ export const CALLS = {
     answer<TaskSearchPage & { positions?: readonly number[] }>(),
   ),
   'search-runs': defineListCall(
-    { filter: isObject<RunFilter & ContentFilter>, ...PAGINATION_FIELDS },
+    { filter: isObject<RunFilter & ContentFilter>, ...PAGINATION_FIELDS, ...CURRENT_HISTORY_FIELD },
     answer<RunSearchPage>(),
   ),
   /** Counts, lists or groups the tasks of a bulk operation for a limited time (engine/requests/bulk). */
@@ -343,12 +345,12 @@ export const CALLS = {
   ),
   /** Counts finished runs by handler and hour. Only the filter's `since`, `until` and `name` apply. */
   'run-counts': defineListCall(
-    { filter: isObject<RunFilter>, ranges: PAGINATION_FIELDS.ranges },
+    { filter: isObject<RunFilter>, ranges: PAGINATION_FIELDS.ranges, ...CURRENT_HISTORY_FIELD },
     answer<RunCountsResponse>(),
   ),
   /** Returns a page of the run history in its storage format, for a backup. */
   'copy-history': defineListCall(
-    { after: PAGINATION_FIELDS.after, ranges: PAGINATION_FIELDS.ranges },
+    { after: PAGINATION_FIELDS.after, ranges: PAGINATION_FIELDS.ranges, ...CURRENT_HISTORY_FIELD },
     answer<CopiedRuns>(),
   ),
   /**
@@ -596,8 +598,14 @@ export const CALLS = {
     },
     answer<CopiedRuns>(),
   ),
-  /** Responds once the member `store` has the receiver's changes of these ranges, or after a time limit. */
-  'await-replica': defineNodeCall({ ranges: isRangeBitmap, store: isString }, answer<EmptyResponse>()),
+  /**
+   * Responds once the member `store` has the receiver's changes of these ranges, or after a time limit. `shouldRetry` is
+   * true if the limit has expired, or if one of the ranges has moved to another owner.
+   */
+  'await-replica': defineNodeCall(
+    { ranges: isRangeBitmap, store: isString },
+    answer<{ shouldRetry: boolean }>(),
+  ),
   /**
    * Sends another replica the run history that the journal does not replicate: details of attempts, and some finished
    * runs. The data is in base64.

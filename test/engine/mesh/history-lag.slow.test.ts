@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
-import { type FixtureNode, MeshFixture } from './fixture.ts'
+import { rangeOf } from '../../../src/lib/hash.ts'
+import { type FixtureNode, MeshFixture, RANGES } from './fixture.ts'
 
 /** Lists the runs continuously while a node joins over a slow link. Returns the runs that a later list has omitted. */
 async function vanishedRuns(seed: number): Promise<string[]> {
@@ -88,6 +89,49 @@ test.each([
   for (let seed = 0; seed < 16; seed++)
     expect(await omittedAfterResult(seed, change), `seed ${seed}`).toEqual([])
 })
+
+/** Completes 40 tasks on a node that has just joined, while one of its replicas receives nothing from it. */
+async function joinWithLaggingReplica(seed: number, lagging: number) {
+  const bed = new MeshFixture(3, { routed: true, seed: `lags${seed}` })
+  bed.handle('work', () => undefined)
+  await bed.found()
+  const [{ api }] = bed.nodes
+  // These runs keep the new node busy with the history.
+  await bed.done(api.schedule(Array.from({ length: 500 }, (_, i) => ({ id: `old${i}`, name: 'work' }))))
+  await bed.advance(3000)
+  const others = bed.nodes.map(({ host }) => host)
+  const joined = bed.add()
+  await bed.restart(joined)
+  bed.switch.disturb(others, [joined.host], { bytesPerMs: 100 })
+  const candidates = Array.from({ length: 1000 }, (_, i) => `t${i}`)
+  const lacksHistory = (range: number) =>
+    bed.actingFor(range).includes(joined) &&
+    joined.engine.mesh.missingData.historyRejection(range) !== undefined
+  const owned = () => candidates.filter(id => lacksHistory(rangeOf(id, RANGES))).slice(0, 40)
+  for (const until = bed.now + 10_000; owned().length < 40; await bed.advance(5))
+    expect(bed.now).toBeLessThan(until)
+  const repair = bed.switch.disturb([joined.host, others[3 - lagging]], [others[lagging]], { clog: true })
+  const ids = owned()
+  await bed.done(api.schedule(ids.map(id => ({ id, name: 'work', after: 400 }))))
+  await bed.done(Promise.all(ids.map(id => api.result(id))))
+  return { bed, api, repair }
+}
+
+test.each([1, 2])(
+  'the history includes the latest runs while replica %i lags during a join',
+  async lagging => {
+    for (let seed = 0; seed < 8; seed++) {
+      const { bed, api, repair } = await joinWithLaggingReplica(seed, lagging)
+      const answers = Promise.all([Array.fromAsync(api.runs({})), api.runs({}).counts()])
+      await bed.advance(4000)
+      repair()
+      const [runs, counts] = await bed.done(answers, 10_000)
+      expect(runs.length, `seed ${seed}`).toBe(540)
+      expect(counts, `seed ${seed}`).toMatchObject([{ completed: 540 }])
+      await bed.stop()
+    }
+  },
+)
 
 test('a replica lists the runs while their owner does not respond', async () => {
   const bed = new MeshFixture(3, { routed: true })

@@ -45,7 +45,8 @@ export interface RangeFanOutOptions extends RetryBackoffOptions {
 
 /** Describes how to send a query to another node, and how to run it locally. */
 interface RangesQuery<M extends PeerMethod> {
-  readonly request: (ranges: string) => PeerRequest<M>
+  /** With `mustBeCurrent`, a replica that lags behind the owner rejects the query with TIMEOUT. */
+  readonly request: (ranges: string, mustBeCurrent?: boolean) => PeerRequest<M>
   /** May return an error instead of throwing it, so that the query is retried. */
   readonly here: (ranges: ReadonlySet<number>) => Promise<CallResponses[M] | CarillonError>
   /** Checks what the shape of a remote response cannot show. Throws CorruptBytes. */
@@ -76,17 +77,22 @@ export class RangeFanOut {
     this.#options = options
   }
 
-  /** Rejects with NOT_OWNER if no replica of some range responds. */
+  /**
+   * Rejects with NOT_OWNER if no replica of some range responds. While a range's owner responds, the query waits up to
+   * the call deadline for a replica that is current. It then accepts a replica that lags.
+   */
   async query<M extends PeerMethod>(query: RangesQuery<M>): Promise<CallResponses[M][]> {
     const { clock, ranges, isRebalancing, onNotOwner } = this.#parts
     const beganAt = clock.monotonic()
     const answers: CallResponses[M][] = []
     const failedNodes = new Map<string, CarillonError>()
     const remaining = new Set(Array.from({ length: ranges }, (_, range) => range))
+    let acceptsLag = false
     for (let tries = 0; remaining.size > 0; tries++) {
       const byNode = this.#assignRanges(remaining, failedNodes)
       const asked = [...byNode].map(async ([node, own]) => {
-        const answer = await this.#queryNode(node, own, query)
+        const mustBeCurrent = !acceptsLag && this.#doOwnersRespond(node, own, failedNodes)
+        const answer = await this.#queryNode(node, own, query, mustBeCurrent)
         if (isCarillonError(answer, 'NOT_OWNER')) for (const range of own) onNotOwner?.(range)
         if (answer instanceof CarillonError) return void failedNodes.set(node, answer)
         answers.push(answer)
@@ -95,8 +101,12 @@ export class RangeFanOut {
       await Promise.all(asked)
       if (remaining.size === 0 || byNode.size > 0) continue
       const deadlineMs = queryDeadlineMs(this.#options.callDeadlineMs, [...remaining].every(isRebalancing))
-      if (clock.monotonic() - beganAt >= deadlineMs)
-        throw unavailableRangesError(remaining, this.#parts, [...failedNodes.values()].at(-1))
+      const waitedMs = clock.monotonic() - beganAt
+      const errors = [...failedNodes.values()]
+      const hasLaggingReplica = !acceptsLag && errors.some(({ code }) => code === 'TIMEOUT')
+      if (waitedMs >= deadlineMs && !hasLaggingReplica)
+        throw unavailableRangesError(remaining, this.#parts, errors.at(-1))
+      acceptsLag = waitedMs >= this.#options.callDeadlineMs
       // Every replica of the remaining ranges has failed, so back off and try them all again.
       failedNodes.clear()
       await sleep(clock, backoffMs(this.#options.again, tries))
@@ -141,14 +151,28 @@ export class RangeFanOut {
     return byNode
   }
 
+  /** Whether the owner of each range is `asked`, or has rejected this round's query for a reason that soon ends. */
+  #doOwnersRespond(
+    asked: string,
+    ranges: ReadonlySet<number>,
+    failedNodes: ReadonlyMap<string, CarillonError>,
+  ): boolean {
+    return [...ranges].every(range => {
+      const [owner = asked] = this.#parts.replicas(range)
+      const code = failedNodes.get(owner)?.code
+      return owner === asked || code === 'NOT_OWNER' || code === 'TIMEOUT'
+    })
+  }
+
   /** Returns errors that are transient or specific to this node, and throws all other errors. */
   async #queryNode<M extends PeerMethod>(
     node: string,
     ranges: ReadonlySet<number>,
     { request, here, verify }: RangesQuery<M>,
+    mustBeCurrent: boolean,
   ): Promise<CallResponses[M] | CarillonError> {
     const { self, missingData, replicas } = this.#parts
-    const call = request(encodeRangeSet(ranges))
+    const call = request(encodeRangeSet(ranges), mustBeCurrent)
     if (node === self) {
       const check = missingData.listRejection(call as CallRequest)
       return (check instanceof Promise ? await check : check) ?? here(ranges)

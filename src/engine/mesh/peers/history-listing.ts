@@ -46,7 +46,14 @@ export class HistoryListing {
     const max = Math.min(Math.max(1, limit), PAGE_SIZE_MAX)
     if (after !== undefined) parseHistoryCursor(after)
     const pages = await all.query<'history'>({
-      request: ranges => ({ method: 'history', filter, after, limit: max, ranges }),
+      request: (ranges, mustBeCurrent) => ({
+        method: 'history',
+        filter,
+        after,
+        limit: max,
+        ranges,
+        mustBeCurrent,
+      }),
       here: ranges => here.page(filter, after, max, ranges),
     })
     return mergePages(pages, max, rangeOf)
@@ -55,7 +62,7 @@ export class HistoryListing {
   async counts(filter: RunFilter): Promise<RunCountsResponse> {
     const { all, here } = this.#parts
     const responses = await all.query<'run-counts'>({
-      request: ranges => ({ method: 'run-counts', filter, ranges }),
+      request: (ranges, mustBeCurrent) => ({ method: 'run-counts', filter, ranges, mustBeCurrent }),
       here: ranges => here.counts(filter, ranges),
     })
     return {
@@ -68,7 +75,7 @@ export class HistoryListing {
     const { all, backup } = this.#parts
     if (after !== undefined) parseHistoryCursor(after)
     const pages = await all.query<'copy-history'>({
-      request: ranges => ({ method: 'copy-history', after, ranges }),
+      request: (ranges, mustBeCurrent) => ({ method: 'copy-history', after, ranges, mustBeCurrent }),
       here: ranges => backup.page(after, ranges),
       verify: decodeHistoryPage,
     })
