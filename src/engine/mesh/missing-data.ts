@@ -82,8 +82,8 @@ export class MissingData implements MissingDataChecks {
     if (rejection !== undefined || !HISTORY_LISTS.has(method)) return rejection
     if (ranges.every(range => this.#parts.ranges.owners.owns(range))) return undefined
     const mustBeCurrent = 'mustBeCurrent' in request && request.mustBeCurrent === true
-    return this.#parts.catchUp(ranges).then(({ shouldRetry }) => {
-      if (mustBeCurrent && shouldRetry)
+    return this.#parts.catchUp(ranges).then(({ mayLag }) => {
+      if (mustBeCurrent && mayLag)
         return new CarillonError('TIMEOUT', 'The node has not received the latest runs yet. Retry the call.')
       // A replica can catch up through a new copy of a range. It then lacks that range's history.
       return this.#firstRejection(method, ranges)

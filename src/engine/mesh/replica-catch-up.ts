@@ -48,24 +48,21 @@ export class ReplicaCatchUp {
     this.#stopped.abort()
   }
 
-  /**
-   * Applies the changes that the owners of these ranges have now. Resolves with `shouldRetry` if the time limit has
-   * expired and a later attempt can succeed.
-   */
+  /** Waits a limited time for the changes that the owners of these ranges have now, and applies them. */
   async catchUp(ranges: readonly number[]): Promise<CatchUpResult> {
     const { owners } = this.#parts.ranges
     await this.#awaitTakeovers(ranges)
     const byOwner = Map.groupBy(ranges, range => owners.nodeFor(range))
     const results = await Promise.all([...byOwner].map(([owner, own]) => this.#awaitChangesOf(owner, own)))
     await this.#parts.store.mesh.applyDeferredIn(ranges)
-    return { shouldRetry: results.some(({ shouldRetry }) => shouldRetry) }
+    return { mayLag: results.some(({ mayLag }) => mayLag) }
   }
 
   async #awaitChangesOf(owner: string | undefined, ranges: readonly number[]): Promise<CatchUpResult> {
     const { self, store, requestTurnEnd } = this.#parts
+    if (owner === undefined || owner === self) return { mayLag: false }
     // A node that cannot write would never confirm the changes.
-    if (owner === undefined || owner === self || store.writesBlockedBy !== undefined)
-      return { shouldRetry: false }
+    if (store.writesBlockedBy !== undefined) return { mayLag: true }
     const request = {
       method: 'await-replica',
       ranges: encodeRangeSet(ranges),
@@ -77,8 +74,8 @@ export class ReplicaCatchUp {
       return await response
     } catch (error) {
       if (!isCarillonError(error)) throw error
-      // Version 0.5.0 always rejects the call as unknown.
-      return { shouldRetry: error.code === 'UNREACHABLE' || error.code === 'TOO_MANY' }
+      // The owner may be unreachable, or may run version 0.5.0, which lacks the call.
+      return { mayLag: true }
     }
   }
 
@@ -94,7 +91,7 @@ export class ReplicaCatchUp {
     const hasConfirmed = (): boolean =>
       awaited.every(({ replica, applied }) => replica.confirmed(request.store).contains(applied))
     await this.#waitUntil(hasConfirmed, REPLICA_WAIT_MS)
-    return { shouldRetry: !isOwner || !hasConfirmed() }
+    return { mayLag: !isOwner || !hasConfirmed() }
   }
 
   /** A node that is taking a range over may still lack the previous owner's last changes. */

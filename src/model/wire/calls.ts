@@ -599,13 +599,10 @@ export const CALLS = {
     answer<CopiedRuns>(),
   ),
   /**
-   * Responds once the member `store` has the receiver's changes of these ranges, or after a time limit. `shouldRetry` is
+   * Responds once the member `store` has the receiver's changes of these ranges, or after a time limit. `mayLag` is
    * true if the limit has expired, or if one of the ranges has moved to another owner.
    */
-  'await-replica': defineNodeCall(
-    { ranges: isRangeBitmap, store: isString },
-    answer<{ shouldRetry: boolean }>(),
-  ),
+  'await-replica': defineNodeCall({ ranges: isRangeBitmap, store: isString }, answer<{ mayLag: boolean }>()),
   /**
    * Sends another replica the run history that the journal does not replicate: details of attempts, and some finished
    * runs. The data is in base64.

@@ -202,7 +202,7 @@ export const RESPONSES = {
   known: object({ task: nullable(TASK), runs: list(RUN) }),
   noted: object({ attempts: list(ATTEMPT), ownerThen: nullable(string) }),
   'past-runs': COPIED_RUNS,
-  'await-replica': object({ shouldRetry: boolean }),
+  'await-replica': object({ mayLag: boolean }),
   'run-notes': ANY_OBJECT,
 
   // Backups

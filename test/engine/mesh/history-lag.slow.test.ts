@@ -133,6 +133,31 @@ test.each([1, 2])(
   },
 )
 
+test('a list does not wait for the only replica to catch up if both disks become slow during a join', async () => {
+  const bed = await meshWithRuns(1)
+  await bed.restart(bed.add())
+  await bed.advance(500)
+  for (const node of bed.nodes) node.diskLatencyMs = 1000
+  const [first] = bed.nodes
+  const durations: Array<Promise<number>> = []
+  for (let i = 0; i < 160; i++, await bed.advance(50)) {
+    first.api
+      .schedule({ id: `later${i}`, name: 'work', after: '1h' })
+      .catch(error => expect(error.code).not.toBe('INVALID'))
+    const beganAt = bed.now
+    if (i % 5 === 0)
+      durations.push(
+        first.api
+          .runs({ limit: 5 })
+          .page()
+          .then(() => bed.now - beganAt),
+      )
+  }
+  expect(Math.max(...(await bed.done(Promise.all(durations), 40_000)))).toBeLessThan(10_000)
+  for (const node of bed.nodes) node.diskLatencyMs = 0.2
+  await bed.stop()
+})
+
 test('a replica lists the runs while their owner does not respond', async () => {
   const bed = new MeshFixture(3, { routed: true })
   bed.handle('work', () => undefined)

@@ -78,8 +78,8 @@ export class RangeFanOut {
   }
 
   /**
-   * Rejects with NOT_OWNER if no replica of some range responds. While a range's owner responds, the query waits up to
-   * the call deadline for a replica that is current. It then accepts a replica that lags.
+   * Rejects with NOT_OWNER if no replica of some range responds. The first pass over the replicas prefers one that is
+   * current. Later passes accept a replica that lags, so that lists do not fail while disks or links are slow.
    */
   async query<M extends PeerMethod>(query: RangesQuery<M>): Promise<CallResponses[M][]> {
     const { clock, ranges, isRebalancing, onNotOwner } = this.#parts
@@ -87,11 +87,12 @@ export class RangeFanOut {
     const answers: CallResponses[M][] = []
     const failedNodes = new Map<string, CarillonError>()
     const remaining = new Set(Array.from({ length: ranges }, (_, range) => range))
-    let acceptsLag = false
+    let isFirstPass = true
     for (let tries = 0; remaining.size > 0; tries++) {
       const byNode = this.#assignRanges(remaining, failedNodes)
       const asked = [...byNode].map(async ([node, own]) => {
-        const mustBeCurrent = !acceptsLag && this.#doOwnersRespond(node, own, failedNodes)
+        const mustBeCurrent =
+          isFirstPass && [...own].some(range => this.#hasAlternativeTo(node, range, failedNodes))
         const answer = await this.#queryNode(node, own, query, mustBeCurrent)
         if (isCarillonError(answer, 'NOT_OWNER')) for (const range of own) onNotOwner?.(range)
         if (answer instanceof CarillonError) return void failedNodes.set(node, answer)
@@ -101,13 +102,12 @@ export class RangeFanOut {
       await Promise.all(asked)
       if (remaining.size === 0 || byNode.size > 0) continue
       const deadlineMs = queryDeadlineMs(this.#options.callDeadlineMs, [...remaining].every(isRebalancing))
-      const waitedMs = clock.monotonic() - beganAt
       const errors = [...failedNodes.values()]
-      const hasLaggingReplica = !acceptsLag && errors.some(({ code }) => code === 'TIMEOUT')
-      if (waitedMs >= deadlineMs && !hasLaggingReplica)
+      const hasSkippedReplica = isFirstPass && errors.some(({ code }) => code === 'TIMEOUT')
+      if (clock.monotonic() - beganAt >= deadlineMs && !hasSkippedReplica)
         throw unavailableRangesError(remaining, this.#parts, errors.at(-1))
-      acceptsLag = waitedMs >= this.#options.callDeadlineMs
       // Every replica of the remaining ranges has failed, so back off and try them all again.
+      isFirstPass = false
       failedNodes.clear()
       await sleep(clock, backoffMs(this.#options.again, tries))
     }
@@ -139,29 +139,26 @@ export class RangeFanOut {
     remaining: ReadonlySet<number>,
     failedNodes: ReadonlyMap<string, unknown>,
   ): Map<string, Set<number>> {
-    const { self, replicas, link } = this.#parts
     const byNode = new Map<string, Set<number>>()
     for (const range of remaining) {
-      const node = replicas(range).find(
-        each => !failedNodes.has(each) && (each === self || link(each)?.isFull === false),
-      )
+      const node = this.#parts.replicas(range).find(each => this.#canAsk(each, failedNodes))
       if (node === undefined) continue
       byNode.set(node, (byNode.get(node) ?? new Set<number>()).add(range))
     }
     return byNode
   }
 
-  /** Whether the owner of each range is `asked`, or has rejected this round's query for a reason that soon ends. */
-  #doOwnersRespond(
-    asked: string,
-    ranges: ReadonlySet<number>,
-    failedNodes: ReadonlyMap<string, CarillonError>,
-  ): boolean {
-    return [...ranges].every(range => {
-      const [owner = asked] = this.#parts.replicas(range)
-      const code = failedNodes.get(owner)?.code
-      return owner === asked || code === 'NOT_OWNER' || code === 'TIMEOUT'
-    })
+  /** Whether another replica of the range could catch up with the owner, in case the `asked` node cannot. */
+  #hasAlternativeTo(asked: string, range: number, failedNodes: ReadonlyMap<string, CarillonError>): boolean {
+    const [owner = asked, ...others] = this.#parts.replicas(range)
+    const code = failedNodes.get(owner)?.code
+    const doesOwnerRespond = owner === asked || code === 'NOT_OWNER' || code === 'TIMEOUT'
+    return doesOwnerRespond && others.some(node => node !== asked && this.#canAsk(node, failedNodes))
+  }
+
+  #canAsk(node: string, failedNodes: ReadonlyMap<string, unknown>): boolean {
+    const { self, link } = this.#parts
+    return !failedNodes.has(node) && (node === self || link(node)?.isFull === false)
   }
 
   /** Returns errors that are transient or specific to this node, and throws all other errors. */
