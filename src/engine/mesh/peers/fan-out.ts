@@ -103,6 +103,7 @@ export class RangeFanOut {
       if (remaining.size === 0 || byNode.size > 0) continue
       const deadlineMs = queryDeadlineMs(this.#options.callDeadlineMs, [...remaining].every(isRebalancing))
       const errors = [...failedNodes.values()]
+      // A replica that was skipped because it lags gets a second try, even after the deadline.
       const hasSkippedReplica = isFirstPass && errors.some(({ code }) => code === 'TIMEOUT')
       if (clock.monotonic() - beganAt >= deadlineMs && !hasSkippedReplica)
         throw unavailableRangesError(remaining, this.#parts, errors.at(-1))
@@ -152,6 +153,7 @@ export class RangeFanOut {
   #hasAlternativeTo(asked: string, range: number, failedNodes: ReadonlyMap<string, CarillonError>): boolean {
     const [owner = asked, ...others] = this.#parts.replicas(range)
     const code = failedNodes.get(owner)?.code
+    // TIMEOUT is a node's own rejection. A node that does not respond fails with UNREACHABLE.
     const doesOwnerRespond = owner === asked || code === 'NOT_OWNER' || code === 'TIMEOUT'
     return doesOwnerRespond && others.some(node => node !== asked && this.#canAsk(node, failedNodes))
   }
