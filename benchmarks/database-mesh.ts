@@ -1,7 +1,7 @@
 /**
  * Compares Carillon with job queues at their default settings, using three application instances and one PostgreSQL
- * server (test/support/instance-program.mjs). Measures the idle cost, and then call latency and errors during a deploy
- * and a crash while each instance schedules ten tasks per second.
+ * server (test/support/instance-program.mjs). Measures the idle cost, and then call latency and errors during deploys
+ * and crashes while each instance schedules ten tasks per second.
  */
 
 import { type App, builtPackage, Instances, type Note } from '../test/support/instances.ts'
@@ -15,7 +15,7 @@ const APPS = [
   ['pg-boss', { library: 'pg-boss' }],
   ['graphile-worker', { library: 'graphile-worker' }],
 ] as const
-/** How long to keep measuring after the kill. This must exceed the lease duration. */
+/** How long to keep measuring after each kill. This must exceed the lease duration. */
 const KILLED_MS = 8000
 
 export const databaseMesh: Benchmark = {
@@ -69,9 +69,14 @@ async function measured(
       await app.deploy('in place')
       await app.deploy('overlapping')
     })
+    const twiceInDeploys = app.twice.length
     const kill = await callsOf(async () => {
-      await app.living[0]?.end('SIGKILL')
-      await sleep(KILLED_MS)
+      // Any instance can be Carillon's scheduler, whose crash delays calls the most.
+      for (const instance of app.living) {
+        await instance.end('SIGKILL')
+        await sleep(KILLED_MS)
+        await (await app.start()).ask('load')
+      }
     })
     const notRun = await app.lost(KILLED_MS)
     const began = new Map(app.notes.filter(({ kind }) => kind === 'began').map(({ task, at }) => [task, at]))
@@ -89,7 +94,8 @@ async function measured(
       killWithIdMaxMs: timesOf(kill.filter(({ isNamed }) => isNamed === true)).maxMs,
       refused: app.notes.filter(({ kind }) => kind === 'refused').length,
       notRun: notRun.length,
-      twice: app.twice.length,
+      twiceInDeploys,
+      twiceAfterKills: app.twice.length - twiceInDeploys,
     }
   } finally {
     await Promise.all([app.stop(), bare.stop()])
