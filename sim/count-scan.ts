@@ -1,11 +1,12 @@
 /**
- * Compares an engine's task counts with a full scan of its disk and memory. The scan is synchronous and bypasses the
+ * Compares an engine's task counts and lane index with a full scan of its disk and memory. The scan is synchronous and bypasses the
  * store port, so it does not change the course of a simulation.
  */
 
 import type { Engine } from '../src/engine/engine.ts'
 import { groupOf, INTERNAL_DEAD_LETTERS, queueStateOf } from '../src/engine/store/counts/group.ts'
 import { rangeOfKey, taskIdOf } from '../src/engine/store/keys.ts'
+import { laneEntryOf, taskIdOfLaneKey } from '../src/engine/store/lane-index.ts'
 import { decodeSnapshot } from '../src/engine/store/record-codec.ts'
 import { fromLatin1, tryDecode } from '../src/lib/bytes.ts'
 import { QUEUE_STATES, type QueueState } from '../src/model/task/queues.ts'
@@ -34,8 +35,37 @@ export function findWrongCounts(engine: Engine, disk: SimulatedDisk): string[] |
     if (state !== undefined) cellOf(record.definition.name, state).found++
     else if (groupOf(record) === INTERNAL_DEAD_LETTERS) cellOf(INTERNAL_DEAD_LETTERS.name, 'dead').found++
   }
-  return [...cells].flatMap(([key, { counted, found }]) =>
+  const wrongCounts = [...cells].flatMap(([key, { counted, found }]) =>
     counted === found ? [] : `counts ${counted} ${key}, but a full scan finds ${found}`,
+  )
+  return [...wrongCounts, ...findWrongLaneEntries(engine.storage.store, disk)]
+}
+
+/** Returns one text for each entry of the lane index that is missing or has no record. */
+export function findWrongLaneEntries(
+  store: Pick<Engine['storage']['store'], 'rangeOf' | 'peekStored'>,
+  disk: SimulatedDisk,
+): string[] {
+  const snapshot = disk.snapshot()
+  const unmatched = new Set(snapshot.ascending('l', 'm', Number.POSITIVE_INFINITY).map(([key]) => key))
+  const entries = snapshot.ascending('t', 'u', Number.POSITIVE_INFINITY)
+  snapshot.close()
+  const wrong: string[] = []
+  for (const [text, value] of entries) {
+    const range = rangeOfKey(fromLatin1(text))
+    const record = tryDecode(() => decodeSnapshot(value, range, (_, at, manual) => new Run(at, manual)))
+    if (record === undefined) return []
+    const entry = range === store.rangeOf(record.id) ? laneEntryOf(record) : undefined
+    // The entries of a deleted range are removed before its records.
+    if (
+      entry !== undefined &&
+      !unmatched.delete(entry + record.id) &&
+      store.peekStored(record.id) !== 'absent'
+    )
+      wrong.push(`has no lane entry for task ${record.id}`)
+  }
+  return wrong.concat(
+    Array.from(unmatched, key => `has an outdated lane entry for task ${taskIdOfLaneKey(key)}`),
   )
 }
 

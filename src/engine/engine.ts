@@ -130,7 +130,7 @@ export class Engine {
     this.#lack = started.lack
     this.replayedChanges = started.replayedChanges
     recordCache.prepare(store.identity.meta.ranges)
-    const checkpoint = await this.execution.loadDispatchState()
+    await this.execution.loadDispatchState()
     if (store.identity.wasUncleanShutdown) recovery.possibleStarts.recordUncleanShutdown(this.#startedAt)
     dispatcher.reconciler.expect(store.identity.registrations)
     // Nothing may be journaled before this point, because peers compare the journal's position at boot.
@@ -140,7 +140,7 @@ export class Engine {
     this.state = 'running'
     await space.check()
     this.execution.calendars.start()
-    const starting = recordCache.start(checkpoint)
+    const starting = recordCache.start()
     const loadFrom = this.clock.now()
     // On a shared database, calls have waited for the previous engine, and wait for the load.
     const hasWaitingCalls = this.#mesh?.membership.view.isKeptOnce === true
@@ -265,7 +265,6 @@ export class Engine {
       requests.subscribers.flush()
       mesh?.ranges.flush()
       storage.store.flush()
-      execution.checkpoints.update()
     } catch (error) {
       this.failed(error)
     }

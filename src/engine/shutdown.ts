@@ -167,7 +167,6 @@ export class Shutdown {
     this.#engine.slotHandover.beginShutdown()
     if (hasSuccessor) await this.#leaveToSuccessor(until, isAnswered)
     this.pauseDispatch()
-    execution.checkpoints.finish()
     // Other nodes take over immediately. Running attempts still finish here.
     mesh?.departure.drain?.shutdownBegan()
     const voteHandover = mesh?.ranges.voters.handOver('stopping', HANDOVER_TIMEOUT_MS)

@@ -2,10 +2,7 @@
 
 import { describe, expect, test } from 'vitest'
 import { below, pickOf, SeededRandom } from '../../sim/seeded-random.ts'
-import { SimulatedStore } from '../../sim/simulated-store.ts'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
-import { BACKLOG_CHECKPOINT_KEY } from '../../src/engine/store/keys.ts'
-import { toChecksummedJson, tryParseChecksummedJson } from '../../src/lib/checksum.ts'
 import { NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 const OPTIONS = {
@@ -33,9 +30,10 @@ async function fill(bed, tasks) {
 }
 
 /** Returns the duration of the startup. */
-async function restart(bed, how) {
+async function restart(bed, how, downtimeMs = 0) {
   if (how === 'crash') bed.crash()
   else await bed.stop()
+  await bed.clock.advanceBy(downtimeMs)
   bed.disk.latencyMs = call => (call === 'read' ? READ_MS : 0.2)
   const from = bed.now
   await bed.start()
@@ -87,15 +85,12 @@ describe.each(['shutdown', 'crash'])('after a %s', how => {
     const urgent = (payload, tenant = 'a') => ({ payload, tenant, priority: 5, inOrder: true })
     const plain = count => times(count, () => ({ payload: 'plain' }))
 
-    test('a stored inOrder task, and starts once the scan has passed that task', async () => {
+    test('a stored inOrder task, which starts before the scan reaches it', async () => {
       const bed = await started()
-      await fill(bed, [...plain(1000), urgent('urgent'), ...plain(4000)])
+      await fill(bed, [...plain(4000), urgent('urgent'), ...plain(1000)])
       await restart(bed, how)
-      const [work, other] = [record(bed), record(bed, 'other')]
-      await fill(bed, [{ name: 'other', payload: 'new' }])
+      const work = record(bed)
       await bed.clock.advanceBy(100)
-      expect([work, other]).toEqual([[], ['new']])
-      while (work.length < 2 && bed.engine.isLoading) await bed.clock.advanceBy(50)
       expect(work.slice(0, 2)).toEqual(['urgent', 'plain'])
       expect(bed.engine.isLoading).toBe(true)
       await bed.stop()
@@ -146,6 +141,148 @@ describe.each(['shutdown', 'crash'])('after a %s', how => {
     expect(work.length).toBeGreaterThan(5)
     expect(bed.engine.isLoading).toBe(true)
     await bed.stop()
+  })
+
+  test.each([
+    ['a long queue', {}],
+    ['a long FIFO queue', { inOrder: true, tenant: 'a' }],
+    ['a long queue of tasks with a start deadline', { startWithin: '1h' }],
+  ])('%s drains in order before the scan reaches it', async (_, options) => {
+    const bed = await started()
+    await fill(bed, times(20_000))
+    await fill(
+      bed,
+      times(300, payload => ({ name: 'other', payload, ...options })),
+    )
+    await restart(bed, how)
+    const other = record(bed, 'other')
+    await bed.clock.advanceBy(8000)
+    expect(bed.engine.isLoading).toBe(true)
+    expect(other).toEqual(times(300, i => i))
+    await bed.stop()
+  })
+
+  test('a FIFO queue starts before the scan ends, although the FIFO queues do not fit in memory', async () => {
+    const bed = await started()
+    await fill(
+      bed,
+      times(3000, i => ({ inOrder: true, tenant: `t${i % 500}` })),
+    )
+    await fill(
+      bed,
+      times(3, payload => ({ name: 'other', inOrder: true, tenant: 'a', payload })),
+    )
+    await restart(bed, how)
+    const other = record(bed, 'other')
+    await bed.clock.advanceBy(1500)
+    expect([other, bed.engine.isLoading]).toEqual([[0, 1, 2], true])
+    await bed.stop()
+  })
+
+  test('an inOrder task that waits for its retry keeps its turn against an older task that was resumed', async () => {
+    const bed = await started()
+    const fifo = {
+      name: 'other',
+      inOrder: true,
+      tenant: 'a',
+      retry: { kind: 'fixed', base: '1m', jitter: false },
+    }
+    const { id } = await bed.done(bed.node.schedule({ ...fifo, payload: 'older' }))
+    await bed.done(bed.node.pause(id))
+    await fill(bed, [...times(4000), { ...fifo, payload: 'newer' }])
+    const starts = []
+    bed.handle('other', ({ payload, attempt }) => {
+      starts.push(payload)
+      if (payload === 'newer' && attempt === 1) throw new Error('not yet')
+    })
+    await bed.clock.advanceBy(100)
+    await bed.done(bed.node.resume(id))
+    await fill(bed, times(400))
+    await restart(bed, how)
+    await bed.clock.advanceBy(120_000)
+    expect(starts).toEqual(['newer', 'newer', 'older'])
+    await bed.stop()
+  })
+
+  test('tasks that became due during the downtime neither delay the startup nor hide an urgent task', async () => {
+    const durations = []
+    for (const count of [800, 8000]) {
+      const bed = await started()
+      const at = Math.ceil(bed.clock.now()) + 3_600_000
+      await fill(bed, [
+        ...times(count, payload => ({ at, payload })),
+        { at: at + 1000, payload: 'urgent', priority: 5 },
+      ])
+      durations.push(await restart(bed, how, 7_200_000))
+      const work = record(bed)
+      await bed.clock.advanceBy(100)
+      expect([work.slice(0, 4), bed.engine.isLoading]).toEqual([['urgent', 0, 1, 2], true])
+      await bed.stop()
+    }
+    expect(durations[1]).toBeLessThan(1.2 * durations[0])
+  })
+
+  test.each([
+    ['shortly before', 9000, 1],
+    ['long before', 1000, 0],
+  ])(
+    "the scan's duration does not count for `misfire: 'skip'` (due %s the restart)",
+    async (_, dueMs, runs) => {
+      const bed = await started()
+      await fill(bed, times(8000))
+      const at = Math.ceil(bed.clock.now()) + dueMs
+      await fill(bed, [{ payload: 'skippable', at, misfire: { kind: 'skip', after: '3s' } }, ...times(400)])
+      await restart(bed, how, 10_000)
+      const work = record(bed)
+      await bed.clock.advanceBy(60_000)
+      expect([work.filter(each => each === 'skippable').length, work.length]).toEqual([runs, 8400 + runs])
+      await bed.stop()
+    },
+  )
+
+  describe('a waiting limit does not wait for the scan', () => {
+    /** Returns the error codes of the calls, which are made one by one after a restart. */
+    async function outcomesOf(stored, limit, calls) {
+      const bed = await started()
+      await fill(bed, [...times(10_000), ...stored])
+      await restart(bed, how)
+      bed.node.handle('work', () => new Promise(() => undefined), { limit })
+      bed.node.handle('other', () => new Promise(() => undefined), { limit })
+      await bed.done(bed.node.freeze({ for: '1h' }))
+      const outcomes = []
+      for (const call of calls) {
+        const outcome = bed.node.schedule({ name: 'work', ...call }).then(({ status }) => status)
+        outcomes.push(await bed.done(outcome.catch(({ code }) => code)))
+      }
+      expect(bed.engine.isLoading).toBe(true)
+      bed.crash()
+      return outcomes
+    }
+    const ONE_FITS = ['created', 'QUEUE_FULL']
+
+    test.each([
+      [5000, ['QUEUE_FULL']],
+      [20_000, ['created']],
+    ])('of %i on the handler with the backlog', async (waiting, expected) => {
+      expect(await outcomesOf([], { waiting }, [{}])).toEqual(expected)
+    })
+
+    test('of another handler, and counts only the delayed tasks that are due', async () => {
+      const other = { name: 'other' }
+      const stored = [
+        ...times(49, () => ({ ...other, after: 1 })),
+        ...times(20, () => ({ ...other, after: '1d' })),
+      ]
+      expect(await outcomesOf([...stored, ...times(400)], { waiting: 50 }, [other, other])).toEqual(ONE_FITS)
+    })
+
+    test('of a tenant, and counts all of its priorities and FIFO tasks', async () => {
+      const tenant = 'small'
+      const stored = times(49, i => ({ tenant, priority: i % 4, inOrder: i % 5 === 0 }))
+      expect(await outcomesOf(stored, { per: 'tenant', waiting: 50 }, [{ tenant }, { tenant }])).toEqual(
+        ONE_FITS,
+      )
+    })
   })
 
   test('recurring and delayed tasks start on time during the scan', async () => {
@@ -242,64 +379,11 @@ test('a waiting limit counts the tasks that the scan has yet to find', async () 
   await bed.stop()
 })
 
-async function withStore(bed, use) {
-  const store = new SimulatedStore(bed.disk)
-  await bed.done(store.open())
-  return bed.done(use(store).finally(() => store.close()))
-}
-
-test('only a large backlog has a checkpoint', async () => {
-  const bed = await started()
-  const stored = async () => {
-    await bed.stop()
-    const bytes = await withStore(bed, store => store.get(BACKLOG_CHECKPOINT_KEY))
-    await bed.start()
-    return tryParseChecksummedJson(bytes)
-  }
-  await fill(bed, times(40))
-  expect(await stored()).toBeUndefined()
-  await fill(bed, times(400))
-  expect((await stored()).ids).toHaveLength(20)
-  record(bed)
-  await bed.clock.advanceBy(5000)
-  expect(await stored()).toBeNull()
-  await bed.stop()
-})
-
-const WRONG = {
-  boot: 1,
-  at: 9e15,
-  ids: ['gone'],
-  levels: [{ queue: 'work', priority: 7, lanes: [['a', 9e15], [3, 0], ['a']] }],
-  fifoLevels: [{ queue: 'work', priority: 9, lastAt: 9e15 }],
-}
-
-test.each([
-  ['corrupt', Buffer.from('not a checkpoint')],
-  ['malformed', toChecksummedJson({ ...WRONG, levels: [{ queue: 'work', priority: 0, lanes: [null] }] })],
-  ['wrong', toChecksummedJson(WRONG)],
-])('every task runs once despite a %s checkpoint', async (_, value) => {
-  const bed = await started()
-  await fill(
-    bed,
-    times(500, payload => ({ payload })),
-  )
-  await bed.stop()
-  await withStore(bed, store =>
-    store.write([{ type: 'put', key: BACKLOG_CHECKPOINT_KEY, value }], { sync: true }),
-  )
-  await bed.start()
-  const payloads = record(bed)
-  await bed.clock.advanceBy(10_000)
-  expect(payloads.sort((a, b) => a - b)).toEqual(times(500, i => i))
-  await bed.stop()
-})
-
-test('a call that waits for the scan is rejected when the disk fills up', async () => {
+test('a call that waits for the count of its queue is rejected when the disk fills up', async () => {
   const bed = await started()
   await fill(bed, times(3000))
   await restart(bed, 'shutdown')
-  bed.node.handle('work', () => undefined, { limit: { rate: '1/h', waiting: 5000 } })
+  bed.node.handle('work', () => undefined, { limit: { rate: '1/h', waiting: 2900, per: 'tenant' } })
   await bed.clock.advanceBy(5)
   const outcome = bed.node.schedule({ name: 'work' }).catch(error => error.code)
   await bed.clock.advanceBy(5)

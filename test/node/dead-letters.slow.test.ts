@@ -33,11 +33,11 @@ const flush = (): Promise<unknown> => bed.clock.advanceBy(15_000)
 const write = (ops: StoreOp[]): Promise<void> =>
   bed.done(bed.engine.storage.store.shared.write(ops, { sync: true }))
 
-/** An earlier release drops `summariesFrom` from the metadata. */
+/** An earlier release drops `summariesFrom` and `lanesFrom` from the metadata. */
 async function restartAfterEarlierRelease(): Promise<void> {
   const { shared, identity } = bed.engine.storage.store
   const journalFrom = readJournalStart((await bed.done(shared.getMany([META_KEY])))[0] as Uint8Array)
-  const value = encodeMeta({ ...identity.meta, journalFrom, summariesFrom: undefined })
+  const value = encodeMeta({ ...identity.meta, journalFrom, summariesFrom: undefined, lanesFrom: undefined })
   await write([{ type: 'put', key: META_KEY, value }])
   await bed.away(1)
 }

@@ -242,6 +242,7 @@ test('the waiting tasks of one tenant leave memory although their labels differ'
   )
   using add = vi.spyOn(SortedLists.prototype, 'add')
   await bed.away(10)
+  await bed.done(bed.engine.loaded)
   expect(new Set(add.mock.calls.map(([, entry]) => entry)).size).toBeGreaterThan(280)
   const order: number[] = []
   bed.attach({ work: ({ payload }) => void order.push(payload) }, ['gpu', 'ssd'])

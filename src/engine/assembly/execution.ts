@@ -24,9 +24,7 @@ import { Freeze, RUN_IDS_LISTED_MAX } from '../requests/freeze.ts'
 import { QueueControls } from '../requests/queue-controls.ts'
 import type { ResultCalls } from '../requests/results.ts'
 import type { Settings } from '../requests/settings.ts'
-import type { BacklogCheckpoint } from '../runs/backlog-checkpoint.ts'
 import { CalendarEdits } from '../runs/calendar-edits.ts'
-import { CheckpointWriter } from '../runs/checkpoint-writer.ts'
 import { ClockRewind } from '../runs/clock-rewind.ts'
 import type { EngineContext } from '../runs/context.ts'
 import { Recovery } from '../runs/crash-recovery.ts'
@@ -47,7 +45,6 @@ import { RecordCache } from '../runs/record-cache.ts'
 import type { AttemptEvent } from '../runs/strict/report.ts'
 import { Takeover } from '../runs/takeover.ts'
 import {
-  BACKLOG_CHECKPOINT_KEY,
   FREEZE_KEY,
   HANDLER_DEFAULTS_KEY,
   HAS_CALENDARS_KEY,
@@ -88,7 +85,6 @@ export class Execution implements LifecycleHost {
   readonly recordTimers: RecordTimers<LiveRun>
   readonly deadLetterLimit: DeadLetterLimit
   readonly recordCache: RecordCache
-  readonly checkpoints: CheckpointWriter
   readonly downtime: Downtime
   readonly recovery: Recovery
   readonly limits: Limits
@@ -129,7 +125,6 @@ export class Execution implements LifecycleHost {
       drop: record => this.lifecycle.expiry.drop(record),
     })
     this.recordCache = this.#createRecordCache(context)
-    this.checkpoints = this.#createCheckpoints(context)
     this.downtime = this.#createDowntime(context)
     this.recovery = this.#createRecovery(context)
     this.limits = this.#createLimits(context)
@@ -194,15 +189,14 @@ export class Execution implements LifecycleHost {
     return [...takeover.watchedAttempts(), ...disconnected.map(run => takeover.attemptNameOf(run))]
   }
 
-  /** Applies the stored freeze, queue controls, handler defaults and checkpoint. Call this before any run can start. */
-  async loadDispatchState(): Promise<BacklogCheckpoint | undefined> {
-    const [freeze, controls, defaults, hasCalendars, backlog, heartbeat] =
+  /** Applies the stored freeze, queue controls and handler defaults. Call this before any run can start. */
+  async loadDispatchState(): Promise<void> {
+    const [freeze, controls, defaults, hasCalendars, heartbeat] =
       await this.lifecycle.context.store.shared.getMany([
         FREEZE_KEY,
         QUEUE_CONTROLS_KEY,
         HANDLER_DEFAULTS_KEY,
         HAS_CALENDARS_KEY,
-        BACKLOG_CHECKPOINT_KEY,
         HEARTBEAT_KEY,
       ])
     this.downtime.start(heartbeat)
@@ -214,15 +208,11 @@ export class Execution implements LifecycleHost {
     if (line !== undefined) this.startupWarnings.push(line)
     for (const [queue, each] of this.#storedDefaults.start(defaults))
       this.dispatcher.defaults.declare(queue, each)
-    const checkpoint = this.checkpoints.start(backlog)
-    if (checkpoint !== undefined) this.recordCache.restore(checkpoint)
-    return checkpoint
   }
 
   stop(): void {
     this.queueControls.stop()
     this.#storedDefaults.stop()
-    this.checkpoints.stop()
     this.downtime.stop()
     this.calendars.stop()
     this.recordTimers.stop()
@@ -326,18 +316,6 @@ export class Execution implements LifecycleHost {
         this.#engine.mesh?.strictRuns.staged(record)
         this.#engine.mesh?.ranges.proposals?.noticeStaged(record.range)
       },
-    })
-  }
-
-  #createCheckpoints(context: EngineContext): CheckpointWriter {
-    return new CheckpointWriter(this.#engine.options.backlogMax, {
-      ...context,
-      recordCache: this.recordCache,
-      backlog: this.recordCache.backlog,
-      running: this.running,
-      queues: () => this.dispatcher.waitingRuns().keys(),
-      queuedRuns: queue => this.dispatcher.queuedRuns(queue) as LiveRun[][],
-      nextDueAt: () => this.recordTimers.nextDueAt,
     })
   }
 

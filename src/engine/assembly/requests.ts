@@ -32,7 +32,6 @@ import { createCallServices } from './call-services.ts'
 import type { Execution } from './execution.ts'
 
 interface RequestsHost extends EngineBase {
-  readonly isLoading: boolean
   readonly state: string
   readonly network: Network | undefined
   readonly execution: Execution
@@ -43,7 +42,7 @@ interface RequestsHost extends EngineBase {
   readonly shutdown: { closeForClient(graceMs: number): Promise<void> }
 }
 
-const LOAD_POLL_MS = 50
+const LOAD_POLL_MS = 10
 /** A task can become due while its call reads the store. */
 const DUE_SOON_MS = 10_000
 
@@ -146,10 +145,11 @@ export class Requests {
   }
 
   #createScheduleCalls(context: EngineContext, creator: TaskCreator, pacer: RequestPacer): ScheduleCalls {
-    const { lifecycle, dispatcher, limits, recordCache } = this.#engine.execution
-    const { orderedTasks } = recordCache
-    const waitingOf = (name: string, tenant?: string): number =>
-      dispatcher.ownWaiting(name, tenant) + (tenant === undefined ? 0 : orderedTasks.waitingOf(name, tenant))
+    const { lifecycle, limits, recordCache } = this.#engine.execution
+    // A standalone node has waited for the count (`#withQueueCounts`). Only concurrent calls can have made it uncertain again.
+    const hasReached = (limit: number, name: string, tenant?: string): boolean =>
+      recordCache.waitingCounts.hasReached(limit, name, tenant) ??
+      (this.#engine.mesh === undefined || rejectWhileLoading())
     return new ScheduleCalls({
       ...context,
       lifecycle,
@@ -161,35 +161,34 @@ export class Requests {
       rejectedRequests: this.#rejectedRequests,
       order: this.#order,
       refusal: () => this.#engine.writeRefusal,
-      hasLoaded: () => recordCache.hasLoaded,
+      hasLoaded: () => !recordCache.hasUnreadTasks,
       withQueueCounts: (tasks, use) => this.#withQueueCounts(tasks, use),
-      queueRefusal: ({ name, tenant }) =>
-        limits.rejectionOf(name, tenant, recordCache.hasLoaded ? waitingOf : rejectWhileLoading),
+      queueRefusal: ({ name, tenant }) => limits.rejectionOf(name, tenant, hasReached),
     })
   }
 
   /** Calls `use` once the `waiting` limits of these tasks can be checked. */
   #withQueueCounts<T>(tasks: readonly Definition[], use: () => T | Promise<T>): T | Promise<T> {
-    const { execution, mesh, isLoading, clock } = this.#engine
-    const { orderedTasks } = execution.recordCache
-    if (!isLoading && !orderedTasks.pager.isPaging) return use()
+    const { execution, mesh, clock } = this.#engine
+    const { orderedTasks, waitingCounts, hasUnreadTasks } = execution.recordCache
+    if (!hasUnreadTasks && !orderedTasks.pager.isPaging) return use()
     const { declared } = execution.limits.table
     const perTenant = tasks.filter(({ name }) => declared.get(name)?.tenant?.waiting !== undefined)
     const withPages = (): T | Promise<T> =>
       perTenant.length > 0 && orderedTasks.pager.isPaging ? orderedTasks.withCountsOf(perTenant, use) : use()
     // In a mesh, the call is rejected and the forwarder retries it.
-    if (!isLoading || mesh !== undefined) return withPages()
-    const needsCount = ({ name, at, madeAt }: Definition): boolean => {
-      const { all, tenant } = declared.get(name) ?? {}
-      return (
-        (all?.waiting ?? tenant?.waiting) !== undefined && at <= Math.max(clock.now() + DUE_SOON_MS, madeAt)
-      )
+    if (!hasUnreadTasks || mesh !== undefined) return withPages()
+    const isKnown = (limit: number | undefined, name: string, tenant?: string): boolean =>
+      limit === undefined || waitingCounts.hasReached(limit, name, tenant, tasks.length) !== undefined
+    const isCounted = ({ name, tenant = '', at, madeAt }: Definition): boolean => {
+      const limits = declared.get(name)
+      if (limits === undefined || at > Math.max(clock.now() + DUE_SOON_MS, madeAt)) return true
+      return isKnown(limits.all?.waiting, name) && isKnown(limits.tenant?.waiting, name, tenant)
     }
-    // The scan cannot end while writes are blocked.
-    const canAnswer = (): boolean => !this.#engine.isLoading || this.#engine.writeRefusal !== undefined
-    return tasks.some(needsCount)
-      ? waitUntil(clock, canAnswer, { pauseMs: LOAD_POLL_MS }).then(withPages)
-      : withPages()
+    // Check every task, so that their queues are read together. The reads can stop while writes are blocked.
+    const canAnswer = (): boolean =>
+      !tasks.map(isCounted).includes(false) || this.#engine.writeRefusal !== undefined
+    return canAnswer() ? withPages() : waitUntil(clock, canAnswer, { pauseMs: LOAD_POLL_MS }).then(withPages)
   }
 
   #callsParts(context: EngineContext): Omit<CallsParts, 'creator'> {

@@ -93,6 +93,7 @@ export type RunDispatcher<R extends DueRun> = Pick<
   | 'isTenantPaused'
   | 'reclaimsPlace'
   | 'waiting'
+  | 'ownWaiting'
   | 'attachTail'
   | 'detachTail'
   | 'setPriorityFloors'

@@ -451,13 +451,13 @@ export class Limits {
   rejectionOf(
     handler: string,
     tenant: string | undefined,
-    waitingOf: (handler: string, tenant?: string) => number,
+    hasReached: (limit: number, handler: string, tenant?: string) => boolean,
   ): CarillonError | undefined {
     if (!this.has(handler)) return undefined
     const { all, tenant: each } = this.table.declared.get(handler) ?? {}
-    if (all?.waiting !== undefined && waitingOf(handler) >= all.waiting)
+    if (all?.waiting !== undefined && hasReached(all.waiting, handler))
       return queueFullError(`${all.waiting} runs of handler "${handler}" are waiting`)
-    if (each?.waiting !== undefined && waitingOf(handler, tenant ?? '') >= each.waiting)
+    if (each?.waiting !== undefined && hasReached(each.waiting, handler, tenant ?? ''))
       return queueFullError(
         `${each.waiting} runs of handler "${handler}" are waiting for tenant "${tenant ?? ''}"`,
       )

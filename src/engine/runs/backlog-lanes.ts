@@ -8,31 +8,24 @@
  * The tasks of a paused tenant would fill the dispatcher, so they move to a lane of their own when they leave the shared
  * lane. That lane has the tenant's oldest tasks. Newer tasks keep passing through the shared lane, also after the pause.
  *
- * A lane from a checkpoint is incomplete until the scan has passed its last task. It keeps its turn even while it is
- * empty, and offers only tasks that no unscanned task can precede.
+ * After a restart or a takeover, a lane may lack stored tasks (lane-cursors.ts). It then keeps its turn even while it is
+ * empty, and offers only tasks that no unread task can precede.
  */
 
 import { InvariantError } from '../../errors.ts'
 import { hash32 } from '../../lib/hash.ts'
-import { BEFORE_ALL_TIMES } from '../../model/task/record.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { QueueTail } from '../dispatch/due-run.ts'
+import { type LaneKey, lanePrefixOf } from '../store/lane-index.ts'
 import type { ByteString } from '../store/sorted-lists.ts'
-import type { BacklogCheckpoint } from './backlog-checkpoint.ts'
 import { LaneRequests } from './backlog-requests.ts'
+import type { LaneCursors } from './lane-cursors.ts'
 import type { LiveRun } from './live-run.ts'
-import { idOfEntry, timeOfEntry } from './queue-entry.ts'
 import { QueuedList } from './queued-list.ts'
-
-/** The fields of a task's definition that select its lane. */
-export interface LaneKey {
-  readonly queue: string
-  readonly tenant: string | undefined
-  readonly policy: { readonly priority: number }
-}
 
 interface LanesParts {
   readonly dispatcher: () => RunDispatcher<LiveRun>
+  readonly cursors: () => LaneCursors | undefined
   readonly requestTurnEnd: () => void
 }
 
@@ -59,6 +52,7 @@ export class Lane implements QueueTail {
   isListedForRefill = false
   /** True if the tenant's newer tasks may be in its shared lane. */
   precedesSharedLane = false
+  #prefix: ByteString | undefined
 
   constructor(lanes: Lanes, name: string, priority: number, key: string | number) {
     this.#lanes = lanes
@@ -74,6 +68,12 @@ export class Lane implements QueueTail {
 
   get tenant(): string {
     return typeof this.key === 'number' ? '' : this.key
+  }
+
+  /** The prefix of the lane's keys in the lane index. */
+  get prefix(): ByteString {
+    this.#prefix ??= lanePrefixOf({ queue: this.name, tenant: this.tenant, policy: this })
+    return this.#prefix
   }
 
   get size(): number {
@@ -110,11 +110,8 @@ export class Lanes {
   readonly #max: number
   /** The levels by queue name and priority. */
   readonly #levels = new Map<string, Map<number, Level>>()
-  /** The incomplete lanes, each with the due time of its last task. */
-  readonly #incomplete = new Map<Lane, number>()
-  #scannedUntil = BEFORE_ALL_TIMES
-  /** The IDs that the checkpoint lists. Empty once the scan has ended. */
-  listed: ReadonlySet<string> = new Set()
+  /** The lanes that have been empty while they lacked stored tasks. */
+  readonly #emptied = new Set<Lane>()
   count = 0
   taskCount = 0
   #hasStarted = false
@@ -167,62 +164,56 @@ export class Lanes {
     return lane
   }
 
-  /** Creates the lanes of the previous engine. Call this before any task is added. */
-  restore({ ids, levels }: BacklogCheckpoint): void {
-    this.listed = new Set(ids)
-    for (const { queue, priority, lanes } of levels)
-      for (const [stored, lastDue = BEFORE_ALL_TIMES] of lanes) {
-        const key = typeof stored === 'number' ? stored : this.#newKeyOf(queue, priority, stored)
-        const lane = this.#levels.get(queue)?.get(priority)?.get(key) ?? this.#add(queue, priority, key)
-        this.#incomplete.set(lane, Math.max(lastDue, this.#incomplete.get(lane) ?? lastDue))
-      }
-  }
-
-  get isAnyIncomplete(): boolean {
-    return this.#incomplete.size > 0
+  get isCatchingUp(): boolean {
+    return this.#parts.cursors() !== undefined
   }
 
   isPositionKnown(lane: Lane, entry: ByteString): boolean {
-    if (this.#incomplete.size === 0 || !this.#incomplete.has(lane)) return true
-    return timeOfEntry(entry) < this.#scannedUntil || this.listed.has(idOfEntry(entry))
+    const cursors = this.#parts.cursors()
+    return cursors === undefined || lane.isShared || cursors.mayOffer(lane.prefix, entry)
   }
 
-  /** Called when the lanes have all tasks that are due before this time. */
-  scanAdvanced(until: number): void {
-    this.#scannedUntil = until
-    if (!this.#hasStarted || this.#incomplete.size === 0) return
-    for (const [lane, lastDue] of this.#incomplete) {
-      if (lastDue >= until) continue
-      this.#incomplete.delete(lane)
-      if (lane.size === 0) this.#remove(lane)
+  /** Returns true if the lane index may have due tasks that belong to the lane. */
+  lacksTasks(lane: Lane): boolean {
+    return !lane.isShared && this.#parts.cursors()?.isExhausted(lane.prefix) === false
+  }
+
+  /** Requests stored tasks if one of them may be the lane's next task. */
+  requestStored(lane: Lane): void {
+    const { list } = lane
+    const isUnknown = list.size === 0 || (list.at(0) !== undefined && lane.at(0) === undefined)
+    if (isUnknown && this.lacksTasks(lane)) this.#parts.cursors()?.request(lane.prefix)
+  }
+
+  removeExhausted(): void {
+    for (const lane of this.#emptied) {
+      if (lane.size > 0) this.#emptied.delete(lane)
+      else if (!this.lacksTasks(lane)) this.#remove(lane)
     }
-    this.#parts.requestTurnEnd()
   }
 
   *of(queue: string): Iterable<Lane> {
     for (const level of this.#levels.get(queue)?.values() ?? []) yield* level.values()
   }
 
-  /** Gives the lanes their turns, and returns them in that order. The checkpoint's lanes come first. The others follow by age. */
+  /** Gives the lanes their turns by age, and returns them in that order. */
   start(): Lane[] {
-    const others = [...this.#levels.keys()]
+    const lanes = [...this.#levels.keys()]
       .flatMap(queue => [...this.of(queue)])
-      .filter(lane => !this.#incomplete.has(lane))
       .sort((a, b) => (a.list.lowerBound < b.list.lowerBound ? -1 : 1))
-    const lanes = [...this.#incomplete.keys(), ...others]
     this.#hasStarted = true
     for (const lane of lanes) this.#attach(lane)
-    this.scanAdvanced(this.#scannedUntil)
     return lanes
   }
 
   resized(lane: Lane, by: number): void {
     const dispatcher = this.#parts.dispatcher()
     this.taskCount += by
-    // An incomplete lane can be empty in between, and nothing else would make the reader return to a shared lane.
+    // A lane that lacks stored tasks can be empty in between.
     if (by > 0 && lane.size === by && this.#hasStarted) this.requestRefill(lane)
     if (by > 0) return dispatcher.hold(lane.name, by)
-    if (lane.size === 0 && !this.#incomplete.has(lane)) this.#remove(lane)
+    if (lane.size === 0 && this.lacksTasks(lane)) this.#emptied.add(lane)
+    else if (lane.size === 0) this.#remove(lane)
     dispatcher.release(lane.name, -by)
   }
 
@@ -262,6 +253,7 @@ export class Lanes {
       throw new InvariantError(`the backlog has no lane, but counts ${this.taskCount} tasks`)
     if (this.#hasStarted && !lane.isShared) this.#parts.dispatcher().detachTail(lane)
     this.requests.delete(lane)
+    this.#emptied.delete(lane)
     // The dispatcher may be waiting for this lane.
     this.#parts.requestTurnEnd()
   }

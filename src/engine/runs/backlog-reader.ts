@@ -34,7 +34,7 @@ interface Batch {
 const BATCH_WEIGHT_MAX = 2048
 /** Reading ahead skips at most this many lanes of a handler whose next entries are still in the store. */
 const UNREAD_LANES_MAX = 128
-/** While the scan at startup needs memory, each handler reads ahead only this fraction of `readAheadMax`. */
+/** While the scan after a restart or a takeover needs memory, each handler reads ahead only this fraction of `readAheadMax`. */
 const SCAN_READ_AHEAD_FRACTION = 1 / 16
 
 export class BacklogReader {
@@ -94,7 +94,7 @@ export class BacklogReader {
     const { store, dispatcher } = this.#parts
     if (store.isOverloaded) return 0
     const room = dispatcher().readAheadRoomFor(name, this.#readAheadMax)
-    if (!this.#parts.lanes.isAnyIncomplete) return room
+    if (!this.#parts.lanes.isCatchingUp) return room
     return Math.min(
       room,
       this.#readAheadMax * SCAN_READ_AHEAD_FRACTION - dispatcher().waiting(name) * lastWeight,
@@ -140,6 +140,7 @@ export class BacklogReader {
       }
     }
     lists.readHead(lane.list)
+    this.#parts.lanes.requestStored(lane)
     return count > 0
   }
 

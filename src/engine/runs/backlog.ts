@@ -12,12 +12,12 @@
 import { InvariantError } from '../../errors.ts'
 import { ChurnMap } from '../../lib/fast-maps.ts'
 import { type PayloadWeigher, weightOf } from '../../model/task/payload-weight.ts'
-import { NEVER } from '../../model/task/record.ts'
 import type { DueSummary } from '../store/due-summary.ts'
+import { type LaneKey, lanePrefixOf } from '../store/lane-index.ts'
 import type { ByteString } from '../store/sorted-lists.ts'
-import type { BacklogCheckpoint } from './backlog-checkpoint.ts'
-import { type Lane, type LaneKey, Lanes } from './backlog-lanes.ts'
+import { type Lane, Lanes } from './backlog-lanes.ts'
 import { BacklogReader, type BacklogReaderParts } from './backlog-reader.ts'
+import type { LaneCursors } from './lane-cursors.ts'
 import type { LiveRecord } from './live-run.ts'
 import { queueEntry, weightOfEntry } from './queue-entry.ts'
 import { requeueTagOf, requeueTimeOf } from './queued-list.ts'
@@ -27,6 +27,7 @@ interface BacklogParts extends Omit<BacklogReaderParts, 'admit' | 'lanes'> {
   /** Returns true if the due loader has read the range up to this due time. */
   readonly isRead: (range: number, due: number) => boolean
   readonly adopt: (record: LiveRecord) => void
+  readonly cursors: () => LaneCursors | undefined
 }
 
 /** Locates the entry of a task whose record is in memory. */
@@ -97,6 +98,18 @@ export class Backlog {
     return this.#lanes.count === 0 ? undefined : this.#lanes.find(key)
   }
 
+  /** Returns true if a task with this handler, priority and tenant must enter a lane, because others may precede it. */
+  mayPrecede(key: LaneKey): boolean {
+    if (this.laneOf(key) !== undefined) return true
+    const cursors = this.#parts.cursors()
+    return cursors !== undefined && !(cursors.isOpen && cursors.isExhausted(lanePrefixOf(key)))
+  }
+
+  /** True if the records of further waiting tasks would not stay in memory. */
+  get isLarge(): boolean {
+    return this.size > this.#residentWeightMax || this.#residentWeight > this.#residentWeightMax
+  }
+
   lanesOf(queue: string): Iterable<Lane> {
     return this.#lanes.of(queue)
   }
@@ -138,7 +151,7 @@ export class Backlog {
     this.#addedBeforeScan?.delete(id)
   }
 
-  /** Called when a scan begins that may pass the same tasks as the scan at startup. */
+  /** Called when the scan at startup has ended, or when a scan begins that may pass the same tasks. */
   rescanning(): void {
     this.#addedBeforeScan = undefined
   }
@@ -188,30 +201,8 @@ export class Backlog {
     return place.wasAdded || this.#admitted === record.id || this.#parts.isRead(record.range, record.dueAt)
   }
 
-  restore(checkpoint: BacklogCheckpoint): void {
-    this.#lanes.restore(checkpoint)
-  }
-
-  /** Returns true if the checkpoint lists the task, until the first scan has ended. */
-  isListed({ id }: LiveRecord): boolean {
-    return this.#lanes.listed.size > 0 && this.#lanes.listed.has(id)
-  }
-
-  scanAdvanced(until: number): void {
-    this.#lanes.scanAdvanced(until)
-  }
-
-  /** A scan that has run out of memory also ends. The lanes must not wait for it, because only their runs free memory. */
-  firstScanEnded(): void {
-    const { store } = this.#parts
-    const { listed } = this.#lanes
-    this.#addedBeforeScan = undefined
-    this.#lanes.listed = new Set()
-    this.#lanes.scanAdvanced(NEVER)
-    for (const id of listed) {
-      const record = store.inMemory(id)
-      if (record !== undefined) store.release(record)
-    }
+  removeExhaustedLanes(): void {
+    this.#lanes.removeExhausted()
   }
 
   refill(): void {

@@ -1,6 +1,7 @@
 /**
  * Runs the scans of the due-time index. After a restart or a takeover, the main loader needs time in proportion to the
- * backlog. A recent loader finds the tasks that become due in that time (timers/recent-loader.ts).
+ * backlog. Until it has caught up, the lane cursors read the next tasks of each queue (lane-cursors.ts), and a recent
+ * loader finds the tasks that become due (timers/recent-loader.ts).
  */
 
 import { readSortableF64 } from '../../lib/bytes.ts'
@@ -8,6 +9,7 @@ import { type PayloadWeigher, weightOf } from '../../model/task/payload-weight.t
 import { NEVER } from '../../model/task/record.ts'
 import { decodeDueSummary, hasDueSummary } from '../store/due-summary.ts'
 import { rangeOfKey, taskIdOfDueKey } from '../store/keys.ts'
+import { OPEN_RUN_TIME } from '../store/lane-index.ts'
 import {
   DUE_TIME_OFFSET,
   DueLoader,
@@ -17,8 +19,9 @@ import {
 import { RecentLoader } from '../timers/recent-loader.ts'
 import type { RecordTimers } from '../timers/record-timers.ts'
 import type { Backlog } from './backlog.ts'
-import type { BacklogCheckpoint } from './backlog-checkpoint.ts'
 import type { EngineContext } from './context.ts'
+import { type FifoSequence, indexPrefixOf, type SequenceScans } from './fifo-sequence.ts'
+import { LaneCursors } from './lane-cursors.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 
@@ -29,27 +32,34 @@ interface DueScansParts extends EngineContext {
   readonly weigh: PayloadWeigher
   readonly backpressure: () => Promise<void> | undefined
   readonly markersLoaded: () => void
+  /** Returns true if the task belongs to a lane or a FIFO sequence. */
+  readonly hasQueue: (record: LiveRecord) => boolean
 }
 
-/** A task that became due this long before a takeover may have waited only because its owner had failed. */
-const FAILURE_DETECTION_MS = 30_000
-
-export class DueScans {
+export class DueScans implements SequenceScans {
   readonly main: DueLoader<LiveRun>
+  /** Defined while the main loader has yet to read owned tasks that were due at the restart or the takeover. */
+  cursors: LaneCursors | undefined
   readonly #options: DueLoaderOptions
+  readonly #lanesMax: number
   readonly #parts: DueScansParts
   readonly #host: DueLoaderHost<LiveRun>
   #recent: RecentLoader<LiveRun> | undefined
-  /** Resolves when the earlier recent loaders have stopped. */
-  #recentStopped: Promise<unknown> | undefined
+  /** When the latest catch-up began, in epoch ms. */
+  #horizon = NEVER
+  /** Resolves when the earlier recent loaders and cursors have stopped. */
+  #earlierStopped: Promise<unknown> | undefined
   /** For each range, the earliest due time of a record that was evicted after the main loader had read past it. */
   readonly #earliestEvictedDue = new Map<number, number>()
+  readonly #firstRound = Promise.withResolvers<void>()
   #hasMainStarted = false
+  #hasReadFirstRound = false
   #isStopped = false
 
-  constructor(options: DueLoaderOptions, parts: DueScansParts) {
+  constructor(options: DueLoaderOptions, lanesMax: number, parts: DueScansParts) {
     const { store, lifecycle, backlog, recordTimers, weigh, backpressure } = parts
     this.#options = options
+    this.#lanesMax = lanesMax
     this.#parts = parts
     this.#host = {
       loaded: record => lifecycle.adopt(record),
@@ -65,6 +75,7 @@ export class DueScans {
         // A task that has changed can get another entry, which the scan may still pass.
         if (due === record.dueAt) backlog.scanned(record)
       },
+      backpressure: () => backpressure() ?? this.cursors?.backpressure(),
       tryQueue: (key, value, isFirstPage) => this.#tryQueueStored(key, value, isFirstPage),
       watchIndex: () => {
         const mayHaveChanged = store.watchFlushes()
@@ -75,15 +86,57 @@ export class DueScans {
       },
       rangeRead: range => store.counts.overdue.rangeRead(range),
       roundEnded: () => {
-        backlog.scanAdvanced(this.main.readUntil)
         parts.markersLoaded()
+        this.#roundEnded()
       },
     })
   }
 
-  /** True while the main loader is behind because of a checkpoint or a takeover. */
+  /** True while the main loader is behind because of a restart or a takeover. */
   get isCatchingUp(): boolean {
     return this.#recent !== undefined && this.main.loadedUntil < this.#parts.clock.now()
+  }
+
+  get hasUnreadTasks(): boolean {
+    return !this.#hasReadFirstRound || this.cursors !== undefined
+  }
+
+  isWithinReach(range: number, at: number): boolean {
+    if (!this.#hasReadFirstRound) return true
+    const cursors = this.#cursorsFor(range)
+    return cursors === undefined
+      ? this.#isRangeRead(range, at)
+      : !cursors.isOverloaded && this.#isRecentRead(range, at)
+  }
+
+  isSequenceRead(sequence: FifoSequence, at: number): boolean {
+    const { range } = sequence
+    const until = this.#cursorsFor(range)?.readUntil(indexPrefixOf(sequence))
+    if (until === undefined) return this.#isRangeRead(range, at)
+    return (
+      until > OPEN_RUN_TIME && (this.main.isRead(range, at) || (until > at && this.#isRecentRead(range, at)))
+    )
+  }
+
+  requestSequence(sequence: FifoSequence): boolean {
+    const cursors = this.#cursorsFor(sequence.range)
+    cursors?.request(indexPrefixOf(sequence))
+    return cursors?.isExhausted(indexPrefixOf(sequence)) === false
+  }
+
+  /** Returns the cursors unless the main loader has caught up in this range. */
+  #cursorsFor(range: number): LaneCursors | undefined {
+    return this.cursors === undefined || this.main.isRead(range, this.#horizon) ? undefined : this.cursors
+  }
+
+  #isRangeRead(range: number, at: number): boolean {
+    const { main } = this
+    return main.isRead(range, at) || (main.isRead(range, this.#horizon) && this.#isRecentRead(range, at))
+  }
+
+  /** Returns true if the range's tasks that are due between the start of the catch-up and this time have been read. */
+  #isRecentRead(range: number, at: number): boolean {
+    return this.#recent !== undefined && (at <= this.#horizon || this.#recent.isRead(range, at))
   }
 
   /** Returns true if a loader has passed the record, and expects it to stay in memory. */
@@ -91,30 +144,43 @@ export class DueScans {
     return this.main.covers(range, dueAt, id) || this.#recent?.covers(range, dueAt, id) === true
   }
 
-  /** Loads the tasks that the checkpoint lists, and those that became due after it. Returns false if they do not fit. */
-  async loadCheckpoint({ ids, at }: BacklogCheckpoint): Promise<boolean> {
-    const { store, clock, lifecycle } = this.#parts
-    const { pageMax } = this.#options
-    for (let from = 0; from < ids.length && !this.#isStopped; from += pageMax)
-      for (const record of await store.loadForEngine(ids.slice(from, from + pageMax)))
-        if (record !== undefined && !this.#isStopped) lifecycle.adopt(record)
-    if (this.#isStopped) return false
-    const now = clock.now()
-    const recent = this.#startRecent(Math.min(at, now), this.#host)
-    await recent.advance(now)
-    return recent.loadedUntil > now
+  /** `opened` resolves when runs may start. `loaded` resolves when the tasks that are due soon have been read, or when memory is full. */
+  start(): { readonly opened: Promise<void>; readonly loaded: Promise<void> } {
+    const loaded = this.#scanFirstTime()
+    const opened = this.#firstRound.promise.then(() =>
+      this.#recent === undefined ? loaded : this.cursors?.opened,
+    )
+    return { opened: Promise.race([opened, loaded.then(() => opened)]), loaded }
   }
 
-  /** Resolves when the tasks that are due soon have been read, or when memory is full. */
-  async startMain(): Promise<void> {
+  async #scanFirstTime(): Promise<void> {
     this.#hasMainStarted = true
     const { clock } = this.#parts
     const from = clock.now()
     for (let scan = this.main.advance(from); scan !== undefined; scan = this.main.advance(clock.now())) {
       await scan
       // Running tasks can fill the memory. The next scan then continues with the loader's reserve.
-      if (this.#recent === undefined || this.main.readUntil > from) return
+      if (this.main.readUntil > from) break
     }
+    this.#roundEnded()
+  }
+
+  #roundEnded(): void {
+    if (this.#hasReadFirstRound) return this.#updateCursors()
+    this.#hasReadFirstRound = true
+    if (this.main.readUntil <= this.#parts.recordTimers.wall.now()) this.#catchUp()
+    this.#firstRound.resolve()
+  }
+
+  /** Tells the cursors how far the main loader has come, and stops them once it has caught up. */
+  #updateCursors(): void {
+    const { cursors } = this
+    if (cursors === undefined) return
+    const { ownership, backlog, requestTurnEnd } = this.#parts
+    cursors.scannedUntil = this.main.readUntilIn(range => ownership().owns(range))
+    if (cursors.scannedUntil > cursors.horizon) this.#stopCursors()
+    backlog.removeExhaustedLanes()
+    requestTurnEnd()
   }
 
   advance(now: number): void {
@@ -124,7 +190,8 @@ export class DueScans {
     if (scan !== undefined) backlog.rescanning()
     scan?.then(requestTurnEnd, failed)
     if (this.#recent === undefined) return
-    if (this.main.readUntil > now) this.#stopRecent()
+    this.#updateCursors()
+    if (this.cursors === undefined && this.main.readUntil > now) this.#stopRecent()
     else this.#recent.advance(now)?.then(requestTurnEnd, failed)
   }
 
@@ -144,39 +211,70 @@ export class DueScans {
     if (this.main.covers(range, indexedDue, id)) this.#notePassed(range, indexedDue)
   }
 
-  /** Reads the evicted due records of newly owned ranges again. */
+  /** Reads the evicted due records of newly owned ranges again. Call this before their records in memory are adopted. */
   acquired(ranges: readonly number[]): void {
     const { backlog, recordTimers } = this.#parts
+    const now = recordTimers.wall.now()
     const behind = ranges.filter(range => this.hasEvicted(range))
-    if (behind.length === 0 || this.#isStopped) return
     for (const range of behind) {
       this.main.rewindNow(range, this.#earliestEvictedDue.get(range) as number)
       this.#earliestEvictedDue.delete(range)
     }
+    if (this.#hasReadFirstRound && ranges.some(range => !this.main.isRead(range, now))) this.#catchUp()
+    if (behind.length === 0 || this.#isStopped) return
     backlog.rescanning()
-    const now = recordTimers.wall.now()
-    // A task with a summary belongs to the backlog, and would overtake the older tasks of its lane.
-    const tryQueue = (_: Uint8Array, value: Uint8Array): boolean => hasDueSummary(value)
-    this.#startRecent(now - FAILURE_DETECTION_MS, { ...this.#host, tryQueue })
     this.advance(now)
   }
 
   async stop(): Promise<void> {
     this.#isStopped = true
     this.#stopRecent()
-    await Promise.all([this.main.stop(), this.#recentStopped])
+    this.#stopCursors()
+    await Promise.all([this.main.stop(), this.#earlierStopped])
   }
 
-  #startRecent(from: number, host: DueLoaderHost<LiveRun>): RecentLoader<LiveRun> {
+  /** Starts the recent loader and the cursors, or starts them over. */
+  #catchUp(): void {
+    if (this.#isStopped) return
+    const { store, recordTimers, ownership, lifecycle, backlog, weigh, hasQueue, requestTurnEnd, failed } =
+      this.#parts
     this.#stopRecent()
-    const { ranges } = this.#parts.store.identity.meta
-    this.#recent = new RecentLoader(this.#parts, this.#options, host, { ranges, from })
-    return this.#recent
+    this.#stopCursors()
+    const horizon = recordTimers.wall.now()
+    this.#horizon = horizon
+    const span = { ranges: store.identity.meta.ranges, from: horizon }
+    this.#recent = new RecentLoader(this.#parts, this.#options, this.#host, span)
+    this.#recent.advance(horizon)?.then(requestTurnEnd, failed)
+    this.cursors = new LaneCursors(horizon, this.#lanesMax, this.#options.pageMax, {
+      ...this.#parts,
+      owns: range => ownership().owns(range),
+      isRead: (range, due) => this.main.isRead(range, due),
+      adopt: record => {
+        lifecycle.adopt(record)
+        return hasQueue(record)
+      },
+      weightOf: record => weightOf(record.definition, weigh),
+      advanced: () => {
+        backlog.removeExhaustedLanes()
+        requestTurnEnd()
+      },
+    })
+    this.#updateCursors()
   }
 
   #stopRecent(): void {
-    this.#recentStopped = Promise.all([this.#recentStopped, this.#recent?.stop()]).then(() => undefined)
+    this.#awaitAtStop(this.#recent?.stop())
     this.#recent = undefined
+  }
+
+  #stopCursors(): void {
+    this.#awaitAtStop(this.cursors?.stop())
+    this.cursors = undefined
+  }
+
+  #awaitAtStop(stopped: Promise<void> | undefined): void {
+    if (stopped !== undefined)
+      this.#earlierStopped = Promise.all([this.#earlierStopped, stopped]).then(() => undefined)
   }
 
   #notePassed(range: number, due: number): void {
@@ -192,7 +290,7 @@ export class DueScans {
     if (due > recordTimers.wall.now() || store.peek(id) !== undefined) return false
     const isOwned = ownership().owns(range)
     // A replica needs a record to notice that the range is overdue. The records of a small backlog are needed immediately.
-    if (isFirstPage && !(isOwned && this.#recent !== undefined)) return false
+    if (isFirstPage && !(isOwned && backlog.isLarge)) return false
     this.#notePassed(range, due)
     if (isOwned) backlog.addStored(id, due, summary)
     return true

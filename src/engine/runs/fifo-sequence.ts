@@ -2,8 +2,9 @@
 
 import { hash32 } from '../../lib/hash.ts'
 import type { Heap } from '../../lib/heap.ts'
-import type { Definition } from '../../model/task/definition.ts'
+import { sequenceKeyOf } from '../../model/task/ids.ts'
 import type { FifoPosition } from '../../model/wire/bulk.ts'
+import { sequencePrefixOf } from '../store/lane-index.ts'
 import type { ByteString } from '../store/sorted-lists.ts'
 import { crashMarkOf } from './crash-marks.ts'
 import { isCreatedEarly, type LiveRecord, type LiveRun } from './live-run.ts'
@@ -35,6 +36,10 @@ export interface SequenceTail extends Pick<SequenceEntry, 'queue' | 'width'> {
 export interface FifoSequence {
   readonly key: string
   readonly range: number
+  /** See `indexPrefixOf`. */
+  indexPrefix: ByteString | undefined
+  /** The queue name and the highest priority of the latest tasks. Undefined after the sequence has returned from a page. */
+  level: { readonly queue: string; readonly priority: number } | undefined
   /** The number of pending reads of active tasks' records. */
   loading: number
   /** The IDs of the active tasks. */
@@ -46,6 +51,18 @@ export interface FifoSequence {
   readonly tails: SequenceTail[]
   /** The IDs of delayed tasks that have become due. */
   readonly reached: Set<string>
+}
+
+/** Tells which stored tasks the sequences have received (due-scans.ts). */
+export interface SequenceScans {
+  /** True if the queues may lack owned tasks that were due at the restart or the takeover. */
+  readonly hasUnreadTasks: boolean
+  /** Returns true if a sequence of the range will soon know its tasks up to this time. */
+  isWithinReach(range: number, at: number): boolean
+  /** Returns true if the sequence's tasks with open runs, and its other tasks up to this time, have been adopted. */
+  isSequenceRead(sequence: FifoSequence, at: number): boolean
+  /** Requests the sequence's next tasks from the lane index. Returns false if there is no further task to request. */
+  requestSequence(sequence: FifoSequence): boolean
 }
 
 /** Returns true if the task belongs in its sequence, as either a waiting or an active task. */
@@ -101,6 +118,12 @@ export function tailFor({ tails }: FifoSequence, { queue, width }: SequenceEntry
   return tails.find(each => each.queue === queue && each.width === width)
 }
 
+/** Returns the prefix of the sequence's keys in the lane index. */
+export function indexPrefixOf(sequence: FifoSequence): ByteString {
+  sequence.indexPrefix ??= sequencePrefixOf(sequence.key)
+  return sequence.indexPrefix
+}
+
 export function isEmpty(sequence: FifoSequence): boolean {
   return sequence.active.length + waitingCountOf(sequence) === 0
 }
@@ -131,14 +154,6 @@ function sortTimeOf(record: LiveRecord): number {
 
 export function concurrencyOf({ definition }: LiveRecord): number {
   return definition.policy.backfill?.concurrency ?? 1
-}
-
-export function sequenceKeyOf({
-  name,
-  tenant = '',
-  policy,
-}: Pick<Definition, 'name' | 'tenant' | 'policy'>): string {
-  return policy.backfill === undefined ? `${name}\0${tenant}` : policy.backfill.of
 }
 
 export function firstWaitingEntry({ waiting, order }: FifoSequence): SequenceEntry | undefined {

@@ -6,7 +6,7 @@
  * Invariant: a task starts only after every predecessor known to the range's owner has ended. Four rules ensure this:
  * - Tasks are activated at the end of the engine's turn, so tasks that arrive together, as after a takeover, are sorted
  *   first.
- * - A task is not activated until the range's due index has been read up to the task's due time.
+ * - A task is not activated until the sequence's stored tasks have been read up to the task's due time.
  * - A task keeps its index position while it waits for a retry (TaskRecord.dueAt), so the order survives a restart.
  * - A due task stays due when the clock is set back (order-horizon.ts).
  *
@@ -20,15 +20,13 @@
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import { Heap } from '../../lib/heap.ts'
 import type { Definition } from '../../model/task/definition.ts'
-import { rangeOfSequence } from '../../model/task/ids.ts'
+import { rangeOfSequence, sequenceKeyOf } from '../../model/task/ids.ts'
 import { DEFAULT_POLICY } from '../../model/task/policy.ts'
-import { BEFORE_ALL_TIMES, NEVER, TaskRecord } from '../../model/task/record.ts'
+import { NEVER, TaskRecord } from '../../model/task/record.ts'
 import { CLOCK_SKEW_TOLERANCE_MS, type Clock } from '../../ports/clock.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { SortedLists } from '../store/sorted-lists.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import type { DueLoader } from '../timers/due-loader.ts'
-import type { FifoLevel } from './backlog-checkpoint.ts'
 import {
   compare,
   concurrencyOf,
@@ -39,14 +37,13 @@ import {
   mayHaveReturned,
   queuedTimesOf,
   type SequenceEntry,
+  type SequenceScans,
   type SequenceTail,
   sequenceEntryOf,
-  sequenceKeyOf,
   tailFor,
   waitingCountOf,
   yieldsTo,
 } from './fifo-sequence.ts'
-import { FifoPriorities } from './in-order-priorities.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import { isImmediate, type OrderHorizon } from './order-horizon.ts'
 import { idOfEntry, stampOfEntry, timeOfEntry } from './queue-entry.ts'
@@ -57,8 +54,7 @@ import { TimedReloads } from './timed-reloads.ts'
 
 interface OrderedTasksParts {
   readonly horizon: OrderHorizon
-  /** Returns the due time that the scan at startup has reached: undefined before runs can start, and NEVER after the scan. */
-  readonly scannedUntil: () => number | undefined
+  readonly scans: SequenceScans
   readonly lists: SortedLists
   readonly store: Pick<
     TaskStore<LiveRun>,
@@ -74,7 +70,6 @@ interface OrderedTasksParts {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   /** Returns the current time in epoch ms. */
   readonly now: () => number
-  readonly isRead: DueLoader<LiveRun>['isRead']
   readonly dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release' | 'setPriorityFloors'>
   /** Passes a newly active record to the run lifecycle. */
   readonly adopt: (record: LiveRecord) => void
@@ -96,7 +91,9 @@ export class OrderedTasks {
   /** The active tasks that were evicted while they sleep or wait for a retry. */
   readonly #sleepers: TimedReloads
   readonly #earliestTimer: EarliestTimer
-  readonly #priorities: FifoPriorities
+  /** The sequences whose next task is being read after a restart or a takeover. */
+  readonly #catchingUp = new Set<FifoSequence>()
+  #hasFloors = false
   readonly pager: SequencePager
   /** The number of active tasks whose records are being read. */
   #loading = 0
@@ -108,12 +105,12 @@ export class OrderedTasks {
     this.#parts = parts
     this.#earliestTimer = new EarliestTimer(parts.clock, parts.requestTurnEnd)
     this.#sleepers = new TimedReloads(parts)
-    this.#priorities = new FifoPriorities(floors => parts.dispatcher().setPriorityFloors(floors))
     this.pager = new SequencePager(Math.floor(inMemoryMax / 2), {
       ...parts,
       sequences: this.#sequences,
       toAdvance: () => this.#sequencesToAdvance,
-      isComplete: (range, at) => this.#isComplete(range, at),
+      isComplete: (range, at) =>
+        !parts.horizon.isScanning(range) && parts.scans.isWithinReach(range, this.#dueBound(at)),
       count: (queue, by) => this.#count(queue, by),
       create: name => this.#create(name),
       forget: sequence => this.#forget(sequence),
@@ -152,17 +149,6 @@ export class OrderedTasks {
   *queuedTimes(): Generator<readonly [queue: string, since: number]> {
     for (const sequence of this.#sequences.values()) yield* queuedTimesOf(sequence)
     yield* this.pager.pages.queuedTimes()
-  }
-
-  /** Describes the waiting tasks for a checkpoint. */
-  waitingLevels(): FifoLevel[] {
-    const queues = new Set(Array.from(this.queuedTimes(), ([queue]) => queue))
-    return [...queues].flatMap(queue => this.#priorities.levelsOf(queue))
-  }
-
-  /** Takes over the `waitingLevels` of the previous engine. */
-  restoreLevels(levels: readonly FifoLevel[]): void {
-    for (const { queue, priority, lastAt } of levels) this.#priorities.add(queue, priority, lastAt)
   }
 
   /** Counts the waiting tasks that are ahead of this task. Returns undefined if the task is not waiting. */
@@ -277,6 +263,9 @@ export class OrderedTasks {
     const key = sequenceKeyOf(record.definition)
     const sequence = this.#sequences.get(key) ?? this.#create({ key, range: record.range })
     this.pager.changed(sequence)
+    const { queue, policy } = record.definition
+    if (sequence.level?.queue !== queue || sequence.level.priority < policy.priority)
+      sequence.level = { queue, priority: policy.priority }
     if (sequence.active.includes(record.id)) return true
     const isRunning = record.runs.some(run => run.state === 'running' && record.isOpen(run))
     if (sequence.active.length < concurrencyOf(record) && isRunning) {
@@ -352,24 +341,40 @@ export class OrderedTasks {
   /** Activates the next task of each sequence that has capacity. Called at the end of each turn. */
   next(): void {
     this.pager.releaseBlockedCallers()
-    const scannedUntil = this.#parts.scannedUntil()
-    // Checking every sequence after each lookup would slow the first scan.
-    const waitsForWholeScan = this.pager.isPaging && scannedUntil !== NEVER
-    if (!waitsForWholeScan && this.#sequencesToAdvance.size > 0) this.#activate()
-    if (!this.#priorities.isFinished && scannedUntil !== undefined)
-      this.#priorities.advance(waitsForWholeScan ? BEFORE_ALL_TIMES : scannedUntil)
-    if (waitsForWholeScan) return
-    if (this.#waiting === 0) this.#priorities.clear()
+    if (this.#sequencesToAdvance.size > 0) this.#activate()
+    if (this.#hasFloors || this.#catchingUp.size > 0) this.#setFloors()
     this.pager.resumeScanned(this.#loading)
     this.#scheduleWakeTimer()
     this.#sleepers.check()
   }
 
-  /** Returns true if the range's tasks up to this time have been read from the index. */
-  #isComplete(range: number, at: number): boolean {
-    const { isRead, horizon } = this.#parts
-    // Require no more than the loader looks ahead, because the clock may have been set back since the task became due.
-    return isRead(range, Math.min(at, horizon.reach)) && horizon.isScanned(range)
+  /** Lower priorities must not overtake a task that is being read. The dispatcher does not know that task yet. */
+  #setFloors(): void {
+    const floors = new Map<string, number>()
+    for (const sequence of this.#catchingUp) {
+      const { level, loading } = sequence
+      if (loading === 0 && !this.#sequencesToAdvance.has(sequence)) this.#catchingUp.delete(sequence)
+      else if (level !== undefined)
+        floors.set(level.queue, Math.max(level.priority, floors.get(level.queue) ?? level.priority))
+    }
+    this.#hasFloors = floors.size > 0
+    this.#parts.dispatcher().setPriorityFloors(floors)
+  }
+
+  /** Requires no more than the loader looks ahead, because the clock may have been set back since the task became due. */
+  #dueBound(at: number): number {
+    return Math.min(at, this.#parts.horizon.reach)
+  }
+
+  /** Returns true if an unread task may precede the sequence's first task, or may be its only task. Requests that task. */
+  #awaitsStoredTask(sequence: FifoSequence, first: SequenceEntry | undefined): boolean {
+    const { scans, horizon } = this.#parts
+    if (first !== undefined && scans.isSequenceRead(sequence, this.#dueBound(first.at)))
+      return !horizon.isScanned(sequence.range)
+    const isRequested = scans.requestSequence(sequence)
+    if (isRequested) this.#catchingUp.add(sequence)
+    else this.#catchingUp.delete(sequence)
+    return isRequested || first !== undefined
   }
 
   #activate(): void {
@@ -384,13 +389,14 @@ export class OrderedTasks {
         continue
       }
       const first = firstWaitingEntry(sequence)
-      if (first === undefined && sequence.active.length === 0) this.#forget(sequence)
-      if (first === undefined || sequence.active.length >= first.width) {
-        this.pager.changed(sequence)
+      const hasRoom = sequence.active.length < (first?.width ?? 1)
+      if (hasRoom && this.#awaitsStoredTask(sequence, first)) {
+        notRead.add(sequence)
         continue
       }
-      if (!this.#isComplete(sequence.range, first.at)) {
-        notRead.add(sequence)
+      if (first === undefined && hasRoom) this.#forget(sequence)
+      if (first === undefined || !hasRoom) {
+        this.pager.changed(sequence)
         continue
       }
       this.#dequeue(sequence, first.id)
@@ -437,13 +443,14 @@ export class OrderedTasks {
   }
 
   async #loadAndAdopt(wanted: ReadonlyMap<string, FifoSequence>): Promise<void> {
-    const { store, adopt, requestTurnEnd } = this.#parts
+    const { store, scans, adopt, requestTurnEnd } = this.#parts
     const ids = [...wanted.keys()]
     this.#loading += ids.length
-    for (const sequence of wanted.values()) sequence.loading++
-    this.#priorities.readStarted(wanted)
+    for (const sequence of wanted.values()) {
+      sequence.loading++
+      if (scans.hasUnreadTasks) this.#catchingUp.add(sequence)
+    }
     const records = await store.loadForEngine(ids)
-    this.#priorities.readEnded(wanted)
     this.#loading -= ids.length
     for (const sequence of wanted.values()) sequence.loading--
     for (const [i, id] of ids.entries()) {
@@ -471,6 +478,8 @@ export class OrderedTasks {
     const sequence: FifoSequence = {
       key,
       range,
+      indexPrefix: undefined,
+      level: undefined,
       loading: 0,
       active: [],
       waiting: new Map(),
@@ -512,7 +521,6 @@ export class OrderedTasks {
       }
       horizon.raiseMaxTimestamp(range, Math.round(entry.at * 1000))
     }
-    this.#priorities.add(entry.queue, definition.policy.priority, entry.at)
     this.#addWaiting(sequence, entry)
     const isBlocked = definition.policy.backfill === undefined && sequence.active.length > 0
     if (isBlocked && mayHaveReturned(record) && firstWaitingEntry(sequence) === entry)

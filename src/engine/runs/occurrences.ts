@@ -42,10 +42,12 @@ interface OccurrenceParts {
   readonly hasWorker: (name: string) => boolean
   /** If the handler's waiting tasks had no worker at `at`, returns when they got one, or Infinity. In epoch ms. */
   readonly withoutWorkerUntil: (name: string, at: number) => number | undefined
-  /** Returns when this node acquired the range, in epoch ms. */
+  /** Returns when this node acquired the range or began to load its tasks, whichever is later, in epoch ms. */
   readonly ownedSince: (range: number) => number
   /** Returns true if the task has been in the backlog since its last change. */
   readonly isInBacklog: (record: LiveRecord) => boolean
+  /** Returns true if the scan of the due-time index has yet to pass the task. */
+  readonly isUnscanned: (record: LiveRecord) => boolean
   /** Returns true if no worker allows the run's shell command. */
   readonly isForbidden: (run: LiveRun) => boolean
   /** Returns true if the occurrence has waited for a graceful change of members or schedulers. */
@@ -133,10 +135,21 @@ export class Occurrences {
     const { definition, next } = record
     const { misfire } = definition.policy
     if (misfire.kind !== 'skip') return false
-    if (!this.#parts.isInBacklog(record) && this.#deferredOccurrence.get(record) !== next) return false
+    const hasWaited = this.#parts.isInBacklog(record) || this.#deferredOccurrence.get(record) === next
+    if (!hasWaited && !this.#isLateOnlyByScan(record)) return false
     const arrivedAt = Math.max(next, definition.madeAt, this.#parts.ownedSince(record.range))
     const servedAt = this.#parts.withoutWorkerUntil(definition.queue, arrivedAt)
     return (servedAt ?? next) - next <= misfire.afterMs
+  }
+
+  /** Returns true if the occurrence was on time at the restart or the takeover, and has waited for the scan since. */
+  #isLateOnlyByScan(record: LiveRecord): boolean {
+    const { now, ownedSince, isUnscanned } = this.#parts
+    const { definition, next, range } = record
+    const lastAt = next + definition.policy.misfire.afterMs
+    if (now() <= lastAt || !isUnscanned(record)) return false
+    const since = ownedSince(range)
+    return Math.max(next, definition.madeAt) <= since && since <= lastAt
   }
 
   /** Returns true if the task's due runs open before the task enters the backlog, so that they can be stored. */

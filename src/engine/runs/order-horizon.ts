@@ -47,6 +47,7 @@ export class OrderHorizon {
    */
   #latestDueAt = 0
   #savedDueBound = 0
+  #isScanningAll = false
   #hasStarted = false
   #isStopped = false
 
@@ -60,7 +61,9 @@ export class OrderHorizon {
   async start(ranges: number): Promise<void> {
     this.#savedDueBound = await this.#readStored()
     const wasSetBack = this.#isBeyondLookahead(this.#savedDueBound)
+    this.#isScanningAll = wasSetBack
     if (wasSetBack) for (let range = 0; range < ranges; range++) await this.#scan(range, this.#savedDueBound)
+    this.#isScanningAll = false
     this.#hasStarted = true
     // Save the current bound. After the clock was set back this may lower it, which lets later restarts skip the scan.
     if (wasSetBack || this.#latestDueAt > this.#savedDueBound) this.#saveBound()
@@ -104,9 +107,14 @@ export class OrderHorizon {
     this.#lastScan = scan
   }
 
-  /** Returns true if no index scan is still searching the range for earlier tasks. */
+  /** Returns true while an index scan is searching the range for earlier tasks. */
+  isScanning(range: number): boolean {
+    return this.#isScanningAll || this.#scans.has(range)
+  }
+
+  /** Returns true once such a scan has ended or is known to be unnecessary. */
   isScanned(range: number): boolean {
-    return this.#hasStarted && !this.#scans.has(range)
+    return this.#hasStarted && !this.isScanning(range)
   }
 
   /** Tasks that are due up to this time are left to the due loader, epoch ms. */

@@ -13,9 +13,9 @@ import { SortedLists } from '../store/sorted-lists.ts'
 import type { DueLoader, DueLoaderOptions } from '../timers/due-loader.ts'
 import type { RecordTimers } from '../timers/record-timers.ts'
 import { Backlog } from './backlog.ts'
-import type { BacklogCheckpoint } from './backlog-checkpoint.ts'
 import type { EngineContext } from './context.ts'
 import { DueScans } from './due-scans.ts'
+import { isDue } from './fifo-sequence.ts'
 import { OrderedTasks } from './in-order.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import { isPostponed, type LiveRecord, type LiveRun, startDeadlineOf } from './live-run.ts'
@@ -23,6 +23,7 @@ import { isImmediate, OrderHorizon } from './order-horizon.ts'
 import { withdrawQueuedRun } from './paused-queues.ts'
 import { idOfEntry } from './queue-entry.ts'
 import { TimedReloads } from './timed-reloads.ts'
+import { WaitingCounts } from './waiting-counts.ts'
 
 interface RecordCacheOptions {
   readonly dueLoader: DueLoaderOptions
@@ -64,19 +65,21 @@ export class RecordCache {
   /** In monotonic ms. */
   readonly #deleteLeftoversAt: number
   readonly orderedTasks: OrderedTasks
+  readonly waitingCounts: WaitingCounts
   readonly #horizon: OrderHorizon
   /** With more records than this in memory, due records that other nodes own are evicted. */
   readonly #replicaEvictionSize: number
   readonly #overdueMs: number
   /** The record that `mustStayInMemory` has just found between attempts. A second check could read a later time. */
   #toReload: LiveRecord | undefined
+  /** When this engine began to load tasks, in epoch ms. */
+  startedAt = 0
   /** True once the first tasks of the backlog are known, so that runs can start. */
   hasStarted = false
   /** True once all records that were due at startup have been scanned. */
   hasLoaded = false
   /** True once the markers of the `when` tasks are loaded, which can be much earlier. */
   hasMarkers = false
-  readonly #markers = Promise.withResolvers<void>()
   #isStopped = false
 
   constructor(options: RecordCacheOptions, parts: RecordCacheParts) {
@@ -100,15 +103,24 @@ export class RecordCache {
         : lists.backpressure()
     this.#lists = lists
     this.#deleteLeftoversAt = clock.monotonic() + LEFTOVER_DELAY_MS
-    this.backlog = new Backlog(options.backlogMax, { ...shared, weigh: parts.weigh, adopt: adoptNow })
+    this.backlog = new Backlog(options.backlogMax, {
+      ...shared,
+      weigh: parts.weigh,
+      adopt: adoptNow,
+      cursors: () => this.#scans.cursors,
+    })
     this.#startDeadlines = new TimedReloads({ ...shared, adopt: adoptNow })
     this.#overdueMs = options.overdueMs
     const markersLoaded = (): void => this.#onMarkersLoaded()
-    this.#scans = new DueScans(options.dueLoader, {
+    this.#scans = new DueScans(options.dueLoader, options.backlogMax, {
       ...parts,
       backlog: this.backlog,
       backpressure,
       markersLoaded,
+      hasQueue: record =>
+        record.definition.policy.inOrder === true
+          ? isDue(record, now())
+          : this.backlog.laneOf(record.definition) !== undefined,
     })
     this.#dueLoader = this.#scans.main
     const adopt = (record: LiveRecord): void => {
@@ -138,7 +150,24 @@ export class RecordCache {
         for (const run of runs) withdrawQueuedRun(lifecycle, run)
       },
       horizon: this.#horizon,
-      scannedUntil: () => (this.hasLoaded ? NEVER : this.hasStarted ? this.#dueLoader.readUntil : undefined),
+      scans: this.#scans,
+    })
+    this.waitingCounts = this.#createWaitingCounts()
+  }
+
+  #createWaitingCounts(): WaitingCounts {
+    const { store, clock, lifecycle, ownership } = this.#parts
+    const ownedRanges = (): Set<number> =>
+      new Set(
+        Array.from({ length: store.identity.meta.ranges }, (_, i) => i).filter(i => ownership().owns(i)),
+      )
+    return new WaitingCounts({
+      clock,
+      scans: this.#scans,
+      found: (name, tenant) =>
+        lifecycle.dispatcher.ownWaiting(name, tenant) +
+        (tenant === undefined ? 0 : this.orderedTasks.waitingOf(name, tenant)),
+      stored: () => store.counts.byHandler(clock.now(), ownership().isShared ? ownedRanges() : undefined),
     })
   }
 
@@ -166,6 +195,15 @@ export class RecordCache {
     return this.#dueLoader.loadedUntil
   }
 
+  /** True if the queues may lack owned tasks that were due at the restart or the takeover. */
+  get hasUnreadTasks(): boolean {
+    return this.#scans.hasUnreadTasks
+  }
+
+  isUnscanned({ range, dueAt }: LiveRecord): boolean {
+    return !this.#dueLoader.isRead(range, dueAt)
+  }
+
   /** True while the backlog lacks tasks that the scan after a restart or a takeover has yet to find. */
   get isCatchingUp(): boolean {
     return !this.hasLoaded || this.#scans.isCatchingUp
@@ -187,24 +225,18 @@ export class RecordCache {
     this.#parts.store.counts.overdue.scan = this.#dueLoader
   }
 
-  /** Applies the previous engine's checkpoint. Call this before any task is adopted. */
-  restore(checkpoint: BacklogCheckpoint): void {
-    this.backlog.restore(checkpoint)
-    this.orderedTasks.restoreLevels(checkpoint.fifoLevels)
-  }
-
   /**
    * Sets the timers of the records replayed from the journal, and loads the indexed records that are due soon. Resolves
-   * when tasks can start. With a checkpoint, that is before the scan ends.
+   * when tasks can start. With a large backlog, that is before the scan ends.
    */
-  async start(checkpoint: BacklogCheckpoint | undefined): Promise<{ readonly loaded: Promise<void> }> {
+  async start(): Promise<{ readonly loaded: Promise<void> }> {
     const { recordTimers, store, lifecycle } = this.#parts
     // Starting the timers rereads the clock, which matters after a long journal replay.
     recordTimers.start()
+    this.startedAt = recordTimers.wall.now()
     for (const record of [...store.records()]) lifecycle.adopt(record)
-    const knowsFirstTasks = checkpoint !== undefined && (await this.#scans.loadCheckpoint(checkpoint))
-    const scan = this.#scans.startMain()
-    await (knowsFirstTasks ? Promise.race([this.#markers.promise, scan]) : scan)
+    const { opened, loaded: scan } = this.#scans.start()
+    await opened
     if (!this.#isStopped) await this.#horizon.start(store.identity.meta.ranges)
     if (this.#isStopped) return { loaded: scan }
     this.hasStarted = true
@@ -216,13 +248,12 @@ export class RecordCache {
   #onLoaded(): void {
     if (this.#isStopped) return
     this.hasLoaded = true
-    this.backlog.firstScanEnded()
+    this.backlog.rescanning()
   }
 
   #onMarkersLoaded(): void {
     if (this.hasMarkers) return
     this.hasMarkers = true
-    this.#markers.resolve()
     this.#parts.lifecycle.attempts.heldOutcomes.releaseResolved()
   }
 
@@ -311,8 +342,7 @@ export class RecordCache {
     if (!this.hasStarted && !recurring && record.runs.every(run => run.attempt === 0 && run.place === 'idle'))
       return false
     // Without a worker, the lane also holds the schedules that already have their one open run.
-    const isBehindLane =
-      this.backlog.laneOf(definition) !== undefined && (!recurring || dispatcher.hasWorker(queue))
+    const isBehindLane = this.backlog.mayPrecede(definition) && (!recurring || dispatcher.hasWorker(queue))
     if (!isBehindLane && dispatcher.roomFor(queue, tenant) > 0) return true
     if (this.backlog.isTurnOf(record) && !dispatcher.isTenantPaused(queue, tenant)) return true
     // In its lane, a returned run would follow the tasks that have been read ahead.
@@ -343,16 +373,17 @@ export class RecordCache {
     this.#hasObsoleteEntries = true
   }
 
-  /** Called after the records of newly owned ranges were adopted. Makes room, and reloads the evicted due records. */
+  /** Adopts the records of newly owned ranges, makes room, and reloads the evicted due records. */
   acquired(ranges: readonly number[]): void {
-    const { store } = this.#parts
+    const { store, lifecycle } = this.#parts
+    this.#scans.acquired(ranges)
+    for (const range of ranges) for (const record of [...store.rangeRecords(range)]) lifecycle.adopt(record)
     for (const range of ranges) {
       this.#releasedRanges.delete(range)
       if (this.#isCrowded)
         for (const record of store.rangeRecords(range)) this.evictIfBlocked(store.workingCopyOf(record))
       this.#horizon.acquired(range)
     }
-    this.#scans.acquired(ranges)
   }
 
   /** Sets the timer of a blocked record to its `startWithin` deadline, or clears the timer if it has none. */
@@ -366,8 +397,6 @@ export class RecordCache {
   /** Returns true if the record must stay in memory even though it is indexed. Otherwise, the caller may evict it. */
   mustStayInMemory(record: LiveRecord): boolean {
     if (record.definition.kind === 'marker' || hasStaleStart(record)) return true
-    // The node may acquire the task's range long before the scan reaches the task.
-    if (this.backlog.isListed(record)) return true
     let isOpen = false
     for (const run of record.runs) {
       if (run.place !== 'idle') return true

@@ -9,9 +9,10 @@
  * - Every page is read again. Its active tasks are in the backlog or asleep, or the page waits for the due index scan.
  */
 
+import { sequenceKeyOf } from '../../model/task/ids.ts'
 import type { ListCompanion } from '../store/sorted-lists.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { type FifoSequence, firstWaitingEntry, isEmpty, sequenceKeyOf } from './fifo-sequence.ts'
+import { type FifoSequence, firstWaitingEntry, isEmpty } from './fifo-sequence.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import { timeOfEntry } from './queue-entry.ts'
 import { type Page, type SequenceName, SequencePages, type SequencePagesParts } from './sequence-pages.ts'
@@ -266,7 +267,12 @@ export class SequencePager implements ListCompanion {
     }
     this.#uncount(lookup)
     for (const id of lookup.held) this.#tryEvict(id)
-    if (isEmpty(sequence)) forget(sequence)
+    if (this.#isSpent(sequence)) forget(sequence)
+  }
+
+  /** An empty sequence that is about to advance may still request stored tasks. */
+  #isSpent(sequence: FifoSequence): boolean {
+    return isEmpty(sequence) && !this.#parts.toAdvance().has(sequence)
   }
 
   #pageOut(): void {
@@ -281,9 +287,10 @@ export class SequencePager implements ListCompanion {
       const isIdle =
         loading === 0 && !this.#pins.has(key) && (advanceAt === undefined || !isComplete(range, advanceAt))
       const tryEvict = (id: string): boolean => this.#tryEvict(id)
-      if (isEmpty(sequence)) forget(sequence)
+      if (this.#isSpent(sequence)) forget(sequence)
       else if (
         isIdle &&
+        !isEmpty(sequence) &&
         waiting.size <= PAGE_ENTRIES_MAX &&
         active.every(tryEvict) &&
         [...waiting.keys()].every(tryEvict)

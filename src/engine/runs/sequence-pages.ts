@@ -22,7 +22,7 @@ export interface SequencePagesParts {
   readonly lists: SortedLists
   /** Changes the number of a queue's waiting tasks. The tasks in pages stay counted. */
   readonly count: (queue: string, by: number) => void
-  /** Returns true if all of the range's tasks up to this time are known. */
+  /** Returns true if a sequence of the range can learn its tasks up to this time without waiting for a scan. */
   readonly isComplete: (range: number, at: number) => boolean
 }
 

@@ -181,7 +181,7 @@ export class Takeover {
    */
   endTurn(acquired: readonly number[] = NO_RANGES): void {
     if (acquired.length === 0 && this.#remotelyChangedRecords.size === 0) return
-    const { store, lifecycle, possibleStarts, recordCache } = this.#parts
+    const { lifecycle, possibleStarts, recordCache } = this.#parts
     for (const range of acquired) {
       this.#overdueRecordByRange.delete(range)
       possibleStarts.acquired(range)
@@ -193,7 +193,6 @@ export class Takeover {
     const changed = this.#remotelyChangedRecords
     this.#remotelyChangedRecords = new Map()
     for (const [record, writesTimes] of changed) this.#settle(record, writesTimes)
-    for (const range of acquired) for (const record of [...store.rangeRecords(range)]) lifecycle.adopt(record)
     if (acquired.length === 0) return
     recordCache.acquired(acquired)
     lifecycle.steps.family.acquired(acquired)

@@ -3,7 +3,7 @@
  *
  * - Segments are flushed oldest first.
  * - A record is written only after its changes are synced, so the index is never ahead of the journal.
- * - A record's t/ key, its d/ key, the deletion of its old d/ key and the task counts are in one batch.
+ * - A record's t/ key, its d/ and l/ keys, the deletions of its old keys and the task counts are in one batch.
  * - The last batch contains the version vector and is synced. The store port guarantees that this syncs earlier batches
  *   too.
  * - The blobs are deleted last.
@@ -16,13 +16,14 @@ import { type CarillonError, InvariantError, isTransientStoreError, storeFailed 
 import { ByteWriter } from '../../lib/bytes.ts'
 import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import type { Dot } from '../../model/task/versions.ts'
-import { type KeyRange, PLACEHOLDER_VALUE, type StoreOp } from '../../ports/store.ts'
+import { PLACEHOLDER_VALUE, type StoreOp } from '../../ports/store.ts'
 import type { TaskCounts } from './counts/task-counts.ts'
 import { encodeDueSummary } from './due-summary.ts'
 import type { RecentResults } from './history/recent-results.ts'
 import type { IndexedIdBounds, NextDueBounds } from './index-bounds.ts'
 import type { Journal, JournalSegment } from './journal.ts'
 import { dueKey, journalKey, keysOfRange, META_KEY, rangeDeletionKey, taskKey } from './keys.ts'
+import { clearLaneEntries } from './lane-index.ts'
 import { inheritIndexState, type Memtable, type Tombstone } from './memtable.ts'
 import { encodeMeta, type StoreMeta } from './meta.ts'
 import { encodeSnapshot } from './record-codec.ts'
@@ -37,7 +38,7 @@ const HISTORY_SLICE_BYTES = 512 * 1024
 const TRACKED_CHUNKS_MAX = 8
 
 interface IndexFlusherParts<R extends Run> {
-  readonly store: Pick<RetryingStore, 'write' | 'clear'>
+  readonly store: RangeClearer
   readonly journal: Journal
   readonly unflushed: UnflushedRecords<R>
   readonly memory: Memtable<R>
@@ -183,11 +184,14 @@ export class IndexFlusher<R extends Run> {
 
   /** Clears deleted ranges before any later record is written. */
   async #clearDeletedRanges(): Promise<void> {
-    const { clearing, store } = this.#parts
+    const { clearing, store, memory } = this.#parts
     while (clearing.isDue && !this.#stopped) {
       const ranges = clearing.pending
       await this.#writeRunHistory(Array.from(ranges, ([range, seq]) => deletionMarker(range, seq)))
-      await clearing.clearRanges(ranges, store, () => this.#onBatchWritten())
+      await clearing.clearRanges(ranges, async range => {
+        await clearRange(store, memory, range)
+        this.#onBatchWritten()
+      })
     }
   }
 
@@ -363,9 +367,7 @@ export class IndexFlusher<R extends Run> {
 
 const RANGE_KEY_PREFIXES = ['t', 'd', 'e', 'f', 'r'] as const
 
-interface Clearable {
-  clear(range: KeyRange): Promise<void>
-}
+type RangeClearer = Pick<RetryingStore, 'cursor' | 'write' | 'clear'>
 
 export class PendingRangeDeletions {
   /** The journal blob with each range's latest pending deletion. */
@@ -389,17 +391,15 @@ export class PendingRangeDeletions {
     return new Map(this.#pending)
   }
 
-  /** Clears ranges that were pending before the journal was synced; calls `changed` after each. */
+  /** Clears ranges that were pending before the journal was synced. */
   async clearRanges(
     ranges: ReadonlyMap<number, number>,
-    store: Clearable,
-    changed: () => void,
+    clear: (range: number) => Promise<void>,
   ): Promise<void> {
     for (const [range, seq] of ranges) {
-      await clearRange(store, range)
+      await clear(range)
       // The range may have come back meanwhile, and been deleted once more.
       if (this.#pending.get(range) === seq) this.#pending.delete(range)
-      changed()
     }
   }
 }
@@ -412,7 +412,12 @@ export function deletionMarker(range: number, seq: number): StoreOp {
   return { type: 'put', key: rangeDeletionKey(range), value: journalKey(seq) }
 }
 
-/** Deletes a range's tasks, due times, dead letters and recent results from the index. */
-export async function clearRange(store: Clearable, range: number): Promise<void> {
+/** Deletes a range's tasks, due times, lane entries, dead letters and recent results from the index. */
+export async function clearRange(
+  store: RangeClearer,
+  memory: Pick<Memtable<Run>, 'isOutbox'>,
+  range: number,
+): Promise<void> {
+  await clearLaneEntries(store, range, id => memory.isOutbox(range, id))
   for (const letter of RANGE_KEY_PREFIXES) await store.clear(keysOfRange(letter, range))
 }

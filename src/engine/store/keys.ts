@@ -4,7 +4,7 @@
  * - `m`: the store ID, the boot number and the start of the journal.
  * - `mr`: present if the next startup must take a new store ID.
  * - `ma`: since when the unreachable members have been absent (engine/mesh/ranges/absences.ts).
- * - `mb`: the checkpoint of a large backlog (engine/runs/backlog-checkpoint.ts).
+ * - `mb`: the checkpoint of a backlog in version 0.6.0. It is deleted when the lane index is built.
  * - `md`: the header of the task counts (counts/stored-counts.ts).
  * - `me`: whether the latest boot shut down cleanly.
  * - `ms`: the clients that may be running attempts.
@@ -34,6 +34,7 @@
  * - `j/<seq>`: a journal blob.
  * - `t/<range>/<id>`: a task record that outlived its journal segment.
  * - `d/<range>/<due>/<id>`: the due-time index. Entries are hints, and the record is authoritative.
+ * - `l/<lane>/<due>/<timestamp>/<id>`: the lane index (lane-index.ts).
  * - `e/<range>/<id>/<instant>`: a task's finished runs, except the last.
  * - `r/<range>/<id>/<instant>`: the last run and the details of a finished task.
  * - `f/<partition>/<id>`: the dead letter index (dead-letters/entry.ts).
@@ -63,7 +64,7 @@ export const ARCHIVE_KEYS = {
   gte: Uint8Array.of(0x6d, 0x63, 0x2f),
   lt: Uint8Array.of(0x6d, 0x63, 0x30),
 } as const
-export const BACKLOG_CHECKPOINT_KEY = Uint8Array.of(0x6d, 0x62)
+export const OLD_CHECKPOINT_KEY = Uint8Array.of(0x6d, 0x62)
 export const HEARTBEAT_KEY = Uint8Array.of(0x6d, 0x6a)
 export const COUNTS_HEADER_KEY = Uint8Array.of(0x6d, 0x64)
 export const SHUTDOWN_MARKER_KEY = Uint8Array.of(0x6d, 0x65)
@@ -137,7 +138,7 @@ export function countsRowKey(row: number): Uint8Array {
 
 /** All keys that begin with this letter. */
 export function keysWithPrefix(
-  letter: 'a' | 'b' | 'c' | 'd' | 'e' | 'f' | 'j' | 'q' | 'r' | 't' | 'w' | 'x',
+  letter: 'a' | 'b' | 'c' | 'd' | 'e' | 'f' | 'j' | 'l' | 'q' | 'r' | 't' | 'w' | 'x',
 ): {
   gte: Uint8Array
   lt: Uint8Array

@@ -25,13 +25,14 @@ import { LiveRecords } from './live-records.ts'
 /** What remains of a dropped record until a flush deletes it from the index. */
 export type Tombstone = Pick<
   TaskRecord,
-  'id' | 'range' | 'life' | 'outbox' | 'indexedDue' | 'indexedGroup' | 'segment' | 'gone'
+  'id' | 'range' | 'life' | 'outbox' | 'indexedDue' | 'indexedGroup' | 'indexedLane' | 'segment' | 'gone'
 >
 
 /** Call this when `record` takes the place of `previous`, so that its flush replaces what the index has for the ID. */
 export function inheritIndexState(record: Tombstone, previous: Tombstone): void {
   record.indexedDue = previous.indexedDue
   record.indexedGroup = previous.indexedGroup
+  record.indexedLane = previous.indexedLane
 }
 
 /** The records of one range. */
@@ -156,7 +157,7 @@ export class Memtable<R extends Run> {
 
   /** The tombstone does not reference the record, so the payload is released long before the segment is flushed. */
   addTombstone(record: TaskRecord<R>): void {
-    const { id, range, life, outbox, indexedDue, indexedGroup, segment } = record
+    const { id, range, life, outbox, indexedDue, indexedGroup, indexedLane, segment } = record
     this.tombstones.set(this.keyOf(record), {
       id,
       range,
@@ -164,6 +165,7 @@ export class Memtable<R extends Run> {
       outbox,
       indexedDue,
       indexedGroup,
+      indexedLane,
       segment,
       gone: true,
     })

@@ -51,6 +51,8 @@ export interface StoreMeta {
   readonly summariesFrom?: number | undefined
   /** The first boot whose reports of late steps are valid. Versions up to 0.5.0 ignore the reports, and drop this field. */
   readonly reportsFrom?: number | undefined
+  /** The first boot of the current lane index. Versions up to 0.6.0 do not update that index, and drop this field. */
+  readonly lanesFrom?: number | undefined
 }
 
 /** The metadata and the actors of an open store. */
@@ -133,6 +135,7 @@ export async function registerBoot(
     mesh: (known === undefined && replicated) || known?.mesh === true ? true : undefined,
     summariesFrom: known?.summariesFrom ?? (known?.boot ?? 0) + 1,
     reportsFrom: known?.reportsFrom ?? (known?.boot ?? 0) + 1,
+    lanesFrom: known?.lanesFrom ?? (known?.boot ?? 0) + 1,
   }
   const [end, registrations, auditMarker, retainedRanges, absences, inheritedRanges, rateUsageMarker] =
     await store.getMany([

@@ -13,6 +13,7 @@ import { type Change, changeTimeOf, readChange } from '../../model/task/change.t
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import { strictCreationReplaces } from '../../model/task/strict-precedence.ts'
 import { START_ID_BYTES } from '../../model/task/versions.ts'
+import type { StoreOp } from '../../ports/store.ts'
 import { changesOf } from '../../protocols/replication/change-batch.ts'
 import type { RangeState } from '../../protocols/replication/replica-host.ts'
 import { decodeState } from '../../protocols/replication/state-codec.ts'
@@ -226,8 +227,14 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
     this.states.deleted(range)
     this.#applier.deleteRange(range)
     for (const key of this.missingRecords) if (key.startsWith(`${range} `)) this.missingRecords.delete(key)
-    await this.#input.store.write([deletionMarker(range, seq)], { sync: false })
-    await clearRange(this.#input.store, range)
+    const { store, memory } = this.#input
+    const write = (ops: readonly StoreOp[]): Promise<void> => store.write(ops, { sync: false })
+    await write([deletionMarker(range, seq)])
+    await clearRange(
+      { write, cursor: keys => store.cursor(keys), clear: keys => store.clear(keys) },
+      memory,
+      range,
+    )
   }
 }
 

@@ -10,7 +10,7 @@ import { CarillonError } from '../../errors.ts'
 import { ByteWriter, tryDecode } from '../../lib/bytes.ts'
 import { hasEnded } from '../../model/task/merge.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
-import type { KeyRange, StoreOp } from '../../ports/store.ts'
+import type { CursorOptions, KeyRange, StoreCursor, StoreOp } from '../../ports/store.ts'
 import type { IndexFlusher, PendingRangeDeletions } from './index-flush.ts'
 import { readEntries } from './index-reader.ts'
 import { keysOfRange, keysWithPrefix, rangeOfKey, taskIdOf, taskKey } from './keys.ts'
@@ -62,6 +62,10 @@ export class Snapshots<R extends Run> {
     return Promise.all([...this.#openSnapshots].map(each => each.preserve(keys))).then(() =>
       index.write(ops, sync),
     )
+  }
+
+  cursor(options: CursorOptions): StoreCursor {
+    return this.#parts.index.cursor(options)
   }
 
   clear(keys: KeyRange): Promise<void> {

@@ -11,6 +11,7 @@
  */
 
 import { InvariantError } from '../../errors.ts'
+import { firstOf } from '../../lib/first-of.ts'
 import { PLACEHOLDER_VALUE, type StoreOp } from '../../ports/store.ts'
 import { EntryTags, type SavedTags, tagOfValue } from './entry-tags.ts'
 import { keysWithPrefix } from './keys.ts'
@@ -545,10 +546,4 @@ export class SortedLists {
 
 function bytesOf(text: ByteString): Uint8Array {
   return Buffer.from(text, 'latin1')
-}
-
-function firstOf<T>(items: Iterable<T>, max: number): T[] {
-  const first: T[] = []
-  for (const item of items) if (first.push(item) === max) break
-  return first
 }

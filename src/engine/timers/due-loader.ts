@@ -113,7 +113,7 @@ export class DueLoader<R extends Run> {
   readonly #readQuota: ReadQuota | undefined
   #positions: Position[] = []
   #scanInFlight: Promise<void> | undefined
-  /** The ranges whose position has been raised, but whose entries are still loading, with their previous positions. */
+  /** The ranges whose position has been raised, but whose entries are still loading, each with the last loaded position. */
   readonly #rangesBeingRead = new Map<number, Position>()
   /** For each rewound range, the due time from which it must be read again. */
   readonly #rewindTimeByRange = new Map<number, number>()
@@ -171,7 +171,15 @@ export class DueLoader<R extends Run> {
 
   /** All entries that are due before this time have been loaded. Unlike `loadedUntil`, it advances during a scan. */
   get readUntil(): number {
-    return this.#positions.reduce((until, _, range) => Math.min(until, this.#readUntilOf(range)), NEVER)
+    return this.readUntilIn(() => true)
+  }
+
+  /** Like `readUntil`, for the selected ranges. */
+  readUntilIn(isSelected: (range: number) => boolean): number {
+    return this.#positions.reduce(
+      (until, _, range) => (isSelected(range) ? Math.min(until, this.#readUntilOf(range)) : until),
+      NEVER,
+    )
   }
 
   #readUntilOf(range: number): number {
@@ -350,16 +358,21 @@ export class DueLoader<R extends Run> {
         }
         if (this.#readQuota === undefined || toLoad.length === 0) adopt(await this.#store.loadDue(toLoad))
         else await this.#readQuota.run(toLoad.length, () => this.#store.loadDue(toLoad).then(adopt))
+        const last = later < 0 && keys.length === max ? keys.at(-1) : undefined
+        position =
+          last === undefined
+            ? { due: target, id: '' }
+            : { due: readSortableF64(last, DUE_TIME_OFFSET), id: taskIdOfDueKey(last) }
+        this.#rangesBeingRead.set(range, position)
         const pressure = this.#host.backpressure?.()
         if (pressure !== undefined) await pressure
-        if (later >= 0 || keys.length < max) {
-          const next = later < 0 ? NEVER : readSortableF64(keys[later] as Uint8Array, DUE_TIME_OFFSET)
-          return { position: { due: target, id: '' }, next }
-        }
+        if (last === undefined)
+          return {
+            position,
+            next: later < 0 ? NEVER : readSortableF64(keys[later] as Uint8Array, DUE_TIME_OFFSET),
+          }
         // The sizes of the next records are unknown, so assume that they resemble this page.
         pageMax = Math.ceil(this.#options.pageMax / heaviest)
-        const key = keys.at(-1) as Uint8Array
-        position = { due: readSortableF64(key, DUE_TIME_OFFSET), id: taskIdOfDueKey(key) }
         if (this.#freeRecordCapacity <= 0 && position.due > LOAD_FIRST_DUE_TIME) break
         await new Promise<void>(resolve => this.#clock.defer(resolve))
       }

@@ -7,6 +7,7 @@
  */
 
 import { hash32, rangeOf } from '../../lib/hash.ts'
+import type { Definition } from './definition.ts'
 
 export { parseRunId, runIdOf } from './run-ids.ts'
 
@@ -67,4 +68,13 @@ export function inOrderKey(key: string, tenant: string | undefined): string {
 /** Varies the last four digits of a keyed task's regular id (`hashed`) until the id hashes to the slot. */
 export function keyedIdInSlot(slot: number, hashed: string): string {
   return findIdInSlot(slot, n => `${hashed.slice(0, -4)}${n.toString(16).padStart(4, '0')}`)
+}
+
+/** Names the FIFO sequence of an `inOrder` task or of a backfill. */
+export function sequenceKeyOf({
+  name,
+  tenant = '',
+  policy,
+}: Pick<Definition, 'name' | 'tenant' | 'policy'>): string {
+  return policy.backfill === undefined ? `${name}\0${tenant}` : policy.backfill.of
 }

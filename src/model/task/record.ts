@@ -158,6 +158,8 @@ export class TaskRecord<R extends Run = Run> {
   indexedDue: number
   /** The group in which the index counts its version of the record (engine/store/counts/task-counts.ts). */
   indexedGroup: CountGroup | undefined = undefined
+  /** The key of the stored version's entry in the lane index, without the ID (engine/store/lane-index.ts). */
+  indexedLane: string | undefined = undefined
   /** The record's handle in the timing wheel, or -1 if no timer is armed (engine/timers/record-timers.ts). */
   timer: number
   /** How much the record's weight exceeded 1 when its timer was armed (payload-weight.ts). It is 0 without a timer. */

@@ -1,9 +1,8 @@
 /** A backlog that does not fit in memory moves between the nodes together with its ranges. */
 
 import { expect, test, vi } from 'vitest'
-import { SimulatedStore } from '../../../sim/simulated-store.ts'
 import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
-import { BACKLOG_CHECKPOINT_KEY } from '../../../src/engine/store/keys.ts'
+import { OrderHorizon } from '../../../src/engine/runs/order-horizon.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { rangeOfSequence } from '../../../src/model/task/ids.ts'
 import { RANGES } from './fixture.ts'
@@ -162,11 +161,58 @@ test('a recurring task stays punctual while its new owner scans a backlog', asyn
   expect(ticks).toBe(8)
 })
 
-/** Restarts the owner of the task `last`, slows down its scan, and gives the handler `other` a waiting limit. */
+test.each(['crashes', 'shuts down'])(
+  'urgent tasks, small tenants and FIFO queues do not wait for the scan after their owner %s',
+  async how => {
+    const bed = await StrictFixture.start({}, OPTIONS)
+    const owner = bed.ownerOf('urgent')
+    const ids = idsOf('task', 1200 * RANGES).filter(id => bed.ownerOf(id) === owner)
+    const [small, other] = ids.splice(0, 2)
+    const tenant = idsOf('t', 100).find(
+      each => rangeOfSequence('other', each, RANGES) === rangeOf('urgent', RANGES),
+    )
+    for (let at = 0; at < ids.length; at += 50)
+      await bed.done(
+        bed.api.schedule(ids.slice(at, at + 50).map(id => ({ id, name: 'work', payload: 'plain' }))),
+      )
+    await bed.done(
+      bed.api.schedule([
+        { id: 'urgent', name: 'work', priority: 5, payload: 'urgent' },
+        { id: small, name: 'work', tenant: 'small', payload: 'small' },
+        { id: other, name: 'other', payload: 'other' },
+        ...Array.from({ length: 20 }, (_, payload) => ({ name: 'other', tenant, inOrder: true, payload })),
+      ]),
+    )
+    // These tasks make the replicas flush and evict the earlier ones.
+    for (let i = 0; i < 20; i++) await bed.done(bed.api.schedule({ name: 'work', payload: 'plain' }))
+    await bed.advance(40_000)
+    const others = bed.othersThan(owner)
+    for (const { disk } of others) disk.latencyMs = call => (call === 'read' ? 100 : 0.2)
+    if (how === 'crashes') owner.crash()
+    else await bed.done(owner.engine.stop(0))
+    const successor = () =>
+      others.find(({ engine }) => engine.mesh.ranges.owners.owns(rangeOf('urgent', RANGES)))
+    await bed.until(() => successor() !== undefined)
+    const started = { work: [], other: [] }
+    for (const name of ['work', 'other'])
+      successor().api.handle(name, run => void started[name].push(run.payload), { concurrency: 1 })
+    await bed.advance(10_000)
+    expect(successor().engine.queueFigures().isLoading).toBe(true)
+    expect(started.work.slice(0, 50)).toEqual(expect.arrayContaining(['urgent', 'small']))
+    expect(started.other).toContain('other')
+    expect(started.other.filter(each => each !== 'other')).toEqual(Array.from({ length: 20 }, (_, i) => i))
+  },
+)
+
+/**
+ * Restarts the owner of the task `last`, slows down its reads, and gives the handler `other` a waiting limit. That handler
+ * has enough delayed tasks to reach the limit, so the owner must read its queue to learn that only some of them are due.
+ */
 async function scanningOwner() {
   const bed = await StrictFixture.start({}, OPTIONS)
-  for (let at = 0; at < 3000; at += 50)
-    await bed.done(bed.api.schedule(Array.from({ length: 50 }, () => ({ name: 'work' }))))
+  for (const task of [{ name: 'work' }, { name: 'other', after: 1 }, { name: 'other', after: '1d' }])
+    for (let at = 0; at < 3000; at += 50)
+      await bed.done(bed.api.schedule(Array.from({ length: 50 }, () => task)))
   await bed.advance(6000)
   const owner = bed.ownerOf('last')
   owner.crash()
@@ -175,7 +221,7 @@ async function scanningOwner() {
   await bed.settled()
   expect(owner.engine.isLoading).toBe(true)
   owner.disk.latencyMs = call => (call === 'read' ? 800 : 0.2)
-  owner.api.handle('other', () => new Promise(() => undefined), { limit: { waiting: 5 } })
+  owner.api.handle('other', () => new Promise(() => undefined), { limit: { waiting: 1600 } })
   await bed.advance(100)
   return { bed, owner }
 }
@@ -244,18 +290,19 @@ test('a FIFO queue stays in order behind a call that must check a waiting limit'
   expect(answered).toEqual(['created', 'created', 'created'])
 })
 
-test('a strict call outlasts a startup that waits for a long scan', async () => {
+test('a strict call outlasts a slow startup', async () => {
   const bed = await StrictFixture.start({}, OPTIONS)
   for (let at = 0; at < 3000; at += 50)
     await bed.done(bed.api.schedule(Array.from({ length: 50 }, () => ({ name: 'work' }))))
   await bed.advance(6000)
   const owner = bed.ownerOf('last')
   owner.crash()
-  const store = new SimulatedStore(owner.disk)
-  await bed.done(store.open())
-  await bed.done(store.write([{ type: 'del', key: BACKLOG_CHECKPOINT_KEY }], { sync: true }))
-  await bed.done(store.close())
   owner.disk.latencyMs = call => (call === 'read' ? 30 : 0.2)
+  const { promise: finished, resolve: finishStartup } = Promise.withResolvers()
+  const { start } = OrderHorizon.prototype
+  using _ = vi.spyOn(OrderHorizon.prototype, 'start').mockImplementation(function (ranges) {
+    return finished.then(() => start.call(this, ranges))
+  })
   const restarted = owner.start({ join: bed.nodes.map(({ host }) => host.address) })
   await bed.until(() => owner.engine.mesh?.ranges.owners.owns(rangeOf('last', RANGES)) === true)
   owner.disk.latencyMs = call => (call === 'read' ? 800 : 0.2)
@@ -264,6 +311,7 @@ test('a strict call outlasts a startup that waits for a long scan', async () => 
   await bed.advance(90_000)
   expect(owner.engine.hasStarted).toBe(false)
   owner.disk.latencyMs = () => 0.2
+  finishStartup()
   await bed.done(restarted)
   expect(await bed.done(outcome)).toMatchObject({ status: 'created' })
 })

@@ -1,11 +1,11 @@
 /** Summarizes this node's queued and running work for some handlers. */
 
+import { sequenceKeyOf } from '../../../model/task/ids.ts'
 import { handlerOf } from '../../../model/task/policy-text.ts'
 import type { QueueLane, QueueLoad } from '../../../model/wire/queue-load.ts'
 import type { Dispatcher } from '../../dispatch/dispatcher.ts'
 import type { ForwardedRun } from '../../dispatch/forwarded-run.ts'
 import type { Limits } from '../../limits/limits.ts'
-import { sequenceKeyOf } from '../../runs/fifo-sequence.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import type { RecordCache } from '../../runs/record-cache.ts'
 

@@ -137,7 +137,9 @@ export function createOccurrences(lifecycle: FeatureLifecycle): Occurrences {
     limitPauseMs: (name, tenant) => context.host.limits.pauseEndMs(name, tenant),
     hasWorker: name => lifecycle.dispatcher.hasWorker(name),
     withoutWorkerUntil: (name, at) => lifecycle.dispatcher.withoutWorkerUntil(name, at),
-    ownedSince: range => context.now() - context.ownership().ownedForMs(range),
+    ownedSince: range =>
+      Math.max(context.now() - context.ownership().ownedForMs(range), context.host.recordCache.startedAt),
+    isUnscanned: record => context.host.recordCache.isUnscanned(record),
     isInBacklog: record => context.host.recordCache.backlog.hasWaited(record),
     isForbidden: run => lifecycle.dispatcher.isForbidden(run),
     wasDelayedByHandover: (range, instant) =>

@@ -73,6 +73,10 @@ interface RecordScheduler {
   mayQueue(record: LiveRecord, dueBy: number): boolean
   /** True once the records that were due at startup are loaded. */
   readonly hasMarkers: boolean
+  /** When this engine began to load tasks, in epoch ms. */
+  readonly startedAt: number
+  /** True if the scan of the due-time index has yet to pass the task. */
+  isUnscanned(record: LiveRecord): boolean
   readonly orderedTasks: OrderedTasks
   /** Sets the record's timer to its next due time, or clears the timer. */
   rearm(record: LiveRecord): void

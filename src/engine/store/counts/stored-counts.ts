@@ -17,6 +17,8 @@ import type { RetryingStore } from '../retrying-store.ts'
 /** The counts are valid only while the store has the same values. */
 interface Validity {
   /** From the store's metadata. It changes after an earlier release has opened the store. */
+  readonly lanesFrom: number | undefined
+  /** Version 0.6.0 checks this field instead. */
   readonly summariesFrom: number | undefined
   /** Joining a mesh changes the partitions. */
   readonly replicated: boolean
@@ -55,11 +57,11 @@ export class StoredCounts {
 
   /** Returns false and loads nothing if the stored counts are missing, outdated or corrupt. */
   async load(store: Pick<RetryingStore, 'getMany'>): Promise<boolean> {
-    const { summariesFrom, replicated } = this.#validity
+    const { lanesFrom, replicated } = this.#validity
     const [value, ...prefetched] = await store.getMany([COUNTS_HEADER_KEY, ...rowKeys(PREFETCHED_ROWS)])
-    if (value === undefined) return summariesFrom === 1
+    if (value === undefined) return lanesFrom === 1
     const header = tryParseChecksummedJson<Header>(value)
-    if (header?.replicated !== replicated || header.summariesFrom !== summariesFrom) return false
+    if (header?.replicated !== replicated || header.lanesFrom !== lanesFrom) return false
     if (header.states !== QUEUE_STATES.length) return false
     const values =
       header.rows > PREFETCHED_ROWS

@@ -1,7 +1,7 @@
 /**
- * Counts tasks by handler and state without reading them, and maintains the entries of the dead letter index.
+ * Counts tasks by handler and state without reading them, and maintains the dead letter index and the lane index.
  *
- * Invariant: the stored counts and entries match the records in the index, because one batch writes all three. Each
+ * Invariant: the stored counts and entries match the records in the index, because one batch writes them all. Each
  * record and tombstone in memory remembers the group of its stored version. A flush therefore needs no read, and a
  * query can replace the stored version's count with the current one.
  */
@@ -14,7 +14,8 @@ import type { CountGroup } from '../../../model/task/states.ts'
 import { deadRunOf } from '../../../model/task/transitions.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import { deadLetterOf, putDeadLetter } from '../dead-letters/entry.ts'
-import { deadLetterKey, keysWithPrefix, rangeOfKey } from '../keys.ts'
+import { deadLetterKey, keysWithPrefix, OLD_CHECKPOINT_KEY, rangeOfKey } from '../keys.ts'
+import { laneEntryOf, moveLaneEntry } from '../lane-index.ts'
 import type { Memtable, Tombstone } from '../memtable.ts'
 import type { StoreMeta } from '../meta.ts'
 import { pagesOf } from '../pages.ts'
@@ -50,9 +51,9 @@ export class TaskCounts<R extends Run> {
   /** The further queued runs of the recurring tasks that a backlog has evicted, by task ID. Startup loads all such tasks. */
   readonly #evictedRuns = new Map<string, { range: number; name: string; count: number }>()
 
-  constructor(memory: Memtable<R>, { summariesFrom }: StoreMeta) {
+  constructor(memory: Memtable<R>, { lanesFrom, summariesFrom }: StoreMeta) {
     this.#memory = memory
-    this.#stored = new StoredCounts({ summariesFrom, replicated: memory.replicated })
+    this.#stored = new StoredCounts({ lanesFrom, summariesFrom, replicated: memory.replicated })
   }
 
   /** Call this before the journal is replayed. `isDamaged` means that the store may have lost data. */
@@ -62,9 +63,10 @@ export class TaskCounts<R extends Run> {
 
   /** The counts are invalid from the first write to the last, so the next startup repeats an interrupted recount. */
   async #recount(store: RetryingStore): Promise<void> {
-    await store.write([INVALIDATE_COUNTS], true)
+    await store.write([INVALIDATE_COUNTS, { type: 'del', key: OLD_CHECKPOINT_KEY }], true)
     await store.clear(keysWithPrefix('b'))
     await store.clear(keysWithPrefix('f'))
+    await store.clear(keysWithPrefix('l'))
     const ops: StoreOp[] = []
     for await (const page of pagesOf(store, keysWithPrefix('t'))) {
       for (const [key, value] of page) {
@@ -165,6 +167,7 @@ export class TaskCounts<R extends Run> {
 
   loaded(record: TaskRecord<R>): void {
     record.indexedGroup = groupOf(record)
+    record.indexedLane = laneEntryOf(record)
     this.overdue.loaded(record)
     if (this.#evictedRuns.size > 0) this.#evictedRuns.delete(record.id)
   }
@@ -190,6 +193,7 @@ export class TaskCounts<R extends Run> {
   put(record: TaskRecord, ops: StoreOp[]): void {
     const group = groupOf(record)
     this.#move(record, group, ops)
+    moveLaneEntry(record, laneEntryOf(record), ops)
     if (group?.state !== 'dead') return
     const deadLetter = deadLetterOf(record)
     if (deadLetter === undefined)
@@ -200,6 +204,7 @@ export class TaskCounts<R extends Run> {
   /** Stops counting a record that the batch `ops` deletes. */
   delete(tombstone: Tombstone, ops: StoreOp[]): void {
     this.#move(tombstone, undefined, ops)
+    moveLaneEntry(tombstone, undefined, ops)
   }
 
   finishBatch(ops: StoreOp[]): void {

@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { findWrongLaneEntries } from '../../../../sim/count-scan.ts'
 import { groupOf } from '../../../../src/engine/store/counts/group.ts'
 import { INVALIDATE_COUNTS } from '../../../../src/engine/store/counts/stored-counts.ts'
 import { countsRowKey, META_KEY, taskKey } from '../../../../src/engine/store/keys.ts'
@@ -33,7 +34,7 @@ function countsOf(
   )
 }
 
-/** Compares the counts and the dead letters with a full scan, which loads no records into memory. */
+/** Compares the counts, the dead letters and the lane index with a full scan, which loads no records into memory. */
 async function expectExact(bed: StoreFixture, where = '', range?: number): Promise<CountsByHandler> {
   const { tasks } = bed
   const expected: CountsByHandler = new Map()
@@ -50,20 +51,21 @@ async function expectExact(bed: StoreFixture, where = '', range?: number): Promi
   )
   if (range === undefined) expect(tasks.deadLetters.count, where).toBe(dead.length)
   await bed.run(tasks.flushesIdle())
+  expect(findWrongLaneEntries(tasks, bed.disk), where).toEqual([])
   const letters = (await bed.run(listed(tasks.deadLetters.pages(range)))).flat()
   expect(letters.map(({ id }) => id).sort(), where).toEqual(dead.sort())
   return expected
 }
 
 /** Closes the store, and leaves the metadata as an earlier release does. */
-async function closeAsEarlierRelease(bed: StoreFixture): Promise<void> {
+async function closeAsEarlierRelease(
+  bed: StoreFixture,
+  dropped: object = { summariesFrom: undefined, lanesFrom: undefined },
+): Promise<void> {
   await bed.settle()
   const journalFrom = readJournalStart((await bed.run(bed.store.get(META_KEY))) as Uint8Array)
   await bed.close()
-  await bed.overwrite(
-    META_KEY,
-    encodeMeta({ ...bed.tasks.identity.meta, journalFrom, summariesFrom: undefined }),
-  )
+  await bed.overwrite(META_KEY, encodeMeta({ ...bed.tasks.identity.meta, journalFrom, ...dropped }))
 }
 
 /** Kills a startup at its nth write, and opens the store again. Returns false if the startup had fewer writes. */
@@ -194,6 +196,25 @@ test.each([false, true])('a recount survives a kill at each write, with repair: 
     }
     wasKilled = await openWithKill(bed, ++n, repair)
     expect((await expectExact(bed, `write ${n}`)).size).toBe(repair ? 3 : 2)
+  }
+  expect(n).toBeGreaterThan(5)
+})
+
+test('the lane index is rebuilt after version 0.6.0 has changed the store, despite a kill at each write', async () => {
+  let n = 0
+  for (let wasKilled = true; wasKilled; ) {
+    const bed = new StoreFixture()
+    await bed.open()
+    const driver = new TaskDriver(bed)
+    for (let i = 0; i < 1500; i++) driver.carryOut('create', `t${i}`, false, 0)
+    await flushAll(bed)
+    const [[missing]] = await bed.dump('l')
+    await closeAsEarlierRelease(bed, { lanesFrom: undefined })
+    await bed.overwrite(missing, undefined)
+    await bed.overwrite(taskKey(bed.tasks.rangeOf('t700'), 't700'), undefined)
+    wasKilled = await openWithKill(bed, ++n)
+    await expectExact(bed, `write ${n}`)
+    expect(await bed.dump('l')).toHaveLength(1499)
   }
   expect(n).toBeGreaterThan(5)
 })
