@@ -51,6 +51,8 @@ export class Requests {
   readonly followUps: FollowUps
   readonly services: CallServices
   readonly calls: Calls
+  /** The number of tasks in the calls that are checking a `waiting` limit while the queues are incomplete. */
+  #uncountedTasks = 0
   readonly router: RequestRouter
   /** Receives the requests of the sessions. */
   readonly sessionHost: SessionHost
@@ -146,10 +148,10 @@ export class Requests {
 
   #createScheduleCalls(context: EngineContext, creator: TaskCreator, pacer: RequestPacer): ScheduleCalls {
     const { lifecycle, limits, recordCache } = this.#engine.execution
-    // A standalone node has waited for the count (`#withQueueCounts`). Only concurrent calls can have made it uncertain again.
+    // On a standalone node, the call has waited until there was room for all of its tasks (`#withQueueCounts`).
     const hasReached = (limit: number, name: string, tenant?: string): boolean =>
       recordCache.waitingCounts.hasReached(limit, name, tenant) ??
-      (this.#engine.mesh === undefined || rejectWhileLoading())
+      (this.#engine.mesh !== undefined && rejectWhileLoading())
     return new ScheduleCalls({
       ...context,
       lifecycle,
@@ -179,7 +181,7 @@ export class Requests {
     // In a mesh, the call is rejected and the forwarder retries it.
     if (!hasUnreadTasks || mesh !== undefined) return withPages()
     const isKnown = (limit: number | undefined, name: string, tenant?: string): boolean =>
-      limit === undefined || waitingCounts.hasReached(limit, name, tenant, tasks.length) !== undefined
+      limit === undefined || waitingCounts.hasReached(limit, name, tenant, this.#uncountedTasks) !== undefined
     const isCounted = ({ name, tenant = '', at, madeAt }: Definition): boolean => {
       const limits = declared.get(name)
       if (limits === undefined || at > Math.max(clock.now() + DUE_SOON_MS, madeAt)) return true
@@ -188,7 +190,16 @@ export class Requests {
     // Check every task, so that their queues are read together. The reads can stop while writes are blocked.
     const canAnswer = (): boolean =>
       !tasks.map(isCounted).includes(false) || this.#engine.writeRefusal !== undefined
-    return canAnswer() ? withPages() : waitUntil(clock, canAnswer, { pauseMs: LOAD_POLL_MS }).then(withPages)
+    const answer = async (): Promise<T> => {
+      this.#uncountedTasks += tasks.length
+      try {
+        if (!canAnswer()) await waitUntil(clock, canAnswer, { pauseMs: LOAD_POLL_MS })
+        return await withPages()
+      } finally {
+        this.#uncountedTasks -= tasks.length
+      }
+    }
+    return tasks.some(({ name }) => declared.has(name)) ? answer() : withPages()
   }
 
   #callsParts(context: EngineContext): Omit<CallsParts, 'creator'> {

@@ -34,7 +34,7 @@ interface ScheduleCallsParts extends TaskUpsertParts {
   readonly rejectedRequests: RejectedRequests
   /** Calls `use` once the queue lengths that `queueRefusal` needs for these tasks are in memory. */
   readonly withQueueCounts: <T>(tasks: readonly Definition[], use: () => T | Promise<T>) => T | Promise<T>
-  /** Returns true once the scan at startup has ended. */
+  /** Returns false while the queues lack tasks after a restart or a takeover. */
   readonly hasLoaded: () => boolean
   readonly hasOlderMember: () => boolean
   readonly hasLimits: (handler: string) => boolean

@@ -21,7 +21,7 @@ import type { RecordTimers } from '../timers/record-timers.ts'
 import type { Backlog } from './backlog.ts'
 import type { EngineContext } from './context.ts'
 import { type FifoSequence, indexPrefixOf, type SequenceScans } from './fifo-sequence.ts'
-import { LaneCursors } from './lane-cursors.ts'
+import { LaneCursors, type LaneCursorsParts } from './lane-cursors.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 
@@ -46,11 +46,12 @@ export class DueScans implements SequenceScans {
   readonly #host: DueLoaderHost<LiveRun>
   #recent: RecentLoader<LiveRun> | undefined
   /** When the latest catch-up began, in epoch ms. */
-  #horizon = NEVER
+  #beganAt = NEVER
   /** Resolves when the earlier recent loaders and cursors have stopped. */
   #earlierStopped: Promise<unknown> | undefined
   /** For each range, the earliest due time of a record that was evicted after the main loader had read past it. */
   readonly #earliestEvictedDue = new Map<number, number>()
+  readonly #acquiredRanges = new Set<number>()
   readonly #firstRound = Promise.withResolvers<void>()
   #hasMainStarted = false
   #hasReadFirstRound = false
@@ -111,6 +112,8 @@ export class DueScans implements SequenceScans {
 
   isSequenceRead(sequence: FifoSequence, at: number): boolean {
     const { range } = sequence
+    // A timer can advance a sequence between a takeover and the end of its turn.
+    if (this.#parts.ownership().isShared && !this.#acquiredRanges.has(range)) return false
     const until = this.#cursorsFor(range)?.readUntil(indexPrefixOf(sequence))
     if (until === undefined) return this.#isRangeRead(range, at)
     return (
@@ -126,17 +129,17 @@ export class DueScans implements SequenceScans {
 
   /** Returns the cursors unless the main loader has caught up in this range. */
   #cursorsFor(range: number): LaneCursors | undefined {
-    return this.cursors === undefined || this.main.isRead(range, this.#horizon) ? undefined : this.cursors
+    return this.cursors === undefined || this.main.isRead(range, this.#beganAt) ? undefined : this.cursors
   }
 
   #isRangeRead(range: number, at: number): boolean {
     const { main } = this
-    return main.isRead(range, at) || (main.isRead(range, this.#horizon) && this.#isRecentRead(range, at))
+    return main.isRead(range, at) || (main.isRead(range, this.#beganAt) && this.#isRecentRead(range, at))
   }
 
   /** Returns true if the range's tasks that are due between the start of the catch-up and this time have been read. */
   #isRecentRead(range: number, at: number): boolean {
-    return this.#recent !== undefined && (at <= this.#horizon || this.#recent.isRead(range, at))
+    return this.#recent?.isRead(range, at) === true
   }
 
   /** Returns true if a loader has passed the record, and expects it to stay in memory. */
@@ -178,7 +181,7 @@ export class DueScans implements SequenceScans {
     if (cursors === undefined) return
     const { ownership, backlog, requestTurnEnd } = this.#parts
     cursors.scannedUntil = this.main.readUntilIn(range => ownership().owns(range))
-    if (cursors.scannedUntil > cursors.horizon) this.#stopCursors()
+    if (cursors.scannedUntil > cursors.beganAt) this.#stopCursors()
     backlog.removeExhaustedLanes()
     requestTurnEnd()
   }
@@ -209,12 +212,16 @@ export class DueScans implements SequenceScans {
 
   evicted({ range, indexedDue, id }: LiveRecord): void {
     if (this.main.covers(range, indexedDue, id)) this.#notePassed(range, indexedDue)
+    // After the clock was set back, a task that the cursors have read may no longer be due.
+    else if (indexedDue <= this.#beganAt && indexedDue > this.#parts.recordTimers.wall.now())
+      this.#recent?.extendBack(range, indexedDue)
   }
 
   /** Reads the evicted due records of newly owned ranges again. Call this before their records in memory are adopted. */
   acquired(ranges: readonly number[]): void {
     const { backlog, recordTimers } = this.#parts
     const now = recordTimers.wall.now()
+    for (const range of ranges) this.#acquiredRanges.add(range)
     const behind = ranges.filter(range => this.hasEvicted(range))
     for (const range of behind) {
       this.main.rewindNow(range, this.#earliestEvictedDue.get(range) as number)
@@ -224,6 +231,10 @@ export class DueScans implements SequenceScans {
     if (behind.length === 0 || this.#isStopped) return
     backlog.rescanning()
     this.advance(now)
+  }
+
+  released(range: number): void {
+    this.#acquiredRanges.delete(range)
   }
 
   async stop(): Promise<void> {
@@ -238,14 +249,15 @@ export class DueScans implements SequenceScans {
     if (this.#isStopped) return
     const { store, recordTimers, ownership, lifecycle, backlog, weigh, hasQueue, requestTurnEnd, failed } =
       this.#parts
+    const replaced = this.cursors
     this.#stopRecent()
     this.#stopCursors()
-    const horizon = recordTimers.wall.now()
-    this.#horizon = horizon
-    const span = { ranges: store.identity.meta.ranges, from: horizon }
+    const now = recordTimers.wall.now()
+    this.#beganAt = now
+    const span = { ranges: store.identity.meta.ranges, from: now }
     this.#recent = new RecentLoader(this.#parts, this.#options, this.#host, span)
-    this.#recent.advance(horizon)?.then(requestTurnEnd, failed)
-    this.cursors = new LaneCursors(horizon, this.#lanesMax, this.#options.pageMax, {
+    this.#recent.advance(now)?.then(requestTurnEnd, failed)
+    const cursorParts: LaneCursorsParts = {
       ...this.#parts,
       owns: range => ownership().owns(range),
       isRead: (range, due) => this.main.isRead(range, due),
@@ -258,7 +270,9 @@ export class DueScans implements SequenceScans {
         backlog.removeExhaustedLanes()
         requestTurnEnd()
       },
-    })
+    }
+    const limits = { lanesMax: this.#lanesMax, pageMax: this.#options.pageMax }
+    this.cursors = new LaneCursors(now, limits, cursorParts, replaced)
     this.#updateCursors()
   }
 

@@ -38,8 +38,8 @@ export interface FifoSequence {
   readonly range: number
   /** See `indexPrefixOf`. */
   indexPrefix: ByteString | undefined
-  /** The queue name and the highest priority of the latest tasks. Undefined after the sequence has returned from a page. */
-  level: { readonly queue: string; readonly priority: number } | undefined
+  /** The queue name, the width and the highest priority of the latest tasks. Undefined after a return from a page. */
+  level: (Pick<SequenceEntry, 'queue' | 'width'> & { readonly priority: number }) | undefined
   /** The number of pending reads of active tasks' records. */
   loading: number
   /** The IDs of the active tasks. */

@@ -265,7 +265,7 @@ export class OrderedTasks {
     this.pager.changed(sequence)
     const { queue, policy } = record.definition
     if (sequence.level?.queue !== queue || sequence.level.priority < policy.priority)
-      sequence.level = { queue, priority: policy.priority }
+      sequence.level = { queue, width: concurrencyOf(record), priority: policy.priority }
     if (sequence.active.includes(record.id)) return true
     const isRunning = record.runs.some(run => run.state === 'running' && record.isOpen(run))
     if (sequence.active.length < concurrencyOf(record) && isRunning) {
@@ -389,12 +389,12 @@ export class OrderedTasks {
         continue
       }
       const first = firstWaitingEntry(sequence)
-      const hasRoom = sequence.active.length < (first?.width ?? 1)
+      const hasRoom = sequence.active.length < ((first ?? sequence.level)?.width ?? 1)
       if (hasRoom && this.#awaitsStoredTask(sequence, first)) {
         notRead.add(sequence)
         continue
       }
-      if (first === undefined && hasRoom) this.#forget(sequence)
+      if (first === undefined && sequence.active.length === 0) this.#forget(sequence)
       if (first === undefined || !hasRoom) {
         this.pager.changed(sequence)
         continue

@@ -3,6 +3,8 @@
  * the tasks of all queues by due time, so it needs time in proportion to the backlog. A queue that needs its next task
  * sooner requests a page here. A skip scan finds the queues (lane-discovery.ts).
  *
+ * The work proceeds in rounds. A round reads keys for several cursors concurrently, and then loads their records.
+ *
  * The cursors only load and adopt records, as the scan does. The scan later reads the same tasks again, so the cursors
  * can stop at any time without losing one.
  *
@@ -12,19 +14,23 @@
 
 import { firstOf } from '../../lib/first-of.ts'
 import { BEFORE_ALL_TIMES, NEVER } from '../../model/task/record.ts'
+import type { Clock } from '../../ports/clock.ts'
 import {
   dueOfLaneKey,
   handlerPrefixOf,
   isSequencePrefix,
   LANE_LENGTH,
+  laneKeyAfter,
   laneKeyAt,
   OPEN_RUN_TIME,
   positionOfLaneKey,
+  RUNNING_PREFIX,
   taskIdOfLaneKey,
   tenantPrefixOf,
 } from '../store/lane-index.ts'
 import type { ByteString } from '../store/sorted-lists.ts'
 import type { TaskStore } from '../store/task-store.ts'
+import { CursorRequests } from './cursor-requests.ts'
 import { type KeySpan, LaneDiscovery } from './lane-discovery.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import { timeOfEntry } from './queue-entry.ts'
@@ -34,6 +40,7 @@ export interface LaneCursorsParts {
     TaskStore<LiveRun>,
     'shared' | 'rangeOf' | 'peek' | 'inMemory' | 'loadForEngine' | 'release' | 'memoryFreed'
   >
+  readonly clock: Pick<Clock, 'defer'>
   readonly owns: (range: number) => boolean
   /** Returns true if the scan has read the range up to this due time. */
   readonly isRead: (range: number, due: number) => boolean
@@ -48,13 +55,16 @@ export interface LaneCursorsParts {
 }
 
 interface Cursor {
+  /** The prefix of a lane, of a sequence or of a whole handler. */
   readonly prefix: ByteString
   /** No unread key is below this one. Undefined once all due tasks have been read. */
   from: ByteString | undefined
   /** The number of keys to read next. It grows while most keys belong to finished tasks or to other owners. */
   keysMax: number
-  /** Until when the cursor continues without another request. */
-  readsUntil: 'one page' | 'a queue exists' | 'the end'
+  /** The number of pages that have been requested. */
+  pagesLeft: number
+  /** True if the cursor continues until one of its tasks has joined a queue. That queue then requests the further pages. */
+  isSearching: boolean
 }
 
 /** The tasks that a cursor has passed in one page, and its position after them. */
@@ -73,39 +83,54 @@ const FIRST_KEYS_MAX = 32
 const KEYS_MAX = 512
 /** Runs wait for at most this many rounds of the skip scan, so that the wait does not grow with the number of tenants. */
 const OPENING_ROUNDS_MAX = 16
+/** Both scans slow down beyond this number of requests, because the queues that they find make further requests. */
 const SCAN_REQUESTS_MAX = 2 * CONCURRENCY
+/** A slowed skip scan looks for further tenants in one of this many rounds. */
+const SLOW_SCAN_INTERVAL = 16
+/** The number of pages that one call of `readAllOf` requests. Reading stops soon after its callers have an answer. */
+const COUNT_PAGES = 32
 const CURSORS_MIN = 1024
 
 /** The cursors of one catch-up. */
 export class LaneCursors {
   /** When the catch-up began, in epoch ms. */
-  readonly horizon: number
+  readonly beganAt: number
   readonly #max: number
   readonly #pageMax: number
   readonly #parts: LaneCursorsParts
   readonly #discovery = new LaneDiscovery(CONCURRENCY)
   /** The cursors by prefix, with the least recently advanced first. */
   readonly #cursors = new Map<ByteString, Cursor>()
-  readonly #requested = new Set<Cursor>()
+  readonly #requested = new CursorRequests<Cursor>()
   readonly #opened = Promise.withResolvers<void>()
   #hasDroppedCursors = false
   /** The number of records that one round may load. The sizes of the first records are unknown. */
   #loadsMax: number
-  #rounds = 0
+  #rounds: number
   #loop: Promise<void> | undefined
   #round: Promise<void> | undefined
   #isStopped = false
   /** The scan has read all owned tasks that are due before this time. */
   scannedUntil = BEFORE_ALL_TIMES
 
-  /** `lanesMax` is the number of lanes in memory. `pageMax` is the weight of the records that are loaded together. */
-  constructor(horizon: number, lanesMax: number, pageMax: number, parts: LaneCursorsParts) {
-    this.horizon = horizon
+  /**
+   * `lanesMax` is the number of lanes in memory. `pageMax` is the weight of the records that are loaded together. The
+   * rounds of the `replaced` cursors count towards the opening, so that a series of takeovers cannot stop all runs.
+   */
+  constructor(
+    beganAt: number,
+    { lanesMax, pageMax }: { readonly lanesMax: number; readonly pageMax: number },
+    parts: LaneCursorsParts,
+    replaced: LaneCursors | undefined,
+  ) {
+    this.beganAt = beganAt
     this.#max = Math.max(CURSORS_MIN, 2 * lanesMax)
     this.#pageMax = pageMax
     this.#loadsMax = Math.min(pageMax, CONCURRENCY)
     this.#parts = parts
-    this.#run()
+    this.#rounds = replaced === undefined ? 0 : replaced.#rounds + 1
+    this.#opened.promise.catch(() => undefined)
+    this.request(RUNNING_PREFIX, Number.POSITIVE_INFINITY)
   }
 
   /** Resolves when runs may start. */
@@ -118,7 +143,7 @@ export class LaneCursors {
     return this.#requested.size > SCAN_REQUESTS_MAX ? this.#round : undefined
   }
 
-  /** True if further requests are ignored. */
+  /** True if further requests are ignored for the handlers and priorities that already have one. */
   get isOverloaded(): boolean {
     return this.#requested.size >= this.#max / 2
   }
@@ -131,11 +156,12 @@ export class LaneCursors {
   /** Returns the due time before which all tasks with this prefix have been adopted, or NEVER for all due tasks. */
   readUntil(prefix: ByteString): number {
     const cursor = this.#cursors.get(prefix)
-    if (cursor === undefined) return this.#hasAllLanes ? NEVER : BEFORE_ALL_TIMES
+    if (cursor === undefined)
+      return this.#hasAllLanes && prefix.length === LANE_LENGTH ? NEVER : BEFORE_ALL_TIMES
     return cursor.from === undefined ? NEVER : dueOfLaneKey(cursor.from)
   }
 
-  /** Returns true if no unread task can precede this entry of a lane, or has a higher priority. */
+  /** Returns true if runs may start, and no unread task of the lane can precede this entry. */
   mayOffer(prefix: ByteString, entry: ByteString): boolean {
     if (!this.isOpen) return false
     if (timeOfEntry(entry) < this.scannedUntil || this.isExhausted(prefix)) return true
@@ -153,29 +179,26 @@ export class LaneCursors {
   }
 
   /** Requests the next tasks with this prefix. */
-  request(prefix: ByteString, readsUntil: Cursor['readsUntil'] = 'one page'): void {
-    if (this.isExhausted(prefix) || this.isOverloaded) return
-    const cursor = this.#cursors.get(prefix) ?? this.#add(prefix)
-    if (readsUntil === 'the end') cursor.readsUntil = readsUntil
+  request(prefix: ByteString, pages = 1): void {
+    if (this.isExhausted(prefix) || (this.isOverloaded && this.#requested.hasLevelOf(prefix))) return
+    const cursor = this.#cursors.get(prefix) ?? this.#add(prefix, false)
+    cursor.pagesLeft = Math.max(cursor.pagesLeft, pages)
     this.#requested.add(cursor)
-    this.#run()
+    this.#loop ??= this.#runRounds().catch(error => {
+      this.#opened.reject(error)
+      if (!this.#isStopped) this.#parts.failed(error)
+    })
   }
 
-  /** Reads all due tasks of the handler, or of one of its tenants. Returns true once they have been adopted. */
+  /** Requests the due tasks of the handler, or of one of its tenants. Returns true once all of them have been adopted. */
   readAllOf(handler: string, tenant: string | undefined): boolean {
-    const unread = this.#prefixesOf(handlerPrefixOf(handler), tenant)?.filter(each => !this.isExhausted(each))
-    for (const prefix of unread ?? []) this.request(prefix, 'the end')
-    return unread?.length === 0
-  }
-
-  /** Returns undefined if the lanes are not known yet. */
-  #prefixesOf(handler: ByteString, tenant: string | undefined): ByteString[] | undefined {
-    if (tenant === undefined)
-      return this.#hasAllLanes
-        ? [...this.#cursors.keys()].filter(each => each.startsWith(handler))
-        : undefined
-    const levels = this.#discovery.levelsOf(handler)
-    return levels && Array.from(levels, level => tenantPrefixOf(level, tenant))
+    const handlerPrefix = handlerPrefixOf(handler)
+    const levels = tenant === undefined ? [] : this.#discovery.levelsOf(handlerPrefix)
+    if (levels === undefined) return false
+    const prefixes =
+      tenant === undefined ? [handlerPrefix] : Array.from(levels, level => tenantPrefixOf(level, tenant))
+    for (const prefix of prefixes) this.request(prefix, COUNT_PAGES)
+    return prefixes.every(prefix => this.isExhausted(prefix))
   }
 
   async stop(): Promise<void> {
@@ -184,9 +207,9 @@ export class LaneCursors {
     await this.#loop
   }
 
-  #add(prefix: ByteString, readsUntil: Cursor['readsUntil'] = 'one page'): Cursor {
-    const from = laneKeyAt(prefix, BEFORE_ALL_TIMES)
-    const cursor: Cursor = { prefix, from, keysMax: FIRST_KEYS_MAX, readsUntil }
+  #add(prefix: ByteString, isSearching: boolean): Cursor {
+    const from = laneKeyAt(prefix.padEnd(LANE_LENGTH, '\0'), BEFORE_ALL_TIMES)
+    const cursor: Cursor = { prefix, from, keysMax: FIRST_KEYS_MAX, pagesLeft: 0, isSearching }
     this.#touch(cursor)
     return cursor
   }
@@ -200,15 +223,12 @@ export class LaneCursors {
     this.#hasDroppedCursors = true
   }
 
-  #run(): void {
-    this.#loop ??= this.#runRounds().catch(error => void (this.#isStopped || this.#parts.failed(error)))
-  }
-
   async #runRounds(): Promise<void> {
-    const { store, backpressure, advanced } = this.#parts
+    const { store, clock, backpressure, advanced } = this.#parts
     do {
-      // The first wait also lets the other requests of this turn join the round.
-      await (this.isOpen ? (store.memoryFreed() ?? backpressure()) : undefined)
+      // A store in memory would never yield to the event loop. The wait also lets further requests join the round.
+      await new Promise<void>(resolve => clock.defer(resolve))
+      if (this.isOpen) await (store.memoryFreed() ?? backpressure())
       if (this.#isStopped) return
       this.#round = this.#runRound()
       await this.#round
@@ -221,45 +241,56 @@ export class LaneCursors {
   }
 
   async #runRound(): Promise<void> {
-    const cursors = firstOf(this.#requested, Math.min(CONCURRENCY, this.#loadsMax))
-    const spans = this.#discovery.nextSpans()
+    const cursors = this.#requested.next(Math.min(CONCURRENCY, this.#loadsMax))
+    const spans = this.#discovery.nextSpans(
+      this.#requested.size <= SCAN_REQUESTS_MAX || this.#rounds % SLOW_SCAN_INTERVAL === 0,
+    )
     const share = Math.ceil(this.#loadsMax / cursors.length)
     const [steps, pages] = await Promise.all([
-      Promise.all(cursors.map(cursor => this.#readLane(cursor, share))),
+      Promise.all(cursors.map(cursor => this.#readPage(cursor, share))),
       Promise.all(spans.map(({ from, to }) => this.#readKeys(from, to, FIRST_KEYS_MAX))),
     ])
     const visits = this.#visit(spans, pages, steps)
     const queued = await this.#adopt(steps.flatMap(({ ids }) => ids))
+    for (const cursor of cursors) {
+      this.#requested.delete(cursor)
+      cursor.pagesLeft = Math.max(0, cursor.pagesLeft - 1)
+    }
     for (const { cursor, ids, from } of steps) {
       cursor.from = from
+      cursor.isSearching &&= !ids.some(id => queued.has(id))
       this.#touch(cursor)
-      if (cursors.includes(cursor)) this.#requested.delete(cursor)
-      if (cursor.readsUntil === 'a queue exists' && ids.some(id => queued.has(id)))
-        cursor.readsUntil = 'one page'
-      if (from !== undefined && cursor.readsUntil !== 'one page') this.#requested.add(cursor)
+      if (from !== undefined && (cursor.isSearching || cursor.pagesLeft > 0)) this.#requested.add(cursor)
     }
     for (const visit of visits) this.#discovery.visited(...visit)
   }
 
-  async #readLane(cursor: Cursor, loadsMax: number): Promise<Step> {
+  async #readPage(cursor: Cursor, loadsMax: number): Promise<Step> {
     const { prefix, keysMax } = cursor
-    const [scanned, end] = [laneKeyAt(prefix, this.scannedUntil), laneKeyAt(prefix, this.horizon + 1)]
+    const isHandler = prefix.length < LANE_LENGTH
+    const end = isHandler ? laneKeyAfter(prefix) : laneKeyAt(prefix, this.beganAt + 1)
     const { from = end } = cursor
     // The scan reads the tasks with open runs by their due times, so it may not have found them.
-    const isAtOpenRuns = isSequencePrefix(prefix) && dueOfLaneKey(from) <= OPEN_RUN_TIME
-    const start = isAtOpenRuns || from > scanned ? from : scanned
+    const maySkip = !isHandler && !(isSequencePrefix(prefix) && dueOfLaneKey(from) <= OPEN_RUN_TIME)
+    const scanned = laneKeyAt(prefix, this.scannedUntil)
+    const start = maySkip && scanned > from ? scanned : from
     const keys = start < end ? await this.#readKeys(start, end, keysMax) : []
     const { store, isRead } = this.#parts
     const isUnread = (key: ByteString): boolean => {
       const due = dueOfLaneKey(key)
+      if (due >= this.beganAt + 1) return false
       return due === OPEN_RUN_TIME || !isRead(store.rangeOf(taskIdOfLaneKey(key)), due)
     }
     const step = this.#stepOver(cursor, keys, keys.length === keysMax, loadsMax, isUnread)
     if (step.ids.length < loadsMax) cursor.keysMax = Math.min(KEYS_MAX, 2 * keysMax)
-    return step
+    // A handler's cursor skips the rest of a lane that has no further due task.
+    const isPastLane = step.from !== undefined && dueOfLaneKey(step.from) >= this.beganAt + 1
+    return isPastLane
+      ? { ...step, from: laneKeyAfter((step.from as ByteString).slice(0, LANE_LENGTH)) }
+      : step
   }
 
-  /** Adds a step for the first task of each new lane in the skip scan's pages, as far as one read can load them. */
+  /** Adds a step for the first task of each new lane in the skip scan's pages. It adds at most `#loadsMax` steps. */
   #visit(spans: readonly KeySpan[], pages: ReadonlyArray<readonly ByteString[]>, steps: Step[]): Visit[] {
     const stepsMax = steps.length + this.#loadsMax
     const visits: Visit[] = []
@@ -267,12 +298,10 @@ export class LaneCursors {
       const isFull = keys.length === FIRST_KEYS_MAX
       let visited = 0
       for (const [prefix, own] of Map.groupBy(keys, key => key.slice(0, LANE_LENGTH))) {
-        const due = own.filter(key => dueOfLaneKey(key) <= this.horizon)
+        const due = own.filter(key => dueOfLaneKey(key) <= this.beganAt)
         if (due.length > 0 && !this.#cursors.has(prefix)) {
           if (steps.length === stepsMax) break
-          steps.push(
-            this.#stepOver(this.#add(prefix, 'a queue exists'), due, isFull && due.at(-1) === keys.at(-1), 1),
-          )
+          steps.push(this.#stepOver(this.#add(prefix, true), due, isFull && due.at(-1) === keys.at(-1), 1))
         }
         visited += own.length
       }

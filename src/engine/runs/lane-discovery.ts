@@ -1,6 +1,6 @@
 /**
- * Plans a skip scan that visits the first entries of every lane in the lane index (store/lane-index.ts). It finds all
- * handlers and priorities before their further tenants, so that a level with many tenants cannot hide another level.
+ * Plans a skip scan of the lane index (store/lane-index.ts). The scan reads the first entries of a lane, and then seeks to
+ * the next lane. It looks for further handlers and priorities first, so that many tenants of one handler cannot delay them.
  */
 
 import {
@@ -12,11 +12,11 @@ import {
 } from '../store/lane-index.ts'
 import type { ByteString } from '../store/sorted-lists.ts'
 
-/** Keys that have not been visited. No lane is partly inside. */
+/** A key range that has not been visited. It contains only whole lanes. */
 export interface KeySpan {
   readonly from: ByteString
   readonly to: ByteString
-  /** The part of the key in which the span's lanes can differ first. */
+  /** Whether the span covers several handlers, several levels of one handler, or several tenants of one level. */
   readonly tier: 'handler' | 'level' | 'tenant'
 }
 
@@ -48,9 +48,9 @@ export class LaneDiscovery {
   }
 
   /** Returns the spans to read next. They stay pending until `visited` is called. */
-  nextSpans(): KeySpan[] {
+  nextSpans(withTenants: boolean): KeySpan[] {
     const spans = this.#levelSpans.slice(0, this.#concurrency)
-    return spans.concat(this.#tenantSpans.slice(0, this.#concurrency - spans.length))
+    return withTenants ? spans.concat(this.#tenantSpans.slice(0, this.#concurrency - spans.length)) : spans
   }
 
   /** `keys` are the first keys of the span. With `hasMore`, the span continues after the lane of the last key. */

@@ -163,7 +163,8 @@ export class RecordCache {
       )
     return new WaitingCounts({
       clock,
-      scans: this.#scans,
+      hasStarted: () => this.hasStarted,
+      cursors: () => this.#scans.cursors,
       found: (name, tenant) =>
         lifecycle.dispatcher.ownWaiting(name, tenant) +
         (tenant === undefined ? 0 : this.orderedTasks.waitingOf(name, tenant)),
@@ -197,7 +198,7 @@ export class RecordCache {
 
   /** True if the queues may lack owned tasks that were due at the restart or the takeover. */
   get hasUnreadTasks(): boolean {
-    return this.#scans.hasUnreadTasks
+    return !this.hasStarted || this.#scans.hasUnreadTasks
   }
 
   isUnscanned({ range, dueAt }: LiveRecord): boolean {
@@ -368,16 +369,20 @@ export class RecordCache {
 
   /** Called when this node stops owning the range. */
   released(range: number): void {
+    this.#scans.released(range)
     this.orderedTasks.released(range)
     this.#releasedRanges.add(range)
     this.#hasObsoleteEntries = true
   }
 
-  /** Adopts the records of newly owned ranges, makes room, and reloads the evicted due records. */
-  acquired(ranges: readonly number[]): void {
-    const { store, lifecycle } = this.#parts
+  /** Called before the records of newly owned ranges are adopted. Starts to reload their evicted due records. */
+  acquiring(ranges: readonly number[]): void {
     this.#scans.acquired(ranges)
-    for (const range of ranges) for (const record of [...store.rangeRecords(range)]) lifecycle.adopt(record)
+  }
+
+  /** Called after those records were adopted. Makes room for the others. */
+  acquired(ranges: readonly number[]): void {
+    const { store } = this.#parts
     for (const range of ranges) {
       this.#releasedRanges.delete(range)
       if (this.#isCrowded)
@@ -399,7 +404,7 @@ export class RecordCache {
     if (record.definition.kind === 'marker' || hasStaleStart(record)) return true
     let isOpen = false
     for (const run of record.runs) {
-      if (run.place !== 'idle') return true
+      if (run.place !== 'idle' || this.#parts.lifecycle.attempts.heldOutcomes.has(run)) return true
       // The index still shows the attempt as running here, so the range's next owner would wait for it forever.
       if (run.hasUnwrittenLoss && run.state === 'queued') return true
       // A suspended, postponed or paused run can wait for days, so it does not keep its record in memory.

@@ -270,7 +270,7 @@ export class SequencePager implements ListCompanion {
     if (this.#isSpent(sequence)) forget(sequence)
   }
 
-  /** An empty sequence that is about to advance may still request stored tasks. */
+  /** An empty sequence stays until it has advanced, because it may then request its next task from the lane index. */
   #isSpent(sequence: FifoSequence): boolean {
     return isEmpty(sequence) && !this.#parts.toAdvance().has(sequence)
   }

@@ -181,7 +181,7 @@ export class Takeover {
    */
   endTurn(acquired: readonly number[] = NO_RANGES): void {
     if (acquired.length === 0 && this.#remotelyChangedRecords.size === 0) return
-    const { lifecycle, possibleStarts, recordCache } = this.#parts
+    const { store, lifecycle, possibleStarts, recordCache } = this.#parts
     for (const range of acquired) {
       this.#overdueRecordByRange.delete(range)
       possibleStarts.acquired(range)
@@ -194,6 +194,8 @@ export class Takeover {
     this.#remotelyChangedRecords = new Map()
     for (const [record, writesTimes] of changed) this.#settle(record, writesTimes)
     if (acquired.length === 0) return
+    recordCache.acquiring(acquired)
+    for (const range of acquired) for (const record of [...store.rangeRecords(range)]) lifecycle.adopt(record)
     recordCache.acquired(acquired)
     lifecycle.steps.family.acquired(acquired)
     lifecycle.steps.held.acquired(acquired)

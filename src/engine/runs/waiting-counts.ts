@@ -6,12 +6,14 @@
 
 import type { Clock } from '../../ports/clock.ts'
 import type { TaskCounts } from '../store/counts/task-counts.ts'
-import type { DueScans } from './due-scans.ts'
+import type { LaneCursors } from './lane-cursors.ts'
 import type { LiveRun } from './live-run.ts'
 
 interface WaitingCountsParts {
   readonly clock: Pick<Clock, 'monotonic'>
-  readonly scans: Pick<DueScans, 'hasUnreadTasks' | 'cursors'>
+  /** Returns true once the lanes are part of the dispatcher's counts. */
+  readonly hasStarted: () => boolean
+  readonly cursors: () => LaneCursors | undefined
   /** Counts the tasks in the queues. Without a tenant, it counts all tasks of the handler. */
   readonly found: (handler: string, tenant?: string) => number
   /** Returns the counts of the owned ranges. */
@@ -19,9 +21,9 @@ interface WaitingCountsParts {
 }
 
 interface Bounds {
-  /** No fewer of the handler's tasks are waiting. */
+  /** At least this many of the handler's tasks were waiting. */
   readonly queued: number
-  /** No more of the handler's tasks are waiting outside the queues. */
+  /** At most this many of the handler's tasks are waiting outside the queues. */
   readonly unfoundMax: number
 }
 
@@ -30,7 +32,7 @@ const REUSE_MS = 100
 
 export class WaitingCounts {
   readonly #parts: WaitingCountsParts
-  #last: { at: number; cursors: unknown; byHandler: Map<string, Bounds> } | undefined
+  #last: { at: number; cursors: LaneCursors; byHandler: Map<string, Bounds> } | undefined
 
   constructor(parts: WaitingCountsParts) {
     this.#parts = parts
@@ -41,19 +43,19 @@ export class WaitingCounts {
    * after `adding` more tasks.
    */
   hasReached(limit: number, handler: string, tenant?: string, adding = 0): boolean | undefined {
-    const { scans, found } = this.#parts
-    const count = found(handler, tenant)
-    if (count >= limit || !scans.hasUnreadTasks) return count >= limit
-    if (scans.cursors === undefined) return undefined
-    const { queued = 0, unfoundMax = 0 } = this.#bounds().get(handler) ?? {}
+    const { hasStarted, found } = this.#parts
+    if (!hasStarted()) return undefined
+    const [count, cursors] = [found(handler, tenant), this.#parts.cursors()]
+    if (count >= limit || cursors === undefined) return count >= limit
+    const { queued = 0, unfoundMax = 0 } = this.#bounds(cursors).get(handler) ?? {}
     if (count + adding + unfoundMax < limit) return false
     if (tenant === undefined && queued >= limit) return true
-    return scans.cursors.readAllOf(handler, tenant) ? false : undefined
+    return cursors.readAllOf(handler, tenant) ? false : undefined
   }
 
-  #bounds(): Map<string, Bounds> {
-    const { clock, scans, stored, found } = this.#parts
-    const [at, { cursors }, last] = [clock.monotonic(), scans, this.#last]
+  #bounds(cursors: LaneCursors): Map<string, Bounds> {
+    const { clock, stored, found } = this.#parts
+    const [at, last] = [clock.monotonic(), this.#last]
     // Each takeover has new cursors.
     if (last !== undefined && last.cursors === cursors && at < last.at + REUSE_MS) return last.byHandler
     const byHandler = new Map<string, Bounds>()

@@ -6,8 +6,11 @@
  * Key: `l`, u32 hash of the handler, u8 inverted priority, u16 hash of the queue name, u32 hash of the tenant,
  * f64 due time, f64 timestamp of the definition, task ID.
  *
- * An `inOrder` task is listed under its FIFO sequence, which has the priority byte 0. Names are hashed because keys are
- * not encrypted. If two lanes have the same hashes, a reader of one also reads the tasks of the other.
+ * Two kinds of tasks are listed elsewhere. An `inOrder` task or a backfill is listed under its FIFO sequence, which has the
+ * priority byte 0. Any other task with a running attempt is listed under RUNNING_PREFIX.
+ *
+ * Names are hashed because keys are not encrypted. If two lanes have the same hashes, a reader of one also reads the tasks
+ * of the other.
  */
 
 import { readSortableF64, tryDecode, writeSortableF64 } from '../../lib/bytes.ts'
@@ -41,6 +44,8 @@ export const LEVEL_LENGTH = 8
 export const LANE_LENGTH = 12
 /** An `inOrder` task with an open run may hold its sequence, even against older tasks. Its entry has this due time. */
 export const OPEN_RUN_TIME = Number.MIN_SAFE_INTEGER
+/** The running tasks share this prefix, so that their attempts can be resumed early. */
+export const RUNNING_PREFIX: ByteString = LANE_INDEX_PREFIX.padEnd(LANE_LENGTH, '\x01')
 const ID_OFFSET = 28
 const SEQUENCE_LEVEL: ByteString = '\0\0\0'
 const PRIORITY_OFFSET = 128
@@ -69,8 +74,9 @@ export function lanePrefixOf({ queue, tenant, policy: { priority } }: LaneKey): 
 
 /** `key` is the result of `sequenceKeyOf`. */
 export function sequencePrefixOf(key: string): ByteString {
-  const end = key.includes('\0') ? key.indexOf('\0') : key.length
-  return tenantPrefixOf(handlerPrefixOf(key.slice(0, end)) + SEQUENCE_LEVEL, key.slice(end + 1))
+  const end = key.indexOf('\0')
+  // The key of a backfill is a task ID. All backfills share the empty handler name.
+  return tenantPrefixOf(handlerPrefixOf(key.slice(0, Math.max(0, end))) + SEQUENCE_LEVEL, key.slice(end + 1))
 }
 
 export function isSequencePrefix(prefix: ByteString): boolean {
@@ -108,11 +114,16 @@ export function laneEntryOf(record: TaskRecord): ByteString | undefined {
   if (dueAt === NEVER || record.outbox || isProtocolState(definition.kind)) return undefined
   if (hasEnded(record) || isTaskFinished(record)) return undefined
   const isOrdered = definition.policy.inOrder === true
-  const prefix = isOrdered ? sequencePrefixOf(sequenceKeyOf(definition)) : lanePrefixOf(definition)
+  const prefix = isOrdered ? sequencePrefixOf(sequenceKeyOf(definition)) : unorderedPrefixOf(record)
   for (let i = 0; i < LANE_LENGTH; i++) scratch[i] = prefix.charCodeAt(i)
   writeSortableF64(scratch, LANE_LENGTH, isOrdered && record.hasOpenRun ? OPEN_RUN_TIME : dueAt)
   writeSortableF64(scratch, LANE_LENGTH + 8, record.hlc)
   return scratch.toString('latin1')
+}
+
+function unorderedPrefixOf(record: TaskRecord): ByteString {
+  for (const run of record.runs) if (run.state === 'running' && record.isOpen(run)) return RUNNING_PREFIX
+  return lanePrefixOf(record.definition)
 }
 
 /** Adds the operations that replace the record's stored entry. */
@@ -135,7 +146,7 @@ export async function clearLaneEntries(
     const ops: StoreOp[] = []
     for (const [, value] of page) {
       const record = tryDecode(() => decodeSnapshot(value, range, (_, at, manual) => new Run(at, manual)))
-      // The entry of an outbox record's ID belongs to the delivered task.
+      // An outbox record has no entry. The delivered task has the same ID, and its entry must stay.
       if (record === undefined || isOutbox(record.id)) continue
       record.indexedLane = laneEntryOf(record)
       moveLaneEntry(record, undefined, ops)

@@ -24,7 +24,7 @@ const UNKNOWN_BOUNDS: DueLoaderStore<Run>['nextDue'] = {
 }
 
 export class RecentLoader<R extends Run> extends DueLoader<R> {
-  readonly #from: number
+  #from: number
 
   /** `options` are those of the main loader. Its reserve of memory stays free, so that it always makes progress. */
   constructor(
@@ -38,6 +38,13 @@ export class RecentLoader<R extends Run> extends DueLoader<R> {
     super({ ...ports, nextDue: UNKNOWN_BOUNDS }, { ...options, aheadMs, loadedMax }, host)
     this.#from = from
     this.start(ranges, from)
+  }
+
+  /** Reads the range again from `due` if that is before this loader's start. Call this after the clock was set back. */
+  extendBack(range: number, due: number): void {
+    if (this.covers(range, due, '')) return
+    this.#from = Math.min(this.#from, due)
+    this.rewindNow(range, due)
   }
 
   override covers(range: number, due: number, id: string): boolean {

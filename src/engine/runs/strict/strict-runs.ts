@@ -90,6 +90,7 @@ export class StrictRuns {
     const ranges = [...this.#changedRanges].filter(range => ownership().owns(range))
     this.#changedRanges.clear()
     this.handover.detach()
+    recordCache.acquiring(ranges)
     for (const range of ranges) {
       const drafts = store.mesh.drafts.in(range)?.records.values() ?? []
       for (const record of new Set([
