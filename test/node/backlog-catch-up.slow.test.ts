@@ -91,13 +91,13 @@ test('a backfill keeps its concurrency during the scan', async () => {
   )
   await fill(bed, [{ id: 'daily', name: 'report', every: '1d' }])
   await bed.done(
-    bed.node.backfill('daily', { since: BEGAN_AT - 60 * 86_400_000, until: BEGAN_AT, concurrency: 8 }),
+    bed.node.backfill('daily', { since: BEGAN_AT - 60 * 86_400_000, until: BEGAN_AT, concurrency: 30 }),
   )
   await fill(bed, times(400))
   await restart(bed, 'shutdown')
   let running = 0
-  bed.node.handle('report', () => new Promise(() => running++), { concurrency: 20 })
+  bed.node.handle('report', () => new Promise(() => running++), { concurrency: 40 })
   await bed.clock.advanceBy(500)
-  expect([running, bed.engine.isLoading]).toEqual([8, true])
+  expect([running, bed.engine.isLoading]).toEqual([30, true])
   bed.crash()
 })

@@ -143,6 +143,26 @@ test('an attempt that was lost during a backlog is retried after its range has m
   expect(started.size).toBe(ids.length)
 })
 
+test('a task stays in memory while its outcome waits for contact with the other nodes', async () => {
+  const bed = await StrictFixture.start({}, OPTIONS)
+  const owner = bed.ownerOf('held')
+  const { promise: finished, resolve: finish } = Promise.withResolvers()
+  owner.api.handle('held', () => finished)
+  await bed.done(bed.api.schedule({ id: 'held', name: 'held' }))
+  await bed.advance(2000)
+  // These records make the node evict the due tasks that it does not own.
+  await bed.done(bed.api.schedule(Array.from({ length: 80 }, () => ({ name: 'work', after: '30s' }))))
+  await bed.advance(8000)
+  const { owners } = owner.engine.mesh.ranges
+  const { store } = owner.engine.storage
+  using _doubt = vi.spyOn(owners, 'isInDoubt').mockReturnValue(true)
+  finish()
+  await bed.until(() => owner.engine.execution.lifecycle.attempts.heldOutcomes.size === 1)
+  using _owns = vi.spyOn(owners, 'ownsTask').mockReturnValue(false)
+  store.release(store.inMemory('held'))
+  expect(store.inMemory('held')).toBeDefined()
+})
+
 test('a recurring task stays punctual while its new owner scans a backlog', async () => {
   const bed = await StrictFixture.start({}, OPTIONS)
   const ids = idsOf('task', 600 * RANGES).filter(id => bed.ownerOf(id) === bed.ownerOf('tick'))
