@@ -35,7 +35,7 @@ describe('pauseQueue', () => {
     },
   )
 
-  test('a paused tenant blocks no other tenant, even from a shared lane, and survives a crash', async () => {
+  test('a paused tenant blocks no other tenant, even beyond the limit on lanes, and survives a crash', async () => {
     const bed = new NodeFixture(TINY)
     await bed.start()
     const others = tasks(100).map(task => ({ ...task, tenant: `t${task.payload}` }))

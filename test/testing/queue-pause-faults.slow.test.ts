@@ -93,7 +93,7 @@ test('a pause takes effect and reports NOT_DURABLE while its write hangs', async
 })
 
 test.each([false, true])(
-  'a cancelled task of a paused tenant leaves its shared lane (resumed: %s)',
+  'a cancelled task of a paused tenant leaves the overflow (resumed: %s)',
   async isResumed => {
     const bed = new NodeFixture(TINY)
     await bed.start()

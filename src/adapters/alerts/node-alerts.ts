@@ -2,8 +2,10 @@
 
 import { DeadlineMonitor } from '../../engine/alerts/deadlines.ts'
 import { Alerts, type AlertsParts } from '../../engine/alerts/notifier.ts'
+import type { NodeObservation } from '../../engine/alerts/rules.ts'
 import type { Engine } from '../../engine/engine.ts'
 import { shortNode } from '../../lib/text.ts'
+import { handlerOf } from '../../model/task/policy-text.ts'
 import { entriesOf, readSetting, settingId } from '../../model/wire/settings.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { muteCopiedAlerts } from './copied-alerts.ts'
@@ -28,6 +30,33 @@ interface ApiAnnouncement {
 /** How often announcements are reloaded. A membership change also triggers a reload. */
 const REFRESH_INTERVAL_MS = 300_000
 
+/** Returns the node's status, and the number of waiting tasks that each paused tenant has at that moment. */
+async function statusWithPausedCounts(
+  engine: Engine,
+): Promise<Pick<NodeObservation, 'status' | 'waitingOf'>> {
+  const { dispatcher, limits, recordCache } = engine.execution
+  const { orderedTasks, backlog } = recordCache
+  const pausedTenants = (): Array<{ name: string; tenant: string }> =>
+    limits.queuePauses.all.flatMap(({ name, tenant }) => (tenant === null ? [] : { name, tenant }))
+  const observe = async (): Promise<Pick<NodeObservation, 'status' | 'waitingOf'>> => {
+    const status = await engine.requests.services.status.own()
+    const counts = new Map(
+      pausedTenants().map(({ name, tenant }) => [
+        `${name}\0${tenant}`,
+        dispatcher.ownWaiting(name, tenant) +
+          orderedTasks.waitingOf(name, tenant) +
+          backlog.overflowCounts.waitingOf(name, tenant),
+      ]),
+    )
+    return { status, waitingOf: (name, tenant) => counts.get(`${name}\0${tenant}`) ?? 0 }
+  }
+  // Only the alert about a missing handler needs the counts, which may have to be read from the store.
+  const unserved = new Set(dispatcher.counts().withoutWorker.map(({ name }) => handlerOf(name)))
+  const tenants = pausedTenants().filter(({ name }) => unserved.has(name))
+  if (tenants.length === 0 || engine.isDatabaseUnreachable) return observe()
+  return orderedTasks.withCountsOf(tenants, () => backlog.overflowCounts.withCountsOf(tenants, observe))
+}
+
 /** Evaluates alerts for the node until its engine stops. */
 export function watchAlerts(
   engine: Engine,
@@ -35,8 +64,7 @@ export function watchAlerts(
 ): void {
   const { events, mesh, status } = engine
   const { internalCalls, services, settings } = engine.requests
-  const { calendars, dispatcher, freeze } = engine.execution
-  const { orderedTasks } = engine.execution.recordCache
+  const { calendars, freeze } = engine.execution
   const node = mesh === undefined ? status.store : ownNodeId(engine)
   const names = new NodeNames(engine, node)
   const sharedSettings: Pick<AlertsParts, 'read' | 'change'> = {
@@ -64,7 +92,7 @@ export function watchAlerts(
       const nameOf = (each: string): string => names.of(each)
       return {
         // Await the status first, so that the remaining fields are all read at the same moment.
-        status: await services.status.own(),
+        ...(await statusWithPausedCounts(engine)),
         node,
         totals: events.totals,
         now: clock.now(),
@@ -74,8 +102,6 @@ export function watchAlerts(
         deadlines: deadlines.incidents,
         storageBytes: engine.storage.space.totalBytes,
         isCutOff: engine.isDatabaseUnreachable,
-        waitingOf: (handler, tenant) =>
-          dispatcher.ownWaiting(handler, tenant) + orderedTasks.waitingOf(handler, tenant),
         frozenUntil: freeze.latest?.until,
       }
     },

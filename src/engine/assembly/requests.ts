@@ -172,12 +172,16 @@ export class Requests {
   /** Calls `use` once the `waiting` limits of these tasks can be checked. */
   #withQueueCounts<T>(tasks: readonly Definition[], use: () => T | Promise<T>): T | Promise<T> {
     const { execution, mesh, clock } = this.#engine
-    const { orderedTasks, waitingCounts, hasUnreadTasks } = execution.recordCache
-    if (!hasUnreadTasks && !orderedTasks.pager.isPaging) return use()
+    const { orderedTasks, waitingCounts, hasUnreadTasks, backlog } = execution.recordCache
+    const { overflowCounts } = backlog
+    if (!hasUnreadTasks && !orderedTasks.pager.isPaging && !overflowCounts.isNeeded) return use()
     const { declared } = execution.limits.table
     const perTenant = tasks.filter(({ name }) => declared.get(name)?.tenant?.waiting !== undefined)
+    const withOverflows = (): T | Promise<T> => overflowCounts.withCountsOf(perTenant, use)
     const withPages = (): T | Promise<T> =>
-      perTenant.length > 0 && orderedTasks.pager.isPaging ? orderedTasks.withCountsOf(perTenant, use) : use()
+      perTenant.length > 0 && orderedTasks.pager.isPaging
+        ? orderedTasks.withCountsOf(perTenant, withOverflows)
+        : withOverflows()
     // In a mesh, the call is rejected and the forwarder retries it.
     if (!hasUnreadTasks || mesh !== undefined) return withPages()
     const isKnown = (limit: number | undefined, name: string, tenant?: string): boolean =>
@@ -199,7 +203,10 @@ export class Requests {
         this.#uncountedTasks -= tasks.length
       }
     }
-    return tasks.some(({ name }) => declared.has(name)) ? answer() : withPages()
+    // `canAnswer` needs the overflows' counts too. Further overflows can appear during the wait.
+    return tasks.some(({ name }) => declared.has(name))
+      ? overflowCounts.withCountsOf(perTenant, answer)
+      : withPages()
   }
 
   #callsParts(context: EngineContext): Omit<CallsParts, 'creator'> {

@@ -88,6 +88,7 @@ export type RunDispatcher<R extends DueRun> = Pick<
   Dispatcher<R>,
   | 'roomFor'
   | 'readAheadRoomFor'
+  | 'hasOverflowRoom'
   | 'isServing'
   | 'defaults'
   | 'isTenantPaused'
@@ -215,6 +216,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return this.#queues.readAheadRoomFor(name, extra)
   }
 
+  /** True if a run may be offered in the turn of the handler's overflow. It may exceed the capacity by `extra`. */
+  hasOverflowRoom(name: string, extra: number): boolean {
+    return this.#queues.hasOverflowRoom(name, extra)
+  }
+
   /** True if the handler has a worker, and dispatching is neither frozen nor paused. */
   isServing(name: string): boolean {
     return (
@@ -225,9 +231,12 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     )
   }
 
-  /** Makes the tail's tasks take part in the start order. The caller must count them with `hold`. */
-  attachTail(tail: QueueTail): void {
-    this.#queues.attachTail(tail)
+  /**
+   * Makes the tail's tasks take part in the start order. The caller must count them with `hold`. With `isInTurn`, the
+   * tenant is served in the current turn of the overflow.
+   */
+  attachTail(tail: QueueTail, isInTurn = false): void {
+    this.#queues.attachTail(tail, isInTurn)
   }
 
   detachTail(tail: QueueTail): void {

@@ -67,6 +67,12 @@ export interface WorkerName {
   readonly worker: string
 }
 
+/**
+ * The `tenant` of a tail that stands for many tenants (engine/runs/backlog-overflow.ts). Such a tail keeps its turn until
+ * it is detached. No real tenant contains this character.
+ */
+export const OVERFLOW_TENANT = '\0'
+
 /** The tasks of one handler, priority and tenant that wait behind the queued runs (engine/runs/backlog.ts). */
 export interface QueueTail {
   readonly name: string
@@ -78,6 +84,10 @@ export interface QueueTail {
   headResized(queued: number): void
   /** Requests the tail's first task, which is the next to start. The task must be offered later, not during this call. */
   demand(): void
+  /** Reports that the tenant has left the rotation because of a limit, or has returned. */
+  setThrottled?(isThrottled: boolean): void
+  /** Reports that the tenant's last queued run has been taken. The tail may be detached during this call. */
+  turnEnded?(): void
 }
 
 /** The queued runs of one handler. Implemented in run-queue.ts. */

@@ -70,6 +70,11 @@ export class HandlerQueues<R extends DueRun> {
     return Math.max(weight === 0 ? 1 : 0, this.#queueMax + extra - this.#queuedWeight - 2 * weight)
   }
 
+  /** Like `readAheadRoomFor`, for an overflow's runs. They may fill half, because the lanes keep a third filled. */
+  hasOverflowRoom(name: string, extra: number): boolean {
+    return this.#queueMax + extra > this.#queuedWeight + (this.#queues.get(name)?.weight ?? 0)
+  }
+
   /** True if the queue may park another run that no worker allows. */
   hasForbiddenRoom({ parked }: RunQueue<R>): boolean {
     return this.expectsHosts || (parked?.forbiddenWeight ?? 0) < this.#queueMax * FORBIDDEN_FRACTION
@@ -81,8 +86,8 @@ export class HandlerQueues<R extends DueRun> {
     return parked.busyWeight + (this.expectsHosts ? parked.forbiddenWeight : 0) < this.#queueMax / 2
   }
 
-  attachTail(tail: QueueTail): void {
-    this.#queueOf(tail.name).attachTail(tail)
+  attachTail(tail: QueueTail, isInTurn: boolean): void {
+    this.#queueOf(tail.name).attachTail(tail, isInTurn)
   }
 
   detachTail(tail: QueueTail): void {

@@ -109,9 +109,9 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     return this.#priorities.reduce((sum, { own }) => sum + own.tailSizeOf(tenant), 0)
   }
 
-  attachTail(tail: QueueTail): void {
+  attachTail(tail: QueueTail, isInTurn = false): void {
     this.#tailCount++
-    this.#priorityOf(tail.priority).own.attachTail(tail)
+    this.#priorityOf(tail.priority).own.attachTail(tail, isInTurn)
   }
 
   detachTail(tail: QueueTail): void {

@@ -8,12 +8,15 @@
  * network timing would decide the order of service.
  *
  * A tenant whose next task is still in its tail also keeps its turn. The other tenants wait until that task is loaded.
+ *
+ * The tenants beyond the limit on lanes share one place in the rotation. While that place is at the front, each of them
+ * is attached and served once.
  */
 
 import { Deque } from '../../lib/deque.ts'
 import { Heap } from '../../lib/heap.ts'
 import type { Admission } from '../limits/limits.ts'
-import type { DueRun, QueueTail } from './due-run.ts'
+import { type DueRun, OVERFLOW_TENANT, type QueueTail } from './due-run.ts'
 
 /** Decides whether the tenant's `next` run may start. It is undefined if the task is still in the tenant's tail. */
 export type AdmissionCheck = (tenant: string, next: DueRun | undefined, missedTurn: number) => Admission
@@ -117,6 +120,8 @@ export class TenantQueues<R extends DueRun> {
   readonly #rotation = new Deque<TenantQueue<R>>()
   /** The queues that missed their turn and are no longer throttled. They are served before the rotation. */
   readonly #resumed = new Heap<TenantQueue<R>>([], (a, b) => a.missedTurn - b.missedTurn)
+  /** The queues that were attached during the overflow's turn. They are served after the resumed queues. */
+  readonly #fromOverflow = new Deque<TenantQueue<R>>()
   #missedTurns = 0
   /** The most recently used queue. If only one queue exists, this is always that queue. */
   #lastUsedQueue: TenantQueue<R> | undefined
@@ -138,9 +143,11 @@ export class TenantQueues<R extends DueRun> {
     if (!queue.isThrottled) this.#queueToServeFirst = queue
   }
 
-  attachTail(tail: QueueTail): void {
-    const queue = this.#queueOf(tail.tenant)
+  /** With `isInTurn`, a tenant that has no place in the rotation is served before the rotation. */
+  attachTail(tail: QueueTail, isInTurn = false): void {
+    const queue = this.#queueOf(tail.tenant, isInTurn ? this.#fromOverflow : this.#rotation)
     queue.tail = tail
+    if (queue.isThrottled) tail.setThrottled?.(true)
     tail.headResized(queue.length)
   }
 
@@ -148,6 +155,9 @@ export class TenantQueues<R extends DueRun> {
     const queue = this.#queueOf(tenant)
     queue.tail = undefined
     if (queue.isThrottled && queue.head() === undefined) this.#delete(queue)
+    // The overflow would keep its turn if it were attached again immediately.
+    else if (tenant === OVERFLOW_TENANT && queue === this.#rotation.peek())
+      this.#delete(this.#rotation.shift() as TenantQueue<R>)
   }
 
   tailSizeOf(tenant: string): number {
@@ -159,6 +169,7 @@ export class TenantQueues<R extends DueRun> {
     const queue = this.#queues.get(tenant)
     if (queue?.isThrottled !== true) return
     queue.isThrottled = false
+    queue.tail?.setThrottled?.(false)
     this.#resumed.push(queue)
   }
 
@@ -173,7 +184,8 @@ export class TenantQueues<R extends DueRun> {
     if (admit === undefined && this.#queues.size === 1 && this.#lastUsedQueue?.tail === undefined)
       return this.#lastUsedQueue?.take()
     for (let queue = this.#next(); queue !== undefined; queue = this.#next()) {
-      const admission = admit === undefined ? 'yes' : admit(queue.tenant, queue.peek(), queue.missedTurn)
+      const isUnlimited = admit === undefined || queue.tenant === OVERFLOW_TENANT
+      const admission = isUnlimited ? 'yes' : admit(queue.tenant, queue.peek(), queue.missedTurn)
       if (admission === 'all') return undefined
       if (admission === 'yes' && queue.length === 0) return void queue.tail?.demand()
       const isFirst = queue === this.#queueToServeFirst
@@ -186,6 +198,7 @@ export class TenantQueues<R extends DueRun> {
       }
       if (isFirst) continue
       queue.isThrottled = true
+      queue.tail?.setThrottled?.(true)
       queue.missedTurn ||= ++this.#missedTurns
     }
     return undefined
@@ -196,7 +209,7 @@ export class TenantQueues<R extends DueRun> {
     return [...this.#queues.values()]
       .filter(queue => queue.missedTurn > 0)
       .sort((a, b) => a.missedTurn - b.missedTurn)
-      .concat(this.#rotation.toArray())
+      .concat(this.#fromOverflow.toArray(), this.#rotation.toArray())
       .map(queue => queue.runs())
   }
 
@@ -222,26 +235,27 @@ export class TenantQueues<R extends DueRun> {
   }
 
   #front(): TenantQueue<R> | undefined {
-    return this.#resumed.peek() ?? this.#rotation.peek()
+    return this.#resumed.peek() ?? this.#fromOverflow.peek() ?? this.#rotation.peek()
   }
 
   #leaveFront(): void {
-    if (this.#resumed.pop() === undefined) this.#rotation.shift()
+    if ((this.#resumed.pop() ?? this.#fromOverflow.shift()) === undefined) this.#rotation.shift()
   }
 
   #rotate(queue: TenantQueue<R>): void {
     queue.missedTurn = 0
+    if (queue.head() === IN_TAIL) queue.tail?.turnEnded?.()
     if (queue.head() === undefined) this.#delete(queue)
     else this.#rotation.push(queue)
   }
 
-  #queueOf(tenant: string): TenantQueue<R> {
+  #queueOf(tenant: string, order: Deque<TenantQueue<R>> = this.#rotation): TenantQueue<R> {
     if (this.#lastUsedQueue?.tenant === tenant) return this.#lastUsedQueue
     let queue = this.#queues.get(tenant)
     if (queue === undefined) {
       queue = new TenantQueue<R>(tenant, this.#staleEntries)
       this.#queues.set(tenant, queue)
-      this.#rotation.push(queue)
+      order.push(queue)
     }
     this.#lastUsedQueue = queue
     return queue

@@ -102,9 +102,11 @@ export class QueueCounter {
       const name = handlerOf(queue)
       if (at < (since.get(name) ?? NEVER)) since.set(name, at)
     }
-    for (const queue of dispatcher.waitingRuns().keys())
+    for (const queue of dispatcher.waitingRuns().keys()) {
       for (const { list } of recordCache.backlog.lanesOf(queue))
         if (list.size > 0) observe(queue, list.queuedSince)
+      for (const { queuedSince } of recordCache.backlog.overflowsOf(queue)) observe(queue, queuedSince)
+    }
     for (const [queue, at] of recordCache.orderedTasks.queuedTimes()) observe(queue, at)
     return since
   }

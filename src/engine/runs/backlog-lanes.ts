@@ -2,18 +2,14 @@
  * The lanes of the backlog. A lane lists the waiting tasks of one handler, priority and tenant in due order. It is the
  * tail of that tenant's queue in the dispatcher.
  *
- * Each lane needs memory, so their number is limited. Further tenants are hashed to shared lanes (stochastic fair
- * queueing). A tenant gets no lane of its own while its shared lane has tasks, so its tasks stay in order.
- *
- * The tasks of a paused tenant would fill the dispatcher, so they move to a lane of their own when they leave the shared
- * lane. That lane has the tenant's oldest tasks. Newer tasks keep passing through the shared lane, also after the pause.
+ * Each lane needs memory, so their number is limited. The tasks of further tenants wait in an overflow
+ * (backlog-overflow.ts). While a handler and priority have an overflow, only that overflow creates their lanes.
  *
  * After a restart or a takeover, a lane may lack stored tasks (lane-cursors.ts). It then keeps its turn even while it is
  * empty, and offers only tasks that no unread task can precede.
  */
 
 import { InvariantError } from '../../errors.ts'
-import { hash32 } from '../../lib/hash.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { QueueTail } from '../dispatch/due-run.ts'
 import { type LaneKey, lanePrefixOf } from '../store/lane-index.ts'
@@ -23,24 +19,36 @@ import type { LaneCursors } from './lane-cursors.ts'
 import type { LiveRun } from './live-run.ts'
 import { QueuedList } from './queued-list.ts'
 
+/** The overflow from which an open lane gets its entries (backlog-overflow.ts). */
+export interface LaneSource {
+  tryName(lane: Lane, key: LaneKey): boolean
+  mayFill(lane: Lane): boolean
+  fill(lane: Lane): void
+  laneThrottled(lane: Lane, isThrottled: boolean): void
+  laneServed(lane: Lane): void
+  laneEmptied(lane: Lane): void
+}
+
 interface LanesParts {
   readonly dispatcher: () => RunDispatcher<LiveRun>
   readonly cursors: () => LaneCursors | undefined
   readonly requestTurnEnd: () => void
 }
 
-/** The lanes of one handler and priority, by tenant. A number identifies a shared lane. */
-type Level = Map<string | number, Lane>
+/** The ordinary lanes of one handler and priority, by tenant. */
+type Level = Map<string, Lane>
 
 const WINDOW_MAX = 4096
-const SHARED_LANES = 256
 /** Each handler and priority may have this many lanes even if other handlers have used up the limit. */
-const GUARANTEED_LANES = 64
+const GUARANTEED_LANES_MAX = 64
+/** The guarantee is at most this multiple of the limit, but at least one lane. */
+const GUARANTEE_FACTOR_MAX = 8
 
 export class Lane implements QueueTail {
   readonly name: string
   readonly priority: number
-  readonly key: string | number
+  /** Only an overflow changes the tenant, when it names the lane. */
+  tenant: string
   readonly list: QueuedList
   readonly #lanes: Lanes
   /** The number of the lane's runs in the dispatcher's queue. */
@@ -50,24 +58,18 @@ export class Lane implements QueueTail {
   /** The weight of the task that left the list last. It estimates the weight of the queued runs. */
   lastWeight = 1
   isListedForRefill = false
-  /** True if the tenant's newer tasks may be in its shared lane. */
-  precedesSharedLane = false
+  /** False until an open lane knows its tenant. The lane is not in the dispatcher's rotation until then. */
+  isNamed = true
+  /** Undefined for an ordinary lane. */
+  overflow: LaneSource | undefined = undefined
   #prefix: ByteString | undefined
 
-  constructor(lanes: Lanes, name: string, priority: number, key: string | number) {
+  constructor(lanes: Lanes, name: string, priority: number, tenant: string) {
     this.#lanes = lanes
     this.name = name
     this.priority = priority
-    this.key = key
+    this.tenant = tenant
     this.list = new QueuedList(by => lanes.resized(this, by))
-  }
-
-  get isShared(): boolean {
-    return typeof this.key === 'number'
-  }
-
-  get tenant(): string {
-    return typeof this.key === 'number' ? '' : this.key
   }
 
   /** The prefix of the lane's keys in the lane index. */
@@ -102,6 +104,14 @@ export class Lane implements QueueTail {
   demand(): void {
     this.#lanes.demand(this)
   }
+
+  setThrottled(isThrottled: boolean): void {
+    this.overflow?.laneThrottled(this, isThrottled)
+  }
+
+  turnEnded(): void {
+    this.overflow?.laneServed(this)
+  }
 }
 
 export class Lanes {
@@ -110,16 +120,28 @@ export class Lanes {
   readonly #max: number
   /** The levels by queue name and priority. */
   readonly #levels = new Map<string, Map<number, Level>>()
+  readonly guaranteedCount: number
   /** The lanes that have been empty while they lacked stored tasks. */
   readonly #emptied = new Set<Lane>()
+  /** The number of lanes, including the open lanes of the overflows. */
   count = 0
+  #openCount = 0
   taskCount = 0
   #hasStarted = false
 
   /** `max` limits both the number of lanes and the weight that they read ahead. */
   constructor(max: number, parts: LanesParts) {
     this.#max = max
+    this.guaranteedCount = Math.min(GUARANTEED_LANES_MAX, max * GUARANTEE_FACTOR_MAX) || 1
     this.#parts = parts
+  }
+
+  get hasStarted(): boolean {
+    return this.#hasStarted
+  }
+
+  get ordinaryCount(): number {
+    return this.count - this.#openCount
   }
 
   /** The weight that each lane keeps in the dispatcher. */
@@ -130,7 +152,7 @@ export class Lanes {
   /** Does nothing while the lane has more than half of its window in the dispatcher. */
   requestRefill(lane: Lane): void {
     if (lane.isListedForRefill || lane.queued * lane.lastWeight > this.window / 2) return
-    this.requests.addRefill(lane)
+    if (lane.isNamed) this.requests.addRefill(lane)
   }
 
   demand(lane: Lane): void {
@@ -139,28 +161,16 @@ export class Lanes {
     this.#parts.requestTurnEnd()
   }
 
-  /** Returns the lane that a new task would join. */
+  /** Returns the tenant's ordinary lane. */
   find({ queue, policy, tenant = '' }: LaneKey): Lane | undefined {
-    const level = this.#levels.get(queue)?.get(policy.priority)
-    const own = level?.get(tenant)
-    return own?.precedesSharedLane === false ? own : (level?.get(sharedKeyOf(tenant)) ?? own)
-  }
-
-  findOwn({ queue, policy, tenant = '' }: LaneKey): Lane | undefined {
     return this.#levels.get(queue)?.get(policy.priority)?.get(tenant)
-  }
-
-  /** Returns true if a task that leaves its shared lane must move to its tenant's own lane. */
-  mustMove(key: LaneKey): boolean {
-    return this.findOwn(key) !== undefined || this.#parts.dispatcher().isTenantPaused(key.queue, key.tenant)
   }
 
   /** The caller must add a task of this weight to the new lane. A lane is removed with its last task. */
   create({ queue, policy: { priority }, tenant = '' }: LaneKey, weight: number): Lane {
-    const lane = this.#add(queue, priority, this.#newKeyOf(queue, priority, tenant))
+    const lane = this.#add(queue, priority, tenant)
     lane.lastWeight = weight
-    lane.precedesSharedLane = this.#levels.get(queue)?.get(priority)?.has(sharedKeyOf(tenant)) === true
-    if (this.#hasStarted) this.#attach(lane)
+    if (this.#hasStarted) this.attach(lane)
     return lane
   }
 
@@ -170,12 +180,12 @@ export class Lanes {
 
   isPositionKnown(lane: Lane, entry: ByteString): boolean {
     const cursors = this.#parts.cursors()
-    return cursors === undefined || lane.isShared || cursors.mayOffer(lane.prefix, entry)
+    return cursors === undefined || (lane.isNamed && cursors.mayOffer(lane.prefix, entry))
   }
 
   /** Returns true if the lane index may have due tasks that belong to the lane. */
   lacksTasks(lane: Lane): boolean {
-    return !lane.isShared && this.#parts.cursors()?.isExhausted(lane.prefix) === false
+    return lane.isNamed && this.#parts.cursors()?.isExhausted(lane.prefix) === false
   }
 
   /** Requests stored tasks if one of them may be the lane's next task. */
@@ -192,6 +202,7 @@ export class Lanes {
     }
   }
 
+  /** Omits the open lanes of the overflows. */
   *of(queue: string): Iterable<Lane> {
     for (const level of this.#levels.get(queue)?.values() ?? []) yield* level.values()
   }
@@ -202,63 +213,88 @@ export class Lanes {
       .flatMap(queue => [...this.of(queue)])
       .sort((a, b) => (a.list.lowerBound < b.list.lowerBound ? -1 : 1))
     this.#hasStarted = true
-    for (const lane of lanes) this.#attach(lane)
+    for (const lane of lanes) this.attach(lane)
     return lanes
   }
 
   resized(lane: Lane, by: number): void {
     const dispatcher = this.#parts.dispatcher()
     this.taskCount += by
-    // A lane that lacks stored tasks can be empty in between.
+    // An open lane, or a lane that lacks stored tasks, can be empty in between.
     if (by > 0 && lane.size === by && this.#hasStarted) this.requestRefill(lane)
     if (by > 0) return dispatcher.hold(lane.name, by)
-    if (lane.size === 0 && this.lacksTasks(lane)) this.#emptied.add(lane)
+    if (lane.size === 0 && lane.overflow !== undefined) lane.overflow.laneEmptied(lane)
+    else if (lane.size === 0 && this.lacksTasks(lane)) this.#emptied.add(lane)
     else if (lane.size === 0) this.#remove(lane)
     dispatcher.release(lane.name, -by)
   }
 
-  #newKeyOf(queue: string, priority: number, tenant: string): Lane['key'] {
-    const hasRoom =
-      this.count < this.#max ||
-      (this.#levels.get(queue)?.get(priority)?.size ?? 0) < GUARANTEED_LANES ||
-      this.#parts.dispatcher().isTenantPaused(queue, tenant)
-    return hasRoom ? tenant : sharedKeyOf(tenant)
+  /** Returns true if the handler and priority may have another ordinary lane. */
+  hasRoom(queue: string, priority: number): boolean {
+    return (
+      this.ordinaryCount < this.#max ||
+      (this.#levels.get(queue)?.get(priority)?.size ?? 0) < this.guaranteedCount
+    )
   }
 
-  #add(queue: string, priority: number, key: Lane['key']): Lane {
-    const levels = this.#levels.get(queue) ?? new Map<number, Level>()
-    const level: Level = levels.get(priority) ?? new Map()
-    if (level.has(key)) throw new InvariantError(`a new lane of "${queue}" would replace an existing lane`)
-    const lane = new Lane(this, queue, priority, key)
-    this.#levels.set(queue, levels.set(priority, level.set(key, lane)))
+  attach(lane: Lane, isInTurn = false): void {
+    this.#parts.dispatcher().attachTail(lane, isInTurn)
+    this.requestRefill(lane)
+  }
+
+  /** Counts a new open lane. */
+  opened(): void {
+    this.count++
+    this.#openCount++
+  }
+
+  /** Removes an empty open lane. */
+  close(lane: Lane): void {
+    this.#openCount--
+    this.#drop(lane)
+  }
+
+  /** The overflow must have no entry of the open lane's tenant. */
+  makeOrdinary(lane: Lane): void {
+    lane.overflow = undefined
+    this.#openCount--
+    this.#addToLevel(lane)
+  }
+
+  #add(queue: string, priority: number, tenant: string): Lane {
+    const lane = new Lane(this, queue, priority, tenant)
+    this.#addToLevel(lane)
     this.count++
     return lane
   }
 
-  #attach(lane: Lane): void {
-    if (!lane.isShared) this.#parts.dispatcher().attachTail(lane)
-    this.requestRefill(lane)
+  #addToLevel(lane: Lane): void {
+    const { name, priority, tenant } = lane
+    const levels = this.#levels.get(name) ?? new Map<number, Level>()
+    const level: Level = levels.get(priority) ?? new Map()
+    if (level.has(tenant)) throw new InvariantError(`a new lane of "${name}" would replace an existing lane`)
+    this.#levels.set(name, levels.set(priority, level.set(tenant, lane)))
   }
 
   #remove(lane: Lane): void {
     const levels = this.#levels.get(lane.name)
     const level = levels?.get(lane.priority)
-    if (levels === undefined || level?.get(lane.key) !== lane)
+    if (levels === undefined || level?.get(lane.tenant) !== lane)
       throw new InvariantError(`a lane of "${lane.name}" was used after its removal`)
-    level.delete(lane.key)
+    level.delete(lane.tenant)
     if (level.size === 0) levels.delete(lane.priority)
     if (levels.size === 0) this.#levels.delete(lane.name)
+    this.#drop(lane)
+  }
+
+  #drop(lane: Lane): void {
     this.count--
     if (this.count === 0 && this.taskCount !== 0)
       throw new InvariantError(`the backlog has no lane, but counts ${this.taskCount} tasks`)
-    if (this.#hasStarted && !lane.isShared) this.#parts.dispatcher().detachTail(lane)
+    if (this.#hasStarted && lane.isNamed) this.#parts.dispatcher().detachTail(lane)
     this.requests.delete(lane)
     this.#emptied.delete(lane)
     // The dispatcher may be waiting for this lane.
     this.#parts.requestTurnEnd()
   }
-}
-
-function sharedKeyOf(tenant: string): number {
-  return hash32(tenant) % SHARED_LANES
 }

@@ -7,7 +7,7 @@
  */
 
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
-import type { SortedLists } from '../store/sorted-lists.ts'
+import type { ByteString, SortedLists } from '../store/sorted-lists.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { Lane, Lanes } from './backlog-lanes.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
@@ -19,7 +19,7 @@ export interface BacklogReaderParts {
   readonly dispatcher: () => RunDispatcher<LiveRun>
   readonly lanes: Lanes
   /** Queues the due runs of a task whose turn has come. */
-  readonly admit: (record: LiveRecord, from: Lane) => void
+  readonly admit: (record: LiveRecord) => void
   readonly requestTurnEnd: () => void
   readonly failed: (error: unknown) => void
 }
@@ -27,6 +27,8 @@ export interface BacklogReaderParts {
 /** The tasks that have left their lanes' lists, and whose records must be read. */
 interface Batch {
   readonly lanes: Array<readonly [lane: Lane, ids: readonly string[]]>
+  /** The lanes that an overflow has opened, each with its first entry. That entry is still in the lane. */
+  readonly unnamed: Array<readonly [lane: Lane, entry: ByteString]>
   weight: number
 }
 
@@ -54,14 +56,18 @@ export class BacklogReader {
     const { requests } = this.#parts.lanes
     if (requests.isEmpty || this.#read !== undefined || this.#isStopped) return
     const { store, dispatcher, requestTurnEnd, failed } = this.#parts
-    const batch: Batch = { lanes: [], weight: 0 }
-    for (const lane of [...requests.demanded])
-      if (dispatcher().isServing(lane.name)) this.#take(lane, this.#roomFor(lane), batch)
+    const batch: Batch = { lanes: [], unnamed: [], weight: 0 }
+    for (const lane of [...requests.demanded]) {
+      if (!dispatcher().isServing(lane.name)) continue
+      const first = lane.list.at(0)
+      if (!lane.isNamed && first !== undefined) batch.unnamed.push([lane, first])
+      else this.#take(lane, this.#roomFor(lane), batch)
+    }
     // Records that were changed by their runs stay in memory until the index has caught up.
     if (!store.isOverloaded)
       for (const [name, lanes] of [...requests.toRefill])
         if (dispatcher().isServing(name)) this.#readAhead(lanes, batch)
-    if (batch.lanes.length === 0) return
+    if (batch.lanes.length + batch.unnamed.length === 0) return
     this.#read = this.#load(batch).then(
       () => {
         this.#read = undefined
@@ -110,8 +116,9 @@ export class BacklogReader {
       if (remaining-- === 0 || unread >= UNREAD_LANES_MAX || batch.weight >= weightMax) return
       const room = this.#roomFor(lane) - batch.weight
       if (room <= 0) return
-      // After the pause, the dispatcher demands the lane's first task, which lists the lane again.
-      if (this.#parts.dispatcher().isTenantPaused(lane.name, lane.tenant))
+      const isDry = lane.list.size === 0 && lane.overflow?.mayFill(lane) === false
+      // At its next turn, the dispatcher demands the lane's first task, which lists the lane again.
+      if (isDry || this.#parts.dispatcher().isTenantPaused(lane.name, lane.tenant))
         this.#parts.lanes.requests.delete(lane)
       else if (lane.loading === 0 && !this.#take(lane, room, batch)) unread++
     }
@@ -140,13 +147,31 @@ export class BacklogReader {
       }
     }
     lists.readHead(lane.list)
+    lane.overflow?.fill(lane)
     this.#parts.lanes.requestStored(lane)
     return count > 0
   }
 
-  async #load({ lanes }: Batch): Promise<void> {
-    await this.#parts.store.loadForEngine(lanes.flatMap(([, ids]) => ids))
-    if (!this.#isStopped) for (const [lane, ids] of lanes) this.#admit(lane, ids)
+  async #load({ lanes, unnamed }: Batch): Promise<void> {
+    const firstIds = unnamed.map(([, entry]) => idOfEntry(entry))
+    await this.#parts.store.loadForEngine([...lanes.flatMap(([, ids]) => ids), ...firstIds])
+    if (this.#isStopped) return
+    for (const [lane, ids] of lanes) this.#admit(lane, ids)
+    for (const [lane, entry] of unnamed) this.#name(lane, entry)
+  }
+
+  /** Names a lane after its first task. That task stays in the lane if throttled tenants have filled the dispatcher. */
+  #name(lane: Lane, entry: ByteString): void {
+    const { lists, store, dispatcher } = this.#parts
+    const record = store.inMemory(idOfEntry(entry))
+    if (lane.list.at(0) === entry) {
+      const isStale = record === undefined || lane.overflow?.tryName(lane, record.definition) !== true
+      if (isStale || (lane.at(0) === entry && dispatcher().hasOverflowRoom(lane.name, this.#readAheadMax))) {
+        lane.addLoading(1)
+        return this.#admit(lane, lists.shift(lane.list, 1).map(idOfEntry))
+      }
+    }
+    if (record !== undefined) store.release(record)
   }
 
   #admit(lane: Lane, ids: readonly string[]): void {
@@ -154,7 +179,7 @@ export class BacklogReader {
     for (const id of ids) {
       const record = store.inMemory(id)
       if (record === undefined) continue
-      admit(record, lane)
+      admit(record)
       store.release(record)
     }
     lane.addLoading(-ids.length)

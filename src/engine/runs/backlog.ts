@@ -15,14 +15,19 @@ import { type PayloadWeigher, weightOf } from '../../model/task/payload-weight.t
 import type { DueSummary } from '../store/due-summary.ts'
 import { type LaneKey, lanePrefixOf } from '../store/lane-index.ts'
 import type { ByteString } from '../store/sorted-lists.ts'
-import { type Lane, Lanes } from './backlog-lanes.ts'
+import type { TaskStore } from '../store/task-store.ts'
+import { Lane, Lanes } from './backlog-lanes.ts'
+import type { Overflow } from './backlog-overflow.ts'
 import { BacklogReader, type BacklogReaderParts } from './backlog-reader.ts'
 import type { LaneCursors } from './lane-cursors.ts'
-import type { LiveRecord } from './live-run.ts'
+import type { LiveRecord, LiveRun } from './live-run.ts'
+import { OverflowCounts } from './overflow-counts.ts'
+import { Overflows } from './overflows.ts'
 import { queueEntry, weightOfEntry } from './queue-entry.ts'
 import { requeueTagOf, requeueTimeOf } from './queued-list.ts'
 
 interface BacklogParts extends Omit<BacklogReaderParts, 'admit' | 'lanes'> {
+  readonly store: BacklogReaderParts['store'] & Pick<TaskStore<LiveRun>, 'identity' | 'writesBlockedBy'>
   readonly weigh: PayloadWeigher
   /** Returns true if the due loader has read the range up to this due time. */
   readonly isRead: (range: number, due: number) => boolean
@@ -32,9 +37,7 @@ interface BacklogParts extends Omit<BacklogReaderParts, 'admit' | 'lanes'> {
 
 /** Locates the entry of a task whose record is in memory. */
 interface Place {
-  readonly lane: Lane
-  /** The tenant's own lane, if the entry may have moved there from a shared lane. */
-  readonly otherLane?: Lane | undefined
+  readonly key: LaneKey
   readonly entry: ByteString
   /** False if the record was only read from the index. The lane then has either this entry or none. */
   readonly wasAdded: boolean
@@ -46,9 +49,11 @@ const RESIDENT_SHARE = 1 / 4
 const ADDED_BEFORE_SCAN_FACTOR = 8
 
 export class Backlog {
+  readonly overflowCounts: OverflowCounts
   readonly #residentWeightMax: number
   readonly #parts: BacklogParts
   readonly #lanes: Lanes
+  readonly #overflows: Overflows
   readonly #reader: BacklogReader
   readonly #places = new ChurnMap<string, Place>()
   #residentWeight = 0
@@ -60,20 +65,19 @@ export class Backlog {
   readonly #addedBeforeScanMax: number
   /** The task that has left its lane, while it passes through the lifecycle. */
   #admitted: string | undefined
-  /** True if that task must move from a shared lane to its tenant's own lane. */
-  #mustAdmittedMove = false
 
   constructor(backlogMax: number, parts: BacklogParts) {
     this.#residentWeightMax = backlogMax * RESIDENT_SHARE
     this.#addedBeforeScanMax = backlogMax * ADDED_BEFORE_SCAN_FACTOR
     this.#parts = parts
     this.#lanes = new Lanes(backlogMax, parts)
+    this.#overflows = new Overflows({ ...parts, lanes: this.#lanes, lanesMax: backlogMax })
+    this.overflowCounts = new OverflowCounts(this.#overflows, parts)
     this.#reader = new BacklogReader(backlogMax, {
       ...parts,
       lanes: this.#lanes,
-      admit: (record, from) => {
+      admit: record => {
         this.#admitted = record.id
-        this.#mustAdmittedMove = from.isShared && this.#lanes.mustMove(record.definition)
         parts.adopt(record)
         this.#admitted = undefined
       },
@@ -81,7 +85,7 @@ export class Backlog {
   }
 
   get size(): number {
-    return this.#lanes.taskCount
+    return this.#lanes.taskCount + this.#overflows.taskCount
   }
 
   /** True if any record in memory may have an entry. */
@@ -90,12 +94,12 @@ export class Backlog {
   }
 
   isTurnOf({ id }: LiveRecord): boolean {
-    return this.#admitted === id && !this.#mustAdmittedMove
+    return this.#admitted === id
   }
 
-  /** Returns the lane in which tasks with this handler, priority and tenant are waiting, if any. */
-  laneOf(key: LaneKey): Lane | undefined {
-    return this.#lanes.count === 0 ? undefined : this.#lanes.find(key)
+  /** Returns the lane or the overflow in which tasks with this handler, priority and tenant may be waiting, if any. */
+  laneOf(key: LaneKey): Lane | Overflow | undefined {
+    return (this.#lanes.count === 0 ? undefined : this.#lanes.find(key)) ?? this.#overflows.find(key)
   }
 
   /** Returns true if a task with this handler, priority and tenant must enter a lane, because others may precede it. */
@@ -110,13 +114,21 @@ export class Backlog {
     return this.size > this.#residentWeightMax || this.#residentWeight > this.#residentWeightMax
   }
 
+  /** Omits the lanes that belong to an overflow. */
   lanesOf(queue: string): Iterable<Lane> {
     return this.#lanes.of(queue)
   }
 
-  /** Counts the tasks that are ahead of this task in the lane. */
-  async countAhead(lane: Lane, record: LiveRecord): Promise<number> {
-    return lane.loading + (await this.#parts.lists.countBelow(lane.list, this.#entryOf(record)))
+  overflowsOf(queue: string): Overflow[] {
+    return this.#overflows.ofQueue(queue)
+  }
+
+  /** Counts the tenant's tasks that are ahead of this task in the lane. */
+  async countAhead(lane: Lane | Overflow, record: LiveRecord): Promise<number> {
+    const entry = this.#entryOf(record)
+    return lane instanceof Lane
+      ? lane.loading + (await this.#parts.lists.countBelow(lane.list, entry))
+      : lane.countAhead(record.definition.tenant ?? '', entry)
   }
 
   has({ id }: LiveRecord): boolean {
@@ -127,23 +139,18 @@ export class Backlog {
     this.remove(record)
     const { definition } = record
     const entry = this.#entryOf(record)
-    const isMoving = this.#admitted === record.id && this.#mustAdmittedMove
-    const lane =
-      (isMoving ? this.#lanes.findOwn(definition) : this.#lanes.find(definition)) ??
-      this.#lanes.create(definition, weightOfEntry(entry))
-    this.#places.set(record.id, { lane, entry, wasAdded: true })
+    this.#places.set(record.id, { key: definition, entry, wasAdded: true })
     if ((this.#addedBeforeScan?.add(record.id).size ?? 0) > this.#addedBeforeScanMax) this.rescanning()
     this.#residentWeight += weightOfEntry(entry)
     // The lane may still have this entry, if the task's range was deleted and then copied here again.
-    this.#parts.lists.add(lane.list, entry, false, requeueTagOf(entry, requeueTimeOf(record)))
+    this.#addEntry(definition, entry, false, requeueTagOf(entry, requeueTimeOf(record)))
   }
 
   /** Adds a task whose record is only in the index. */
   addStored(id: string, due: number, summary: DueSummary): void {
     const weight = this.#parts.weigh(summary.payloadBytes)
-    const lane = this.#lanes.find(summary) ?? this.#lanes.create(summary, weight)
     const entry = queueEntry(due, summary.hlc, weight, id)
-    this.#parts.lists.add(lane.list, entry, this.#addedBeforeScan?.has(id) === false)
+    this.#addEntry(summary, entry, this.#addedBeforeScan?.has(id) === false)
   }
 
   /** Called when the due loader has adopted the task. */
@@ -161,17 +168,16 @@ export class Backlog {
     // The entry may belong to a newer task with the same ID.
     if (place === undefined || (record.gone && this.#parts.store.inMemory(record.id) !== undefined)) return
     this.evicted(record)
-    this.#parts.lists.delete(place.lane.list, place.entry)
-    if (place.otherLane !== undefined) this.#parts.lists.delete(place.otherLane.list, place.entry)
+    const lane = this.laneOf(place.key)
+    if (lane instanceof Lane) this.#parts.lists.delete(lane.list, place.entry)
+    else lane?.delete(place.key.tenant ?? '', place.entry)
   }
 
   /** Called when a record has been read from the index. After a change, the record no longer leads to its entry. */
   loaded(record: LiveRecord): void {
-    const lane = this.laneOf(record.definition)
-    if (lane === undefined) return
+    if (this.laneOf(record.definition) === undefined) return
     this.evicted(record)
-    const otherLane = lane.isShared ? this.#lanes.findOwn(record.definition) : undefined
-    this.#places.set(record.id, { lane, otherLane, entry: this.#entryOf(record), wasAdded: false })
+    this.#places.set(record.id, { key: record.definition, entry: this.#entryOf(record), wasAdded: false })
   }
 
   /** Called when a record has left memory. Its entry remains. */
@@ -206,16 +212,31 @@ export class Backlog {
   }
 
   refill(): void {
+    this.overflowCounts.releaseBlockedCallers()
     this.#reader.refill()
   }
 
   /** Queues the first tasks of every lane. Called once those tasks are known. */
   start(): void {
     for (const lane of this.#lanes.start()) this.#reader.admitLoaded(lane)
+    for (const overflow of this.#overflows.all) overflow.update()
   }
 
   stop(): Promise<void> {
+    this.overflowCounts.stop()
     return this.#reader.stop()
+  }
+
+  /** `isNew` promises that the task has no entry. */
+  #addEntry(key: LaneKey, entry: ByteString, isNew: boolean, tag?: number): void {
+    const { queue, policy, tenant = '' } = key
+    const lane =
+      this.laneOf(key) ??
+      (this.#lanes.hasRoom(queue, policy.priority)
+        ? this.#lanes.create(key, weightOfEntry(entry))
+        : this.#overflows.create(queue, policy.priority))
+    if (lane instanceof Lane) this.#parts.lists.add(lane.list, entry, isNew, tag)
+    else lane.add(tenant, entry, isNew, tag)
   }
 
   #entryOf({ dueAt, hlc, definition, id }: LiveRecord): ByteString {

@@ -173,7 +173,10 @@ export class OrderedTasks {
   }
 
   /** Calls `use` while `waitingOf` counts all tasks of these tasks' tenants. */
-  withCountsOf<T>(tasks: readonly Definition[], use: () => T | Promise<T>): Promise<T> {
+  withCountsOf<T>(
+    tasks: ReadonlyArray<Pick<Definition, 'name' | 'tenant'>>,
+    use: () => T | Promise<T>,
+  ): Promise<T> {
     const { ranges } = this.#parts.store.identity.meta
     const names = tasks.map(({ name, tenant = '' }) => ({
       key: sequenceKeyOf({ name, tenant, policy: DEFAULT_POLICY }),

@@ -29,6 +29,6 @@ export function requeueTimeOf(record: LiveRecord): number {
 }
 
 /** A task that was scheduled for the past has waited only since its creation. */
-function dueTimeOf(entry: ByteString): number {
+export function dueTimeOf(entry: ByteString): number {
   return Math.max(timeOfEntry(entry), stampOfEntry(entry) / 1000)
 }

@@ -167,7 +167,9 @@ export class RecordCache {
       cursors: () => this.#scans.cursors,
       found: (name, tenant) =>
         lifecycle.dispatcher.ownWaiting(name, tenant) +
-        (tenant === undefined ? 0 : this.orderedTasks.waitingOf(name, tenant)),
+        (tenant === undefined
+          ? 0
+          : this.orderedTasks.waitingOf(name, tenant) + this.backlog.overflowCounts.waitingOf(name, tenant)),
       stored: () => store.counts.byHandler(clock.now(), ownership().isShared ? ownedRanges() : undefined),
     })
   }

@@ -34,6 +34,28 @@ export interface DetachedList
   readonly tags: SavedTags | undefined
 }
 
+/** The first entries of a range. A page is valid only during the call that receives it. */
+export interface ListPage {
+  readonly entries: readonly ByteString[]
+  /** The range may have further entries above this bound. Undefined if the page has the whole range. */
+  readonly cutAt: ByteString | undefined
+  tagOf(entry: ByteString): number | undefined
+  /** Deletes some of the page's entries from the list. */
+  remove(entries: readonly ByteString[]): void
+}
+
+/** A request for the entries from `from` up to, but excluding, `to`. */
+interface RangeRequest<T> {
+  readonly list: SortedList
+  readonly from: ByteString
+  readonly to: ByteString
+  readonly use: (result: T) => void
+}
+
+interface PageRequest extends RangeRequest<ListPage> {
+  readonly max: number
+}
+
 interface SortedListsParts {
   readonly store: SharedStore
   /** Returns a short ASCII ID that no other process uses. */
@@ -62,6 +84,8 @@ export class SortedList {
   readonly resized: (by: number) => void
   /** False if `isObsolete` does not apply to the entries. */
   readonly canBeObsolete: boolean
+  /** The number of bytes at the start of each entry that `isObsolete` must skip. */
+  readonly prefixLength: number = 0
   // Only SortedLists modifies the following fields.
   inMemory: ByteString[] = []
   storedCount = 0
@@ -101,6 +125,9 @@ export class SortedList {
     return first === undefined || (untaggedFrom !== undefined && untaggedFrom < first) ? untaggedFrom : first
   }
 
+  /** Called when `size` begins or ceases to count the entry, except by `shift` and `discard`. */
+  entryCounted(_entry: ByteString, _by: 1 | -1): void {}
+
   /** Returns the entry at this position, or undefined if it does not exist or the store must be read first. */
   at(index: number): ByteString | undefined {
     const entry = this.inMemory[index]
@@ -133,6 +160,8 @@ export class SortedLists {
   readonly #toRead = new Set<SortedList>()
   /** The lists whose first stored entry without a tag must be found. */
   readonly #toSeek = new Set<SortedList>()
+  readonly #rangesToRead: PageRequest[] = []
+  readonly #rangesToCount: Array<RangeRequest<number>> = []
   readonly #reservedPrefixes = new Set<ByteString>()
   /** The companion's writes in this round. Undefined deletes the key. */
   readonly #values = new Map<ByteString, Uint8Array | undefined>()
@@ -163,17 +192,15 @@ export class SortedLists {
     if (list.inMemory.length - at > MOVED_ENTRIES_MAX) this.#needsSpill = true
     this.#inMemoryCount++
     if (list.size === 1) this.#nonEmpty.add(list)
+    list.entryCounted(entry, 1)
     list.resized(1)
   }
 
   /** Deletes the entry if the list has it. */
   delete(list: SortedList, entry: ByteString): void {
     const at = list.rankOf(entry)
-    if (list.inMemory[at] === entry) {
-      list.inMemory.splice(at, 1)
-      list.tags?.inMemory.delete(entry)
-      this.#removed(list, 1, 0)
-    } else this.#deleteStored(list, entry)
+    if (list.inMemory[at] === entry) this.#removeInMemory(list, at)
+    else this.#deleteStored(list, entry)
     // Without this read, `lowerBound` would stay at a deleted entry.
     this.readHead(list)
   }
@@ -193,20 +220,32 @@ export class SortedLists {
     if (list.storedCount > 0 && list.at(0) === undefined) this.#toRead.add(list)
   }
 
-  /** Counts the entries below `entry`, including the stored ones. */
-  async countBelow(list: SortedList, entry: ByteString): Promise<number> {
-    let count = list.rankOf(entry)
-    if (list.storedCount === 0 || entry > list.storedTo) return count + list.storedCount
-    const key = list.keyPrefix + entry
-    let from = list.keyPrefix + list.storedFrom
+  /** Counts the entries from `from` up to `entry`, including the stored ones. Concurrent changes can distort the count. */
+  async countBelow(list: SortedList, entry: ByteString, from: ByteString = ''): Promise<number> {
+    const count = list.rankOf(entry) - list.rankOf(from)
+    if (list.storedCount === 0 || (from === '' && entry > list.storedTo)) return count + list.storedCount
+    const { keyPrefix, storedFrom } = list
     // The latest spill may not have reached the store yet.
     await this.#round
-    while (from < key) {
-      const page = await this.#read(bytesOf(from), bytesOf(key), BATCH_MAX, false)
-      count += page.length
-      from = page.length === 0 ? key : `${page.at(-1)?.[0]}\0`
-    }
-    return count
+    return count + (await this.#countKeys(keyPrefix + (from || storedFrom), keyPrefix + entry))
+  }
+
+  /** Calls `use` in a later round with the number of entries that the range has at that moment. */
+  countRange(list: SortedList, from: ByteString, to: ByteString, use: (count: number) => void): void {
+    this.#rangesToCount.push({ list, from, to, use })
+    this.#parts.requestTurnEnd()
+  }
+
+  /** Calls `use` in a later round with the range's first entries. `max` stored entries must fit in one page of a cursor. */
+  readRange(
+    list: SortedList,
+    from: ByteString,
+    to: ByteString,
+    max: number,
+    use: (page: ListPage) => void,
+  ): void {
+    this.#rangesToRead.push({ list, from, to, max, use })
+    this.#parts.requestTurnEnd()
   }
 
   /** Empties a list that will not be used again. */
@@ -277,9 +316,12 @@ export class SortedLists {
     for (const list of this.#nonEmpty) {
       if (!list.canBeObsolete) continue
       const before = list.inMemory.length
-      list.inMemory = list.inMemory.filter(entry => !this.#parts.isObsolete(entry))
-      for (const entry of list.tags?.inMemory.keys() ?? [])
-        if (this.#parts.isObsolete(entry)) list.tags?.inMemory.delete(entry)
+      list.inMemory = list.inMemory.filter(entry => {
+        if (!this.#isObsolete(list, entry)) return true
+        list.tags?.inMemory.delete(entry)
+        list.entryCounted(entry, -1)
+        return false
+      })
       this.#removed(list, before - list.inMemory.length, 0)
     }
     if (this.#byKeyPrefix.size > 0) this.#startSweep()
@@ -302,7 +344,7 @@ export class SortedLists {
     if (this.#round !== undefined || this.#isStopped) return
     const pending = this.#deletions.size + this.#toRead.size + this.#toSeek.size
     if (
-      pending === 0 &&
+      pending + this.#rangesToRead.length + this.#rangesToCount.length === 0 &&
       this.#sweep === undefined &&
       !this.#isFull &&
       this.#parts.companion?.().hasWork !== true
@@ -327,6 +369,10 @@ export class SortedLists {
   /** Each list may hold its first entries even beyond the limit, so that a spill cannot undo a read. */
   get #isFull(): boolean {
     return this.#needsSpill || this.#inMemoryCount > Math.max(this.#inMemoryMax, 2 * this.#nonEmpty.size)
+  }
+
+  #isObsolete(list: SortedList, entry: ByteString): boolean {
+    return list.canBeObsolete && this.#parts.isObsolete(entry.slice(list.prefixLength))
   }
 
   #startSweep(): void {
@@ -354,6 +400,21 @@ export class SortedLists {
     return tag
   }
 
+  #removeInMemory(list: SortedList, at: number): void {
+    const [entry] = list.inMemory.splice(at, 1) as [ByteString]
+    list.tags?.inMemory.delete(entry)
+    list.entryCounted(entry, -1)
+    this.#removed(list, 1, 0)
+  }
+
+  /** Call this when a stored entry is deleted. */
+  #removeStored(list: SortedList, key: ByteString, value: Uint8Array): void {
+    this.#takeStoredTag(list, key, value)
+    if (list.storedCount === 0) return
+    list.entryCounted(key.slice(list.keyPrefix.length), -1)
+    this.#removed(list, 0, 1)
+  }
+
   #removed(list: SortedList, fromMemory: number, fromStore: number): void {
     if (fromMemory + fromStore === 0) return
     if (list.tags?.isEmpty === true) list.tags = undefined
@@ -373,6 +434,11 @@ export class SortedLists {
     if (this.#deletions.size > 0) await this.#applyDeletions()
     if (this.#isFull) await this.#spill()
     if (this.#toRead.size > 0 && !this.#isStopped) await this.#readHeads()
+    if (this.#rangesToCount.length > 0 && !this.#isStopped)
+      await Promise.all(
+        this.#rangesToCount.splice(0, CONCURRENT_READS_MAX).map(each => this.#countRange(each)),
+      )
+    if (this.#rangesToRead.length > 0 && !this.#isStopped) await this.#readRanges()
     if (this.#sweep !== undefined && !this.#isStopped) await this.#sweepPage(this.#sweep)
     if (this.#toSeek.size > 0 && !this.#isStopped)
       await Promise.all(firstOf(this.#toSeek, CONCURRENT_READS_MAX).map(list => this.#seekUntagged(list)))
@@ -402,10 +468,7 @@ export class SortedLists {
       values[i] === undefined ? [] : { key, list, value: values[i] },
     )
     for (const [key] of batch) this.#deletions.delete(key)
-    for (const { key, list, value } of found) {
-      this.#takeStoredTag(list, key, value)
-      if (list.storedCount > 0) this.#removed(list, 0, 1)
-    }
+    for (const { key, list, value } of found) this.#removeStored(list, key, value)
     await this.#deleteKeys(found.map(({ key }) => key))
   }
 
@@ -476,8 +539,11 @@ export class SortedLists {
     const entries: ByteString[] = []
     for (const [key, value] of page) {
       const tag = this.#takeStoredTag(list, key, value)
-      if (this.#deletions.delete(key)) continue
       const entry = key.slice(keyPrefix.length)
+      if (this.#deletions.delete(key)) {
+        list.entryCounted(entry, -1)
+        continue
+      }
       entries.push(entry)
       if (tag !== undefined) list.tags?.inMemory.set(entry, tag)
     }
@@ -488,6 +554,72 @@ export class SortedLists {
     this.#removed(list, 0, keys.length - entries.length)
     if (entries.length === 0) this.readHead(list)
     return keys
+  }
+
+  async #countRange({ list, from, to, use }: RangeRequest<number>): Promise<void> {
+    const { keyPrefix, storedCount } = list
+    const stored = storedCount === 0 ? 0 : await this.#countKeys(keyPrefix + from, keyPrefix + to)
+    use(stored + list.rankOf(to) - list.rankOf(from))
+  }
+
+  async #countKeys(from: ByteString, to: ByteString): Promise<number> {
+    let count = 0
+    for (let at = from; at < to; ) {
+      const page = await this.#read(bytesOf(at), bytesOf(to), BATCH_MAX, false)
+      count += page.length
+      at = page.length === 0 ? to : `${page.at(-1)?.[0]}\0`
+    }
+    return count
+  }
+
+  async #readRanges(): Promise<void> {
+    const requests = this.#rangesToRead.splice(0, CONCURRENT_READS_MAX)
+    const pages = await Promise.all(
+      requests.map(({ list: { keyPrefix, storedCount }, from, to, max }) =>
+        storedCount === 0 ? [] : this.#read(bytesOf(keyPrefix + from), bytesOf(keyPrefix + to), max, true),
+      ),
+    )
+    const removed = new Set<ByteString>()
+    for (const [i, request] of requests.entries())
+      if (!this.#isStopped) request.use(this.#pageOf(request, pages[i] as StoredEntry[], removed))
+    this.#parts.requestTurnEnd()
+    await this.#deleteKeys([...removed])
+  }
+
+  /** Merges the stored entries with those in memory. `removed` collects keys, because the ranges of a round may overlap. */
+  #pageOf(
+    { list, from, to, max }: PageRequest,
+    read: readonly StoredEntry[],
+    removed: Set<ByteString>,
+  ): ListPage {
+    const { keyPrefix } = list
+    const stored = new Map<ByteString, Uint8Array>()
+    for (const [key, value] of read)
+      if (!removed.has(key) && !this.#deletions.has(key)) stored.set(key.slice(keyPrefix.length), value)
+    const start = list.rankOf(from)
+    const inMemory = list.inMemory.slice(start, Math.min(start + max, list.rankOf(to)))
+    const [cutAt] = [read[max - 1]?.[0].slice(keyPrefix.length), inMemory[max - 1]].sort()
+    const all = [...stored.keys(), ...inMemory].filter(entry => cutAt === undefined || entry <= cutAt).sort()
+    const remove = (entries: readonly ByteString[]): void => {
+      for (const entry of entries) {
+        const value = stored.get(entry)
+        if (value === undefined) this.#removeInMemory(list, list.rankOf(entry))
+        else {
+          removed.add(keyPrefix + entry)
+          this.#removeStored(list, keyPrefix + entry, value)
+        }
+      }
+    }
+    // An obsolete entry could escape the sweep by moving to another list.
+    const { obsolete = [], entries = [] } = Object.groupBy(all, entry =>
+      this.#isObsolete(list, entry) ? 'obsolete' : 'entries',
+    )
+    remove(obsolete)
+    const tagOf = (entry: ByteString): number | undefined => {
+      const value = stored.get(entry)
+      return value === undefined ? list.tags?.inMemory.get(entry) : tagOfValue(value)
+    }
+    return { entries, cutAt, tagOf, remove }
   }
 
   /** Advances the list's `untaggedFrom` by at most one page. */
@@ -512,9 +644,8 @@ export class SortedLists {
     const obsolete = page.filter(([key, value]) => {
       const list = this.#byKeyPrefix.get(key.slice(0, this.#keyPrefixLength))
       if (list === undefined) return !this.#isCompanionKey(key)
-      if (!list.canBeObsolete || !this.#parts.isObsolete(key.slice(this.#keyPrefixLength))) return false
-      this.#takeStoredTag(list, key, value)
-      this.#removed(list, 0, 1)
+      if (!this.#isObsolete(list, key.slice(this.#keyPrefixLength))) return false
+      this.#removeStored(list, key, value)
       return true
     })
     await this.#deleteKeys(obsolete.map(([key]) => key))

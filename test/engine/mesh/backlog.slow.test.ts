@@ -20,12 +20,14 @@ const OPTIONS = {
 const TASKS = 800
 
 test.each([
-  ['at-least-once', false],
-  ['exactly-once', false],
-  ['at-least-once', true],
+  ['at-least-once', false, 10],
+  ['exactly-once', false, 10],
+  ['at-least-once', true, 10],
+  ['at-least-once', false, 400],
+  ['exactly-once', false, 400],
 ])(
-  '%s tasks are counted once and run once after their ranges have moved (inOrder: %s)',
-  async (guarantee, inOrder) => {
+  '%s tasks are counted once and run once after their ranges have moved (inOrder: %s, %i tenants)',
+  async (guarantee, inOrder, tenants) => {
     const bed = await StrictFixture.start({}, OPTIONS)
     const expectWaiting = async (count: number) => {
       await bed.advance(20_000)
@@ -35,7 +37,7 @@ test.each([
     for (let at = 0; at < TASKS; at += 50) {
       const taskOf = (i: number) => ({
         name: 'work',
-        tenant: `t${i % 10}`,
+        tenant: `t${(at + i) % tenants}`,
         payload: at + i,
         guarantee,
         inOrder,

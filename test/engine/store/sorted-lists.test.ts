@@ -92,6 +92,46 @@ test.each([1, 2, 3, 4, 5, 6, 7, 8])(
   },
 )
 
+test.each([1, 2, 3, 4])('ranges are read, removed and counted like those of a set (seed %i)', async seed => {
+  const { random, open, run, storedKeys } = await setUp(`ranges ${seed}`)
+  const lists = open('a')
+  const { list, model } = modelledList()
+  const counted: string[] = []
+  list.entryCounted = (entry, by) =>
+    void (by > 0 ? counted.push(entry) : counted.splice(counted.indexOf(entry), 1))
+  const drawEntry = () => String.fromCharCode(below(random, 52) * 5)
+  let [pages, counts] = [0, 0]
+  for (let step = 0; step < 2000; step++) {
+    const [from, to] = [drawEntry(), drawEntry()].sort()
+    const inRange = (entries: Iterable<string>) => [...entries].filter(e => e >= from && e < to).sort()
+    const [entry, choice] = [drawEntry(), below(random, 100)]
+    if (choice < 50) {
+      lists.add(list, entry, !model.has(entry))
+      model.add(entry)
+    } else if (choice < 60) {
+      lists.delete(list, entry)
+      model.delete(entry)
+    } else if (choice < 75)
+      lists.readRange(list, from, to, 1 + below(random, 8), ({ entries, cutAt, remove }) => {
+        expect(entries).toEqual(inRange(model).filter(e => cutAt === undefined || e <= cutAt))
+        const removed = entries.filter(() => below(random, 3) === 0)
+        remove(removed)
+        for (const each of removed) model.delete(each)
+        pages++
+      })
+    else if (choice < 80)
+      lists.countRange(list, from, to, count => {
+        expect(count).toBe(inRange(counted).length)
+        counts++
+      })
+    else await run(lists, random.float())
+  }
+  await run(lists)
+  expect(Math.min(pages, counts)).toBeGreaterThan(50)
+  expect(counted.sort()).toEqual([...model].sort())
+  expect(await storedKeys()).toBe(model.size - list.inMemory.length)
+})
+
 test('a sweep of several pages deletes obsolete entries and those of an earlier process', async () => {
   const { open, run, storedKeys } = await setUp('sweep')
   const lists = open('a')

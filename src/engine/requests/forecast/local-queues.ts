@@ -6,6 +6,7 @@ import type { QueueLane, QueueLoad } from '../../../model/wire/queue-load.ts'
 import type { Dispatcher } from '../../dispatch/dispatcher.ts'
 import type { ForwardedRun } from '../../dispatch/forwarded-run.ts'
 import type { Limits } from '../../limits/limits.ts'
+import { Overflow } from '../../runs/backlog-overflow.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import type { RecordCache } from '../../runs/record-cache.ts'
 
@@ -81,9 +82,13 @@ export function localQueues(
     const lane = first ? laneOf(first) : { queue, priority: 0, tenant: '', sequence: { key, width: 0 } }
     add([], lane, count)
   }
-  for (const queue of queues)
+  for (const queue of queues) {
     for (const { priority, tenant, size } of recordCache.backlog.lanesOf(queue))
       add([], { queue, priority, tenant }, size)
+    // The tenants of an overflow are unknown, so their tasks count as tasks without a tenant.
+    for (const { priority, size } of recordCache.backlog.overflowsOf(queue))
+      add([], { queue, priority, tenant: '' }, size)
+  }
 
   const all = [...lanes.values()]
   return {
@@ -97,7 +102,14 @@ export function localQueues(
       const ahead = definition.policy.inOrder === true ? await orderedTasks.countAhead(record) : undefined
       if (ahead !== undefined) return behindRuns(sequenceKeyOf(definition), ahead)
       const lane = backlog.laneOf(definition)
-      return lane && behindRuns(laneKey(lane.name, lane), await backlog.countAhead(lane, record))
+      if (lane === undefined) return undefined
+      const index = await backlog.countAhead(lane, record)
+      if (!(lane instanceof Overflow)) return behindRuns(laneKey(lane.name, lane), index)
+      const { queue, tenant = '' } = definition
+      const { priority } = lane
+      return dispatcher.isTenantPaused(queue, tenant)
+        ? { lane: { queue, priority, tenant, count: index + 1 }, index }
+        : behindRuns(laneKey(queue, { priority, tenant: '' }), index)
     },
     load: {
       node,
@@ -116,7 +128,7 @@ export function localQueues(
         queues.some(
           queue =>
             recordCache.orderedTasks.pager.pages.hasTasksOf(queue) ||
-            [...recordCache.backlog.lanesOf(queue)].some(lane => lane.isShared),
+            recordCache.backlog.overflowsOf(queue).length > 0,
         ),
     },
   }

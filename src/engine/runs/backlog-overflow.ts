@@ -1,0 +1,373 @@
+/**
+ * Holds the waiting tasks of one handler and priority whose tenants exceed the limit on lanes. Such a tenant needs no
+ * memory, because its entries are in one sorted list (overflow-list.ts).
+ *
+ * The overflow has one place in the dispatcher's rotation. At its turn, a *pass* reads the list and opens a lane for each
+ * tenant, one batch at a time. An *open lane* has the tenant's first entries, and reads further ones from the list. After
+ * its turn, the lane stays open if it gets a *seat*, and closes otherwise. A throttled tenant's lane stays open without
+ * a seat, so that no pass has to return to it.
+ *
+ * Invariants, tested by test/node/backlog-tenants.slow.test.ts:
+ * - An entry is in its tenant's open lane if it is not above the lane's `until`. Otherwise it is in the list.
+ * - A tenant with entries in the list is in `#continued`, or a current or requested pass will reach it.
+ */
+
+import { BEFORE_ALL_TIMES, NEVER } from '../../model/task/record.ts'
+import type { RunDispatcher } from '../dispatch/dispatcher.ts'
+import { OVERFLOW_TENANT, type QueueTail } from '../dispatch/due-run.ts'
+import type { LaneKey } from '../store/lane-index.ts'
+import type { ByteString, ListPage, SortedLists } from '../store/sorted-lists.ts'
+import { Lane, type LaneSource, type Lanes } from './backlog-lanes.ts'
+import type { LiveRun } from './live-run.ts'
+import { END_OF_LIST, endOfTenant, HASH_BYTES, OverflowList } from './overflow-list.ts'
+import { weightOfEntry } from './queue-entry.ts'
+import { dueTimeOf, requeueTagOf } from './queued-list.ts'
+
+export interface OverflowParts {
+  readonly lanes: Lanes
+  readonly lists: SortedLists
+  readonly dispatcher: () => RunDispatcher<LiveRun>
+  readonly requestTurnEnd: () => void
+  /** The limit on lanes. */
+  readonly lanesMax: number
+  /** The totals of all overflows, without the tasks in open lanes. */
+  readonly totals: { tasks: number; seated: number }
+  readonly salt: string
+  readonly removed: () => void
+}
+
+class OpenLane extends Lane {
+  hash: ByteString = ''
+  /** The last entry that has moved from the list to the lane. */
+  until: ByteString = ''
+  /** True if the lane was opened without a seat, until its turn has ended. */
+  isVisitor = true
+  isThrottled = false
+  isReading = false
+
+  get isSeated(): boolean {
+    return !this.isVisitor && !this.isThrottled
+  }
+}
+
+interface Pass {
+  from: ByteString
+  /** A tenant whose first task is newer waits for the next pass. New tenants could otherwise prolong this one. */
+  readonly latestAt: number
+  isReading: boolean
+}
+
+/** There are this many seats for each lane of the limit or of the guarantee. Unused lanes also count as seats. */
+const SEATS_PER_LANE = 1 / 8
+/** The weight of the tasks for which a pass opens lanes together, as a fraction of the limit on lanes. */
+const BATCH_FRACTION = 1 / 32
+const PAGE_MIN = 16
+/** A pass reads smaller pages while the tenants have more entries than this, because it skips most of them. */
+const SKIPPED_ENTRIES_MAX = 32
+/** The number of entries that a lane with a seat reads at a time, unless its window is larger. */
+const FILL_MIN = 64
+/** A store may shorten a longer page (ports/store.ts). */
+const PAGE_MAX = 512
+
+export class Overflow implements QueueTail, LaneSource {
+  readonly name: string
+  readonly priority: number
+  readonly tenant: string = OVERFLOW_TENANT
+  readonly list: OverflowList
+  readonly #parts: OverflowParts
+  readonly #lanes: Lanes
+  readonly #lists: SortedLists
+  /** The open lanes by hash. */
+  readonly #open = new Map<ByteString, OpenLane>()
+  /** The open lanes whose tenants may have entries in the list. */
+  readonly #continued = new Set<OpenLane>()
+  #unnamedCount = 0
+  #seatedCount = 0
+  /** The latest time at which a task of the list became due, in epoch ms. */
+  #latestAt = BEFORE_ALL_TIMES
+  #needsPass = false
+  #pass: Pass | undefined
+  #pageSize = PAGE_MAX
+  /** True from the start of a pass until all its lanes have joined the rotation. */
+  #isInTurn = false
+  #isAttached = false
+  #isRemoved = false
+
+  constructor(name: string, priority: number, parts: OverflowParts) {
+    this.name = name
+    this.priority = priority
+    this.#parts = parts
+    this.#lanes = parts.lanes
+    this.#lists = parts.lists
+    this.list = new OverflowList(parts.lists, parts.salt, by => this.#resized(by))
+  }
+
+  /** Includes the tasks in open lanes. */
+  get size(): number {
+    let size = this.list.size
+    for (const lane of this.#open.values()) size += lane.size
+    return size
+  }
+
+  /** When the oldest task was queued, in epoch ms. */
+  get queuedSince(): number {
+    let since = this.list.tags?.min ?? NEVER
+    for (const { list } of this.#open.values()) if (list.size > 0) since = Math.min(since, list.queuedSince)
+    return since
+  }
+
+  /** Counts the tenant's tasks that the dispatcher does not know. The stored ones need `OverflowList.holdCount`. */
+  countOf(tenant: string): number {
+    const hash = this.list.hashOf(tenant)
+    const lane = this.#open.get(hash)
+    return this.list.countOf(hash) + (lane?.isNamed === false ? lane.size : 0)
+  }
+
+  /** Counts the tenant's tasks that are ahead of this entry. */
+  async countAhead(tenant: string, entry: ByteString): Promise<number> {
+    const hash = this.list.hashOf(tenant)
+    const lane = this.#open.get(hash)
+    const inLane = lane === undefined ? 0 : lane.loading + (await this.#lists.countBelow(lane.list, entry))
+    return inLane + (await this.#lists.countBelow(this.list, hash + entry, hash))
+  }
+
+  add(tenant: string, entry: ByteString, isNew: boolean, tag: number | undefined): void {
+    const lanes = this.#lanes
+    const hash = this.list.hashOf(tenant)
+    let lane = this.#open.get(hash)
+    if (lane !== undefined) {
+      const { until, isNamed } = lane
+      if (entry <= until) return this.#lists.add(lane.list, entry, isNew, tag)
+      if (isNamed && !this.#continued.has(lane) && lanes.hasRoom(this.name, this.priority)) {
+        this.#forget(lane)
+        lanes.makeOrdinary(lane)
+        this.#lists.add(lane.list, entry, isNew, tag)
+        return this.update()
+      }
+    } else if (lanes.hasStarted && this.#freeSeats > 0) lane = this.#openLane(hash, tenant, entry)
+    if (lane === undefined) this.#needsPass = true
+    else this.#continued.add(lane)
+    this.#latestAt = Math.max(this.#latestAt, dueTimeOf(entry))
+    this.#lists.add(this.list, hash + entry, isNew, tag ?? dueTimeOf(entry))
+    this.update()
+  }
+
+  delete(tenant: string, entry: ByteString): void {
+    const hash = this.list.hashOf(tenant)
+    const lane = this.#open.get(hash)
+    if (lane !== undefined && entry <= lane.until) this.#lists.delete(lane.list, entry)
+    else this.#lists.delete(this.list, hash + entry)
+  }
+
+  /** Makes the overflow join or leave the rotation, and removes it once it is empty. */
+  update(): void {
+    if (this.#isRemoved || !this.#lanes.hasStarted) return
+    if (this.list.size === 0) {
+      this.#pass = undefined
+      this.#needsPass = false
+      for (const lane of this.#continued) this.#endOfTasksReached(lane)
+    }
+    if (this.#isInTurn && this.#pass === undefined && this.#unnamedCount === 0) {
+      this.#isInTurn = false
+      this.#setAttached(false)
+    }
+    this.#setAttached(this.#isInTurn || this.#needsPass)
+    if (this.#isAttached || this.list.size + this.#open.size > 0) return
+    this.#isRemoved = true
+    this.#parts.removed()
+  }
+
+  #resized(by: number): void {
+    const dispatcher = this.#parts.dispatcher()
+    this.#parts.totals.tasks += by
+    if (by > 0) return dispatcher.hold(this.name, by)
+    if (this.list.size === 0) this.update()
+    dispatcher.release(this.name, -by)
+  }
+
+  // --- Passes
+
+  headResized(): void {}
+
+  /** Opens the next batch of lanes. */
+  demand(): void {
+    if (this.#unnamedCount > 0) return
+    if (this.#pass === undefined && this.#needsPass) {
+      this.#needsPass = false
+      this.#isInTurn = true
+      this.#pass = { from: '', latestAt: this.#latestAt, isReading: false }
+    }
+    if (this.#pass?.isReading === false)
+      this.#readBatch(this.#pass, Math.max(2, this.#parts.lanesMax * BATCH_FRACTION))
+  }
+
+  #readBatch(pass: Pass, weightMax: number): void {
+    pass.isReading = true
+    this.#lists.readRange(this.list, pass.from, END_OF_LIST, this.#pageSize, page => {
+      pass.isReading = false
+      if (this.#pass !== pass) return
+      const weightLeft = this.#openLanes(pass, page, weightMax)
+      if (pass.from === END_OF_LIST) this.#pass = undefined
+      if (this.#pass === pass && weightLeft > 0) this.#readBatch(pass, weightLeft)
+      this.update()
+    })
+  }
+
+  /** Opens lanes until their first tasks have this weight, and advances the pass. Returns the unused weight. */
+  #openLanes(pass: Pass, page: ListPage, weightMax: number): number {
+    const byTenant = Map.groupBy(page.entries, entry => entry.slice(0, HASH_BYTES))
+    const isSparse = page.entries.length > byTenant.size * SKIPPED_ENTRIES_MAX
+    this.#pageSize = isSparse
+      ? Math.max(PAGE_MIN, this.#pageSize / 2)
+      : Math.min(PAGE_MAX, this.#pageSize * 2)
+    const cutHash = page.cutAt?.slice(0, HASH_BYTES)
+    let weightLeft = weightMax
+    for (const [hash, entries] of byTenant) {
+      if (weightLeft <= 0) return 0
+      pass.from = endOfTenant(hash)
+      const first = (entries[0] as ByteString).slice(HASH_BYTES)
+      if (this.#open.has(hash)) continue
+      if (dueTimeOf(first) > pass.latestAt) {
+        this.#needsPass = true
+        continue
+      }
+      const lane = this.#openLane(hash, undefined, first)
+      this.#move(lane, page, entries, lane.isVisitor ? 1 : PAGE_MAX, hash === cutHash)
+      weightLeft -= weightOfEntry(first)
+    }
+    // A page must begin with a tenant's first entry.
+    if (cutHash === undefined) pass.from = END_OF_LIST
+    else if (cutHash > pass.from) pass.from = cutHash
+    return weightLeft
+  }
+
+  #setAttached(isAttached: boolean): void {
+    if (isAttached === this.#isAttached) return
+    this.#isAttached = isAttached
+    if (isAttached) this.#parts.dispatcher().attachTail(this)
+    else this.#parts.dispatcher().detachTail(this)
+    this.#parts.requestTurnEnd()
+  }
+
+  // --- Open lanes
+
+  /** Gives an unnamed lane the tenant of its first task. Returns false if the task no longer belongs to the lane. */
+  tryName(lane: OpenLane, { queue, policy, tenant = '' }: LaneKey): boolean {
+    if (queue !== this.name || policy.priority !== this.priority || this.list.hashOf(tenant) !== lane.hash)
+      return false
+    lane.tenant = tenant
+    lane.isNamed = true
+    this.#unnamedCount--
+    this.#lanes.requests.delete(lane)
+    this.#lanes.attach(lane, true)
+    this.update()
+    return true
+  }
+
+  /** Returns true if an empty lane may read from the list. Without a seat, it must stay empty so that it can close. */
+  mayFill(lane: OpenLane): boolean {
+    return this.#continued.has(lane) && (this.#keepsSeat(lane) || this.#lanes.requests.demanded.has(lane))
+  }
+
+  /** Moves the tenant's next entries to its lane, if that lane is empty. */
+  fill(lane: OpenLane): void {
+    if (lane.list.size > 0 || lane.isReading || !this.mayFill(lane)) return
+    const { hash } = lane
+    const wanted = Math.min(PAGE_MAX - 1, Math.max(FILL_MIN, Math.floor(this.#lanes.window)))
+    const count = this.#keepsSeat(lane) ? wanted : 1
+    lane.isReading = true
+    this.#lists.readRange(this.list, hash, endOfTenant(hash), count + 1, page => {
+      lane.isReading = false
+      if (!this.#continued.has(lane)) return
+      this.#move(lane, page, page.entries, count, page.cutAt !== undefined)
+      this.update()
+    })
+  }
+
+  laneThrottled(lane: OpenLane, isThrottled: boolean): void {
+    this.#change(lane, { isThrottled })
+  }
+
+  laneServed(lane: OpenLane): void {
+    this.#change(lane, { isVisitor: false })
+    if (lane.size > 0 || this.#keepsSeat(lane)) return
+    this.#needsPass = true
+    this.#close(lane)
+    this.update()
+  }
+
+  laneEmptied(lane: OpenLane): void {
+    if (this.#continued.has(lane)) return
+    this.#endOfTasksReached(lane)
+    this.update()
+  }
+
+  /** Moves up to `max` of the tenant's entries to its lane. With `isCut`, the tenant has entries beyond the page. */
+  #move(lane: OpenLane, page: ListPage, entries: readonly ByteString[], max: number, isCut: boolean): void {
+    const moved = entries.slice(0, max)
+    for (const prefixed of moved) {
+      const entry = prefixed.slice(HASH_BYTES)
+      lane.until = entry
+      this.#lists.add(lane.list, entry, true, requeueTagOf(entry, page.tagOf(prefixed) ?? 0))
+    }
+    if (isCut || moved.length < entries.length) this.#continued.add(lane)
+    else this.#endOfTasksReached(lane)
+    page.remove(moved)
+  }
+
+  #endOfTasksReached(lane: OpenLane): void {
+    this.#continued.delete(lane)
+    if (lane.size > 0) return
+    // After a restart or a takeover, the tenant would otherwise miss its turns until the scan finds its next task.
+    this.#lanes.requestStored(lane)
+    this.#close(lane)
+  }
+
+  /** The number is negative if throttled tenants have returned to seats that other tenants have taken. */
+  get #freeSeats(): number {
+    const { lanes, lanesMax, totals } = this.#parts
+    const shared = lanesMax * (1 + SEATS_PER_LANE) - lanes.ordinaryCount - totals.seated
+    return Math.floor(Math.max(shared, lanes.guaranteedCount * SEATS_PER_LANE - this.#seatedCount))
+  }
+
+  #keepsSeat(lane: OpenLane): boolean {
+    return lane.isSeated && this.#freeSeats >= 0
+  }
+
+  /** A pass knows only the hash. Its lanes get their tenants from their first records. */
+  #openLane(hash: ByteString, tenant: string | undefined, first: ByteString): OpenLane {
+    const lane = new OpenLane(this.#lanes, this.name, this.priority, tenant ?? '')
+    lane.overflow = this
+    lane.hash = hash
+    lane.isNamed = tenant !== undefined
+    lane.lastWeight = weightOfEntry(first)
+    this.#change(lane, { isVisitor: this.#freeSeats <= 0 })
+    this.#open.set(hash, lane)
+    this.#lanes.opened()
+    if (lane.isNamed) this.#lanes.attach(lane)
+    else {
+      this.#unnamedCount++
+      lane.demand()
+    }
+    return lane
+  }
+
+  #close(lane: OpenLane): void {
+    if (!lane.isNamed) this.#unnamedCount--
+    this.#forget(lane)
+    this.#lanes.close(lane)
+  }
+
+  #forget(lane: OpenLane): void {
+    this.#change(lane, { isVisitor: true })
+    this.#open.delete(lane.hash)
+    this.#continued.delete(lane)
+  }
+
+  #change(lane: OpenLane, change: Partial<Pick<OpenLane, 'isVisitor' | 'isThrottled'>>): void {
+    const before = Number(lane.isSeated)
+    const by = Number(Object.assign(lane, change).isSeated) - before
+    this.#seatedCount += by
+    this.#parts.totals.seated += by
+  }
+}

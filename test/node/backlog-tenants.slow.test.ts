@@ -1,0 +1,291 @@
+/** Tenants beyond the limit on lanes are served, limited and counted like the other tenants. */
+
+import { expect, test, vi } from 'vitest'
+import { below, pickOf, SeededRandom } from '../../sim/seeded-random.ts'
+import { SimulatedStore } from '../../sim/simulated-store.ts'
+import { watchAlerts } from '../../src/adapters/alerts/node-alerts.ts'
+import type { LocalNode } from '../../src/api/local-node.ts'
+import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
+import { NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
+
+/** The first 64 tenants of a handler and priority get a lane. */
+const TINY = {
+  ...SHORT_SEGMENTS,
+  dispatcher: { ...DEFAULT_OPTIONS.dispatcher, queueMax: 8 },
+  backlogMax: 8,
+  dueLoader: { ...DEFAULT_OPTIONS.dueLoader, loadedMax: 40, pageMax: 10 },
+}
+
+interface Task {
+  readonly tenant: string
+  readonly payload: number
+}
+
+const times = <T>(length: number, make: (i: number) => T): T[] => Array.from({ length }, (_, i) => make(i))
+
+/** Returns the tasks of `count` tenants. The payloads of each tenant count from 0. */
+const tenants = (prefix: string, count: number, tasksEach: number): Task[] =>
+  times(count, i => times(tasksEach, payload => ({ tenant: `${prefix}${i}`, payload }))).flat()
+
+async function started(): Promise<NodeFixture> {
+  const bed = new NodeFixture(TINY, { concurrency: 1 })
+  await bed.start()
+  return bed
+}
+
+async function fill(bed: NodeFixture, tasks: readonly object[]): Promise<string[]> {
+  const ids: string[] = []
+  for (let at = 0; at < tasks.length; at += 20) {
+    const batch = tasks.slice(at, at + 20).map(task => ({ name: 'work', ...task }))
+    ids.push(...(await bed.done(bed.node.schedule(batch))).map(({ id }) => id))
+  }
+  await bed.clock.advanceBy(2000)
+  return ids
+}
+
+function record(bed: NodeFixture, options: object = {}, ms = 0): Task[] {
+  const order: Task[] = []
+  bed.node.handle<number>(
+    'work',
+    ({ tenant = '', payload }) => {
+      order.push({ tenant, payload })
+      return ms > 0 ? bed.sleep(ms) : undefined
+    },
+    options,
+  )
+  return order
+}
+
+const byTenant = (tasks: readonly Task[]): Record<string, number[]> =>
+  Object.fromEntries(
+    Array.from(
+      Map.groupBy(tasks, task => task.tenant),
+      ([tenant, own]) => [tenant, own.map(task => task.payload)],
+    ),
+  )
+
+test.each(['none', 'shutdown', 'crash'])(
+  'each tenant starts one task in each round (restart: %s)',
+  async how => {
+    const bed = await started()
+    const tasks = [...tenants('early', 80, 6), ...tenants('large', 2, 300), ...tenants('late', 300, 3)]
+    await fill(bed, tasks)
+    if (how === 'shutdown') await bed.stop()
+    if (how === 'crash') bed.crash()
+    if (how !== 'none') await bed.start()
+    await bed.clock.advanceBy(10_000)
+    const order = record(bed)
+    await bed.clock.advanceBy(20_000)
+    expect(byTenant(order)).toEqual(byTenant(tasks))
+    expect(order.map(task => task.payload)).toEqual(tasks.map(task => task.payload).sort((a, b) => a - b))
+    expect(bed.engine.status.runs.queued).toBe(0)
+    await bed.stop()
+  },
+)
+
+test('a stream of new tenants does not prolong a round', async () => {
+  const bed = await started()
+  await fill(bed, tenants('old', 200, 2))
+  const order: string[] = []
+  let created = 0
+  bed.node.handle('work', async ({ tenant = '' }) => {
+    if (order.push(tenant) < 300)
+      await bed.node.schedule(times(4, () => ({ name: 'work', tenant: `new${created++}` })))
+  })
+  await bed.clock.advanceBy(20_000)
+  expect(order).toHaveLength(400 + created)
+  // The first round began while the first 64 tenants were adding 4 tenants each.
+  expect(order.indexOf('old20', order.indexOf('old20') + 1)).toBeLessThan(200 + 5 * 64 + 20)
+  await bed.stop()
+})
+
+test('throttled tenants neither delay the others nor cause reads', async () => {
+  const bed = await started()
+  await fill(bed, tenants('slow', 400, 3))
+  const order = record(bed, { concurrency: 10, limit: { rate: '1/h', per: 'tenant' } })
+  await fill(bed, tenants('quick', 50, 1))
+  await bed.clock.advanceBy(5000)
+  expect(byTenant(order)).toEqual(byTenant([...tenants('slow', 400, 1), ...tenants('quick', 50, 1)]))
+  expect(bed.engine.status.tasks.inMemory).toBeLessThan(30)
+  using cursor = vi.spyOn(SimulatedStore.prototype, 'cursor')
+  await bed.clock.advanceBy(5000)
+  await fill(bed, tenants('last', 1, 1))
+  expect(order.at(-1)?.tenant).toBe('last0')
+  expect(cursor.mock.calls.filter(([{ gte }]) => gte[0] === 'w'.charCodeAt(0)).length).toBeLessThan(3)
+  await bed.clock.advanceBy(2 * 3_600_000 + 60_000)
+  expect(byTenant(order.filter(task => task.tenant.startsWith('slow')))).toEqual(
+    byTenant(tenants('slow', 400, 3)),
+  )
+  await bed.stop()
+})
+
+test('a waiting limit follows a long queue without reading it again', async () => {
+  const bed = await started()
+  const order = record(bed, { limit: { waiting: 400, per: 'tenant' } }, 60_000)
+  await fill(bed, tenants('other', 100, 1))
+  const ids = await fill(bed, tenants('a', 1, 400))
+  for (const id of ids.slice(200, 210)) await bed.done(bed.node.cancel(id))
+  await bed.clock.advanceBy(1000)
+  using cursor = vi.spyOn(SimulatedStore.prototype, 'cursor')
+  await fill(bed, tenants('a', 1, 10))
+  await expect(fill(bed, [{ tenant: 'a0' }])).rejects.toMatchObject({ code: 'QUEUE_FULL' })
+  expect(cursor.mock.calls.filter(([{ gte }]) => gte[0] === 'w'.charCodeAt(0))).toEqual([])
+  await bed.clock.advanceBy(110 * 60_000)
+  const startedCount = order.filter(task => task.tenant === 'a0').length
+  expect(startedCount).toBeGreaterThan(5)
+  await fill(bed, tenants('a', 1, startedCount))
+  await expect(fill(bed, [{ tenant: 'a0' }])).rejects.toMatchObject({ code: 'QUEUE_FULL' })
+  await bed.stop()
+})
+
+test('a waiting limit counts all tasks of a tenant immediately after a restart', async () => {
+  const bed = await started()
+  await fill(bed, [...tenants('other', 300, 3), ...tenants('a', 1, 100), ...tenants('b', 1, 90)])
+  await bed.away(1000)
+  bed.node.handle('work', () => bed.sleep(600_000), { limit: { waiting: 99, per: 'tenant' } })
+  await bed.clock.advanceBy(5)
+  expect(bed.engine.execution.recordCache.hasUnreadTasks).toBe(true)
+  const schedule = (tenant: string) => bed.done(bed.node.schedule({ name: 'work', tenant }), 10_000)
+  await expect(schedule('a0')).rejects.toMatchObject({ code: 'QUEUE_FULL' })
+  await schedule('b0')
+  await bed.stop()
+})
+
+test('a waiting limit counts all tasks of a tenant', async () => {
+  const bed = await started()
+  bed.node.handle('work', () => bed.sleep(600_000), { limit: { waiting: 100, per: 'tenant' } })
+  await fill(bed, tenants('other', 100, 2))
+  const ids = await fill(bed, [
+    ...times(60, () => ({ tenant: 'a' })),
+    ...times(40, () => ({ tenant: 'a', priority: -1 })),
+  ])
+  await expect(fill(bed, [{ tenant: 'a' }])).rejects.toMatchObject({ code: 'QUEUE_FULL' })
+  await fill(bed, [{ tenant: 'b' }])
+  await bed.done(bed.node.cancel(ids[30]))
+  await fill(bed, [{ tenant: 'a' }])
+  await expect(fill(bed, [{ tenant: 'a' }])).rejects.toMatchObject({ code: 'QUEUE_FULL' })
+  await bed.stop()
+})
+
+test.each([false, true])(
+  'the alert about a missing handler omits the tasks of a paused tenant (inOrder: %s)',
+  async inOrder => {
+    const bed = await started()
+    const sent: string[] = []
+    watchAlerts(bed.engine, {
+      clock: bed.clock,
+      deliver: async (_, { text }) => void sent.push(text),
+      log: () => undefined,
+    })
+    const alert = { command: 'true', on: ['never-ran'], neverRanMs: 60_000 }
+    await bed.done((bed.node as unknown as LocalNode).settings.update('alerts', 'ops', () => alert))
+    await fill(
+      bed,
+      [...tenants('other', 100, 1), ...tenants('paused', 1, 70)].map(task => ({ ...task, inOrder })),
+    )
+    await bed.done(bed.node.pauseQueue('work', { tenant: 'paused0' }))
+    await bed.clock.advanceBy(150_000)
+    expect(sent).toEqual([expect.stringContaining(': 100 runs have waited')])
+    await bed.stop()
+  },
+)
+
+test('the age of a queue includes its tenants beyond the limit', async () => {
+  const bed = await started()
+  const first = await fill(bed, tenants('first', 80, 1))
+  const from = bed.now
+  await fill(bed, tenants('old', 100, 1))
+  await bed.clock.advanceBy(60_000)
+  await fill(bed, tenants('new', 100, 1))
+  for (const id of first) await bed.done(bed.node.cancel(id))
+  const [{ oldestQueuedMs, queued }] = await bed.done(bed.node.queues())
+  expect(queued).toBe(200)
+  expect(Math.abs((oldestQueuedMs ?? 0) - (bed.now - from))).toBeLessThan(1000)
+  await bed.stop()
+})
+
+test('a forecast for a tenant beyond the limit is partial, and has no start time during a pause', async () => {
+  const bed = await started()
+  bed.node.handle('work', () => bed.sleep(1000))
+  await fill(bed, tenants('other', 100, 2))
+  const ids = await fill(bed, tenants('a', 1, 50))
+  const [early, late] = [
+    await bed.done(bed.node.forecast(ids[5])),
+    await bed.done(bed.node.forecast(ids[45])),
+  ]
+  expect(late).toMatchObject({ isPartial: true, startsAt: expect.anything() })
+  expect(late.position).toBeGreaterThanOrEqual((early.position ?? 0) + 40)
+  await bed.done(bed.node.pauseQueue('work', { tenant: 'a0' }))
+  expect((await bed.done(bed.node.forecast(ids[45]))).startsAt).toBeNull()
+  await bed.stop()
+})
+
+test('no key in the store contains the name of a tenant', async () => {
+  const bed = await started()
+  using write = vi.spyOn(SimulatedStore.prototype, 'write')
+  await fill(bed, tenants('secret', 200, 2))
+  const keys = write.mock.calls.flatMap(([ops]) => ops).map(({ key }) => Buffer.from(key).toString('latin1'))
+  expect(keys.filter(key => key.startsWith('w')).length).toBeGreaterThan(200)
+  expect(keys.filter(key => key.includes('secret'))).toEqual([])
+  await bed.stop()
+})
+
+test('the tenants keep their order while the disk is full', async () => {
+  const bed = await started()
+  const tasks = tenants('t', 200, 3)
+  await fill(bed, tasks)
+  bed.disk.full(true)
+  const order = record(bed)
+  await bed.clock.advanceBy(10_000)
+  bed.disk.full(false)
+  await bed.clock.advanceBy(20_000)
+  expect(byTenant(order)).toEqual(byTenant(tasks))
+  await bed.stop()
+})
+
+test.each(times(12, i => i))(
+  'tenants keep their order and their counts while tasks arrive, are cancelled and are paused (seed %i)',
+  async seed => {
+    const random = new SeededRandom(`tenants ${seed}`)
+    const bed = await started()
+    const names = times(pickOf(random, [80, 200]), i => `t${i}`)
+    const tasks = new Map<string, Task>()
+    const paused = new Set<string>()
+    let payload = 0
+    const add = async (count: number): Promise<void> => {
+      const batch = times(count, () => ({ tenant: pickOf(random, names), payload: payload++ }))
+      const results = await bed.done(bed.node.schedule(batch.map(task => ({ name: 'work', ...task }))))
+      for (const [i, { id }] of results.entries()) tasks.set(id, batch[i])
+    }
+    for (let i = 0; i < 25; i++) await add(20)
+    const limit = pickOf(random, [undefined, { concurrency: 1 }, { rate: '5/s' }])
+    const order = record(bed, { concurrency: 4, limit: limit && { ...limit, per: 'tenant' } }, 5)
+    const cancelled = new Set<number>()
+    for (let step = 0; step < 300; step++) {
+      const choice = below(random, 10)
+      const tenant = pickOf(random, names)
+      const id = pickOf(random, [...tasks.keys()].slice(-400))
+      if (choice < 4) await add(1 + below(random, 10))
+      else if (choice < 6) {
+        cancelled.add((tasks.get(id) as Task).payload)
+        await bed.done(bed.node.cancel(id))
+      } else if (choice < 7) await bed.done(bed.node.task(id))
+      else if (choice < 8 && step > 20) {
+        paused.add(tenant)
+        await bed.done(bed.node.pauseQueue('work', { tenant }))
+      } else await bed.clock.advanceBy(below(random, 10))
+    }
+    await bed.clock.advanceBy(20_000)
+    const isKept = (task: Task): boolean => !cancelled.has(task.payload)
+    const hasRun = new Set(order.map(task => task.payload))
+    const left = [...tasks.values()].filter(task => isKept(task) && !hasRun.has(task.payload))
+    expect(left.filter(task => !paused.has(task.tenant))).toEqual([])
+    expect(bed.engine.status.runs.queued).toBe(left.length)
+    for (const tenant of paused) await bed.done(bed.node.resumeQueue('work', { tenant }))
+    await bed.clock.advanceBy(20_000)
+    expect(byTenant(order.filter(isKept))).toEqual(byTenant([...tasks.values()].filter(isKept)))
+    expect(bed.engine.status.runs.queued).toBe(0)
+    expect(bed.engine.execution.recordCache.backlog.overflowsOf('work')).toEqual([])
+    await bed.stop()
+  },
+)
