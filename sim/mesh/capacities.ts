@@ -3,11 +3,13 @@
 import { DEFAULT_OPTIONS, type EngineOptions } from '../../src/engine/config.ts'
 import { pickOf, SeededRandom } from '../seeded-random.ts'
 
-/** Each field replaces the engine option of the same name. */
+/** Each field except `tenants` replaces the engine option of the same name. */
 export interface Capacities {
   readonly queueMax: number
   readonly backlogMax: number
   readonly segmentChangesMax: number
+  /** The number of tenants among which the users' tasks are divided. Without it, those tasks have no tenant. */
+  readonly tenants?: number
 }
 
 export function drawCapacities(seed: number): Capacities {
@@ -18,6 +20,8 @@ export function drawCapacities(seed: number): Capacities {
     // With 0, the lanes keep only about two entries each in memory.
     backlogMax: pickOf(random, [0, 0, 0, 2]),
     segmentChangesMax: pickOf(random, [2, 2, 10]),
+    // A `backlogMax` of 0 leaves one lane for each handler and priority, so further tenants wait in an overflow.
+    ...pickOf(random, [{}, { tenants: 3 }, { tenants: 30 }]),
   }
 }
 

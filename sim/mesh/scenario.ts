@@ -415,7 +415,7 @@ const SCENARIO_SCHEMA = objectSchema(
         backlogMax: integerSchema(0, 1_000_000),
         segmentChangesMax: integerSchema(1, 1_000_000),
       },
-      {},
+      { tenants: integerSchema(1, 1_000_000) },
       'an object { queueMax, backlogMax, segmentChangesMax }',
     ),
     tasks: objectSchema(

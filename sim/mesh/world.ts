@@ -116,7 +116,7 @@ export class MeshWorld {
       const tasks = new TaskHistory(clock.wallOffset)
       history.tasks = tasks
       const own = { clock, trace, history, tasks, random: random.fork('tasks'), nodes: this.#nodes }
-      this.#workloads = new MeshWorkloads(plan.tasks, own)
+      this.#workloads = new MeshWorkloads(plan.tasks, { ...own, tenants: plan.capacities?.tenants })
     }
     const heldMsMax = suspicionMsMin(timings, plan.nodes.length)
     this.#truth = new GroundTruth(

@@ -4,6 +4,7 @@
  * also resends some acknowledged calls later, to simulate delayed duplicates.
  */
 
+import { hash32 } from '../../../src/lib/hash.ts'
 import type { CallRequest } from '../../../src/model/wire/calls.ts'
 import { type Random, streamOf } from '../../../src/ports/random.ts'
 import { CallFailed, encodeCall, encodeScheduleCall, encodeTaskDefinition } from '../../frames.ts'
@@ -21,6 +22,8 @@ interface ClientPorts {
   readonly trace: Trace
   readonly history: MeshHistory
   readonly nodes: readonly TaskNode[]
+  /** If set, each task without a tenant gets one of this many tenants, by its ID. */
+  readonly tenants?: number | undefined
 }
 
 /** Error codes after which the client retries, because the call had no effect or an unknown effect. */
@@ -101,11 +104,13 @@ export class MeshClient {
 
   /** Schedules the tasks in one batch call. Each task gets its own result. */
   schedule(tasks: ReadonlyArray<{ readonly story: MeshTaskLog; readonly spec: TaskSpec }>): void {
+    const { tenants } = this.#ports
     const items = tasks.map(({ story: taskLog, spec }) => {
+      const sent = tenants === undefined ? spec : { tenant: `t${hash32(taskLog.id) % tenants}`, ...spec }
       const op = this.#createOp('schedule', taskLog, spec, spec.madeAtWall)
       return {
         op,
-        definition: encodeTaskDefinition(taskLog.id, spec, this.#callerBytes, op.n),
+        definition: encodeTaskDefinition(taskLog.id, sent, this.#callerBytes, op.n),
         isDone: false,
       }
     })

@@ -38,6 +38,8 @@ interface MeshWorkloadsPorts {
   readonly history: MeshHistory
   readonly tasks: TaskHistory
   readonly nodes: readonly TaskNode[]
+  /** The number of tenants among which the users' tasks are divided. */
+  readonly tenants?: number | undefined
 }
 
 /** Number of clients that create workflows. */
@@ -64,14 +66,14 @@ export class MeshWorkloads {
   readonly #taskHistory: TaskHistory
   readonly #now: () => number
 
-  constructor(plan: TaskPlan, { clock, random, trace, history, tasks, nodes }: MeshWorkloadsPorts) {
+  constructor(plan: TaskPlan, { clock, random, trace, history, tasks, nodes, tenants }: MeshWorkloadsPorts) {
     this.#taskHistory = tasks
     this.#now = () => clock.monotonic()
-    const clientOf = (number: number): MeshClient => {
-      const ports = { clock, random: random.fork(`client ${number}`), trace, history, nodes }
+    const clientOf = (number: number, tenants?: number): MeshClient => {
+      const ports = { clock, random: random.fork(`client ${number}`), trace, history, nodes, tenants }
       return new MeshClient(number, ports, plan.repeatShare)
     }
-    const users = Array.from({ length: plan.clients }, (_, number) => clientOf(number))
+    const users = Array.from({ length: plan.clients }, (_, number) => clientOf(number, tenants))
     const clients = [...users]
     const hasStrict = plan.hasStrict === true
     const steps = plan.hasSteps === true ? new StepHistory(() => clock.monotonic()) : undefined
