@@ -25,6 +25,7 @@ import {
   THREADS,
   writeToDist,
 } from './layout.ts'
+import { ordinaryMembers } from './ordinary-members.ts'
 import { crossRealmChecks, importAsRequire, optionalImports, ownPlaces } from './plugins.ts'
 
 /** The startup paths that must load quickly, by name. See `filesOfStarts`. */
@@ -45,7 +46,7 @@ const HOT_CHUNKS = ['engine', 'user', ...PAIRS, 'shared', 'base', 'mesh']
 const OWN_SHARE_MAX = 0.1
 
 export function writeEsModules(): Promise<OutputChunk[]> {
-  const plugins = [...ownPlaces('esm'), optionalImports(Object.keys(peerDependencies))]
+  const plugins = [...ownPlaces('esm'), optionalImports(Object.keys(peerDependencies)), ordinaryMembers()]
   return writeModules([...ENTRIES, ...THREADS, ...COMMANDS], plugins, {
     format: 'esm',
     entryFileNames: '[name].js',

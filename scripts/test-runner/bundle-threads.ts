@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { build, type Plugin } from 'rolldown'
 import { cronFieldsOnly } from '../cron-parser-plugin.ts'
+import { ordinaryMembers } from '../package/ordinary-members.ts'
 import { ROOT } from './step.ts'
 
 const folder = process.env.TEST_THREAD_BUNDLE
@@ -30,7 +31,7 @@ await build({
   input: ['engine', 'client', 'instance'].map(name => join(ROOT, `src/adapters/threads/${name}-thread.ts`)),
   platform: 'node',
   external: Object.keys({ ...dependencies, ...peerDependencies }).map(name => new RegExp(`^${name}(/|$)`)),
-  plugins: [sourceUrls, cronFieldsOnly()],
+  plugins: [sourceUrls, ordinaryMembers(), cronFieldsOnly()],
   output: {
     dir: partial,
     entryFileNames: '[name].mjs',
