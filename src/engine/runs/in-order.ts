@@ -80,6 +80,12 @@ interface OrderedTasksParts {
   readonly failed: (error: unknown) => void
 }
 
+/** An active task whose record must be read. */
+interface Activation {
+  readonly sequence: FifoSequence
+  readonly queue: string
+}
+
 export class OrderedTasks {
   readonly #inMemoryMax: number
   readonly #parts: OrderedTasksParts
@@ -382,7 +388,7 @@ export class OrderedTasks {
 
   #activate(): void {
     const { store, adopt } = this.#parts
-    const toRead = new Map<string, FifoSequence>()
+    const toRead = new Map<string, Activation>()
     const notRead = new Set<FifoSequence>()
     // An activated task may end immediately, which adds its sequence back to the set during this loop.
     for (const sequence of this.#sequencesToAdvance) {
@@ -408,7 +414,7 @@ export class OrderedTasks {
       const record = store.peek(first.id)
       if (record instanceof TaskRecord) adopt(record)
       else if (record === 'absent') this.#remove(sequence, first.id)
-      else toRead.set(first.id, sequence)
+      else toRead.set(first.id, { sequence, queue: first.queue })
     }
     this.#sequencesToAdvance = notRead
     if (toRead.size > 0) this.#loadAndAdopt(toRead).catch(this.#parts.failed)
@@ -445,20 +451,25 @@ export class OrderedTasks {
     else this.#parts.dispatcher().release(queue, -by)
   }
 
-  async #loadAndAdopt(wanted: ReadonlyMap<string, FifoSequence>): Promise<void> {
+  async #loadAndAdopt(wanted: ReadonlyMap<string, Activation>): Promise<void> {
     const { store, scans, adopt, requestTurnEnd } = this.#parts
     const ids = [...wanted.keys()]
     this.#loading += ids.length
-    for (const sequence of wanted.values()) {
+    for (const { sequence, queue } of wanted.values()) {
       sequence.loading++
+      // The task counts as waiting until its lane or the dispatcher counts it.
+      this.#count(queue, 1)
       if (scans.hasUnreadTasks) this.#catchingUp.add(sequence)
     }
     const records = await store.loadForEngine(ids)
     this.#loading -= ids.length
-    for (const sequence of wanted.values()) sequence.loading--
+    for (const { sequence, queue } of wanted.values()) {
+      sequence.loading--
+      this.#count(queue, -1)
+    }
     for (const [i, id] of ids.entries()) {
       const record = records[i]
-      if (record === undefined || record.gone) this.#remove(wanted.get(id) as FifoSequence, id)
+      if (record === undefined || record.gone) this.#remove((wanted.get(id) as Activation).sequence, id)
       else {
         adopt(record)
         store.release(record)
