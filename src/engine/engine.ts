@@ -441,7 +441,9 @@ export class Engine {
       processes: dispatcher.workers.processes(),
       withoutWorker,
       limits: limits.views(
-        (name, tenant) => dispatcher.ownWaiting(name, tenant),
+        (name, tenant) =>
+          dispatcher.ownWaiting(name, tenant) +
+          (tenant === undefined ? 0 : recordCache.backlog.overflowCounts.waitingOf(name, tenant)),
         name => this.execution.callPermits.waitingFor(name),
       ),
       ...(this.#lack === undefined ? {} : { lack: this.#lack }),

@@ -289,3 +289,26 @@ test.each(times(12, i => i))(
     await bed.stop()
   },
 )
+
+/** Returns a node on which 400 tenants have used up their rate, and a handler without a worker has all seats. */
+async function withThrottledTenants(): Promise<{ bed: NodeFixture; order: Task[] }> {
+  const bed = await started()
+  await fill(
+    bed,
+    tenants('absent', 100, 1).map(task => ({ ...task, name: 'absent' })),
+  )
+  await fill(bed, tenants('throttled', 400, 70))
+  const order = record(bed, { limit: { rate: '1/h', per: 'tenant' } })
+  await bed.clock.advanceBy(60_000)
+  expect(order.splice(0)).toHaveLength(400)
+  return { bed, order }
+}
+
+test('the pass for a few new tenants does not read past all throttled tenants', async () => {
+  const { bed, order } = await withThrottledTenants()
+  const before = bed.disk.cursorCount
+  await fill(bed, tenants('new', 20, 1))
+  expect(order).toHaveLength(20)
+  expect(bed.disk.cursorCount - before).toBeLessThan(100)
+  await bed.stop()
+})

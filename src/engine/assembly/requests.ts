@@ -148,7 +148,7 @@ export class Requests {
 
   #createScheduleCalls(context: EngineContext, creator: TaskCreator, pacer: RequestPacer): ScheduleCalls {
     const { lifecycle, limits, recordCache } = this.#engine.execution
-    // On a standalone node, the call has waited until there was room for all of its tasks (`#withQueueCounts`).
+    // On a standalone node, the call has already waited until the count was known (`#withQueueCounts`).
     const hasReached = (limit: number, name: string, tenant?: string): boolean =>
       recordCache.waitingCounts.hasReached(limit, name, tenant) ??
       (this.#engine.mesh !== undefined && rejectWhileLoading())

@@ -70,7 +70,7 @@ export class HandlerQueues<R extends DueRun> {
     return Math.max(weight === 0 ? 1 : 0, this.#queueMax + extra - this.#queuedWeight - 2 * weight)
   }
 
-  /** Like `readAheadRoomFor`, for an overflow's runs. They may fill half, because the lanes keep a third filled. */
+  /** Like `readAheadRoomFor`, for an overflow's runs. They may fill half of the capacity, because reading ahead already fills a third. */
   hasOverflowRoom(name: string, extra: number): boolean {
     return this.#queueMax + extra > this.#queuedWeight + (this.#queues.get(name)?.weight ?? 0)
   }

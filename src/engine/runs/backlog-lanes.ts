@@ -192,7 +192,7 @@ export class Lanes {
   requestStored(lane: Lane): void {
     const { list } = lane
     const isUnknown = list.size === 0 || (list.at(0) !== undefined && lane.at(0) === undefined)
-    if (isUnknown && this.lacksTasks(lane)) this.#parts.cursors()?.request(lane.prefix)
+    if (isUnknown && this.lacksTasks(lane)) this.#parts.cursors()?.requestUntilQueued(lane.prefix)
   }
 
   removeExhausted(): void {

@@ -4,7 +4,7 @@
  *
  * The overflow has one place in the dispatcher's rotation. At its turn, a *pass* reads the list and opens a lane for each
  * tenant, one batch at a time. An *open lane* has the tenant's first entries, and reads further ones from the list. After
- * its turn, the lane stays open if it gets a *seat*, and closes otherwise. A throttled tenant's lane stays open without
+ * its turn, the lane closes, unless it gets one of a limited number of *seats*. A throttled tenant's lane stays open without
  * a seat, so that no pass has to return to it.
  *
  * Invariants, tested by test/node/backlog-tenants.slow.test.ts:
@@ -54,10 +54,12 @@ interface Pass {
   from: ByteString
   /** A tenant whose first task is newer waits for the next pass. New tenants could otherwise prolong this one. */
   readonly latestAt: number
+  /** The hashes that the pass has yet to visit, in descending order. Undefined if it reads the whole list. */
+  readonly hashes: ByteString[] | undefined
   isReading: boolean
 }
 
-/** There are this many seats for each lane of the limit or of the guarantee. Unused lanes also count as seats. */
+/** The number of seats, as a fraction of the limit on lanes. Each overflow is also guaranteed this fraction of its lanes. */
 const SEATS_PER_LANE = 1 / 8
 /** The weight of the tasks for which a pass opens lanes together, as a fraction of the limit on lanes. */
 const BATCH_FRACTION = 1 / 32
@@ -85,7 +87,8 @@ export class Overflow implements QueueTail, LaneSource {
   #seatedCount = 0
   /** The latest time at which a task of the list became due, in epoch ms. */
   #latestAt = BEFORE_ALL_TIMES
-  #needsPass = false
+  /** The tenants that need the next pass, by hash. The value is 'all' if there are too many to remember. */
+  #waiting: Set<ByteString> | 'all' | undefined
   #pass: Pass | undefined
   #pageSize = PAGE_MAX
   /** True from the start of a pass until all its lanes have joined the rotation. */
@@ -116,7 +119,12 @@ export class Overflow implements QueueTail, LaneSource {
     return since
   }
 
-  /** Counts the tenant's tasks that the dispatcher does not know. The stored ones need `OverflowList.holdCount`. */
+  /** Returns false if the tenant has no task here. */
+  mayHold(tenant: string): boolean {
+    return this.#waiting !== undefined || this.#pass !== undefined || this.#open.has(this.list.hashOf(tenant))
+  }
+
+  /** Counts the tenant's tasks that the dispatcher does not know. Stored entries count only during `OverflowList.holdCount`. */
   countOf(tenant: string): number {
     const hash = this.list.hashOf(tenant)
     const lane = this.#open.get(hash)
@@ -145,7 +153,7 @@ export class Overflow implements QueueTail, LaneSource {
         return this.update()
       }
     } else if (lanes.hasStarted && this.#freeSeats > 0) lane = this.#openLane(hash, tenant, entry)
-    if (lane === undefined) this.#needsPass = true
+    if (lane === undefined) this.#requestPass(hash)
     else this.#continued.add(lane)
     this.#latestAt = Math.max(this.#latestAt, dueTimeOf(entry))
     this.#lists.add(this.list, hash + entry, isNew, tag ?? dueTimeOf(entry))
@@ -164,14 +172,14 @@ export class Overflow implements QueueTail, LaneSource {
     if (this.#isRemoved || !this.#lanes.hasStarted) return
     if (this.list.size === 0) {
       this.#pass = undefined
-      this.#needsPass = false
+      this.#waiting = undefined
       for (const lane of this.#continued) this.#endOfTasksReached(lane)
     }
     if (this.#isInTurn && this.#pass === undefined && this.#unnamedCount === 0) {
       this.#isInTurn = false
       this.#setAttached(false)
     }
-    this.#setAttached(this.#isInTurn || this.#needsPass)
+    this.#setAttached(this.#isInTurn || this.#waiting !== undefined)
     if (this.#isAttached || this.list.size + this.#open.size > 0) return
     this.#isRemoved = true
     this.#parts.removed()
@@ -192,13 +200,21 @@ export class Overflow implements QueueTail, LaneSource {
   /** Opens the next batch of lanes. */
   demand(): void {
     if (this.#unnamedCount > 0) return
-    if (this.#pass === undefined && this.#needsPass) {
-      this.#needsPass = false
+    if (this.#pass === undefined && this.#waiting !== undefined) {
+      const hashes = this.#waiting === 'all' ? undefined : [...this.#waiting].sort().reverse()
+      this.#waiting = undefined
       this.#isInTurn = true
-      this.#pass = { from: '', latestAt: this.#latestAt, isReading: false }
+      this.#pass = { from: hashes?.at(-1) ?? '', latestAt: this.#latestAt, hashes, isReading: false }
     }
     if (this.#pass?.isReading === false)
       this.#readBatch(this.#pass, Math.max(2, this.#parts.lanesMax * BATCH_FRACTION))
+  }
+
+  /** A pass of the whole list must read past the open lanes. It is used only if it opens at least as many lanes. */
+  #requestPass(hash: ByteString): void {
+    if (this.#waiting === 'all') return
+    this.#waiting = (this.#waiting ?? new Set<ByteString>()).add(hash)
+    if (this.#waiting.size > Math.max(PAGE_MIN, this.#open.size)) this.#waiting = 'all'
   }
 
   #readBatch(pass: Pass, weightMax: number): void {
@@ -207,6 +223,7 @@ export class Overflow implements QueueTail, LaneSource {
       pass.isReading = false
       if (this.#pass !== pass) return
       const weightLeft = this.#openLanes(pass, page, weightMax)
+      skipToNextHash(pass)
       if (pass.from === END_OF_LIST) this.#pass = undefined
       if (this.#pass === pass && weightLeft > 0) this.#readBatch(pass, weightLeft)
       this.update()
@@ -228,7 +245,7 @@ export class Overflow implements QueueTail, LaneSource {
       const first = (entries[0] as ByteString).slice(HASH_BYTES)
       if (this.#open.has(hash)) continue
       if (dueTimeOf(first) > pass.latestAt) {
-        this.#needsPass = true
+        this.#requestPass(hash)
         continue
       }
       const lane = this.#openLane(hash, undefined, first)
@@ -291,7 +308,7 @@ export class Overflow implements QueueTail, LaneSource {
   laneServed(lane: OpenLane): void {
     this.#change(lane, { isVisitor: false })
     if (lane.size > 0 || this.#keepsSeat(lane)) return
-    this.#needsPass = true
+    this.#requestPass(lane.hash)
     this.#close(lane)
     this.update()
   }
@@ -323,7 +340,7 @@ export class Overflow implements QueueTail, LaneSource {
     this.#close(lane)
   }
 
-  /** The number is negative if throttled tenants have returned to seats that other tenants have taken. */
+  /** Negative if more lanes are seated than there are seats. Lanes then close after their turns. */
   get #freeSeats(): number {
     const { lanes, lanesMax, totals } = this.#parts
     const shared = lanesMax * (1 + SEATS_PER_LANE) - lanes.ordinaryCount - totals.seated
@@ -370,4 +387,12 @@ export class Overflow implements QueueTail, LaneSource {
     this.#seatedCount += by
     this.#parts.totals.seated += by
   }
+}
+
+/** Advances the pass over the tenants that it need not visit. */
+function skipToNextHash(pass: Pass): void {
+  const { hashes } = pass
+  if (hashes === undefined) return
+  while (hashes.length > 0 && (hashes.at(-1) as ByteString) < pass.from) hashes.pop()
+  pass.from = hashes.at(-1) ?? END_OF_LIST
 }

@@ -104,7 +104,8 @@ export class Backlog {
 
   /** Returns true if a task with this handler, priority and tenant must enter a lane, because others may precede it. */
   mayPrecede(key: LaneKey): boolean {
-    if (this.laneOf(key) !== undefined) return true
+    const lane = this.laneOf(key)
+    if (lane instanceof Lane || lane?.mayHold(key.tenant ?? '') === true) return true
     const cursors = this.#parts.cursors()
     return cursors !== undefined && !(cursors.isOpen && cursors.isExhausted(lanePrefixOf(key)))
   }

@@ -190,6 +190,13 @@ export class LaneCursors {
     })
   }
 
+  /** Requests tasks with this prefix until one has joined a lane. A page may have only other owners' tasks. */
+  requestUntilQueued(prefix: ByteString): void {
+    this.request(prefix)
+    const cursor = this.#cursors.get(prefix)
+    if (cursor !== undefined) cursor.isSearching = true
+  }
+
   /** Requests the due tasks of the handler, or of one of its tenants. Returns true once all of them have been adopted. */
   readAllOf(handler: string, tenant: string | undefined): boolean {
     const handlerPrefix = handlerPrefixOf(handler)

@@ -35,7 +35,7 @@ export class OverflowCounts {
       : 0
   }
 
-  /** Calls `use` while `waitingOf` counts all tasks of these tenants. It is called earlier if the store cannot write. */
+  /** Calls `use` while `waitingOf` counts all tasks of these tenants. If the store cannot write, the counts may be too low. */
   withCountsOf<T>(tenants: readonly HandlerTenant[], use: () => T | Promise<T>): T | Promise<T> {
     return this.isNeeded && tenants.length > 0 ? this.#holdCounts(tenants, use) : use()
   }

@@ -1,4 +1,4 @@
-/** The overflows of all handlers and priorities (backlog-overflow.ts). A program below the limit on lanes has none. */
+/** The overflows of all handlers and priorities (backlog-overflow.ts). They exist only after the limit on lanes was reached. */
 
 import { handlerOf } from '../../model/task/policy-text.ts'
 import type { LaneKey } from '../store/lane-index.ts'
