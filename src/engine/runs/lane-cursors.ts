@@ -83,6 +83,8 @@ const FIRST_KEYS_MAX = 32
 const KEYS_MAX = 512
 /** Runs wait for at most this many rounds of the skip scan, so that the wait does not grow with the number of tenants. */
 const OPENING_ROUNDS_MAX = 16
+/** Runs start earlier if all handlers and priorities are known, and this many lanes have been found. */
+const OPENING_LANES_MAX = 128
 /** Both scans slow down beyond this number of requests, because the queues that they find make further requests. */
 const SCAN_REQUESTS_MAX = 2 * CONCURRENCY
 /** A slowed skip scan looks for further tenants in one of this many rounds. */
@@ -138,9 +140,9 @@ export class LaneCursors {
     return this.#opened.promise
   }
 
-  /** Returns a promise if the scan must wait, because the queues that it finds make requests too quickly. */
+  /** Returns a promise if the scan must wait, because each FIFO sequence that it finds stays in memory until its read. */
   backpressure(): Promise<void> | undefined {
-    return this.#requested.size > SCAN_REQUESTS_MAX ? this.#round : undefined
+    return this.#requested.sequenceCount > SCAN_REQUESTS_MAX ? this.#round : undefined
   }
 
   /** True if further requests are ignored for the handlers and priorities that already have one. */
@@ -171,7 +173,12 @@ export class LaneCursors {
 
   /** True once the skip scan has found the first queues. */
   get isOpen(): boolean {
-    return this.#discovery.isFinished || this.#rounds >= OPENING_ROUNDS_MAX
+    const { isFinished, hasAllLevels } = this.#discovery
+    return (
+      isFinished ||
+      this.#rounds >= OPENING_ROUNDS_MAX ||
+      (hasAllLevels && this.#cursors.size >= OPENING_LANES_MAX)
+    )
   }
 
   get #hasAllLanes(): boolean {

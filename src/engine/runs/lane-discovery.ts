@@ -42,9 +42,13 @@ export class LaneDiscovery {
     return this.#levelSpans.length + this.#tenantSpans.length === 0
   }
 
+  get hasAllLevels(): boolean {
+    return this.#levelSpans.length === 0
+  }
+
   /** Returns undefined until all levels are known. */
   levelsOf(handler: ByteString): Iterable<ByteString> | undefined {
-    return this.#levelSpans.length > 0 ? undefined : (this.#levels.get(handler) ?? [])
+    return this.hasAllLevels ? (this.#levels.get(handler) ?? []) : undefined
   }
 
   /** Returns the spans to read next. They stay pending until `visited` is called. */
