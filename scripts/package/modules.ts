@@ -95,7 +95,8 @@ async function writeModules(
   await bundle.close()
   const chunks = output.filter(file => file.type === 'chunk')
   for (const chunk of chunks) {
-    const code = options.format === 'esm' ? esModuleOf(chunk, chunks) : chunk.code
+    const code =
+      options.format === 'esm' ? esModuleOf(chunk, chunks) : withoutIndentation(chunk.fileName, chunk.code)
     writeToDist(chunk.fileName, inLatin1(withRuntimeImports(code)))
   }
   return chunks
