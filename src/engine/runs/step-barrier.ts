@@ -194,24 +194,29 @@ export class StepBarrier {
    * may continue, unless its attempt ends first.
    */
   pass(run: LiveRun, progress: () => CatchUpState, passed: () => void): void {
-    const { handle, record } = run
-    const { context, dispatcher, cancellation } = this.#lifecycle
-    const ownership = context.ownership()
-    const tryPass = (): boolean => {
-      if (run.handle !== handle || record.gone) return true
-      const state = ownership.mayDecide(record.range) ? progress() : 'pending'
-      if (state === 'pending') return false
-      if (this.#wasCancellationOverridden(record)) cancellation.cancelTask(record, context.hlc())
-      else {
-        // The run's owner has the missing changes, so it executes the next step.
-        if (state === 'impossible') dispatcher.sendStepUpdate(run, encodeHandOverRequest())
-        passed()
-      }
-      return true
-    }
-    if (tryPass()) return
-    this.#waits.add(tryPass)
+    if (!this.#tryPass(run, progress, passed)) this.#passLater(run, progress, passed)
+  }
+
+  #passLater(run: LiveRun, progress: () => CatchUpState, passed: () => void): void {
+    const { handle } = run
+    this.#waits.add(() => run.handle !== handle || this.#tryPass(run, progress, passed))
     this.#schedulePoll()
+  }
+
+  #tryPass(run: LiveRun, progress: () => CatchUpState, passed: () => void): boolean {
+    const { record } = run
+    const { context, dispatcher, cancellation } = this.#lifecycle
+    if (record.gone) return true
+    const state = context.ownership().mayDecide(record.range) ? progress() : 'pending'
+    if (state === 'pending') return false
+    const isCleanUp = record.definition.extras?.cleansUp !== undefined
+    if (isCleanUp && this.#wasCancellationOverridden(record)) cancellation.cancelTask(record, context.hlc())
+    else {
+      // The run's owner has the missing changes, so it executes the next step.
+      if (state === 'impossible') dispatcher.sendStepUpdate(run, encodeHandOverRequest())
+      passed()
+    }
+    return true
   }
 
   /** True for the cleanup of a run that a cut-off node cancelled without confirmation, while the majority completed it. */

@@ -27,7 +27,7 @@ import { Steps, SUMMARY_ENTRIES_MAX } from '../../model/task/steps.ts'
 import { deadRunOf, requeue, suspend, wakeRun } from '../../model/task/transitions.ts'
 import { dependencyIdsOf } from '../../model/task/when.ts'
 import { wireError } from '../../model/wire/frame.ts'
-import { decodeSteps, encodeStepUpdate, type StepsMessage, shiftToClock } from '../../model/wire/steps.ts'
+import { decodeSteps, encodeAcknowledgement, encodeStepUpdate, type StepsMessage, shiftToClock } from '../../model/wire/steps.ts'
 import { errorText } from '../../model/wire/worker-protocol.ts'
 import type { Timer } from '../../ports/clock.ts'
 import { onceCommitted } from './commit-log.ts'
@@ -133,7 +133,6 @@ export class StepRecorder {
     const message = decodeSteps(bytes)
     const { now, number, generation, tried, wanted } = message
     if (!isLate && this.barrier.tryHold(run, bytes, message.entries)) return
-    const localNow = this.#parts.now()
     const isLocal = isLate ? this.cleanUps.awaitsAttempt(run) : this.#parts.ownership().ownsTask(run.record)
     if (!isLocal) this.late.completedAtFormerOwner(run, message, isLate)
     if (isLate) {
@@ -143,10 +142,7 @@ export class StepRecorder {
       return
     }
     if (wanted !== undefined) return this.#sendChunks(run, wanted)
-    if (tried.length > 0) {
-      const shifted = tried.map(entry => shiftToClock(entry, now, localNow))
-      return this.#events.tryFailed(run, shifted)
-    }
+    if (tried.length > 0) return this.#events.tryFailed(run, this.#onLocalClock(tried, now))
     if (run.record.tenure !== undefined && this.#parts.host.diverts(run, { kind: 'steps', bytes })) return
     // An attempt on a partitioned node has restarted the run. Abort this attempt, because the steps that it waits for
     // no longer exist.
@@ -168,11 +164,12 @@ export class StepRecorder {
   /** Adds steps that finished after the run was cancelled to the run's cleanup task. */
   afterCancel(run: LiveRun, bytes: Uint8Array): void {
     const { now, generation, entries } = decodeSteps(bytes)
-    this.cleanUps.addLateSteps(
-      run,
-      generation,
-      entries.map(entry => shiftToClock(entry, now, this.#parts.now())),
-    )
+    this.cleanUps.addLateSteps(run, generation, this.#onLocalClock(entries, now))
+  }
+
+  #onLocalClock(entries: readonly StepEntry[], senderNow: number): StepEntry[] {
+    const now = this.#parts.now()
+    return entries.map(entry => shiftToClock(entry, senderNow, now))
   }
 
   /**
@@ -188,11 +185,7 @@ export class StepRecorder {
   /** Adds steps that another node reported for a cancelled run to the cleanup task, which must compensate them too. */
   recordLateSteps(cleanUp: LiveRun, bytes: Uint8Array): void {
     const { now, generation, entries } = decodeSteps(bytes)
-    this.cleanUps.addSteps(
-      cleanUp,
-      generation,
-      entries.map(entry => shiftToClock(entry, now, this.#parts.now())),
-    )
+    this.cleanUps.addSteps(cleanUp, generation, this.#onLocalClock(entries, now))
   }
 
   /** Resolves to false if the sender must repeat the report. This node takes over the waiting report of a leaving node. */
@@ -225,7 +218,7 @@ export class StepRecorder {
       if (kind === 'all' && state !== 'open') unwanted.push(...this.#children.cancelNoticesOf(run, key))
       if (this.#chunks.add(run, steps, entry)) added.push(entry)
     }
-    const followUps = rejection === undefined ? [...children, ...unwanted] : unwanted
+    const followUps = rejection === undefined && children.length > 0 ? [...children, ...unwanted] : unwanted
 
     if (followUps.length === 0) write()
     else this.#lifecycle.writer.writeWithFollowUps(run, followUps, write)
@@ -284,7 +277,7 @@ export class StepRecorder {
 
   /** Notifies the handler that its step messages up to `number` are committed. */
   acknowledge(run: LiveRun, number: number): void {
-    this.#lifecycle.dispatcher.sendStepUpdate(run, encodeStepUpdate({ committed: number, entries: [] }))
+    this.#lifecycle.dispatcher.sendStepUpdate(run, encodeAcknowledgement(number))
   }
 
   /** Acknowledges the handler's step message once it is committed, however long that takes. */
@@ -519,6 +512,8 @@ export class StepRecorder {
     if (record.definition.extras === undefined && steps === undefined)
       return this.#endRecordOf(run, state, body)
     this.held.set(run, undefined)
+    if (state === 'completed' && record.definition.extras === undefined && hasNoRelatives(run))
+      return this.#endRecordOf(run, state, body)
     if (state !== 'completed' && needsCoverageNote(run, this.#parts.store.options.replicated))
       steps?.add(coverageNote(steps))
     const cleanUp = state === 'cancelled' ? this.cleanUps.definitionOf(run) : []
@@ -551,8 +546,9 @@ export class StepRecorder {
 
   /** Drops the large results of a finished run, unless a partition may bring late steps whose rollback replays them. */
   summarize(run: LiveRun, steps: Steps): void {
-    const mayBeReplayed = !run.isFenced && mayNeedCleanUp(run) && this.#parts.ownership().hasUnreachableMember
-    if (mayBeReplayed && hasUndoableStep(steps)) steps.markUnjournaled()
+    const mayBeReplayed = (): boolean =>
+      hasUndoableStep(steps) && mayNeedCleanUp(run) && this.#parts.ownership().hasUnreachableMember
+    if (!run.isFenced && (steps.isOwnSummary || mayBeReplayed())) steps.markUnjournaled()
     else run.steps = steps.summary()
   }
 
@@ -569,6 +565,11 @@ export class StepRecorder {
   sweepsOf({ runs }: LiveRecord): Uint8Array[] {
     return runs.flatMap(run => this.#chunks.sweepOf(run))
   }
+}
+
+/** True if the run awaits no child task, stores no chunks, and has not replaced a child in a later attempt. */
+function hasNoRelatives({ steps, attempt }: LiveRun): boolean {
+  return steps !== undefined && !steps.hasOpenEntry && steps.chunkedCount === 0 && attempt < 2
 }
 
 /** The note outlasts the summary of a long run, so a step that is reported later is not undone again. */
@@ -591,7 +592,8 @@ const NO_FOLLOW_UPS: readonly Uint8Array[] = Object.freeze([])
  * A handler reports a consumed message immediately before the wait that consumed it. This function links the two, and puts the wait
  * first so that the message never appears unconsumed. The message keeps its body, because a merge may make it pending again.
  */
-function linkMessagesToWaits(entries: readonly StepEntry[], steps: Steps): StepEntry[] {
+function linkMessagesToWaits(entries: readonly StepEntry[], steps: Steps): readonly StepEntry[] {
+  if (steps.incomingCount === 0) return entries
   const linked = [...entries]
   for (const [i, { kind, key, state }] of entries.entries()) {
     const message = kind === 'message' ? steps.get(kind, key) : undefined

@@ -59,6 +59,9 @@ const RETIRED_MESSAGES_MAX = 256
 export const SUMMARY_ENTRIES_MAX = 100
 const SUMMARY_BODY_BYTES_MAX = 256
 
+/** Shared by all histories, and never modified. */
+const NONE_UNJOURNALED: StepEntry[] = []
+
 /** How many child tasks of one `run.all()` call have ended, and how many of those have failed. */
 interface ChildCounts {
   ended: number
@@ -90,7 +93,7 @@ export class Steps {
   #totalKeyLength = 0
   readonly #entries = new Map<string, StepEntry>()
   /** Entries that have not been written to the journal yet. */
-  #unjournaled: StepEntry[] = []
+  #unjournaled = NONE_UNJOURNALED
   /** The highest `order` among the entries. */
   #highestOrder = 0
   // These indexes avoid scanning all entries for each step or message. They are created lazily, as most runs need none.
@@ -131,6 +134,10 @@ export class Steps {
     return this.#entries.values()
   }
 
+  get hasOpenEntry(): boolean {
+    return this.#openEntries !== undefined && this.#openEntries.size > 0
+  }
+
   /** Returns the unsettled entries that the run is waiting on. */
   open(): StepEntry[] {
     return this.#openEntries === undefined ? [] : [...this.#openEntries.values()]
@@ -142,7 +149,7 @@ export class Steps {
 
   /** The version of the handler that started the run, or 0 if no handler has started it. */
   get version(): number {
-    return this.get('begin', '')?.tries ?? 0
+    return this.#entries.get(BEGIN_ID)?.tries ?? 0
   }
 
   /**
@@ -173,8 +180,11 @@ export class Steps {
   /** Merges an entry that this node created, and includes it in the next journaled change. */
   add(entry: StepEntry): boolean {
     const isNew = this.take(entry)
-    if (isNew) this.#unjournaled.push(entry)
-    return isNew
+    if (!isNew) return false
+    // Most changes have one new entry, and push() would allocate 17 slots.
+    if (this.#unjournaled.length === 0) this.#unjournaled = [entry]
+    else this.#unjournaled.push(entry)
+    return true
   }
 
   /** On a worker, replaces an entry's chunk reference with the fetched body. */
@@ -466,7 +476,7 @@ export class Steps {
     for (const entry of this.values()) this.#updateTotals(entry, -1)
     this.generation = generation
     this.#entries.clear()
-    this.#unjournaled = []
+    this.#unjournaled = NONE_UNJOURNALED
     this.#highestOrder = 0
     this.#divergence = undefined
     this.#consumedBeforeRestart = undefined
@@ -516,7 +526,17 @@ export class Steps {
 
   /** True if the run has failed permanently and has entered its compensation phase. */
   get isCompensating(): boolean {
-    return this.get('failure', '') !== undefined
+    return this.#entries.has(FAILURE_ID)
+  }
+
+  /** True if `summary` would return an equal copy. */
+  get isOwnSummary(): boolean {
+    if (this.size > SUMMARY_ENTRIES_MAX || this.#divergence !== undefined) return false
+    for (const { kind, key, body } of this.values()) {
+      const isPlain = kind === 'step' || (kind === 'begin' && key === '')
+      if (!isPlain || body.length > SUMMARY_BODY_BYTES_MAX) return false
+    }
+    return this.attemptStartedAt === 0 && this.timeoutLeftMs === undefined
   }
 
   /** Returns a truncated copy for displaying a finished run. Large results are omitted. */
@@ -553,13 +573,12 @@ export class Steps {
   /** Encodes all entries, or only the entries that have not been journaled yet. */
   write(out: ByteWriter, withAllEntries: boolean): void {
     out.varuint(this.generation)
-    if (withAllEntries) writeEntries(out, this.values(), this.size)
-    else writeEntries(out, this.#unjournaled, this.#unjournaled.length)
+    writeEntries(out, withAllEntries ? [...this.values()] : this.#unjournaled)
   }
 
   /** Marks all entries as written to the journal. */
   markJournaled(): void {
-    if (this.#unjournaled.length > 0) this.#unjournaled = []
+    this.#unjournaled = NONE_UNJOURNALED
   }
 
   /** Includes all entries in the next journaled change. Used for steps that came from outside this store. */
@@ -600,6 +619,9 @@ const FIXED_BEGIN_IDS: ReadonlyMap<string, string> = new Map(
 function idOf(kind: StepKind, key: string): string {
   return (kind === 'begin' ? FIXED_BEGIN_IDS.get(key) : undefined) ?? `${kind} ${key}`
 }
+
+const BEGIN_ID = idOf('begin', '')
+const FAILURE_ID = idOf('failure', '')
 
 function compareByKey(a: StepEntry, b: StepEntry): number {
   return a.key < b.key ? -1 : 1

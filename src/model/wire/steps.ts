@@ -15,7 +15,7 @@
 import { ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
 import { DEFINITION_BYTES_MAX } from '../task/definition.ts'
-import { readEntries, STEPS_RECORD_BYTES_MAX, type StepEntry, writeEntries } from '../task/steps/entries.ts'
+import { NO_BODY, readEntries, STEPS_RECORD_BYTES_MAX, type StepEntry, writeEntries } from '../task/steps/entries.ts'
 import { isCleanUp, NOTE, noteEntry } from '../task/steps/notes.ts'
 import { readSteps, Steps } from '../task/steps.ts'
 import { FOLLOW_UPS_MAX } from './worker-protocol.ts'
@@ -60,23 +60,21 @@ export function encodeSteps(message: StepsMessage): Uint8Array {
   scratch.f64(now)
   scratch.varuint(number)
   scratch.varuint(generation)
-  writeEntries(scratch, entries, entries.length)
+  writeEntries(scratch, entries)
   scratch.varuint(children.length)
   for (const child of children) scratch.lenBytes(child)
-  writeEntries(scratch, tried, tried.length)
-  if (wanted !== undefined) writeEntries(scratch, wanted, wanted.length)
+  writeEntries(scratch, tried)
+  if (wanted !== undefined) writeEntries(scratch, wanted)
   return takeEncodedBytes()
 }
 
 export function decodeSteps(bytes: Uint8Array): StepsMessage {
   const reader = new ByteReader(bytes)
   const now = reader.f64()
-  const [number, generation, entries, count] = [
-    reader.varuint(),
-    reader.varuint(),
-    readEntries(reader),
-    reader.varuint(),
-  ]
+  const number = reader.varuint()
+  const generation = reader.varuint()
+  const entries = readEntries(reader)
+  const count = reader.varuint()
   if (count > FOLLOW_UPS_MAX)
     throw new CorruptBytes(`a step has ${count} child tasks (the limit is ${FOLLOW_UPS_MAX})`)
   const children: Uint8Array[] = []
@@ -108,9 +106,18 @@ export function requestsChunks(bytes: Uint8Array): boolean {
 export function encodeStepUpdate({ committed, entries, fetched }: StepUpdateMessage): Uint8Array {
   scratch.reset()
   scratch.varuint(committed)
-  writeEntries(scratch, entries, entries.length)
-  if (fetched !== undefined) writeEntries(scratch, fetched, fetched.length)
+  writeEntries(scratch, entries)
+  if (fetched !== undefined) writeEntries(scratch, fetched)
   return takeEncodedBytes()
+}
+
+let lastAcknowledgement = { committed: -1, bytes: NO_BODY }
+
+/** Encodes an update without entries. Runs that share a commit usually wait for the same number, and share the bytes. */
+export function encodeAcknowledgement(committed: number): Uint8Array {
+  if (lastAcknowledgement.committed !== committed)
+    lastAcknowledgement = { committed, bytes: encodeStepUpdate({ committed, entries: [] }) }
+  return lastAcknowledgement.bytes
 }
 
 /** Asks a worker to hand the run over before its next step. */
@@ -150,7 +157,7 @@ export function encodeRecordedSteps(steps: Steps, now: number, isRenewable = fal
     ({ kind, state }) => kind !== 'message' || state === 'open',
   )
   if (isRenewable) entries.push(noteEntry(steps, NOTE.renewable, true))
-  writeEntries(scratch, entries, entries.length)
+  writeEntries(scratch, entries)
   return takeEncodedBytes()
 }
 

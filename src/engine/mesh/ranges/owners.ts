@@ -291,6 +291,7 @@ export class Owners implements Ownership {
     const { replication, clock, self } = this.#parts
     const replica = replication()?.replica(range)
     if (replica === undefined) return () => 'impossible'
+    if (replica.others.every(store => replica.applied.contains(replica.confirmed(store)))) return () => 'done'
     // Later reports do not count, because a busy range would never catch up with them.
     const reports = replica.others.map(store => ({ store, vector: replica.confirmed(store) }))
     return () => {

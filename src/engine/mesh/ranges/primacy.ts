@@ -73,7 +73,7 @@ export class Primacy {
   /** Calls `done` once new frames have arrived from a majority. Returns a function that cancels the wait. */
   confirm(done: () => void): () => void {
     const waiters = this.#nextWaiters.add(done)
-    this.#advanceRound()
+    if (this.#round === undefined) this.#advanceRound()
     return () => void waiters.delete(done)
   }
 

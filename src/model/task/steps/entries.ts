@@ -163,9 +163,12 @@ export function startedChildCount({ body, ms }: StepEntry): number {
 
 // --- Encoding.
 
-export function writeEntries(out: ByteWriter, entries: Iterable<StepEntry>, count: number): void {
-  out.varuint(count)
-  for (const { kind, state, undo, key, order, at, ms, tries, body } of entries) {
+const NO_ENTRIES: readonly StepEntry[] = []
+
+export function writeEntries(out: ByteWriter, entries: readonly StepEntry[]): void {
+  out.varuint(entries.length)
+  for (let i = 0; i < entries.length; i++) {
+    const { kind, state, undo, key, order, at, ms, tries, body } = entries[i] as StepEntry
     out.u8(
       STEP_KINDS.indexOf(kind) | (STEP_STATES.indexOf(state) << 4) | (undo ? NEEDS_COMPENSATION_FLAG : 0),
     )
@@ -179,11 +182,14 @@ export function writeEntries(out: ByteWriter, entries: Iterable<StepEntry>, coun
 }
 
 /** Decodes a list of entries. Bodies are copied, because the entries outlive the frame that carried them. */
-export function readEntries(reader: ByteReader): StepEntry[] {
+export function readEntries(reader: ByteReader): readonly StepEntry[] {
   const count = reader.varuint()
+  if (count === 0) return NO_ENTRIES
   // The limit is generous, because each step may also have a compensation entry and a note.
   if (count > 4 * STEPS_MAX) throw new CorruptBytes(`too many steps (${count})`)
-  const entries: StepEntry[] = []
+  if (count > reader.remaining) throw new CorruptBytes(`${count} steps do not fit in ${reader.remaining} bytes`)
+  // Most lists have one entry, and push() would allocate 17 slots.
+  const entries = new Array<StepEntry>(count)
   for (let i = 0; i < count; i++) {
     const bits = reader.u8()
     const kind = STEP_KINDS[bits & 15]
@@ -197,7 +203,7 @@ export function readEntries(reader: ByteReader): StepEntry[] {
     const ms = reader.varuint()
     const tries = reader.varuint()
     const body = reader.copiedLenBytes(STEP_BYTES_MAX) ?? NO_BODY
-    entries.push({
+    entries[i] = {
       kind,
       key,
       state,
@@ -207,7 +213,7 @@ export function readEntries(reader: ByteReader): StepEntry[] {
       tries,
       undo: (bits & NEEDS_COMPENSATION_FLAG) !== 0,
       body,
-    })
+    }
   }
   return entries
 }
