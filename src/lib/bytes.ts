@@ -22,7 +22,10 @@ export function tryDecode<T>(read: () => T): T | undefined {
   }
 }
 
-/** {@link ByteWriter.reset} shrinks a mostly unused buffer to this size. */
+/**
+ * {@link ByteWriter.reset} shrinks a mostly unused buffer to this size. A buffer of twice the size stays, because each full
+ * journal commit would grow it again.
+ */
 const RETAINED_BUFFER_BYTES = 1 << 20
 /** Up to this length a loop writes a string faster than a native call. */
 const SHORT_STRING_LENGTH_MAX = 16
@@ -97,7 +100,7 @@ export class ByteWriter {
   reset(): void {
     const size = this.#bytes.length
     const keep = Math.max(RETAINED_BUFFER_BYTES, this.#initialBytes)
-    if (size > keep && this.#position < size / 8) this.#allocate(keep)
+    if (size > 2 * keep && this.#position < size / 8) this.#allocate(keep)
     this.#position = 0
   }
 

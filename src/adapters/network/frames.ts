@@ -69,7 +69,7 @@ export class FrameDecoder {
 
   /**
    * Decodes a received chunk and passes each complete frame to the sink. Throws CorruptBytes on malformed input, after
-   * which the decoder is unusable.
+   * which the decoder is unusable. A frame may be a view of the chunk, so the caller must not reuse the chunk.
    */
   push(bytes: Uint8Array): void {
     let at = 0
@@ -94,6 +94,12 @@ export class FrameDecoder {
     }
     this.#headBytes = 0
     const length = this.#checkHeader(head, at)
+    const { buffer, byteOffset } = bytes
+    // The receiver may keep the frame, so a view must not retain much more memory than a copy.
+    if (from + length <= bytes.length && 2 * length > buffer.byteLength) {
+      this.#deliver(new Uint8Array(buffer, byteOffset + from, length))
+      return from + length
+    }
     if (length === 0) this.#deliver(new Uint8Array(0))
     else {
       this.#body = new Uint8Array(length)
@@ -149,7 +155,7 @@ export class FrameDecoder {
         this.#sink.data(body)
         return
       case FRAME_TYPE_CODES.credit:
-        this.#sink.credit(new DataView(body.buffer).getUint32(0))
+        this.#sink.credit(new DataView(body.buffer, body.byteOffset).getUint32(0))
         return
       case FRAME_TYPE_CODES.ping:
         this.#sink.ping()

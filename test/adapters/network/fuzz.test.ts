@@ -67,6 +67,18 @@ const frame = fc.oneof(
 const places = fc.array(fc.nat(), { maxLength: 20 })
 
 describe('frames', () => {
+  test.each([
+    { spareBytes: 100, isView: true },
+    { spareBytes: 1000, isView: false },
+  ])('a frame beside $spareBytes other bytes shares their buffer: $isView', ({ spareBytes, isView }) => {
+    const chunk = new Uint8Array(spareBytes + FRAME_HEADER_BYTES + 200).subarray(spareBytes).fill(7)
+    writeFrameHeader(chunk, 0, 'data', 200)
+    const frames = []
+    new FrameDecoder(200, { data: frame => frames.push(frame) }).push(chunk)
+    expect(frames).toEqual([new Uint8Array(200).fill(7)])
+    expect(frames[0].buffer === chunk.buffer).toBe(isView)
+  })
+
   test('arrive complete and in order however the stream is split', () => {
     fc.assert(
       fc.property(fc.array(frame, { maxLength: 12 }), places, (frames, cuts) => {
