@@ -419,9 +419,10 @@ export class FinishedRuns {
     const { id, life, firstLife, definition } = readChange(finished.readCreation(), this.#actors)
     for (const run of readChange(finished.readEnd(), this.#actors).runs) {
       if (!isRunEnd(run.state)) continue
-      run.body = run.body.slice()
+      if (run.body.length > 0) run.body = run.body.slice()
       const task = definition && { definition, fired: 1, lastAt: run.instant, earlier: NO_INSTANTS }
-      this.#history.addFinished({ taskId: id, name, range, life, firstLife, recurring: false, run, task })
+      const ended = { taskId: id, name, range, life, firstLife, recurring: false, run, task }
+      this.#history.addFinished(ended, (finished.creationBatch as DeferredBatch).segment)
     }
   }
 }

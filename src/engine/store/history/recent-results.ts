@@ -72,6 +72,8 @@ class EndedTaskEntry {
   readonly instant: number
   readonly endedAt: number
   readonly state: RunState
+  /** The journal segment of the task's first change, or 0 if replay may be unable to rebuild the entry. */
+  readonly createdSegment: number
   /**
    * The details of the finished task, or undefined if they are unknown or already flushed to disk. For the task's
    * earlier runs, use this entry's `earlier` instead of `task.earlier`.
@@ -85,7 +87,7 @@ class EndedTaskEntry {
   gone = false
   #isRecordReleased = false
 
-  constructor(ended: EndedRun, isInIndex: boolean) {
+  constructor(ended: EndedRun, isInIndex: boolean, createdSegment = 0) {
     const { run } = ended
     const task = isInIndex ? undefined : ended.task
     const earlier = ended.task?.earlier
@@ -99,6 +101,7 @@ class EndedTaskEntry {
     this.instant = run.instant
     this.endedAt = run.endedAt
     this.state = run.state
+    this.createdSegment = createdSegment
     // The record of a dead task has the payload.
     this.task = task && this.dead ? { ...task, definition: retainedDefinition(task.definition, false) } : task
     this.earlier = earlier === undefined || earlier.length === 0 ? NO_INSTANTS : [...earlier]
@@ -200,7 +203,7 @@ export class RecentResults {
     if (last) this.#countPayload(record.definition)
     if (!last) this.#retainEarlierRun(record, endedRunOf(record, run))
     else if (isSimpleCompletion(record, run) && !this.#entries.has(record.id)) this.#deferEntry(record, run)
-    else this.addLastRun(toLastRun(record, run))
+    else this.#addLastRun(toLastRun(record, run))
     return isInHistory
   }
 
@@ -224,9 +227,13 @@ export class RecentResults {
     if (this.#deferredEntries.size === 0) return
     for (const [name, { records, runs }] of this.#deferredEntries) {
       while (runs.length > 0 && waits?.(runs.peek() as Run) !== true)
-        this.#addEntry(toLastRun(records.shift() as TaskRecord, runs.shift() as Run))
+        this.#buildEntry(records.shift() as TaskRecord, runs.shift() as Run)
       if (runs.length === 0) this.#deferredEntries.delete(name)
     }
+  }
+
+  #buildEntry(record: TaskRecord, run: Run): void {
+    this.#addEntry(toLastRun(record, run), record.createdSegment)
   }
 
   /** All entries by task ID. Reading this builds the deferred entries. */
@@ -369,18 +376,22 @@ export class RecentResults {
   #buildEntriesThrough(segment: number): void {
     for (const { records, runs } of this.#deferredEntries.values()) {
       const count = [...records].findLastIndex(({ createdSegment }) => createdSegment <= segment) + 1
-      for (let i = 0; i < count; i++)
-        this.#addEntry(toLastRun(records.shift() as TaskRecord, runs.shift() as Run))
+      for (let i = 0; i < count; i++) this.#buildEntry(records.shift() as TaskRecord, runs.shift() as Run)
     }
   }
 
-  /** Returns the writes for the synced batch that ends the flush of `segment`. Call `stored` after the write. */
+  /**
+   * Returns the writes for the synced batch that ends the flush of `segment`. Call `stored` after the write. The entries
+   * that replay can still rebuild are left for a later flush, unless their memory is needed.
+   */
   takeOps(out: ByteWriter, segment = Number.POSITIVE_INFINITY): { ops: StoreOp[]; stored: () => void } {
     this.#buildEntriesThrough(segment)
     const ops: StoreOp[] = this.#keysToDelete.map(key => ({ type: 'del', key }))
     this.#keysToDelete = []
-    const entries = this.#unflushedEntries.filter(entry => !entry.gone && entry.run !== undefined)
-    this.#unflushedEntries = []
+    const through = this.needsFlush ? Number.POSITIVE_INFINITY : segment
+    const pending = this.#unflushedEntries.filter(entry => !entry.gone && entry.run !== undefined)
+    const entries = pending.filter(({ createdSegment }) => createdSegment <= through)
+    this.#unflushedEntries = pending.filter(({ createdSegment }) => createdSegment > through)
     this.#unflushedBytes = 0
     for (const entry of entries) {
       ops.push(toPutOp(out, runOfEntry(entry) as EndedRun))
@@ -420,20 +431,20 @@ export class RecentResults {
     this.#adopted = []
   }
 
-  /** Adds a task's last run to the recent results and the run history. */
-  addFinished(ended: EndedRun): void {
+  /** Adds a task's last run to the recent results and the run history. All of its changes are in the journal. */
+  addFinished(ended: EndedRun, createdSegment: number): void {
     this.runHistory?.addEnded(ended)
-    this.addLastRun(ended)
+    this.#addLastRun(ended, createdSegment)
   }
 
   /** Adds a task's last run to the recent results only. */
-  addLastRun(ended: EndedRun): void {
+  #addLastRun(ended: EndedRun, createdSegment = 0): void {
     this.#buildDeferredEntries()
-    this.#addEntry(ended)
+    this.#addEntry(ended, createdSegment)
   }
 
-  #addEntry(ended: EndedRun): void {
-    const entry = new EndedTaskEntry(ended, false)
+  #addEntry(ended: EndedRun, createdSegment: number): void {
+    const entry = new EndedTaskEntry(ended, false, createdSegment)
     this.#push(entry)
     this.#unflushedEntries.push(entry)
     // Remove evicted entries from the list of pending writes. A busy handler can evict all its entries many times

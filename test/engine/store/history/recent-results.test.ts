@@ -89,6 +89,21 @@ describe('recent results', () => {
     expect(kept()).toEqual([])
   })
 
+  test('a flush leaves the results whose tasks the journal still has', () => {
+    const finish = (taskId: string, createdSegment: number): void => {
+      const run = Object.assign(new Run(1, false), { state: 'completed', attempt: 1, endedAt: 1 })
+      const task = { definition: definition(taskId, { isGenerated: true }), fired: 1, lastAt: 1, earlier: [] }
+      const ended = { taskId, name: 'mail', range: 1, life: 7, firstLife: true, recurring: false, run, task }
+      history.addFinished(ended, createdSegment)
+    }
+    const written = (segment: number): string[] =>
+      history.takeOps(out, segment).ops.map(({ value }) => decodeEndedRun(value, 1).taskId)
+    finish('a', 3)
+    finish('b', 2)
+    end(record('c'), 1)
+    expect([written(2), written(3), written(4)]).toEqual([['b', 'c'], ['a'], []])
+  })
+
   test('expires each task with a generated ID by its own age', () => {
     for (const [at, id] of ['a', 'b', 'c'].entries()) endGenerated(id, 400 * at)
     history.sweep(900)
