@@ -164,11 +164,11 @@ export async function rate(
   request: Request & { readonly count: number },
 ): Promise<Figure> {
   const { count } = request
-  const goal = (await bench.completed()) + count
+  const completion = await bench.expect(count)
   const { cpuUs } = await bench.use()
   const from = performance.now()
   await bench.first.ask(request)
-  while ((await bench.completed()) < goal) await sleep(2)
+  await completion()
   const value = (count / (performance.now() - from)) * 1000
   return { name, value, cpuUs: ((await bench.use()).cpuUs - cpuUs) / count }
 }

@@ -33,6 +33,8 @@ const isTuned = tuning === 'tuned'
 const load = new ScalingLoad()
 const late: number[] = []
 let fires: Fire[] = []
+/** The number of runs whose throughput handler has returned. */
+let handled = 0
 
 function note(run: Run<unknown>): void {
   fires.push({ task: run.taskId, at: Date.now(), attempt: run.attempt })
@@ -55,12 +57,13 @@ const node = await createNode({
     : { dataDir: place, ...(listen === '' ? {} : byTcp) }),
   ...(isTuned && { concurrency: 2000 }),
   handlers: {
-    work: () => undefined,
+    work: () => void handled++,
     // Only one node of a mesh has this handler, so the other nodes forward its runs.
-    ...(join.every(peer => listen < peer) && { forwarded: () => undefined }),
+    ...(join.every(peer => listen < peer) && { forwarded: () => void handled++ }),
     load: load.handler,
     three: async (run: Run<unknown>) => {
       for (const step of ['a', 'b', 'c']) await run.step(step, () => 1)
+      handled++
     },
     hasSteps: (run: Run<unknown>) => 'step' in run,
     timed: (run: Run<unknown>) => void late.push(Date.now() - run.scheduledAt),
@@ -147,6 +150,8 @@ async function answer(request: Request): Promise<Answer> {
       const peakRssBytes = process.resourceUsage().maxRSS * 1024
       return { status: await node.status(), cpuUs: user + system, rssBytes, peakRssBytes, handles: handles() }
     }
+    case 'handled':
+      return { handled }
     case 'bulk':
       await bulk(request)
       return {}

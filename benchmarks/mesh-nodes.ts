@@ -13,7 +13,18 @@ import { freshDir, removeDir, sleep } from './measure.ts'
 import type { LoadReport, Workload } from './scaling-load.ts'
 
 export type Request =
-  | { readonly do: 'status' | 'late' | 'fires' | 'watch' | 'heard' | 'has-steps' | 'queues' | 'close' }
+  | {
+      readonly do:
+        | 'status'
+        | 'handled'
+        | 'late'
+        | 'fires'
+        | 'watch'
+        | 'heard'
+        | 'has-steps'
+        | 'queues'
+        | 'close'
+    }
   | { readonly do: 'load'; readonly workload: Workload; readonly until: number }
   | { readonly do: 'load-report' }
   | { readonly do: 'backlog'; readonly count: number }
@@ -44,6 +55,7 @@ export interface Fire {
 
 export interface Answer {
   readonly status?: StatusView
+  readonly handled?: number
   /** CPU time since the process started. */
   readonly cpuUs?: number
   readonly rssBytes?: number
@@ -239,6 +251,23 @@ export class BenchMesh {
 
   async completed(): Promise<number> {
     return (await this.statuses()).reduce((sum, { counters }) => sum + counters.completed, 0)
+  }
+
+  /**
+   * Returns a function that waits until `count` further runs have completed. It polls `status()` only after their
+   * handlers have returned, because that call queries every node and would slow down the measured work.
+   */
+  async expect(count: number): Promise<() => Promise<void>> {
+    const [handled, completed] = await Promise.all([this.#handled(), this.completed()])
+    return async () => {
+      while ((await this.#handled()) < handled + count) await sleep(5)
+      while ((await this.completed()) < completed + count) await sleep(2)
+    }
+  }
+
+  async #handled(): Promise<number> {
+    const all = await Promise.all(this.nodes.map(node => node.ask({ do: 'handled' })))
+    return all.reduce((sum, { handled = 0 }) => sum + handled, 0)
   }
 
   /** Returns the total CPU time of all processes, and the current memory use of each. */
