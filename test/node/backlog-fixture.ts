@@ -1,6 +1,9 @@
 /** A node with a small memory budget, whose scan after a restart is slow. */
 
+import { SimulatedStore } from '../../sim/simulated-store.ts'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
+import { keysWithPrefix, META_KEY } from '../../src/engine/store/keys.ts'
+import { encodeMeta, readJournalStart } from '../../src/engine/store/meta.ts'
 import { NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 const OPTIONS = {
@@ -28,14 +31,27 @@ export async function fill(bed, tasks) {
 }
 
 /** Returns the duration of the startup. */
-export async function restart(bed, how, downtimeMs = 0) {
+export async function restart(bed, how, downtimeMs = 0, whileDown = _ => undefined) {
   if (how === 'crash') bed.crash()
   else await bed.stop()
   await bed.clock.advanceBy(downtimeMs)
   bed.disk.latencyMs = call => (call === 'read' ? READ_MS : 0.2)
+  await whileDown(bed)
   const from = bed.now
   await bed.start()
   return bed.now - from
+}
+
+/** Leaves the stopped node's store as version 0.6.0 does. Large writes become slow, so that the rebuild takes seconds. */
+export async function removeLaneIndex(bed) {
+  const store = new SimulatedStore(bed.disk)
+  await bed.done(store.open())
+  const journalFrom = readJournalStart(await bed.done(store.get(META_KEY)))
+  const value = encodeMeta({ ...bed.engine.storage.store.identity.meta, journalFrom, lanesFrom: undefined })
+  await bed.done(store.clear(keysWithPrefix('l')))
+  await bed.done(store.write([{ type: 'put', key: META_KEY, value }], { sync: true }))
+  await bed.done(store.close())
+  bed.disk.latencyMs = (call, bytes) => (call === 'read' ? READ_MS : 0.2 + bytes / 300)
 }
 
 export function record(bed, name = 'work') {

@@ -2,7 +2,7 @@
 
 import { describe, expect, test } from 'vitest'
 import { below, pickOf, SeededRandom } from '../../sim/seeded-random.ts'
-import { fill, record, restart, started, times } from './backlog-fixture.ts'
+import { fill, record, removeLaneIndex, restart, started, times } from './backlog-fixture.ts'
 
 describe.each(['shutdown', 'crash'])('after a %s', how => {
   test('startup takes equally long with ten times the backlog', async () => {
@@ -37,6 +37,37 @@ describe.each(['shutdown', 'crash'])('after a %s', how => {
     expect(other).toEqual(['stored', 'new'])
     expect(bed.engine.isLoading).toBe(true)
     await bed.stop()
+  })
+
+  describe('on the data of version 0.6.0', () => {
+    test('startup takes equally long with ten times the backlog', async () => {
+      const durations = []
+      for (const count of [1000, 10_000]) {
+        const bed = await started()
+        await fill(bed, times(count))
+        durations.push(await restart(bed, how, 0, removeLaneIndex))
+        await bed.stop()
+      }
+      expect(durations[1]).toBeLessThan(1.2 * durations[0])
+    })
+
+    test('tasks start while the lane index is built, and an urgent task starts once it is complete', async () => {
+      const bed = await started()
+      const ordered = times(20, i => ({ name: 'other', inOrder: true, tenant: 'a', payload: i }))
+      await fill(bed, [...ordered.slice(0, 10), ...times(8000), ...ordered.slice(10)])
+      await fill(bed, [{ payload: 'urgent', priority: 5 }, ...times(2000)])
+      await restart(bed, how, 0, removeLaneIndex)
+      const [work, other] = [record(bed), record(bed, 'other')]
+      await bed.clock.advanceBy(50)
+      expect([work.length > 0, bed.engine.storage.store.counts.hasLaneIndex]).toEqual([true, false])
+      while (!bed.engine.storage.store.counts.hasLaneIndex) await bed.clock.advanceBy(50)
+      bed.disk.latencyMs = call => (call === 'read' ? 10 : 0.2)
+      await bed.clock.advanceBy(2000)
+      expect([work.includes('urgent'), other, bed.engine.isLoading]).toEqual([true, times(20, i => i), true])
+      await bed.clock.advanceBy(120_000)
+      expect(work).toHaveLength(10_001)
+      await bed.stop()
+    })
   })
 
   describe('a lower priority does not overtake', () => {

@@ -98,6 +98,11 @@ export class DueScans implements SequenceScans {
     return this.#recent !== undefined && this.main.loadedUntil < this.#parts.clock.now()
   }
 
+  /** Without the lane index, the lanes offer their tasks as the scan finds them. */
+  get cursorsOfLanes(): LaneCursors | undefined {
+    return this.cursors?.hasIndex === true ? this.cursors : undefined
+  }
+
   get hasUnreadTasks(): boolean {
     return !this.#hasReadFirstRound || this.cursors !== undefined
   }
@@ -124,7 +129,7 @@ export class DueScans implements SequenceScans {
   requestSequence(sequence: FifoSequence): boolean {
     const cursors = this.#cursorsFor(sequence.range)
     cursors?.request(indexPrefixOf(sequence))
-    return cursors?.isExhausted(indexPrefixOf(sequence)) === false
+    return cursors?.hasIndex === true && !cursors.isExhausted(indexPrefixOf(sequence))
   }
 
   /** Returns the cursors unless the main loader has caught up in this range. */
@@ -175,13 +180,14 @@ export class DueScans implements SequenceScans {
     this.#firstRound.resolve()
   }
 
-  /** Tells the cursors how far the main loader has come, and stops them once it has caught up. */
+  /** Tells the cursors how far the main loader has come, and stops them once it has caught up. Restarts them if they lacked the lane index. */
   #updateCursors(): void {
     const { cursors } = this
     if (cursors === undefined) return
-    const { ownership, backlog, requestTurnEnd } = this.#parts
+    const { store, ownership, backlog, requestTurnEnd } = this.#parts
     cursors.scannedUntil = this.main.readUntilIn(range => ownership().owns(range))
     if (cursors.scannedUntil > cursors.beganAt) this.#stopCursors()
+    else if (!cursors.hasIndex && store.counts.hasLaneIndex) return this.#catchUp()
     backlog.removeExhaustedLanes()
     requestTurnEnd()
   }

@@ -38,7 +38,7 @@ import { timeOfEntry } from './queue-entry.ts'
 export interface LaneCursorsParts {
   readonly store: Pick<
     TaskStore<LiveRun>,
-    'shared' | 'rangeOf' | 'peek' | 'inMemory' | 'loadForEngine' | 'release' | 'memoryFreed'
+    'shared' | 'counts' | 'rangeOf' | 'peek' | 'inMemory' | 'loadForEngine' | 'release' | 'memoryFreed'
   >
   readonly clock: Pick<Clock, 'defer'>
   readonly owns: (range: number) => boolean
@@ -97,6 +97,8 @@ const CURSORS_MIN = 1024
 export class LaneCursors {
   /** When the catch-up began, in epoch ms. */
   readonly beganAt: number
+  /** False if the lane index was being rebuilt at that time. The cursors then read nothing. */
+  readonly hasIndex: boolean
   readonly #max: number
   readonly #pageMax: number
   readonly #parts: LaneCursorsParts
@@ -126,13 +128,15 @@ export class LaneCursors {
     replaced: LaneCursors | undefined,
   ) {
     this.beganAt = beganAt
+    this.hasIndex = parts.store.counts.hasLaneIndex
     this.#max = Math.max(CURSORS_MIN, 2 * lanesMax)
     this.#pageMax = pageMax
     this.#loadsMax = Math.min(pageMax, CONCURRENCY)
     this.#parts = parts
     this.#rounds = replaced === undefined ? 0 : replaced.#rounds + 1
     this.#opened.promise.catch(() => undefined)
-    this.request(RUNNING_PREFIX, Number.POSITIVE_INFINITY)
+    if (this.hasIndex) this.request(RUNNING_PREFIX, Number.POSITIVE_INFINITY)
+    else this.#opened.resolve()
   }
 
   /** Resolves when runs may start. */
@@ -147,7 +151,7 @@ export class LaneCursors {
 
   /** True if further requests are ignored for the handlers and priorities that already have one. */
   get isOverloaded(): boolean {
-    return this.#requested.size >= this.#max / 2
+    return !this.hasIndex || this.#requested.size >= this.#max / 2
   }
 
   /** Returns true if all due tasks with this prefix have been adopted. */
@@ -187,7 +191,8 @@ export class LaneCursors {
 
   /** Requests the next tasks with this prefix. */
   request(prefix: ByteString, pages = 1): void {
-    if (this.isExhausted(prefix) || (this.isOverloaded && this.#requested.hasLevelOf(prefix))) return
+    if (!this.hasIndex || this.isExhausted(prefix)) return
+    if (this.isOverloaded && this.#requested.hasLevelOf(prefix)) return
     const cursor = this.#cursors.get(prefix) ?? this.#add(prefix, false)
     cursor.pagesLeft = Math.max(cursor.pagesLeft, pages)
     this.#requested.add(cursor)

@@ -107,7 +107,7 @@ export class RecordCache {
       ...shared,
       weigh: parts.weigh,
       adopt: adoptNow,
-      cursors: () => this.#scans.cursors,
+      cursors: () => this.#scans.cursorsOfLanes,
     })
     this.#startDeadlines = new TimedReloads({ ...shared, adopt: adoptNow })
     this.#overdueMs = options.overdueMs

@@ -27,7 +27,13 @@ import { Steps, SUMMARY_ENTRIES_MAX } from '../../model/task/steps.ts'
 import { deadRunOf, requeue, suspend, wakeRun } from '../../model/task/transitions.ts'
 import { dependencyIdsOf } from '../../model/task/when.ts'
 import { wireError } from '../../model/wire/frame.ts'
-import { decodeSteps, encodeAcknowledgement, encodeStepUpdate, type StepsMessage, shiftToClock } from '../../model/wire/steps.ts'
+import {
+  decodeSteps,
+  encodeAcknowledgement,
+  encodeStepUpdate,
+  type StepsMessage,
+  shiftToClock,
+} from '../../model/wire/steps.ts'
 import { errorText } from '../../model/wire/worker-protocol.ts'
 import type { Timer } from '../../ports/clock.ts'
 import { onceCommitted } from './commit-log.ts'

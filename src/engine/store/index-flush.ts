@@ -113,9 +113,10 @@ export class IndexFlusher<R extends Run> {
 
   /** Starts a flush if one is due and none is running. */
   start(): void {
-    const { clearing, history, journal } = this.#parts
+    const { clearing, history, journal, counts } = this.#parts
     if (this.#flushInFlight !== undefined || this.#stopped || journal.hasFailed) return
-    if (!clearing.isDue && !history.needsFlush && this.#nextSegment() === undefined) return
+    const isDue = clearing.isDue || history.needsFlush || !counts.hasLaneIndex
+    if (!isDue && this.#nextSegment() === undefined) return
     this.#flushInFlight = this.#run()
       .catch((error: unknown) => {
         if (this.#stopped && isTransientStoreError(error)) return
@@ -155,7 +156,8 @@ export class IndexFlusher<R extends Run> {
 
   /** Flushes a single segment, so that callers of `idle` can run between segments. */
   async #run(): Promise<void> {
-    const { unflushed } = this.#parts
+    const { unflushed, counts, store } = this.#parts
+    if (!counts.hasLaneIndex) await counts.buildLaneIndexStep(store)
     if (this.#parts.history.needsFlush && !this.#parts.clearing.isDue) await this.#writeHistoryEarly()
     await this.#clearDeletedRanges()
     const segment = this.#nextSegment()
@@ -418,6 +420,6 @@ export async function clearRange(
   memory: Pick<Memtable<Run>, 'isOutbox'>,
   range: number,
 ): Promise<void> {
-  await clearLaneEntries(store, range, id => memory.isOutbox(range, id))
+  await clearLaneEntries(store, range, memory)
   for (const letter of RANGE_KEY_PREFIXES) await store.clear(keysOfRange(letter, range))
 }

@@ -22,8 +22,8 @@ import { NEVER, Run, type TaskRecord } from '../../model/task/record.ts'
 import { isProtocolState } from '../../model/task/record-kind.ts'
 import { isTaskFinished } from '../../model/task/transitions.ts'
 import { PLACEHOLDER_VALUE, type StoreOp } from '../../ports/store.ts'
-import { keysOfRange } from './keys.ts'
-import type { Tombstone } from './memtable.ts'
+import { keysOfRange, rangeOfKey } from './keys.ts'
+import type { Memtable, Tombstone } from './memtable.ts'
 import { pagesOf } from './pages.ts'
 import { decodeSnapshot } from './record-codec.ts'
 import type { RetryingStore } from './retrying-store.ts'
@@ -136,18 +136,29 @@ export function moveLaneEntry(record: Tombstone, to: ByteString | undefined, ops
     ops.push({ type: 'put', key: Buffer.from(to + id, 'latin1'), value: PLACEHOLDER_VALUE })
 }
 
+/** Decodes an entry under `t/`. Returns undefined if it is corrupt. */
+export function tryDecodeStored(
+  key: Uint8Array,
+  value: Uint8Array,
+  memory: Pick<Memtable<Run>, 'isOutbox'>,
+): TaskRecord | undefined {
+  const range = rangeOfKey(key)
+  const record = tryDecode(() => decodeSnapshot(value, range, (_, at, manual) => new Run(at, manual)))
+  if (record !== undefined) record.outbox = memory.isOutbox(range, record.id)
+  return record
+}
+
 /** Deletes the entries of a range. Call this before its records are deleted, because the keys follow from them. */
 export async function clearLaneEntries(
   store: Pick<RetryingStore, 'cursor' | 'write'>,
   range: number,
-  isOutbox: (id: string) => boolean,
+  memory: Pick<Memtable<Run>, 'isOutbox'>,
 ): Promise<void> {
   for await (const page of pagesOf(store, keysOfRange('t', range))) {
     const ops: StoreOp[] = []
-    for (const [, value] of page) {
-      const record = tryDecode(() => decodeSnapshot(value, range, (_, at, manual) => new Run(at, manual)))
-      // An outbox record has no entry. The delivered task has the same ID, and its entry must stay.
-      if (record === undefined || isOutbox(record.id)) continue
+    for (const [key, value] of page) {
+      const record = tryDecodeStored(key, value, memory)
+      if (record === undefined) continue
       record.indexedLane = laneEntryOf(record)
       moveLaneEntry(record, undefined, ops)
     }

@@ -600,7 +600,7 @@ export class TaskStore<R extends Run> {
     return this.#apiReads.withTimeout(() => this.#reader.page(after, limit, range))
   }
 
-  get counts(): Pick<TaskCounts<R>, 'byHandler' | 'overdue' | 'hasStoredFamilies'> {
+  get counts(): Pick<TaskCounts<R>, 'byHandler' | 'overdue' | 'hasStoredFamilies' | 'hasLaneIndex'> {
     return this.#counts
   }
 

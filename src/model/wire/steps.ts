@@ -15,7 +15,13 @@
 import { ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
 import { DEFINITION_BYTES_MAX } from '../task/definition.ts'
-import { NO_BODY, readEntries, STEPS_RECORD_BYTES_MAX, type StepEntry, writeEntries } from '../task/steps/entries.ts'
+import {
+  NO_BODY,
+  readEntries,
+  STEPS_RECORD_BYTES_MAX,
+  type StepEntry,
+  writeEntries,
+} from '../task/steps/entries.ts'
 import { isCleanUp, NOTE, noteEntry } from '../task/steps/notes.ts'
 import { readSteps, Steps } from '../task/steps.ts'
 import { FOLLOW_UPS_MAX } from './worker-protocol.ts'

@@ -16,10 +16,10 @@ import type { RetryingStore } from '../retrying-store.ts'
 
 /** The counts are valid only while the store has the same values. */
 interface Validity {
-  /** From the store's metadata. It changes after an earlier release has opened the store. */
-  readonly lanesFrom: number | undefined
-  /** Version 0.6.0 checks this field instead. */
+  /** From the store's metadata. It changes after a version before 0.5.0 has opened the store. */
   readonly summariesFrom: number | undefined
+  /** From the store's metadata. A mismatch invalidates only the lane index. */
+  readonly lanesFrom: number | undefined
   /** Joining a mesh changes the partitions. */
   readonly replicated: boolean
 }
@@ -50,6 +50,8 @@ export class StoredCounts {
   readonly #rows = new Map<string, Row>()
   readonly #changedRows = new Set<Row>()
   readonly #freeNumbers: number[] = []
+  /** Whether the header states that the lane index is complete. */
+  coversLaneIndex = true
 
   constructor(validity: Validity) {
     this.#validity = validity
@@ -57,11 +59,11 @@ export class StoredCounts {
 
   /** Returns false and loads nothing if the stored counts are missing, outdated or corrupt. */
   async load(store: Pick<RetryingStore, 'getMany'>): Promise<boolean> {
-    const { lanesFrom, replicated } = this.#validity
+    const { summariesFrom, lanesFrom, replicated } = this.#validity
     const [value, ...prefetched] = await store.getMany([COUNTS_HEADER_KEY, ...rowKeys(PREFETCHED_ROWS)])
-    if (value === undefined) return lanesFrom === 1
+    if (value === undefined) return summariesFrom === 1
     const header = tryParseChecksummedJson<Header>(value)
-    if (header?.replicated !== replicated || header.lanesFrom !== lanesFrom) return false
+    if (header?.replicated !== replicated || header.summariesFrom !== summariesFrom) return false
     if (header.states !== QUEUE_STATES.length) return false
     const values =
       header.rows > PREFETCHED_ROWS
@@ -73,6 +75,7 @@ export class StoredCounts {
       if (row === undefined) this.#freeNumbers.push(number)
       else this.#rows.set(row[0], { number, name: row[0], cells: new Map(row[1]) })
     }
+    this.coversLaneIndex = header.lanesFrom === lanesFrom
     return true
   }
 
@@ -135,7 +138,8 @@ export class StoredCounts {
       this.#freeNumbers.push(number)
     }
     this.#changedRows.clear()
-    const header: Header = { ...this.#validity, states: QUEUE_STATES.length, rows }
+    const lanesFrom = this.coversLaneIndex ? this.#validity.lanesFrom : undefined
+    const header: Header = { ...this.#validity, lanesFrom, states: QUEUE_STATES.length, rows }
     ops.push({ type: 'put', key: COUNTS_HEADER_KEY, value: toChecksummedJson(header) })
   }
 }

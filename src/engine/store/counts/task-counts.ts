@@ -7,19 +7,18 @@
  */
 
 import { InvariantError } from '../../../errors.ts'
-import { tryDecode } from '../../../lib/bytes.ts'
 import { NO_TASKS, QUEUE_STATES, type QueueState } from '../../../model/task/queues.ts'
-import { NEVER, Run, type TaskRecord } from '../../../model/task/record.ts'
+import { NEVER, type Run, type TaskRecord } from '../../../model/task/record.ts'
 import type { CountGroup } from '../../../model/task/states.ts'
 import { deadRunOf } from '../../../model/task/transitions.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import { deadLetterOf, putDeadLetter } from '../dead-letters/entry.ts'
-import { deadLetterKey, keysWithPrefix, OLD_CHECKPOINT_KEY, rangeOfKey } from '../keys.ts'
-import { laneEntryOf, moveLaneEntry } from '../lane-index.ts'
+import { deadLetterKey, keysWithPrefix, OLD_CHECKPOINT_KEY } from '../keys.ts'
+import { laneEntryOf, moveLaneEntry, tryDecodeStored } from '../lane-index.ts'
+import { LaneIndexBuilder } from '../lane-index-builder.ts'
 import type { Memtable, Tombstone } from '../memtable.ts'
 import type { StoreMeta } from '../meta.ts'
 import { pagesOf } from '../pages.ts'
-import { decodeSnapshot } from '../record-codec.ts'
 import type { RetryingStore } from '../retrying-store.ts'
 import {
   FAMILIES,
@@ -50,6 +49,7 @@ export class TaskCounts<R extends Run> {
   readonly #stored: StoredCounts
   /** The further queued runs of the recurring tasks that a backlog has evicted, by task ID. Startup loads all such tasks. */
   readonly #evictedRuns = new Map<string, { range: number; name: string; count: number }>()
+  #laneIndexBuilder: LaneIndexBuilder | undefined
 
   constructor(memory: Memtable<R>, { lanesFrom, summariesFrom }: StoreMeta) {
     this.#memory = memory
@@ -59,6 +59,22 @@ export class TaskCounts<R extends Run> {
   /** Call this before the journal is replayed. `isDamaged` means that the store may have lost data. */
   async open(store: RetryingStore, isDamaged: boolean): Promise<void> {
     if (isDamaged || !(await this.#stored.load(store))) await this.#recount(store)
+    else if (!this.#stored.coversLaneIndex) this.#laneIndexBuilder = new LaneIndexBuilder(this.#memory)
+  }
+
+  /** False while the lane index is being rebuilt. It must not be read during that time. */
+  get hasLaneIndex(): boolean {
+    return this.#laneIndexBuilder === undefined
+  }
+
+  /** No flush may overlap this call. The header marks the index as complete, so the next startup repeats an interrupted build. */
+  async buildLaneIndexStep(store: Pick<RetryingStore, 'cursor' | 'write'>): Promise<void> {
+    if ((await this.#laneIndexBuilder?.step(store)) !== true) return
+    const ops: StoreOp[] = []
+    this.#stored.coversLaneIndex = true
+    this.#stored.takeOps(ops)
+    await store.write(ops, false)
+    this.#laneIndexBuilder = undefined
   }
 
   /** The counts are invalid from the first write to the last, so the next startup repeats an interrupted recount. */
@@ -70,12 +86,9 @@ export class TaskCounts<R extends Run> {
     const ops: StoreOp[] = []
     for await (const page of pagesOf(store, keysWithPrefix('t'))) {
       for (const [key, value] of page) {
-        const range = rangeOfKey(key)
-        const record = tryDecode(() => decodeSnapshot(value, range, (_, at, manual) => new Run(at, manual)))
         // A corrupt record is reported when the engine loads its task.
-        if (record === undefined) continue
-        record.outbox = this.#memory.isOutbox(range, record.id)
-        this.put(record, ops)
+        const record = tryDecodeStored(key, value, this.#memory)
+        if (record !== undefined) this.put(record, ops)
       }
       if (ops.length > 0) await store.write(ops.splice(0), false)
     }

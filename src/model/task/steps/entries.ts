@@ -187,7 +187,8 @@ export function readEntries(reader: ByteReader): readonly StepEntry[] {
   if (count === 0) return NO_ENTRIES
   // The limit is generous, because each step may also have a compensation entry and a note.
   if (count > 4 * STEPS_MAX) throw new CorruptBytes(`too many steps (${count})`)
-  if (count > reader.remaining) throw new CorruptBytes(`${count} steps do not fit in ${reader.remaining} bytes`)
+  if (count > reader.remaining)
+    throw new CorruptBytes(`${count} steps do not fit in ${reader.remaining} bytes`)
   // Most lists have one entry, and push() would allocate 17 slots.
   const entries = new Array<StepEntry>(count)
   for (let i = 0; i < count; i++) {
