@@ -441,9 +441,7 @@ export class Engine {
       processes: dispatcher.workers.processes(),
       withoutWorker,
       limits: limits.views(
-        (name, tenant) =>
-          dispatcher.ownWaiting(name, tenant) +
-          (tenant === undefined ? 0 : recordCache.backlog.overflowCounts.waitingOf(name, tenant)),
+        (name, tenant) => recordCache.waitingOf(name, tenant),
         name => this.execution.callPermits.waitingFor(name),
       ),
       ...(this.#lack === undefined ? {} : { lack: this.#lack }),

@@ -312,3 +312,42 @@ test('the pass for a few new tenants does not read past all throttled tenants', 
   expect(bed.disk.cursorCount - before).toBeLessThan(100)
   await bed.stop()
 })
+
+test('the status of a limit counts all waiting tasks of its throttled tenants', async () => {
+  const { bed } = await withThrottledTenants()
+  const waiting = async () => (await bed.done(bed.node.status())).limits?.[0].waiting
+  expect(await waiting()).toBe(400 * 69)
+  await fill(bed, tenants('throttled', 100, 1))
+  using cursor = vi.spyOn(SimulatedStore.prototype, 'cursor')
+  expect(await waiting()).toBe(400 * 69 + 100)
+  expect(cursor.mock.calls.filter(([{ gte }]) => gte[0] === 'w'.charCodeAt(0))).toEqual([])
+  await bed.stop()
+})
+
+test("the status of a limit counts the inOrder tasks behind a throttled tenant's first task", async () => {
+  const bed = await started()
+  record(bed, { limit: { rate: '1/h', per: 'tenant' } })
+  await fill(
+    bed,
+    tenants('a', 1, 10).map(task => ({ ...task, inOrder: true })),
+  )
+  expect((await bed.done(bed.node.status())).limits).toMatchObject([{ waiting: 9 }])
+  await bed.stop()
+})
+
+test('a waiting limit counts an overflow that appears while the call waits after a restart', async () => {
+  const bed = await started()
+  // The other handlers' tasks fill the journal, and keep both scans busy until the call has begun.
+  const absent = times(300, i => ({ name: `absent${i}` }))
+  await fill(bed, [...tenants('other', 64, 3), ...absent, ...absent, ...tenants('a', 1, 1000), ...absent])
+  await bed.stop()
+  bed.disk.latencyMs = call => (call === 'read' ? 10 : 0.2)
+  await bed.start()
+  bed.node.handle('work', () => bed.sleep(600_000), { limit: { waiting: 1000, per: 'tenant' } })
+  await bed.clock.advanceBy(5)
+  expect(bed.engine.execution.recordCache.backlog.overflowsOf('work')).toEqual([])
+  await expect(bed.done(bed.node.schedule({ name: 'work', tenant: 'a0' }), 60_000)).rejects.toMatchObject({
+    code: 'QUEUE_FULL',
+  })
+  await bed.stop()
+})

@@ -35,26 +35,19 @@ async function statusWithPausedCounts(
   engine: Engine,
 ): Promise<Pick<NodeObservation, 'status' | 'waitingOf'>> {
   const { dispatcher, limits, recordCache } = engine.execution
-  const { orderedTasks, backlog } = recordCache
   const pausedTenants = (): Array<{ name: string; tenant: string }> =>
     limits.queuePauses.all.flatMap(({ name, tenant }) => (tenant === null ? [] : { name, tenant }))
   const observe = async (): Promise<Pick<NodeObservation, 'status' | 'waitingOf'>> => {
     const status = await engine.requests.services.status.own()
     const counts = new Map(
-      pausedTenants().map(({ name, tenant }) => [
-        `${name}\0${tenant}`,
-        dispatcher.ownWaiting(name, tenant) +
-          orderedTasks.waitingOf(name, tenant) +
-          backlog.overflowCounts.waitingOf(name, tenant),
-      ]),
+      pausedTenants().map(({ name, tenant }) => [`${name}\0${tenant}`, recordCache.waitingOf(name, tenant)]),
     )
     return { status, waitingOf: (name, tenant) => counts.get(`${name}\0${tenant}`) ?? 0 }
   }
   // Only the alert about a missing handler needs the counts, which may have to be read from the store.
   const unserved = new Set(dispatcher.counts().withoutWorker.map(({ name }) => handlerOf(name)))
   const tenants = pausedTenants().filter(({ name }) => unserved.has(name))
-  if (tenants.length === 0 || engine.isDatabaseUnreachable) return observe()
-  return orderedTasks.withCountsOf(tenants, () => backlog.overflowCounts.withCountsOf(tenants, observe))
+  return engine.isDatabaseUnreachable ? observe() : recordCache.withCountsOf(tenants, observe)
 }
 
 /** Evaluates alerts for the node until its engine stops. */

@@ -172,18 +172,14 @@ export class Requests {
   /** Calls `use` once the `waiting` limits of these tasks can be checked. */
   #withQueueCounts<T>(tasks: readonly Definition[], use: () => T | Promise<T>): T | Promise<T> {
     const { execution, mesh, clock } = this.#engine
-    const { orderedTasks, waitingCounts, hasUnreadTasks, backlog } = execution.recordCache
-    const { overflowCounts } = backlog
-    if (!hasUnreadTasks && !orderedTasks.pager.isPaging && !overflowCounts.isNeeded) return use()
+    const { recordCache } = execution
     const { declared } = execution.limits.table
-    const perTenant = tasks.filter(({ name }) => declared.get(name)?.tenant?.waiting !== undefined)
-    const withOverflows = (): T | Promise<T> => overflowCounts.withCountsOf(perTenant, use)
-    const withPages = (): T | Promise<T> =>
-      perTenant.length > 0 && orderedTasks.pager.isPaging
-        ? orderedTasks.withCountsOf(perTenant, withOverflows)
-        : withOverflows()
+    const limited = declared.size === 0 ? [] : tasks.filter(({ name }) => declared.has(name))
+    if (limited.length === 0) return use()
+    const perTenant = limited.filter(({ name }) => declared.get(name)?.tenant?.waiting !== undefined)
     // In a mesh, the call is rejected and the forwarder retries it.
-    if (!hasUnreadTasks || mesh !== undefined) return withPages()
+    if (!recordCache.hasUnreadTasks || mesh !== undefined) return recordCache.withCountsOf(perTenant, use)
+    const { waitingCounts } = recordCache
     const isKnown = (limit: number | undefined, name: string, tenant?: string): boolean =>
       limit === undefined || waitingCounts.hasReached(limit, name, tenant, this.#uncountedTasks) !== undefined
     const isCounted = ({ name, tenant = '', at, madeAt }: Definition): boolean => {
@@ -193,20 +189,17 @@ export class Requests {
     }
     // Check every task, so that their queues are read together. The reads can stop while writes are blocked.
     const canAnswer = (): boolean =>
-      !tasks.map(isCounted).includes(false) || this.#engine.writeRefusal !== undefined
+      !limited.map(isCounted).includes(false) || this.#engine.writeRefusal !== undefined
     const answer = async (): Promise<T> => {
       this.#uncountedTasks += tasks.length
       try {
         if (!canAnswer()) await waitUntil(clock, canAnswer, { pauseMs: LOAD_POLL_MS })
-        return await withPages()
+        return await use()
       } finally {
         this.#uncountedTasks -= tasks.length
       }
     }
-    // `canAnswer` needs the overflows' counts too. Further overflows can appear during the wait.
-    return tasks.some(({ name }) => declared.has(name))
-      ? overflowCounts.withCountsOf(perTenant, answer)
-      : withPages()
+    return recordCache.withCountsOf(perTenant, answer)
   }
 
   #callsParts(context: EngineContext): Omit<CallsParts, 'creator'> {

@@ -445,8 +445,8 @@ export class Limits {
   }
 
   /**
-   * Returns a QUEUE_FULL error if the `waiting` limit rejects another immediately due task. `waitingOf` counts the
-   * queued runs.
+   * Returns a QUEUE_FULL error if the `waiting` limit rejects another immediately due task. `hasReached` compares
+   * the number of queued runs with a limit.
    */
   rejectionOf(
     handler: string,
@@ -593,6 +593,13 @@ export class Limits {
   ): LimitView[] {
     this.#expireOverrides()
     return limitViews(this.#state, waitingOf, callsOf)
+  }
+
+  /** Lists the tenants whose waiting runs `views` counts. */
+  tenantsInViews(): Array<{ name: string; tenant: string }> {
+    const tenants: Array<{ name: string; tenant: string }> = []
+    this.views((name, tenant) => (tenant === undefined ? 0 : tenants.push({ name, tenant })))
+    return tenants
   }
 
   /** Returns this node's recent use of the named rate limits. */

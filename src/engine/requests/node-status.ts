@@ -1,15 +1,20 @@
 /** Builds the responses to the `status` and `hosts` calls. */
 
+import { sleep } from '../../lib/try-again.ts'
 import type { StatusView } from '../../model/task/views.ts'
 import type { CallResponses } from '../../model/wire/calls.ts'
+import type { Clock } from '../../ports/clock.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
 import type { Workers } from '../dispatch/workers.ts'
 import type { CommandsParts } from './commands.ts'
+import type { QueueParts } from './forecast/local-queues.ts'
 import type { HangingRunFinder } from './hanging.ts'
 import { mergedStatus } from './merge-responses.ts'
 import type { ProcessIncidents } from './process-incidents.ts'
 
 interface NodeStatusParts extends Pick<CommandsParts, 'lifecycle' | 'mesh'> {
+  readonly clock: Pick<Clock, 'setTimer'>
+  readonly queues: QueueParts
   readonly status: () => StatusView
   readonly standIns: { addCounts(own: StatusView): StatusView }
   readonly workers: () => Pick<Workers<DueRun>, 'hosts' | 'hasHelloFrom'>
@@ -29,6 +34,9 @@ export interface HostInstance {
   addStandbys(status: StatusView, schedulers: readonly StatusView[]): StatusView
 }
 
+/** The status must be available while the store is slow, even if a count is then too low. */
+const COUNT_WAIT_MS_MAX = 500
+
 export class NodeStatus {
   /** Set only on a shared database. */
   instance: HostInstance | undefined
@@ -40,6 +48,8 @@ export class NodeStatus {
 
   /** Returns this node's status without querying other nodes. */
   async own(): Promise<StatusView> {
+    const counted = this.#countThrottledTenants()
+    if (counted !== undefined) await counted
     const hanging = await this.#parts.hangingRuns.find()
     const incidents = this.#parts.incidents.all
     return {
@@ -74,6 +84,17 @@ export class NodeStatus {
       ({ node, state }) => state === 'live' && node !== own && !workers.hasHelloFrom(node),
     )
     return { hosts: workers.hosts(handler, label), isComplete: isReconnected && !hasSilentMember }
+  }
+
+  /** The views of the limits count the tasks of throttled tenants, which may be in an overflow. */
+  #countThrottledTenants(): Promise<void> | undefined {
+    const { queues, clock } = this.#parts
+    const { overflowCounts } = queues.recordCache.backlog
+    const read = overflowCounts.track(overflowCounts.isNeeded ? queues.limits.tenantsInViews() : [])
+    if (read === undefined) return undefined
+    const done = new AbortController()
+    void read.then(() => done.abort())
+    return sleep(clock, COUNT_WAIT_MS_MAX, done.signal)
   }
 
   /** An instance can be older than its engine. */

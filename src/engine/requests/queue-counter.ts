@@ -5,6 +5,7 @@ import { NO_TASKS, type NodeQueues, type QueueFigures } from '../../model/task/q
 import { NEVER } from '../../model/task/record.ts'
 import { isBulkHandler } from '../../model/task/record-kind.ts'
 import type { EngineContext } from '../runs/context.ts'
+import { ownedRangesOf } from '../runs/ownership.ts'
 import { INTERNAL_DEAD_LETTERS } from '../store/counts/group.ts'
 import type { QueueParts } from './forecast/local-queues.ts'
 import type { InboxReader } from './inbox/reader.ts'
@@ -24,9 +25,7 @@ export class QueueCounter {
   /** Returns the figures of the ranges that this node owns. */
   owned(): NodeQueues {
     const { store, ownership } = this.#parts
-    if (!ownership().isShared) return this.#count(undefined)
-    const all = Array.from({ length: store.identity.meta.ranges }, (_, range) => range)
-    return this.#count(new Set(all.filter(range => ownership().owns(range))))
+    return this.#count(ownedRangesOf(ownership(), store.identity.meta.ranges))
   }
 
   /** Answers a `queue-counts` call. A replica can count in place of an unreachable owner. A standalone node ignores `ranges`. */

@@ -121,11 +121,13 @@ export class Overflow implements QueueTail, LaneSource {
 
   /** Returns false if the tenant has no task here. */
   mayHold(tenant: string): boolean {
+    if (this.#lanes.find({ queue: this.name, policy: this, tenant }) !== undefined) return false
     return this.#waiting !== undefined || this.#pass !== undefined || this.#open.has(this.list.hashOf(tenant))
   }
 
   /** Counts the tenant's tasks that the dispatcher does not know. Stored entries count only during `OverflowList.holdCount`. */
   countOf(tenant: string): number {
+    if (!this.mayHold(tenant)) return 0
     const hash = this.list.hashOf(tenant)
     const lane = this.#open.get(hash)
     return this.list.countOf(hash) + (lane?.isNamed === false ? lane.size : 0)

@@ -235,9 +235,15 @@ export class Backlog {
       this.laneOf(key) ??
       (this.#lanes.hasRoom(queue, policy.priority)
         ? this.#lanes.create(key, weightOfEntry(entry))
-        : this.#overflows.create(queue, policy.priority))
+        : this.#createOverflow(key))
     if (lane instanceof Lane) this.#parts.lists.add(lane.list, entry, isNew, tag)
     else lane.add(tenant, entry, isNew, tag)
+  }
+
+  #createOverflow({ queue, policy }: LaneKey): Overflow {
+    const overflow = this.#overflows.create(queue, policy.priority)
+    this.overflowCounts.created(overflow)
+    return overflow
   }
 
   #entryOf({ dueAt, hlc, definition, id }: LiveRecord): ByteString {

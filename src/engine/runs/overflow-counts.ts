@@ -1,10 +1,14 @@
 /** Counts a tenant's tasks in the overflows of a handler (backlog-overflow.ts). The dispatcher counts the other tasks. */
 
+import { handlerOf } from '../../model/task/policy-text.ts'
+import type { ByteString } from '../store/sorted-lists.ts'
 import type { TaskStore } from '../store/task-store.ts'
+import type { Overflow } from './backlog-overflow.ts'
 import type { LiveRun } from './live-run.ts'
+import type { OverflowList } from './overflow-list.ts'
 import type { Overflows } from './overflows.ts'
 
-interface HandlerTenant {
+export interface HandlerTenant {
   readonly name: string
   readonly tenant: string | undefined
 }
@@ -13,10 +17,19 @@ interface OverflowCountsParts {
   readonly store: Pick<TaskStore<LiveRun>, 'writesBlockedBy'>
 }
 
+/** A count that stays exact until it is released. */
+type HeldCount = readonly [list: OverflowList, hash: ByteString]
+
+/** The number of counts that one call of `track` reads. More reads would delay the backlog's other I/O. */
+const TRACK_READS_MAX = 1024
+
 export class OverflowCounts {
   readonly #overflows: Overflows
   readonly #parts: OverflowCountsParts
   readonly #waiters = new Set<() => void>()
+  /** For each pending call of `withCountsOf`, the function that holds its counts in an overflow. */
+  readonly #holders = new Set<(overflow: Overflow) => void>()
+  #tracked: HeldCount[] = []
   #isStopped = false
 
   constructor(overflows: Overflows, parts: OverflowCountsParts) {
@@ -28,7 +41,7 @@ export class OverflowCounts {
     return !this.#overflows.isEmpty
   }
 
-  /** Includes the stored tasks only during `withCountsOf`. */
+  /** Includes the stored tasks only during `withCountsOf`, or after `track`. */
   waitingOf(name: string, tenant: string): number {
     return this.isNeeded
       ? this.#overflows.ofHandler(name).reduce((sum, each) => sum + each.countOf(tenant), 0)
@@ -36,8 +49,54 @@ export class OverflowCounts {
   }
 
   /** Calls `use` while `waitingOf` counts all tasks of these tenants. If the store cannot write, the counts may be too low. */
-  withCountsOf<T>(tenants: readonly HandlerTenant[], use: () => T | Promise<T>): T | Promise<T> {
-    return this.isNeeded && tenants.length > 0 ? this.#holdCounts(tenants, use) : use()
+  async withCountsOf<T>(tenants: readonly HandlerTenant[], use: () => T | Promise<T>): Promise<T> {
+    if (this.#isBlocked) return use()
+    const held: HeldCount[] = []
+    const reads: Array<Promise<void>> = []
+    const hold = ({ name: queue, list }: Overflow): void => {
+      for (const { name, tenant = '' } of tenants) {
+        if (name !== handlerOf(queue)) continue
+        const hash = list.hashOf(tenant)
+        const read = list.holdCount(hash)
+        held.push([list, hash])
+        if (read !== undefined) reads.push(read)
+      }
+    }
+    this.#overflows.all.forEach(hold)
+    this.#holders.add(hold)
+    try {
+      if (reads.length > 0) await this.#unlessBlocked(reads)
+      return await use()
+    } finally {
+      this.#holders.delete(hold)
+      release(held)
+    }
+  }
+
+  /** Keeps the counts of these tenants exact until the next call. Returns a promise if counts must be read. */
+  track(tenants: readonly HandlerTenant[]): Promise<void> | undefined {
+    if (this.#isBlocked) return undefined
+    const earlier = this.#tracked
+    const reads: Array<Promise<void>> = []
+    this.#tracked = []
+    for (const overflow of this.#overflows.all) {
+      const [handler, list] = [handlerOf(overflow.name), overflow.list]
+      for (const { name, tenant = '' } of tenants) {
+        if (name !== handler || !overflow.mayHold(tenant)) continue
+        const hash = list.hashOf(tenant)
+        if (reads.length >= TRACK_READS_MAX && !list.hasCount(hash)) continue
+        const read = list.holdCount(hash)
+        this.#tracked.push([list, hash])
+        if (read !== undefined) reads.push(read)
+      }
+    }
+    release(earlier)
+    return reads.length > 0 ? this.#unlessBlocked(reads) : undefined
+  }
+
+  /** Call this while the overflow is still empty. Its counts are then exact without a read. */
+  created(overflow: Overflow): void {
+    for (const hold of this.#holders) hold(overflow)
   }
 
   /** Called at the end of each turn. Counts queue behind writes, but calls must be answered on a full disk too. */
@@ -54,24 +113,14 @@ export class OverflowCounts {
     return this.#isStopped || this.#parts.store.writesBlockedBy !== undefined
   }
 
-  async #holdCounts<T>(tenants: readonly HandlerTenant[], use: () => T | Promise<T>): Promise<T> {
-    if (this.#isBlocked) return use()
-    const held = tenants.flatMap(({ name, tenant = '' }) =>
-      this.#overflows.ofHandler(name).map(({ list }) => ({ list, hash: list.hashOf(tenant) })),
-    )
-    const reads = held.flatMap(({ list, hash }) => list.holdCount(hash) ?? [])
-    try {
-      if (reads.length > 0) await this.#unlessBlocked(Promise.all(reads))
-      return await use()
-    } finally {
-      for (const { list, hash } of held) list.releaseCount(hash)
-    }
-  }
-
-  async #unlessBlocked(read: Promise<unknown>): Promise<void> {
+  async #unlessBlocked(reads: ReadonlyArray<Promise<void>>): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>()
     this.#waiters.add(resolve)
-    await Promise.race([read, promise])
+    await Promise.race([Promise.all(reads), promise])
     this.#waiters.delete(resolve)
   }
+}
+
+function release(held: readonly HeldCount[]): void {
+  for (const [list, hash] of held) list.releaseCount(hash)
 }

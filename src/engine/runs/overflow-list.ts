@@ -44,6 +44,11 @@ export class OverflowList extends SortedList {
     return this.#counts.get(hash)?.value ?? this.rankOf(endOfTenant(hash)) - this.rankOf(hash)
   }
 
+  /** Returns true if `holdCount` would start no read. */
+  hasCount(hash: ByteString): boolean {
+    return this.storedCount === 0 || this.#counts.has(hash)
+  }
+
   /** Keeps `countOf` exact until `releaseCount`. Returns a promise if the store must be read first. */
   holdCount(hash: ByteString): Promise<void> | undefined {
     const count = this.#counts.get(hash) ?? { value: undefined, holders: 0, read: undefined }

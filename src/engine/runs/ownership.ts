@@ -125,3 +125,9 @@ export const STANDALONE_OWNERSHIP: Ownership = {
   generationMin: () => Number.NEGATIVE_INFINITY,
   mayRunElsewhere: () => false,
 }
+
+/** Returns undefined on a standalone node, which owns all `count` ranges. */
+export function ownedRangesOf(ownership: Ownership, count: number): Set<number> | undefined {
+  if (!ownership.isShared) return undefined
+  return new Set(Array.from({ length: count }, (_, range) => range).filter(range => ownership.owns(range)))
+}

@@ -20,6 +20,8 @@ import { OrderedTasks } from './in-order.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import { isPostponed, type LiveRecord, type LiveRun, startDeadlineOf } from './live-run.ts'
 import { isImmediate, OrderHorizon } from './order-horizon.ts'
+import type { HandlerTenant } from './overflow-counts.ts'
+import { ownedRangesOf } from './ownership.ts'
 import { withdrawQueuedRun } from './paused-queues.ts'
 import { idOfEntry } from './queue-entry.ts'
 import { TimedReloads } from './timed-reloads.ts'
@@ -156,22 +158,33 @@ export class RecordCache {
   }
 
   #createWaitingCounts(): WaitingCounts {
-    const { store, clock, lifecycle, ownership } = this.#parts
-    const ownedRanges = (): Set<number> =>
-      new Set(
-        Array.from({ length: store.identity.meta.ranges }, (_, i) => i).filter(i => ownership().owns(i)),
-      )
+    const { store, clock, ownership } = this.#parts
     return new WaitingCounts({
       clock,
       hasStarted: () => this.hasStarted,
       cursors: () => this.#scans.cursors,
-      found: (name, tenant) =>
-        lifecycle.dispatcher.ownWaiting(name, tenant) +
-        (tenant === undefined
-          ? 0
-          : this.orderedTasks.waitingOf(name, tenant) + this.backlog.overflowCounts.waitingOf(name, tenant)),
-      stored: () => store.counts.byHandler(clock.now(), ownership().isShared ? ownedRanges() : undefined),
+      found: (name, tenant) => this.waitingOf(name, tenant),
+      excessMax: () => this.#lists.excessMax,
+      stored: () =>
+        store.counts.byHandler(clock.now(), ownedRangesOf(ownership(), store.identity.meta.ranges)),
     })
+  }
+
+  /** Counts the waiting tasks of a handler, or of one of its tenants. A tenant's count is exact only during `withCountsOf`. */
+  waitingOf(name: string, tenant?: string): number {
+    const queued = this.#parts.lifecycle.dispatcher.ownWaiting(name, tenant)
+    if (tenant === undefined) return queued
+    return (
+      queued + this.orderedTasks.waitingOf(name, tenant) + this.backlog.overflowCounts.waitingOf(name, tenant)
+    )
+  }
+
+  /** Calls `use` while `waitingOf` includes these tenants' pages and overflows. If the store cannot write, it may not. */
+  withCountsOf<T>(tenants: readonly HandlerTenant[], use: () => T | Promise<T>): T | Promise<T> {
+    const { orderedTasks, backlog, hasUnreadTasks } = this
+    const mayBeStored = hasUnreadTasks || orderedTasks.pager.isPaging || backlog.overflowCounts.isNeeded
+    if (tenants.length === 0 || !mayBeStored) return use()
+    return orderedTasks.withCountsOf(tenants, () => backlog.overflowCounts.withCountsOf(tenants, use))
   }
 
   /** The number of due records that wait for queue capacity, a worker or their predecessors. */

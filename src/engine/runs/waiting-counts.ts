@@ -16,6 +16,8 @@ interface WaitingCountsParts {
   readonly cursors: () => LaneCursors | undefined
   /** Counts the tasks in the queues. Without a tenant, it counts all tasks of the handler. */
   readonly found: (handler: string, tenant?: string) => number
+  /** Returns by how much `found` can be too high, because two readers have added the same tasks. */
+  readonly excessMax: () => number
   /** Returns the counts of the owned ranges. */
   readonly stored: () => ReturnType<TaskCounts<LiveRun>['byHandler']>
 }
@@ -54,14 +56,14 @@ export class WaitingCounts {
   }
 
   #bounds(cursors: LaneCursors): Map<string, Bounds> {
-    const { clock, stored, found } = this.#parts
+    const { clock, stored, found, excessMax } = this.#parts
     const [at, last] = [clock.monotonic(), this.#last]
     // Each takeover has new cursors.
     if (last !== undefined && last.cursors === cursors && at < last.at + REUSE_MS) return last.byHandler
     const byHandler = new Map<string, Bounds>()
     for (const [handler, { queued, furtherQueued, scheduled, retrying, sleeping, running }] of stored()) {
       const all = queued + furtherQueued + scheduled + retrying + sleeping + running
-      byHandler.set(handler, { queued, unfoundMax: Math.max(0, all - found(handler)) })
+      byHandler.set(handler, { queued, unfoundMax: Math.max(0, all - found(handler) + excessMax()) })
     }
     this.#last = { at, cursors, byHandler }
     return byHandler

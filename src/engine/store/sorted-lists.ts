@@ -180,6 +180,11 @@ export class SortedLists {
     this.#parts = parts
   }
 
+  /** An upper bound on the deleted or repeated entries that the lists' sizes still count. */
+  get excessMax(): number {
+    return this.#deletions.size
+  }
+
   /** Adds the entry unless the list has it. `isNew` promises that the list does not, which saves a read. */
   add(list: SortedList, entry: ByteString, isNew = false, tag?: number): void {
     if (tag === undefined) list.tags?.inMemory.delete(entry)
