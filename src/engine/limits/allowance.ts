@@ -134,6 +134,12 @@ export class LimitAllowance {
     return this.#permitsInUse
   }
 
+  /** True if the allowance has no permit, token or unreported start. It may still be waiting for a grant. */
+  get holdsNothing(): boolean {
+    const tokens = Math.max(0, this.#rateTokens) + this.#dispatched + this.#rateTokensToReturn
+    return this.#permitsInUse + this.#permitsHeld + tokens + this.#unreportedStarts.length === 0
+  }
+
   hasLease(now: number): boolean {
     return now < this.#leaseUntil
   }
@@ -298,8 +304,7 @@ export class LimitAllowance {
       (isWaiting && (this.why !== undefined || now >= this.#requestedAt + retryMs))
     )
       this.needsReport = true
-    if (held + this.#permitsInUse > 0 || isWaiting || this.needsReport || this.blockedOn !== undefined)
-      return 'busy'
+    if (!this.holdsNothing || isWaiting || this.needsReport) return 'busy'
     const rate = this.#rate
     return rate !== undefined && this.#recentStarts.count(now, rate) > 0 ? 'quiet' : 'over'
   }

@@ -1,16 +1,21 @@
 /**
  * Keeps a free worker for a tenant whose permit is on the way. While all workers are busy, the permits of waiting tenants
  * expire. Only the tenant whose run has just ended would have a permit, and would take every turn.
+ *
+ * The number of a handler's unanswered requests is limited too. If thousands of tenants asked together, their rate tokens
+ * would expire while the node processed the answers, and all of them would ask again.
  */
 
 import type { LimitAllowance } from './allowance.ts'
 
 /** The longest time for which a worker stays idle, in case a coordinator does not answer. */
 const KEEP_MS_MAX = 500
+/** A higher number serves more tenants in each round trip, but wastes more tokens while the workers are busy. */
+const UNANSWERED_MAX = 256
 
 interface KeptTurn {
   readonly until: number
-  /** The tenant's place among the tenants that have missed a turn, for each unanswered request. */
+  /** For each unanswered request, the tenant's place among the tenants that have missed a turn, or 0. */
   readonly places: Map<LimitAllowance, number>
 }
 
@@ -18,7 +23,7 @@ export class KeptTurns {
   readonly #byHandler = new Map<string, KeptTurn>()
 
   keep(handler: string, allowance: LimitAllowance, missedTurn: number, now: number): void {
-    const kept = this.#byHandler.get(handler) ?? { until: now + KEEP_MS_MAX, places: new Map() }
+    const kept = this.#current(handler, now) ?? { until: now + KEEP_MS_MAX, places: new Map() }
     this.#byHandler.set(handler, kept)
     kept.places.set(allowance, missedTurn)
   }
@@ -27,12 +32,22 @@ export class KeptTurns {
     for (const { places } of this.#byHandler.values()) places.delete(allowance)
   }
 
+  /** Returns true if the handler's tenants must wait for answers before they make further requests. */
+  isFull(handler: string, now: number): boolean {
+    return (this.#current(handler, now)?.places.size ?? 0) >= UNANSWERED_MAX
+  }
+
   /** Returns false if a tenant that has waited longer is about to get its answer. */
-  tryTake(handler: string, missedTurn: number, now: number): boolean {
-    const kept = this.#byHandler.get(handler)
-    if (kept === undefined) return true
-    if (now >= kept.until || kept.places.size === 0) return this.#byHandler.delete(handler)
-    for (const place of kept.places.values()) if (missedTurn === 0 || place < missedTurn) return false
+  mayTake(handler: string, missedTurn: number, now: number): boolean {
+    for (const place of this.#current(handler, now)?.places.values() ?? [])
+      if (place > 0 && (missedTurn === 0 || place < missedTurn)) return false
     return true
+  }
+
+  #current(handler: string, now: number): KeptTurn | undefined {
+    const kept = this.#byHandler.get(handler)
+    if (kept === undefined || (now < kept.until && kept.places.size > 0)) return kept
+    this.#byHandler.delete(handler)
+    return undefined
   }
 }

@@ -42,6 +42,7 @@ import { Permit, type PermitHost, type PermitPart } from './permit.ts'
 import { limitKeyToString, PermitCoordinator, UNRECORDED_PERIOD_MS_MAX } from './permit-coordinator.ts'
 import { QueuePauses } from './queue-pauses.ts'
 import { Reservations } from './reservations.ts'
+import { SlicedScan } from './sliced-scan.ts'
 import { UsageLog } from './usage-log.ts'
 import type { UsageStore } from './usage-store.ts'
 
@@ -106,6 +107,9 @@ export class Limits {
   readonly #reservations = new Reservations(this.#permitHost)
   readonly #keptTurns = new KeptTurns()
   readonly #allowances = new Map<string, LimitAllowance>()
+  /** The allowances that may hold permits or tokens. Each heartbeat visits them, and a slice of the others. */
+  readonly #holding = new Set<LimitAllowance>()
+  readonly #allowanceScan = new SlicedScan(this.#allowances)
   readonly #allowancesToReport = new Set<LimitAllowance>()
   readonly #coordinator: PermitCoordinator
   readonly #claims = new CoordinatorClaims()
@@ -292,6 +296,8 @@ export class Limits {
   admit(handler: string, tenant: string, waiting: number, costs?: LimitCosts, missedTurn = 0): Admission {
     const unlessPaused = this.admitUnlessPaused(handler, tenant)
     if (unlessPaused !== 'yes') return unlessPaused
+    const now = this.#now
+    if (this.#keptTurns.isFull(handler, now)) return 'all'
     const lookahead = costs === undefined ? this.#lookaheadOf(handler) : undefined
     if (
       lookahead !== undefined &&
@@ -306,13 +312,13 @@ export class Limits {
     if (this.pauses.isTripped(handler))
       claims.unshift({ name: PROBE_PREFIX + handler, cost: 0, hasSlot: true })
     const admission = this.admitClaims(handler, claims, tenant, waiting)
-    if (admission === 'tenant' && missedTurn > 0)
+    if (admission === 'tenant')
       for (const { allowance } of this.#partsOf(claims, tenant))
         if (allowance.key.tenant !== undefined && allowance.blockedOn !== undefined && allowance.needsReport)
-          this.#keptTurns.keep(handler, allowance, missedTurn, this.#now)
+          this.#keptTurns.keep(handler, allowance, missedTurn, now)
     if (admission !== 'yes') return admission
     this.#lastAdmitted.costs = costs
-    return this.#keptTurns.tryTake(handler, missedTurn, this.#now) ? 'yes' : 'all'
+    return this.#keptTurns.mayTake(handler, missedTurn, now) ? 'yes' : 'all'
   }
 
   /** Checks only the pauses, for a run that uses none of the handler's limits. */
@@ -661,6 +667,7 @@ export class Limits {
       allowance = new LimitAllowance(key, bound, this.#incarnation)
       this.#allowances.set(text, allowance)
     } else if (allowance.bound !== bound) allowance.bound = bound
+    this.#holding.add(allowance)
     return allowance
   }
 
@@ -676,6 +683,7 @@ export class Limits {
     // Ignore a grant from a former coordinator.
     if (allowance?.coordinator !== node) return
     this.#keptTurns.answered(allowance)
+    this.#holding.add(allowance)
     allowance.applyGrant(grant, this.#now, node !== this.#peers.self)
     this.#onAllowanceChanged(allowance)
   }
@@ -728,15 +736,22 @@ export class Limits {
         else allowance.waiters.delete(waiter.who)
     }
     let isBusy = false
-    for (const [text, allowance] of this.#allowances) {
+    const unvisited = new Set(this.#holding)
+    const visit = (allowance: LimitAllowance): void => {
       const state = allowance.tick(now, allowance.coordinator !== this.#peers.self)
-      if (state === 'over' && !this.#contended.has(allowance)) this.#allowances.delete(text)
+      if (state === 'over' && !this.#contended.has(allowance))
+        this.#allowances.delete(limitKeyToString(allowance.key))
       else if (state !== 'quiet') isBusy = true
       if (allowance.needsReport) this.#allowancesToReport.add(allowance)
+      if (allowance.holdsNothing) this.#holding.delete(allowance)
+      unvisited.delete(allowance)
     }
+    const mayStop = (): boolean => isBusy || unvisited.size > 0
+    for (const allowance of this.#allowanceScan.next(mayStop)) visit(allowance)
+    for (const allowance of unvisited) visit(allowance)
     this.#coordinator.sweep()
     const isLeft = this.#allowances.size > 0 || !this.#coordinator.isIdle
-    const isActive = isBusy || this.#coordinator.isActive
+    const isActive = isBusy || this.#allowanceScan.wasPartial || this.#coordinator.isActive
     this.#nextMaintenanceAt = isLeft
       ? now + (isActive ? HEARTBEAT_INTERVAL_MS : IDLE_INTERVAL_MS)
       : Number.POSITIVE_INFINITY

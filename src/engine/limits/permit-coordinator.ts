@@ -15,8 +15,10 @@
  * before it grants tokens (usage-log.ts), and its successor continues from that snapshot.
  */
 
+import { Heap } from '../../lib/heap.ts'
 import type { LimitKey, QuotaRequest, SharedStarts } from '../../model/wire/limits.ts'
 import { type AddressedGrant, PermitPool } from './permit-pool.ts'
+import { SlicedScan } from './sliced-scan.ts'
 
 /**
  * How long a node may use its permits without a response from the coordinator. A shorter lease needs more messages and
@@ -61,6 +63,8 @@ export function limitKeyToString({ handler, tenant }: LimitKey): string {
 export class PermitCoordinator {
   readonly #parts: CoordinatorParts
   readonly #pools = new Map<string, PermitPool>()
+  readonly #poolScan = new SlicedScan(this.#pools)
+  #hasRequestSinceSweep = false
   /** The pools that the next `flush` must rebalance. */
   readonly #dirtyPools = new Set<PermitPool>()
   /** The pools whose snapshots are being recorded. Changes in the meantime are batched for the next snapshots. */
@@ -68,8 +72,11 @@ export class PermitCoordinator {
   /** The pools with starts that have not been shared with the other nodes. */
   readonly #poolsWithUnsharedStarts = new Set<PermitPool>()
   #lastGrantNumber = 0
-  /** The time of the next scheduled rebalance, in monotonic ms. */
-  #nextRebalanceAt = Number.POSITIVE_INFINITY
+  /** The scheduled rebalances. An entry is stale if its time differs from its pool's `balanceAt`. */
+  readonly #rebalances = new Heap<{ readonly at: number; readonly pool: PermitPool }>(
+    [],
+    (a, b) => a.at - b.at,
+  )
 
   constructor(parts: CoordinatorParts) {
     this.#parts = parts
@@ -85,7 +92,7 @@ export class PermitCoordinator {
   get nextAt(): number {
     return this.#pools.size === 0 || this.#parts.usage.isLoading
       ? Number.POSITIVE_INFINITY
-      : this.#nextRebalanceAt
+      : (this.#rebalances.peek()?.at ?? Number.POSITIVE_INFINITY)
   }
 
   receiveRequest(node: string, request: QuotaRequest): void {
@@ -109,6 +116,7 @@ export class PermitCoordinator {
     this.#queueUnsharedStarts(pool)
     this.#dirtyPools.add(pool)
     this.isActive = true
+    this.#hasRequestSinceSweep = true
   }
 
   /** Makes the next `flush` rebalance every pool, for example after the majority is restored. */
@@ -124,6 +132,7 @@ export class PermitCoordinator {
   #removePool(pool: PermitPool): void {
     this.#pools.delete(limitKeyToString(pool.key))
     this.#dirtyPools.delete(pool)
+    pool.balanceAt = Number.POSITIVE_INFINITY
   }
 
   get hasUnrecordedUsage(): boolean {
@@ -152,12 +161,14 @@ export class PermitCoordinator {
   sweep(): void {
     const { now, isLive } = this.#parts
     this.isActive = false
-    for (const pool of this.#pools.values()) {
+    for (const pool of this.#poolScan.next(() => this.isActive || this.#hasRequestSinceSweep)) {
       if (pool.expire(now(), LEASE_MS, isLive)) this.#dirtyPools.add(pool)
       this.#queueUnsharedStarts(pool)
       if (pool.hasHolders) this.isActive = true
       else if (pool.isIdle(now())) this.#removePool(pool)
     }
+    this.isActive ||= this.#poolScan.wasPartial
+    this.#hasRequestSinceSweep = false
   }
 
   /** Rebalances the changed pools, and returns the grants to send. */
@@ -189,9 +200,14 @@ export class PermitCoordinator {
 
   #rebalance(): AddressedGrant[] {
     const now = this.#parts.now()
-    if (now >= this.#nextRebalanceAt) this.markAllDirty()
+    const rebalances = this.#rebalances
+    for (let next = rebalances.peek(); next !== undefined && next.at <= now; next = rebalances.peek()) {
+      rebalances.pop()
+      if (next.pool.balanceAt !== next.at) continue
+      next.pool.balanceAt = Number.POSITIVE_INFINITY
+      this.#dirtyPools.add(next.pool)
+    }
     if (this.#dirtyPools.size === 0) return []
-    this.#nextRebalanceAt = now >= this.#nextRebalanceAt ? Number.POSITIVE_INFINITY : this.#nextRebalanceAt
     const { noMajorityReason: refusalOf, ownedSince, isOnlyNode: isAlone } = this.#parts
     const noMajority = refusalOf()
     const grants: AddressedGrant[] = []
@@ -199,12 +215,9 @@ export class PermitCoordinator {
       const isOwn = isAlone() || ownedSince(pool.key) !== undefined
       const rejection =
         noMajority ?? (isOwn ? undefined : 'another node is taking over enforcement of the limit')
-      const pauseReason = rejection === undefined ? this.#pauseReason(pool.key, now) : undefined
+      const pauseReason = rejection === undefined ? this.#pauseReason(pool, now) : undefined
       if (rejection === undefined && pauseReason === undefined)
-        this.#nextRebalanceAt = Math.min(
-          this.#nextRebalanceAt,
-          pool.balance(now, this.#parts.resumeAt?.(pool.key), this.#parts.isLive) ?? Number.POSITIVE_INFINITY,
-        )
+        this.#rebalanceBy(pool, pool.balance(now, this.#parts.resumeAt?.(pool.key), this.#parts.isLive))
       // Without ownership and a majority, leases are not renewed. During a takeover pause, existing leases are renewed.
       for (const { node, grant } of pool.takeGrants(rejection ?? pauseReason))
         grants.push({ node, grant: rejection === undefined ? grant : { ...grant, at: -LEASE_MS } })
@@ -215,16 +228,23 @@ export class PermitCoordinator {
     return grants
   }
 
-  #pauseReason(key: LimitKey, now: number): string | undefined {
+  #rebalanceBy(pool: PermitPool, at: number | undefined): void {
+    if (at === undefined || at >= pool.balanceAt) return
+    pool.balanceAt = at
+    this.#rebalances.push({ at, pool })
+  }
+
+  #pauseReason(pool: PermitPool, now: number): string | undefined {
+    const { key } = pool
     const { ownedSince, isOnlyNode: isAlone, isUncounted } = this.#parts
     if (isUncounted(key.handler)) {
-      this.#nextRebalanceAt = Math.min(this.#nextRebalanceAt, now + UNTRACKED_ATTEMPTS_POLL_MS)
+      this.#rebalanceBy(pool, now + UNTRACKED_ATTEMPTS_POLL_MS)
       return 'a node failed, and its runs may still occupy concurrency slots in a separate worker process'
     }
     if (isAlone()) return undefined
     const openAt = (ownedSince(key) ?? now) + LEASE_MS + MAJORITY_WINDOW_MS
     if (now >= openAt) return undefined
-    this.#nextRebalanceAt = Math.min(this.#nextRebalanceAt, openAt)
+    this.#rebalanceBy(pool, openAt)
     return "the previous limit coordinator's slots may still be in use"
   }
 }

@@ -83,6 +83,8 @@ export class PermitPool {
   readonly #unrecordedPeriodMsMax: number
   /** True if the starts or the granted tokens have changed since the last call of `copy`. */
   hasUnsharedStarts = false
+  /** When the coordinator must next call `balance`, in monotonic ms. */
+  balanceAt = Number.POSITIVE_INFINITY
   /** The strictest limit that any holder has reported. */
   #strictestLimit: LimitValues = {}
   /**
@@ -356,6 +358,8 @@ export class PermitPool {
       // The coordinator may have lost the right to grant while the tokens were being recorded.
       if (why !== undefined) this.#withdrawUnsentTokens(holder)
       const { node, quota, starts, at } = holder
+      // The answer follows with the recorded tokens. An empty grant would let the node make further requests meanwhile.
+      if (holder.granted + starts === 0 && unsentTokensOf(holder) > 0) continue
       holder.needsGrant = false
       if (quota < 0 || quota > holder.granted || starts < 0)
         throw new InvariantError(

@@ -60,6 +60,18 @@ test('stopping leaves no timer for runs that still hold a permit of a shared rat
   expect(clock.pending).toBe(0)
 })
 
+test('a rate token that is granted just before a heartbeat is returned if no run uses it', () => {
+  const { clock, limits, start } = nodeWith()
+  limits.setLimit('work', { tenant: { rate: { max: 1, periodMs: 3_600_000 } } })
+  start('first')
+  clock.advance(250)
+  start('second')
+  clock.advance(60_000)
+  start('second')
+  clock.advance(1)
+  expect(start('second')).toBe(true)
+})
+
 test('a stricter limit applies as soon as it is received', () => {
   const { clock, limits, start } = nodeWith()
   limits.setLimit('work', { all: { concurrency: 5 } })
