@@ -246,6 +246,53 @@ describe.each([
     })
   })
 
+  describe.each(['shutdown', 'crash'])('after a %s', how => {
+    async function restartLater(bed) {
+      await bed.clock.advanceBy(20_000)
+      if (how === 'crash') bed.crash()
+      else await bed.stop({ graceMs: 2000 })
+      await bed.start()
+    }
+
+    test.each([
+      [5000, 1],
+      [15_000, 0],
+    ])('a waiting task whose handler appeared after %i ms has %i runs', async (ms, expected) => {
+      const runs = await runsAfter(async (bed, { serve, schedule }) => {
+        await schedule()
+        await bed.clock.advanceBy(ms)
+        await serve()
+        await restartLater(bed)
+      })
+      expect(runs).toBe(expected)
+    })
+
+    test('a waiting task runs if it became due shortly before its queue was resumed', async () => {
+      const runs = await runsAfter(async (bed, { serve, schedule }) => {
+        await serve()
+        await bed.done(bed.node.pauseQueue('work'))
+        await schedule()
+        await bed.clock.advanceBy(5000)
+        await bed.done(bed.node.resumeQueue('work'))
+        await restartLater(bed)
+      })
+      expect(runs).toBe(1)
+    })
+
+    test('an occurrence runs if it became due while the previous one was waiting', async () => {
+      const runs = await runsAfter(async (bed, { serve, schedule, fill }) => {
+        await serve()
+        const start = bed.clock.now() + 1000
+        await schedule({ every: '15s', start, end: start + 20_000, overlap: 'allow' })
+        await bed.clock.advanceBy(2000)
+        for (let i = 0; i < 5; i++) await fill(20)
+        await bed.clock.advanceBy(10_000)
+        await restartLater(bed)
+      })
+      expect(runs).toBe(2)
+    })
+  })
+
   test('a task that is already late when it arrives is skipped', async () => {
     const runs = await runsAfter(async (bed, { serve, schedule }) => {
       await serve()

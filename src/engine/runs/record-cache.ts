@@ -61,6 +61,8 @@ export class RecordCache {
   readonly #lists: SortedLists
   readonly backlog: Backlog
   readonly #startDeadlines: TimedReloads
+  /** Opens the occurrences of waiting tasks with `misfire: 'skip'`, so that the next owner knows that they were on time. */
+  readonly #occurrenceChecks: TimedReloads
   /** The ranges that this node has owned, but no longer owns. */
   readonly #releasedRanges = new Set<number>()
   #hasObsoleteEntries = false
@@ -112,6 +114,7 @@ export class RecordCache {
       cursors: () => this.#scans.cursors,
     })
     this.#startDeadlines = new TimedReloads({ ...shared, adopt: adoptNow })
+    this.#occurrenceChecks = new TimedReloads({ ...shared, adopt: record => this.#checkOccurrence(record) })
     this.#overdueMs = options.overdueMs
     const markersLoaded = (): void => this.#onMarkersLoaded()
     this.#scans = new DueScans(options.dueLoader, options.backlogMax, {
@@ -275,9 +278,10 @@ export class RecordCache {
 
   async stop(): Promise<void> {
     this.#isStopped = true
+    const reloads = [this.#startDeadlines, this.#occurrenceChecks]
     await Promise.all(
-      [this.orderedTasks, this.#scans, this.#horizon, this.backlog, this.#startDeadlines, this.#lists].map(
-        part => part.stop(),
+      [this.orderedTasks, this.#scans, this.#horizon, this.backlog, ...reloads, this.#lists].map(part =>
+        part.stop(),
       ),
     )
   }
@@ -371,6 +375,25 @@ export class RecordCache {
   defer(record: LiveRecord): void {
     this.#armStartDeadline(record)
     this.backlog.add(record)
+    this.#scheduleOccurrenceCheck(record)
+  }
+
+  /** The check follows when the next occurrence becomes due. A due occurrence has until its misfire threshold to get a worker. */
+  #scheduleOccurrenceCheck({ id, definition, nextAt, paused }: LiveRecord): void {
+    const { misfire } = definition.policy
+    if (misfire.kind !== 'skip' || paused) return
+    const now = this.#parts.recordTimers.wall.now()
+    const at = nextAt > now ? nextAt : nextAt + misfire.afterMs
+    if (at > now) this.#occurrenceChecks.add(id, at, weightOf(definition, this.#parts.weigh))
+  }
+
+  #checkOccurrence(stored: LiveRecord): void {
+    const { lifecycle, recordTimers, store } = this.#parts
+    const { occurrences } = lifecycle
+    const [record, now] = [store.workingCopyOf(stored), recordTimers.wall.now()]
+    if (record.nextAt > now || !this.backlog.hasWaited(record)) return
+    if (occurrences.wasOnTime(record) && occurrences.opensWithoutRoom(record, now)) lifecycle.adopt(record)
+    else this.#scheduleOccurrenceCheck(record)
   }
 
   /**
@@ -538,6 +561,7 @@ export class RecordCache {
     this.orderedTasks.next()
     this.backlog.refill()
     this.#startDeadlines.check()
+    this.#occurrenceChecks.check()
     this.#lists.flush()
   }
 
