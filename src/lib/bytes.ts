@@ -601,6 +601,13 @@ export function readSortableF64(bytes: Uint8Array, at: number): number {
   return scratch.getFloat64(0)
 }
 
+/** Like `readSortableF64`, for a string with one character for each byte. */
+export function sortableF64At(text: string, at: number): number {
+  for (let i = 0; i < 8; i++) textScratch[i] = text.charCodeAt(at + i)
+  return readSortableF64(textScratch, 0)
+}
+
+const textScratch = new Uint8Array(8)
 const SIGN_BIT = 0x8000_0000
 const scratch = new DataView(new ArrayBuffer(8))
 

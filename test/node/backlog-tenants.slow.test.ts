@@ -290,7 +290,7 @@ test.each(times(12, i => i))(
   },
 )
 
-/** Returns a node on which 400 tenants have used up their rate, and a handler without a worker has all seats. */
+/** Returns a node on which 400 tenants have used up their rate, and a handler without a worker has all resident lanes. */
 async function withThrottledTenants(): Promise<{ bed: NodeFixture; order: Task[] }> {
   const bed = await started()
   await fill(

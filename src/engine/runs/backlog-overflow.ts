@@ -4,8 +4,8 @@
  *
  * The overflow has one place in the dispatcher's rotation. At its turn, a *pass* reads the list and opens a lane for each
  * tenant, one batch at a time. An *open lane* has the tenant's first entries, and reads further ones from the list. After
- * its turn, the lane closes, unless it gets one of a limited number of *seats*. A throttled tenant's lane stays open without
- * a seat, so that no pass has to return to it.
+ * its turn, the lane closes, unless it becomes one of a limited number of *resident* lanes. A throttled tenant's lane stays
+ * open without counting as resident, so that no pass has to return to it.
  *
  * Invariants, tested by test/node/backlog-tenants.slow.test.ts:
  * - An entry is in its tenant's open lane if it is not above the lane's `until`. Otherwise it is in the list.
@@ -31,7 +31,7 @@ export interface OverflowParts {
   /** The limit on lanes. */
   readonly lanesMax: number
   /** The totals of all overflows, without the tasks in open lanes. */
-  readonly totals: { tasks: number; seated: number }
+  readonly totals: { tasks: number; resident: number }
   readonly salt: string
   readonly removed: () => void
 }
@@ -40,12 +40,12 @@ class OpenLane extends Lane {
   hash: ByteString = ''
   /** The last entry that has moved from the list to the lane. */
   until: ByteString = ''
-  /** True if the lane was opened without a seat, until its turn has ended. */
+  /** True if the lane was opened without room for a resident lane, until its turn has ended. */
   isVisitor = true
   isThrottled = false
   isReading = false
 
-  get isSeated(): boolean {
+  get isResident(): boolean {
     return !this.isVisitor && !this.isThrottled
   }
 }
@@ -59,14 +59,14 @@ interface Pass {
   isReading: boolean
 }
 
-/** The number of seats, as a fraction of the limit on lanes. Each overflow is also guaranteed this fraction of its lanes. */
-const SEATS_PER_LANE = 1 / 8
+/** The number of resident lanes, as a fraction of the limit on lanes. Each overflow is also guaranteed this fraction of its lanes. */
+const RESIDENTS_PER_LANE = 1 / 8
 /** The weight of the tasks for which a pass opens lanes together, as a fraction of the limit on lanes. */
 const BATCH_FRACTION = 1 / 32
 const PAGE_MIN = 16
 /** A pass reads smaller pages while the tenants have more entries than this, because it skips most of them. */
 const SKIPPED_ENTRIES_MAX = 32
-/** The number of entries that a lane with a seat reads at a time, unless its window is larger. */
+/** The number of entries that a resident lane reads at a time, unless its window is larger. */
 const FILL_MIN = 64
 /** A store may shorten a longer page (ports/store.ts). */
 const PAGE_MAX = 512
@@ -84,7 +84,7 @@ export class Overflow implements QueueTail, LaneSource {
   /** The open lanes whose tenants may have entries in the list. */
   readonly #continued = new Set<OpenLane>()
   #unnamedCount = 0
-  #seatedCount = 0
+  #residentCount = 0
   /** The latest time at which a task of the list became due, in epoch ms. */
   #latestAt = BEFORE_ALL_TIMES
   /** The tenants that need the next pass, by hash. The value is 'all' if there are too many to remember. */
@@ -154,7 +154,7 @@ export class Overflow implements QueueTail, LaneSource {
         this.#lists.add(lane.list, entry, isNew, tag)
         return this.update()
       }
-    } else if (lanes.hasStarted && this.#freeSeats > 0) lane = this.#openLane(hash, tenant, entry)
+    } else if (lanes.hasStarted && this.#residentRoom > 0) lane = this.#openLane(hash, tenant, entry)
     if (lane === undefined) this.#requestPass(hash)
     else this.#continued.add(lane)
     this.#latestAt = Math.max(this.#latestAt, dueTimeOf(entry))
@@ -283,9 +283,9 @@ export class Overflow implements QueueTail, LaneSource {
     return true
   }
 
-  /** Returns true if an empty lane may read from the list. Without a seat, it must stay empty so that it can close. */
+  /** Returns true if an empty lane may read from the list. Unless it is resident, it must stay empty so that it can close. */
   mayFill(lane: OpenLane): boolean {
-    return this.#continued.has(lane) && (this.#keepsSeat(lane) || this.#lanes.requests.demanded.has(lane))
+    return this.#continued.has(lane) && (this.#staysResident(lane) || this.#lanes.requests.demanded.has(lane))
   }
 
   /** Moves the tenant's next entries to its lane, if that lane is empty. */
@@ -293,7 +293,7 @@ export class Overflow implements QueueTail, LaneSource {
     if (lane.list.size > 0 || lane.isReading || !this.mayFill(lane)) return
     const { hash } = lane
     const wanted = Math.min(PAGE_MAX - 1, Math.max(FILL_MIN, Math.floor(this.#lanes.window)))
-    const count = this.#keepsSeat(lane) ? wanted : 1
+    const count = this.#staysResident(lane) ? wanted : 1
     lane.isReading = true
     this.#lists.readRange(this.list, hash, endOfTenant(hash), count + 1, page => {
       lane.isReading = false
@@ -309,7 +309,7 @@ export class Overflow implements QueueTail, LaneSource {
 
   laneServed(lane: OpenLane): void {
     this.#change(lane, { isVisitor: false })
-    if (lane.size > 0 || this.#keepsSeat(lane)) return
+    if (lane.size > 0 || this.#staysResident(lane)) return
     this.#requestPass(lane.hash)
     this.#close(lane)
     this.update()
@@ -342,15 +342,15 @@ export class Overflow implements QueueTail, LaneSource {
     this.#close(lane)
   }
 
-  /** Negative if more lanes are seated than there are seats. Lanes then close after their turns. */
-  get #freeSeats(): number {
+  /** Negative if too many lanes are resident. Lanes then close after their turns. */
+  get #residentRoom(): number {
     const { lanes, lanesMax, totals } = this.#parts
-    const shared = lanesMax * (1 + SEATS_PER_LANE) - lanes.ordinaryCount - totals.seated
-    return Math.floor(Math.max(shared, lanes.guaranteedCount * SEATS_PER_LANE - this.#seatedCount))
+    const shared = lanesMax * (1 + RESIDENTS_PER_LANE) - lanes.ordinaryCount - totals.resident
+    return Math.floor(Math.max(shared, lanes.guaranteedCount * RESIDENTS_PER_LANE - this.#residentCount))
   }
 
-  #keepsSeat(lane: OpenLane): boolean {
-    return lane.isSeated && this.#freeSeats >= 0
+  #staysResident(lane: OpenLane): boolean {
+    return lane.isResident && this.#residentRoom >= 0
   }
 
   /** A pass knows only the hash. Its lanes get their tenants from their first records. */
@@ -360,7 +360,7 @@ export class Overflow implements QueueTail, LaneSource {
     lane.hash = hash
     lane.isNamed = tenant !== undefined
     lane.lastWeight = weightOfEntry(first)
-    this.#change(lane, { isVisitor: this.#freeSeats <= 0 })
+    this.#change(lane, { isVisitor: this.#residentRoom <= 0 })
     this.#open.set(hash, lane)
     this.#lanes.opened()
     if (lane.isNamed) this.#lanes.attach(lane)
@@ -384,10 +384,10 @@ export class Overflow implements QueueTail, LaneSource {
   }
 
   #change(lane: OpenLane, change: Partial<Pick<OpenLane, 'isVisitor' | 'isThrottled'>>): void {
-    const before = Number(lane.isSeated)
-    const by = Number(Object.assign(lane, change).isSeated) - before
-    this.#seatedCount += by
-    this.#parts.totals.seated += by
+    const before = Number(lane.isResident)
+    const by = Number(Object.assign(lane, change).isResident) - before
+    this.#residentCount += by
+    this.#parts.totals.resident += by
   }
 }
 

@@ -28,7 +28,7 @@ import {
   taskIdOfLaneKey,
   tenantPrefixOf,
 } from '../store/lane-index.ts'
-import type { ByteString } from '../store/sorted-lists.ts'
+import { type ByteString, readEntries } from '../store/sorted-lists.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { CursorRequests } from './cursor-requests.ts'
 import { type KeySpan, LaneDiscovery } from './lane-discovery.ts'
@@ -345,10 +345,7 @@ export class LaneCursors {
   }
 
   async #readKeys(from: ByteString, to: ByteString, max: number): Promise<ByteString[]> {
-    const keys = { gte: Buffer.from(from, 'latin1'), lt: Buffer.from(to, 'latin1') }
-    const cursor = this.#parts.store.shared.cursor({ ...keys, values: false })
-    const entries = await cursor.next(max).finally(() => cursor.close())
-    return entries.map(([key]) => Reflect.apply(String.fromCharCode, null, key))
+    return (await readEntries(this.#parts.store.shared, from, to, max, false)).map(([key]) => key)
   }
 
   /** Returns the tasks that belong to a lane or a sequence. */

@@ -13,7 +13,7 @@ interface OverflowsParts extends Omit<OverflowParts, 'totals' | 'salt' | 'remove
 export class Overflows {
   readonly #parts: OverflowsParts
   readonly #byLevel = new Map<string, Overflow>()
-  readonly #totals = { tasks: 0, seated: 0 }
+  readonly #totals = { tasks: 0, resident: 0 }
 
   constructor(parts: OverflowsParts) {
     this.#parts = parts

@@ -1,6 +1,6 @@
 /** A waiting task's entry in a sorted list (engine/store/sorted-lists.ts). Entries sort by time, and then by arrival. */
 
-import { readSortableF64, writeSortableF64 } from '../../lib/bytes.ts'
+import { sortableF64At, writeSortableF64 } from '../../lib/bytes.ts'
 import type { ByteString } from '../store/sorted-lists.ts'
 
 const STAMP_OFFSET = 8
@@ -21,11 +21,11 @@ export function queueEntry(at: number, stamp: number, weight: number, id: string
 }
 
 export function timeOfEntry(entry: ByteString): number {
-  return numberAt(entry, 0)
+  return sortableF64At(entry, 0)
 }
 
 export function stampOfEntry(entry: ByteString): number {
-  return numberAt(entry, STAMP_OFFSET)
+  return sortableF64At(entry, STAMP_OFFSET)
 }
 
 export function weightOfEntry(entry: ByteString): number {
@@ -34,9 +34,4 @@ export function weightOfEntry(entry: ByteString): number {
 
 export function idOfEntry(entry: ByteString): string {
   return entry.slice(ID_OFFSET)
-}
-
-function numberAt(entry: ByteString, offset: number): number {
-  for (let i = 0; i < 8; i++) scratch[i] = entry.charCodeAt(offset + i)
-  return readSortableF64(scratch, 0)
 }

@@ -13,7 +13,7 @@
  * of the other.
  */
 
-import { readSortableF64, tryDecode, writeSortableF64 } from '../../lib/bytes.ts'
+import { sortableF64At, tryDecode, writeSortableF64 } from '../../lib/bytes.ts'
 import { hash64 } from '../../lib/hash.ts'
 import { sequenceKeyOf } from '../../model/task/ids.ts'
 import { hasEnded } from '../../model/task/merge.ts'
@@ -100,8 +100,7 @@ export function positionOfLaneKey(key: ByteString): ByteString {
 }
 
 export function dueOfLaneKey(key: ByteString): number {
-  for (let i = 0; i < 8; i++) scratch[i] = key.charCodeAt(LANE_LENGTH + i)
-  return readSortableF64(scratch, 0)
+  return sortableF64At(key, LANE_LENGTH)
 }
 
 export function taskIdOfLaneKey(key: ByteString): string {

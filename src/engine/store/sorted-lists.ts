@@ -11,6 +11,7 @@
  */
 
 import { InvariantError } from '../../errors.ts'
+import { fromLatin1, toLatin1 } from '../../lib/bytes.ts'
 import { firstOf } from '../../lib/first-of.ts'
 import { PLACEHOLDER_VALUE, type StoreOp } from '../../ports/store.ts'
 import { EntryTags, type SavedTags, tagOfValue } from './entry-tags.ts'
@@ -111,12 +112,6 @@ export class SortedList {
     return this.at(0) ?? this.storedFrom
   }
 
-  /** No entry is above this value. Undefined if the list is empty. */
-  get upperBound(): ByteString | undefined {
-    const last = this.inMemory.at(-1)
-    return this.storedCount > 0 && (last === undefined || last < this.storedTo) ? this.storedTo : last
-  }
-
   /** No entry without a tag is below this value. Undefined if all entries have tags. */
   get untaggedBound(): ByteString | undefined {
     if (this.tags === undefined) return this.lowerBound
@@ -165,7 +160,7 @@ export class SortedLists {
   readonly #reservedPrefixes = new Set<ByteString>()
   /** The companion's writes in this round. Undefined deletes the key. */
   readonly #values = new Map<ByteString, Uint8Array | undefined>()
-  #sweep: { from: Uint8Array } | undefined
+  #sweep: { from: ByteString } | undefined
   #hasSwept = false
   #needsSpill = false
   #inMemoryCount = 0
@@ -382,7 +377,7 @@ export class SortedLists {
 
   #startSweep(): void {
     this.#hasSwept = true
-    this.#sweep = { from: keysWithPrefix('w').gte }
+    this.#sweep = { from: toLatin1(keysWithPrefix('w').gte) }
   }
 
   #deleteStored(list: SortedList, entry: ByteString): void {
@@ -533,7 +528,7 @@ export class SortedLists {
   async #readPage(list: SortedList): Promise<ByteString[]> {
     const { keyPrefix, storedFrom, storedTo, storedCount } = list
     const max = Math.min(storedCount, this.#share)
-    const [from, to] = [bytesOf(keyPrefix + storedFrom), bytesOf(`${keyPrefix}${storedTo}\0`)]
+    const [from, to] = [keyPrefix + storedFrom, `${keyPrefix}${storedTo}\0`]
     const page = max === 0 ? [] : await this.#read(from, to, max, list.tags !== undefined)
     const keys = page.map(([key]) => key)
     this.#toRead.delete(list)
@@ -570,7 +565,7 @@ export class SortedLists {
   async #countKeys(from: ByteString, to: ByteString): Promise<number> {
     let count = 0
     for (let at = from; at < to; ) {
-      const page = await this.#read(bytesOf(at), bytesOf(to), BATCH_MAX, false)
+      const page = await this.#read(at, to, BATCH_MAX, false)
       count += page.length
       at = page.length === 0 ? to : `${page.at(-1)?.[0]}\0`
     }
@@ -581,7 +576,7 @@ export class SortedLists {
     const requests = this.#rangesToRead.splice(0, CONCURRENT_READS_MAX)
     const pages = await Promise.all(
       requests.map(({ list: { keyPrefix, storedCount }, from, to, max }) =>
-        storedCount === 0 ? [] : this.#read(bytesOf(keyPrefix + from), bytesOf(keyPrefix + to), max, true),
+        storedCount === 0 ? [] : this.#read(keyPrefix + from, keyPrefix + to, max, true),
       ),
     )
     const removed = new Set<ByteString>()
@@ -632,7 +627,7 @@ export class SortedLists {
     const { tags, keyPrefix, storedTo, storedCount } = list
     this.#toSeek.delete(list)
     if (tags?.untaggedFrom === undefined) return
-    const [from, to] = [bytesOf(keyPrefix + tags.untaggedFrom), bytesOf(`${keyPrefix}${storedTo}\0`)]
+    const [from, to] = [keyPrefix + tags.untaggedFrom, `${keyPrefix}${storedTo}\0`]
     const isAtEnd = storedCount === 0 || tags.untaggedFrom > storedTo
     const page = isAtEnd ? [] : await this.#read(from, to, SEEK_PAGE_MAX, true)
     const found = page.find(([, value]) => tagOfValue(value) === undefined)
@@ -642,9 +637,14 @@ export class SortedLists {
     this.#toSeek.add(list)
   }
 
-  async #sweepPage(sweep: { from: Uint8Array }): Promise<void> {
-    const page = await this.#read(sweep.from, keysWithPrefix('w').lt, BATCH_MAX, this.#byKeyPrefix.size > 0)
-    if (page.length > 0) sweep.from = bytesOf(`${page.at(-1)?.[0]}\0`)
+  async #sweepPage(sweep: { from: ByteString }): Promise<void> {
+    const page = await this.#read(
+      sweep.from,
+      toLatin1(keysWithPrefix('w').lt),
+      BATCH_MAX,
+      this.#byKeyPrefix.size > 0,
+    )
+    if (page.length > 0) sweep.from = `${page.at(-1)?.[0]}\0`
     else if (this.#sweep === sweep) this.#sweep = undefined
     const obsolete = page.filter(([key, value]) => {
       const list = this.#byKeyPrefix.get(key.slice(0, this.#keyPrefixLength))
@@ -665,10 +665,8 @@ export class SortedLists {
     )
   }
 
-  async #read(gte: Uint8Array, lt: Uint8Array, max: number, values: boolean): Promise<StoredEntry[]> {
-    const cursor = this.#parts.store.cursor({ gte, lt, values })
-    const entries = await cursor.next(max).finally(() => cursor.close())
-    return entries.map(([key, value]) => [Reflect.apply(String.fromCharCode, null, key), value])
+  #read(from: ByteString, to: ByteString, max: number, values: boolean): Promise<StoredEntry[]> {
+    return readEntries(this.#parts.store, from, to, max, values)
   }
 
   #deleteKeys(keys: readonly ByteString[]): Promise<void> {
@@ -680,6 +678,20 @@ export class SortedLists {
   }
 }
 
+/** Reads one page of the keys from `from` up to, but excluding, `to`. */
+export async function readEntries(
+  store: SharedStore,
+  from: ByteString,
+  to: ByteString,
+  max: number,
+  values: boolean,
+): Promise<StoredEntry[]> {
+  const cursor = store.cursor({ gte: fromLatin1(from), lt: fromLatin1(to), values })
+  const entries = await cursor.next(max).finally(() => cursor.close())
+  return entries.map(([key, value]) => [toLatin1(key), value])
+}
+
+/** Unlike `fromLatin1`, this allocates the many keys of a batch from one pool. */
 function bytesOf(text: ByteString): Uint8Array {
   return Buffer.from(text, 'latin1')
 }
