@@ -20,6 +20,8 @@ import { OrderedTasks } from './in-order.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import { isPostponed, type LiveRecord, type LiveRun, startDeadlineOf } from './live-run.ts'
 import { isImmediate, OrderHorizon } from './order-horizon.ts'
+import type { HandlerTenant } from './overflow-counts.ts'
+import { ownedRangesOf } from './ownership.ts'
 import { withdrawQueuedRun } from './paused-queues.ts'
 import { idOfEntry } from './queue-entry.ts'
 import { TimedReloads } from './timed-reloads.ts'
@@ -59,6 +61,8 @@ export class RecordCache {
   readonly #lists: SortedLists
   readonly backlog: Backlog
   readonly #startDeadlines: TimedReloads
+  /** Opens the occurrences of waiting tasks with `misfire: 'skip'`, so that the next owner knows that they were on time. */
+  readonly #occurrenceChecks: TimedReloads
   /** The ranges that this node has owned, but no longer owns. */
   readonly #releasedRanges = new Set<number>()
   #hasObsoleteEntries = false
@@ -110,6 +114,7 @@ export class RecordCache {
       cursors: () => this.#scans.cursorsOfLanes,
     })
     this.#startDeadlines = new TimedReloads({ ...shared, adopt: adoptNow })
+    this.#occurrenceChecks = new TimedReloads({ ...shared, adopt: record => this.#checkOccurrence(record) })
     this.#overdueMs = options.overdueMs
     const markersLoaded = (): void => this.#onMarkersLoaded()
     this.#scans = new DueScans(options.dueLoader, options.backlogMax, {
@@ -156,22 +161,33 @@ export class RecordCache {
   }
 
   #createWaitingCounts(): WaitingCounts {
-    const { store, clock, lifecycle, ownership } = this.#parts
-    const ownedRanges = (): Set<number> =>
-      new Set(
-        Array.from({ length: store.identity.meta.ranges }, (_, i) => i).filter(i => ownership().owns(i)),
-      )
+    const { store, clock, ownership } = this.#parts
     return new WaitingCounts({
       clock,
       hasStarted: () => this.hasStarted,
       cursors: () => this.#scans.cursors,
-      found: (name, tenant) =>
-        lifecycle.dispatcher.ownWaiting(name, tenant) +
-        (tenant === undefined
-          ? 0
-          : this.orderedTasks.waitingOf(name, tenant) + this.backlog.overflowCounts.waitingOf(name, tenant)),
-      stored: () => store.counts.byHandler(clock.now(), ownership().isShared ? ownedRanges() : undefined),
+      found: (name, tenant) => this.waitingOf(name, tenant),
+      excessMax: () => this.#lists.excessMax,
+      stored: () =>
+        store.counts.byHandler(clock.now(), ownedRangesOf(ownership(), store.identity.meta.ranges)),
     })
+  }
+
+  /** Counts the waiting tasks of a handler, or of one of its tenants. A tenant's count is exact only during `withCountsOf`. */
+  waitingOf(name: string, tenant?: string): number {
+    const queued = this.#parts.lifecycle.dispatcher.ownWaiting(name, tenant)
+    if (tenant === undefined) return queued
+    return (
+      queued + this.orderedTasks.waitingOf(name, tenant) + this.backlog.overflowCounts.waitingOf(name, tenant)
+    )
+  }
+
+  /** Calls `use` while `waitingOf` includes these tenants' pages and overflows. If the store cannot write, it may not. */
+  withCountsOf<T>(tenants: readonly HandlerTenant[], use: () => T | Promise<T>): T | Promise<T> {
+    const { orderedTasks, backlog, hasUnreadTasks } = this
+    const mayBeStored = hasUnreadTasks || orderedTasks.pager.isPaging || backlog.overflowCounts.isNeeded
+    if (tenants.length === 0 || !mayBeStored) return use()
+    return orderedTasks.withCountsOf(tenants, () => backlog.overflowCounts.withCountsOf(tenants, use))
   }
 
   /** The number of due records that wait for queue capacity, a worker or their predecessors. */
@@ -262,9 +278,10 @@ export class RecordCache {
 
   async stop(): Promise<void> {
     this.#isStopped = true
+    const reloads = [this.#startDeadlines, this.#occurrenceChecks]
     await Promise.all(
-      [this.orderedTasks, this.#scans, this.#horizon, this.backlog, this.#startDeadlines, this.#lists].map(
-        part => part.stop(),
+      [this.orderedTasks, this.#scans, this.#horizon, this.backlog, ...reloads, this.#lists].map(part =>
+        part.stop(),
       ),
     )
   }
@@ -358,6 +375,25 @@ export class RecordCache {
   defer(record: LiveRecord): void {
     this.#armStartDeadline(record)
     this.backlog.add(record)
+    this.#scheduleOccurrenceCheck(record)
+  }
+
+  /** The check follows when the next occurrence becomes due. A due occurrence has until its misfire threshold to get a worker. */
+  #scheduleOccurrenceCheck({ id, definition, nextAt, paused }: LiveRecord): void {
+    const { misfire } = definition.policy
+    if (misfire.kind !== 'skip' || paused) return
+    const now = this.#parts.recordTimers.wall.now()
+    const at = nextAt > now ? nextAt : nextAt + misfire.afterMs
+    if (at > now) this.#occurrenceChecks.add(id, at, weightOf(definition, this.#parts.weigh))
+  }
+
+  #checkOccurrence(stored: LiveRecord): void {
+    const { lifecycle, recordTimers, store } = this.#parts
+    const { occurrences } = lifecycle
+    const [record, now] = [store.workingCopyOf(stored), recordTimers.wall.now()]
+    if (record.nextAt > now || !this.backlog.hasWaited(record)) return
+    if (occurrences.wasOnTime(record) && occurrences.opensWithoutRoom(record, now)) lifecycle.adopt(record)
+    else this.#scheduleOccurrenceCheck(record)
   }
 
   /**
@@ -525,6 +561,7 @@ export class RecordCache {
     this.orderedTasks.next()
     this.backlog.refill()
     this.#startDeadlines.check()
+    this.#occurrenceChecks.check()
     this.#lists.flush()
   }
 
