@@ -87,12 +87,12 @@ export function memoryBudget(maxMemory?: number, limitBytes: number = processLim
   const youngMb = isSmall ? 12 : bytes < 2 * DEFAULT_BUDGET_BYTES_MAX ? 48 : 96
   return {
     bytes,
-    loadedMax: share(KIB),
+    loadedMax: share(isSmall ? 1.5 * KIB : KIB),
     meshLoadedMax: share(isSmall ? 2 * KIB : KIB),
     payloadUnitBytes: 256,
     inFlightBytesMax: share(8, 32 * MIB),
     segmentBytesMax: share(isSmall ? 16 : 8, 16 * MIB),
-    segmentMemoryMax: share(12),
+    segmentMemoryMax: share(isSmall ? 24 : 12),
     replayBytesMax: share(6),
     localCommitBytesMax: share(128, 3 * MIB),
     levelBufferBytes: share(32, 8 * MIB),
