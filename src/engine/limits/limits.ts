@@ -107,7 +107,7 @@ export class Limits {
   readonly #reservations = new Reservations(this.#permitHost)
   readonly #keptTurns = new KeptTurns()
   readonly #allowances = new Map<string, LimitAllowance>()
-  /** The allowances that may hold permits or tokens. Each heartbeat visits them, and a slice of the others. */
+  /** The allowances that may hold permits or tokens, or must repeat a request. Each heartbeat visits them, and a slice of the others. */
   readonly #holding = new Set<LimitAllowance>()
   readonly #allowanceScan = new SlicedScan(this.#allowances)
   readonly #allowancesToReport = new Set<LimitAllowance>()
@@ -778,6 +778,7 @@ export class Limits {
     for (const allowance of this.#allowances.values()) {
       if (allowance.coordinator !== node) continue
       allowance.resetCoordinator()
+      this.#holding.add(allowance)
     }
     this.#scheduleMaintenance(this.#now + HEARTBEAT_INTERVAL_MS)
     this.#setTimer()

@@ -28,7 +28,7 @@ import {
   taskIdOfLaneKey,
   tenantPrefixOf,
 } from '../store/lane-index.ts'
-import { type ByteString, readEntries } from '../store/sorted-lists.ts'
+import { type ByteString, readStringPage } from '../store/sorted-lists.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { CursorRequests } from './cursor-requests.ts'
 import { type KeySpan, LaneDiscovery } from './lane-discovery.ts'
@@ -350,7 +350,7 @@ export class LaneCursors {
   }
 
   async #readKeys(from: ByteString, to: ByteString, max: number): Promise<ByteString[]> {
-    return (await readEntries(this.#parts.store.shared, from, to, max, false)).map(([key]) => key)
+    return (await readStringPage(this.#parts.store.shared, from, to, max, false)).map(([key]) => key)
   }
 
   /** Returns the tasks that belong to a lane or a sequence. */

@@ -235,7 +235,7 @@ export class RecordCache {
 
   /** When an evicted task must next be loaded, in epoch ms. */
   get nextWakeAt(): number {
-    return Math.min(this.orderedTasks.nextWakeAt, this.#startDeadlines.nextAt)
+    return Math.min(this.orderedTasks.nextWakeAt, this.#startDeadlines.nextAt, this.#occurrenceChecks.nextAt)
   }
 
   /** Must be called before any record is released, because `mustStayInMemory` needs the due loader's ranges. */

@@ -6,7 +6,7 @@
 import { fromLatin1, toLatin1, tryDecode } from '../../lib/bytes.ts'
 import { hash64Hex } from '../../lib/hash.ts'
 import type { SqlRow, SqlRowKey, SqlTables } from '../../ports/sql-tables.ts'
-import { readEntries } from '../store/index-reader.ts'
+import { readEntries } from '../store/pages.ts'
 import type { SharedStore } from '../store/retrying-store.ts'
 import type { RowColumns, RowSource, SizedKey } from './source.ts'
 

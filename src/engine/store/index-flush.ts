@@ -67,6 +67,8 @@ export class IndexFlusher<R extends Run> {
   readonly #parts: IndexFlusherParts<R>
   readonly #out = new ByteWriter(4096)
   #flushInFlight: Promise<void> | undefined
+  /** True if the latest flush only builds the lane index. */
+  #isOnlyBuilding = false
   #stopped = false
   #isReplaying = false
   #recordsBeingWritten: Set<TaskRecord<R>> = new Set()
@@ -115,8 +117,9 @@ export class IndexFlusher<R extends Run> {
   start(): void {
     const { clearing, history, journal, counts } = this.#parts
     if (this.#flushInFlight !== undefined || this.#stopped || journal.hasFailed) return
-    const isDue = clearing.isDue || history.needsFlush || !counts.hasLaneIndex
-    if (!isDue && this.#nextSegment() === undefined) return
+    const isDue = clearing.isDue || history.needsFlush || this.#nextSegment() !== undefined
+    if (!isDue && counts.hasLaneIndex) return
+    this.#isOnlyBuilding = !isDue
     this.#flushInFlight = this.#run()
       .catch((error: unknown) => {
         if (this.#stopped && isTransientStoreError(error)) return
@@ -144,9 +147,10 @@ export class IndexFlusher<R extends Run> {
     return segment !== undefined && isSegmentApplied(segment.number) ? segment : undefined
   }
 
-  /** Resolves when no flush is running. The next flush starts only at the end of a turn. */
+  /** Resolves when no flush is running. It waits for at most one further step of the lane index, which changes no record. */
   async idle(): Promise<void> {
-    while (this.#flushInFlight !== undefined) await this.#flushInFlight
+    if (this.#isOnlyBuilding) await this.#flushInFlight
+    while (this.#flushInFlight !== undefined && !this.#isOnlyBuilding) await this.#flushInFlight
   }
 
   /** Prevents further chunks from being written. */
@@ -154,10 +158,11 @@ export class IndexFlusher<R extends Run> {
     this.#stopped = true
   }
 
-  /** Flushes a single segment, so that callers of `idle` can run between segments. */
+  /** Flushes a single segment. */
   async #run(): Promise<void> {
     const { unflushed, counts, store } = this.#parts
-    if (!counts.hasLaneIndex) await counts.buildLaneIndexStep(store)
+    if (!counts.hasLaneIndex) await counts.buildLaneIndexStep(store, () => this.#drainJournal())
+    if (this.#isOnlyBuilding) return
     if (this.#parts.history.needsFlush && !this.#parts.clearing.isDue) await this.#writeHistoryEarly()
     await this.#clearDeletedRanges()
     const segment = this.#nextSegment()

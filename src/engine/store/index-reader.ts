@@ -9,7 +9,7 @@ import { hasEnded } from '../../model/task/merge.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { CursorOptions, StoreCursor } from '../../ports/store.ts'
+import type { StoreCursor } from '../../ports/store.ts'
 import type { RecordHead } from '../../protocols/replication/replica-host.ts'
 import { decodeEndedRun, type EndedRun } from './history/ended-run.ts'
 import type { RecentResults } from './history/recent-results.ts'
@@ -26,7 +26,7 @@ import {
   taskKey,
 } from './keys.ts'
 import type { Memtable } from './memtable.ts'
-import { pagesOf } from './pages.ts'
+import { type EntryPage, pagesOf, readEntries } from './pages.ts'
 import { decodeSnapshot, headOf } from './record-codec.ts'
 import type { RetryingStore } from './retrying-store.ts'
 
@@ -188,7 +188,7 @@ export class IndexReader<R extends Run> {
     const all = range === undefined ? keysWithPrefix('t') : keysOfRange('t', range)
     const gte = after === undefined ? all.gte : taskKey(after.range, `${after.id}\u0000`)
     const flusher = this.#parts.flusher()
-    let read: TaskEntries
+    let read: EntryPage
     let flushCount: number
     // Read again if a flush ran meanwhile. It may have changed these tasks and evicted the newer records from memory.
     do {
@@ -230,7 +230,7 @@ export class IndexReader<R extends Run> {
     const all = keysOfRange('t', range)
     const gte = after === undefined ? all.gte : taskKey(range, `${after}\u0000`)
     const flusher = this.#parts.flusher()
-    let read: TaskEntries = { entries: [], isLast: true }
+    let read: EntryPage = { entries: [], isLast: true }
     const mayBeOnPage = (record: RecordKey): boolean => record.range === range && record.id > (after ?? '')
     // The receiver of a range copy flushes continuously, so only a flush of these records may repeat the read.
     while (!newest.emptyRanges.has(range)) {
@@ -442,14 +442,6 @@ function isAfter(a: RecordKey, b: RecordKey): boolean {
   return a.range !== b.range ? a.range > b.range : a.id > b.id
 }
 
-// --- Paged reads of the task index. A cursor may return fewer entries than requested, so only an empty result marks
-// the end.
-
-interface TaskEntries {
-  readonly entries: ReadonlyArray<readonly [key: Uint8Array, value: Uint8Array]>
-  readonly isLast: boolean
-}
-
 /** Selects the records to decode. `encoded` is either bytes or text, as in `TextPage`. */
 export type IndexFilter = (id: string, encoded: Uint8Array | string) => boolean
 
@@ -462,33 +454,5 @@ export interface IndexPage<R extends Run> {
   readonly end: string | undefined
 }
 
-/** The size limit of a page. A larger limit means fewer reads but more memory. */
-const PAGE_BYTES_MAX = 4 * 1024 * 1024
 /** Replication reads the pages of many ranges concurrently. */
 const REPLICATION_PAGE_BYTES_MAX = 512 * 1024
-
-/** Reads up to `limit` tasks with keys from `gte` (inclusive) to `lt` (exclusive). */
-export async function readEntries(
-  store: { cursor(options: CursorOptions): StoreCursor },
-  gte: Uint8Array,
-  lt: Uint8Array,
-  limit: number,
-  bytesMax: number = PAGE_BYTES_MAX,
-): Promise<TaskEntries> {
-  const entries: Array<[Uint8Array, Uint8Array]> = []
-  let bytes = 0
-  const cursor = store.cursor({ gte, lt })
-  try {
-    while (entries.length < limit && bytes < bytesMax) {
-      const more = await cursor.next(limit - entries.length)
-      if (more.length === 0) return { entries, isLast: true }
-      for (const entry of more) {
-        entries.push(entry)
-        bytes += entry[1].length
-      }
-    }
-    return { entries, isLast: false }
-  } finally {
-    await cursor.close()
-  }
-}

@@ -8,10 +8,10 @@
 
 import type { Run } from '../../model/task/record.ts'
 import type { StoreOp } from '../../ports/store.ts'
-import { readEntries } from './index-reader.ts'
 import { keysWithPrefix } from './keys.ts'
 import { laneEntryOf, moveLaneEntry, tryDecodeStored } from './lane-index.ts'
 import type { Memtable } from './memtable.ts'
+import { readEntries } from './pages.ts'
 import type { RetryingStore } from './retrying-store.ts'
 
 const STEP_ENTRIES = 500

@@ -666,7 +666,7 @@ export class SortedLists {
   }
 
   #read(from: ByteString, to: ByteString, max: number, values: boolean): Promise<StoredEntry[]> {
-    return readEntries(this.#parts.store, from, to, max, values)
+    return readStringPage(this.#parts.store, from, to, max, values)
   }
 
   #deleteKeys(keys: readonly ByteString[]): Promise<void> {
@@ -679,7 +679,7 @@ export class SortedLists {
 }
 
 /** Reads one page of the keys from `from` up to, but excluding, `to`. */
-export async function readEntries(
+export async function readStringPage(
   store: SharedStore,
   from: ByteString,
   to: ByteString,

@@ -20,7 +20,7 @@ test.each([32, 128])(
       }
       await Promise.all(Array.from({ length: 256 }, () => quota.run(16, read)))
     }
-    expect(peakBytes).toBeGreaterThan(budget.bytes / 4)
+    expect(peakBytes).toBeGreaterThan(3 * budget.segmentMemoryMax)
     expect(peakBytes).toBeLessThanOrEqual(budget.bytes / 2)
   },
 )

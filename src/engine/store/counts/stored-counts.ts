@@ -61,7 +61,10 @@ export class StoredCounts {
   async load(store: Pick<RetryingStore, 'getMany'>): Promise<boolean> {
     const { summariesFrom, lanesFrom, replicated } = this.#validity
     const [value, ...prefetched] = await store.getMany([COUNTS_HEADER_KEY, ...rowKeys(PREFETCHED_ROWS)])
-    if (value === undefined) return summariesFrom === 1
+    if (value === undefined) {
+      this.coversLaneIndex = lanesFrom === 1
+      return summariesFrom === 1
+    }
     const header = tryParseChecksummedJson<Header>(value)
     if (header?.replicated !== replicated || header.summariesFrom !== summariesFrom) return false
     if (header.states !== QUEUE_STATES.length) return false

@@ -68,11 +68,16 @@ export class TaskCounts<R extends Run> {
   }
 
   /** No flush may overlap this call. The header marks the index as complete, so the next startup repeats an interrupted build. */
-  async buildLaneIndexStep(store: Pick<RetryingStore, 'cursor' | 'write'>): Promise<void> {
+  async buildLaneIndexStep(
+    store: Pick<RetryingStore, 'cursor' | 'write'>,
+    syncJournal: () => Promise<void>,
+  ): Promise<void> {
     if ((await this.#laneIndexBuilder?.step(store)) !== true) return
     const ops: StoreOp[] = []
     this.#stored.coversLaneIndex = true
     this.#stored.takeOps(ops)
+    // The counts may include the deletion of a range, which replay must repeat.
+    await syncJournal()
     await store.write(ops, false)
     this.#laneIndexBuilder = undefined
   }
@@ -92,6 +97,7 @@ export class TaskCounts<R extends Run> {
       }
       if (ops.length > 0) await store.write(ops.splice(0), false)
     }
+    this.#stored.coversLaneIndex = true
     this.#stored.takeOps(ops)
     await store.write(ops, false)
   }

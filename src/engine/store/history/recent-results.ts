@@ -3,7 +3,7 @@
  * deleted.
  *
  * Each handler keeps its newest finished tasks with their last runs, limited by count and age. Each task also keeps a
- * few earlier runs. The task's record lists them, and after its deletion they last as long as the last run. The next
+ * few earlier runs. The task's record lists them, and after its deletion they last as long as the last run. A
  * flush moves runs from memory to the index, under r/ and e/, and only their keys stay in memory.
  *
  * A dead task keeps its record, so evicting its entry loses nothing. The newest dead tasks still have entries, for
