@@ -6,7 +6,7 @@ import { INVALIDATE_COUNTS } from '../../../../src/engine/store/counts/stored-co
 import { countsRowKey, META_KEY, taskKey } from '../../../../src/engine/store/keys.ts'
 import { encodeMeta, readJournalStart } from '../../../../src/engine/store/meta.ts'
 import { NO_TASKS, type QueueCounts } from '../../../../src/model/task/queues.ts'
-import { removeLaneIndex, restart } from '../../../node/backlog-fixture.ts'
+import { fill, removeLaneIndex, restart, started } from '../../../node/backlog-fixture.ts'
 import { listed, NodeFixture } from '../../../node/fixture.ts'
 import { Crashed, OPTIONS, StoreFixture } from '../fixture.ts'
 import { IDS, MeshWorld } from '../mesh-model.ts'
@@ -243,9 +243,8 @@ test('the lane index is rebuilt after version 0.6.0 has changed the store, despi
 })
 
 test('a reader that waits for the flushes does not wait for the whole lane index', async () => {
-  const bed = new NodeFixture()
-  await bed.start()
-  await bed.done(bed.node.schedule(Array(5000).fill({ name: 'later', after: '1d' })))
+  const bed = await started()
+  await fill(bed, Array(10_000).fill({ after: '1d' }))
   await bed.clock.advanceBy(15_000)
   await restart(bed, 'shutdown', 0, removeLaneIndex)
   const { store } = bed.engine.storage
