@@ -23,8 +23,8 @@ export function tryDecode<T>(read: () => T): T | undefined {
 }
 
 /**
- * {@link ByteWriter.reset} shrinks a mostly unused buffer to this size. A buffer of twice the size stays, because each full
- * journal commit would grow it again.
+ * {@link ByteWriter.reset} shrinks a mostly unused buffer to this size. A buffer of up to twice this size is not shrunk,
+ * because each full journal commit would grow it again.
  */
 const RETAINED_BUFFER_BYTES = 1 << 20
 /** Up to this length a loop writes a string faster than a native call. */

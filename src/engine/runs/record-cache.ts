@@ -182,7 +182,7 @@ export class RecordCache {
     )
   }
 
-  /** Calls `use` while `waitingOf` includes these tenants' pages and overflows. If the store cannot write, it may not. */
+  /** Calls `use` while `waitingOf` includes these tenants' pages and overflows. If the store cannot write, the counts may be too low. */
   withCountsOf<T>(tenants: readonly HandlerTenant[], use: () => T | Promise<T>): T | Promise<T> {
     const { orderedTasks, backlog, hasUnreadTasks } = this
     const mayBeStored = hasUnreadTasks || orderedTasks.pager.isPaging || backlog.overflowCounts.isNeeded
@@ -378,7 +378,7 @@ export class RecordCache {
     this.#scheduleOccurrenceCheck(record)
   }
 
-  /** The check follows when the next occurrence becomes due. A due occurrence has until its misfire threshold to get a worker. */
+  /** Schedules a check for the due time of the next occurrence, or for its misfire threshold if it is already due. */
   #scheduleOccurrenceCheck({ id, definition, nextAt, paused }: LiveRecord): void {
     const { misfire } = definition.policy
     if (misfire.kind !== 'skip' || paused) return

@@ -67,13 +67,16 @@ export class TaskCounts<R extends Run> {
     return this.#laneIndexBuilder === undefined
   }
 
-  /** No flush may overlap this call. The header marks the index as complete, so the next startup repeats an interrupted build. */
+  /**
+   * Builds one page of the lane index. No flush may overlap this call. Only the last step marks the index as complete, so
+   * the next startup repeats an interrupted build.
+   */
   async buildLaneIndexStep(
     store: Pick<RetryingStore, 'cursor' | 'write'>,
     syncJournal: () => Promise<void>,
   ): Promise<void> {
     if ((await this.#laneIndexBuilder?.step(store)) !== true) return
-    const ops: StoreOp[] = []
+    const ops: StoreOp[] = [{ type: 'del', key: OLD_CHECKPOINT_KEY }]
     this.#stored.coversLaneIndex = true
     this.#stored.takeOps(ops)
     // The counts may include the deletion of a range, which replay must repeat.
