@@ -211,7 +211,7 @@ export class RecordCache {
 
   /** Every task that is due before this time has been read from the index. */
   get loadedUntil(): number {
-    return this.#dueLoader.loadedUntil
+    return this.#dueLoader.completeUntil
   }
 
   /** True if the queues may lack owned tasks that were due at the restart or the takeover. */

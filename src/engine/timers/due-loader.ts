@@ -174,6 +174,11 @@ export class DueLoader<R extends Run> {
     return this.readUntilIn(() => true)
   }
 
+  /** Like `loadedUntil`, but not later than a pending rewind. A scan in flight can delay a rewind beyond its time. */
+  get completeUntil(): number {
+    return Math.min(this.loadedUntil, ...this.#rewindTimeByRange.values())
+  }
+
   /** Like `readUntil`, for the selected ranges. */
   readUntilIn(isSelected: (range: number) => boolean): number {
     return this.#positions.reduce(

@@ -172,6 +172,15 @@ describe('the due loader', () => {
     expect(made.dueLoader.covers(0, Number.NaN, 't0')).toBe(false)
   })
 
+  test('is not complete beyond a pending rewind', async () => {
+    const made = new World(16, 4, 0, [1])
+    made.wake()
+    await made.clock.advanceBy(20)
+    expect(made.dueLoader.completeUntil).toBeGreaterThan(50)
+    made.dueLoader.rewind(0, 50)
+    expect(made.dueLoader.completeUntil).toBe(50)
+  })
+
   test('covers only due times before its position', async () => {
     const made = new World(100, 10, 100, [0])
     expect(made.dueLoader.covers(0, 0, 'a')).toBe(false)
