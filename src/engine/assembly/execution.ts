@@ -75,6 +75,9 @@ interface ExecutionHost extends EngineBase {
   }
 }
 
+/** An allowance and its pool need about 3 KB, so they use a fortieth of the memory budget. */
+const ALLOWANCES_PER_LANE = 1 / 32
+
 export class Execution implements LifecycleHost {
   /** Lines for the node's log. The list is complete once the engine serves calls. */
   readonly startupWarnings: string[] = []
@@ -347,6 +350,7 @@ export class Execution implements LifecycleHost {
       ...context,
       mesh: () => this.#engine.mesh?.forLimits,
       usageStore: this.#engine.ports.store.durable ? new UsageStore(context) : undefined,
+      allowancesMax: this.#engine.options.backlogMax * ALLOWANCES_PER_LANE,
       boot: () => context.store.identity.meta.boot,
       ready: (handler, tenant) => this.dispatcher.unthrottle(handler, tenant === '' ? undefined : tenant),
       watchOverrides: listener => this.#engine.requests.settings.watch('limits', listener),
@@ -429,6 +433,7 @@ export class Execution implements LifecycleHost {
         },
       },
       defaultsChanged: name => this.#storedDefaults.set(name, this.dispatcher.defaults.of(name)),
+      unthrottled: (handler, tenant) => this.recordCache.backlog.unthrottle(handler, tenant),
       handlerChanged: name => lifecycle.steps.held.handlerChanged(name),
       onRejected: (run: LiveRun) => recovery.onRejected(run),
     })

@@ -104,7 +104,7 @@ export class LimitAllowance {
   #lastGrantNumber = 0
   #requestedAt = Number.NEGATIVE_INFINITY
   /** This node's starts within the last period, for reporting to a new coordinator. */
-  readonly #recentStarts = new RateWindow()
+  readonly recentStarts = new RateWindow()
   #startCount = 0
   #totalCost = 0
   /** The starts that have not been reported to the coordinator. */
@@ -128,6 +128,11 @@ export class LimitAllowance {
     this.#rate = bound.rate ?? this.#rate
     if (bound.rate === undefined) this.#rateTokensWanted = 0
     if (bound.concurrency === undefined) this.#permitsWanted = 0
+  }
+
+  /** The period of the last declared rate, or 0. */
+  get periodMs(): number {
+    return this.#rate?.periodMs ?? 0
   }
 
   get used(): number {
@@ -186,7 +191,7 @@ export class LimitAllowance {
     this.needsReport = true
   }
 
-  /** Withdraws the demand and returns the unused tokens, because this node starts no more runs. */
+  /** Withdraws the demand and returns the unused tokens, because this node starts no more runs for now. */
   close(): void {
     if (this.#rateTokensWanted > 0) this.needsReport = true
     this.waiters.clear()
@@ -217,7 +222,7 @@ export class LimitAllowance {
     const rate = this.#rate
     this.#settleTokens(cost)
     if (rate === undefined) return
-    this.#recentStarts.add(now, cost, rate)
+    this.recentStarts.add(now, cost, rate)
     if (cost > 0) this.#startCount++
     this.#totalCost += cost
     const last = this.#unreportedStarts.at(-1)
@@ -231,7 +236,7 @@ export class LimitAllowance {
   rateUsage(now: number): RateUsage {
     const { handler: name, tenant } = this.key
     const meanCost = this.#totalCost / Math.max(1, this.#startCount)
-    return { name, tenant, meanCost, starts: [...this.#recentStarts.ages(now), [0, this.#dispatched]] }
+    return { name, tenant, meanCost, starts: [...this.recentStarts.ages(now), [0, this.#dispatched]] }
   }
 
   /** Puts back the rate-limit tokens of a dispatched run whose handler was never called. */
@@ -306,7 +311,7 @@ export class LimitAllowance {
       this.needsReport = true
     if (!this.holdsNothing || isWaiting || this.needsReport) return 'busy'
     const rate = this.#rate
-    return rate !== undefined && this.#recentStarts.count(now, rate) > 0 ? 'quiet' : 'over'
+    return rate !== undefined && this.recentStarts.count(now, rate) > 0 ? 'quiet' : 'over'
   }
 
   /** Builds the next request. A new coordinator also receives all recent starts. */
@@ -325,8 +330,8 @@ export class LimitAllowance {
     if (isNew) this.#lastGrantNumber = 0
     const rate = this.#rate
     const recent =
-      isNew && rate !== undefined && this.#recentStarts.count(now, rate) > 0
-        ? this.#recentStarts.ages(now)
+      isNew && rate !== undefined && this.recentStarts.count(now, rate) > 0
+        ? this.recentStarts.ages(now)
         : undefined
     const begun = isNew ? [] : this.#unreportedStarts.map(([at, count]) => [now - at, count] as const)
     this.#unreportedStarts = []

@@ -32,6 +32,12 @@ export class KeptTurns {
     for (const { places } of this.#byHandler.values()) places.delete(allowance)
   }
 
+  has(handler: string, tenant: string, now: number): boolean {
+    for (const { key } of this.#current(handler, now)?.places.keys() ?? [])
+      if (key.tenant === tenant) return true
+    return false
+  }
+
   /** Returns true if the handler's tenants must wait for answers before they make further requests. */
   isFull(handler: string, now: number): boolean {
     return (this.#current(handler, now)?.places.size ?? 0) >= UNANSWERED_MAX

@@ -4,6 +4,7 @@ import { type LimitValues, rateText } from '../../model/task/limits.ts'
 import type { LimitView } from '../../model/task/views.ts'
 import type { LimitKey } from '../../model/wire/limits.ts'
 import type { LimitAllowance } from './allowance.ts'
+import type { DormantTenants } from './dormant-tenants.ts'
 import type { LimitTable } from './limit-table.ts'
 import type { PauseTimes } from './pause-times.ts'
 import { BREAKER_REASON, type Pauses } from './pauses.ts'
@@ -14,12 +15,15 @@ export interface LimitsState {
   readonly table: LimitTable
   readonly pauses: Pauses
   readonly allowances: ReadonlyMap<string, LimitAllowance>
+  readonly dormant: DormantTenants
   readonly reservations: Reservations
   readonly pauseTimes: PauseTimes
 }
 
+type BlockedState = Pick<LimitAllowance, 'key' | 'bound' | 'blockedOn' | 'taken' | 'why'>
+
 export function blockedReason(
-  { table, pauses, allowances, pauseTimes }: LimitsState,
+  { table, pauses, allowances, dormant, pauseTimes }: LimitsState,
   handler: string,
   tenant: string | undefined,
 ): string | undefined {
@@ -31,9 +35,17 @@ export function blockedReason(
     { handler: name, tenant: tenant ?? '' },
     { handler: name },
   ])
-  const allowance = keys
-    .map(key => allowances.get(limitKeyToString(key)))
-    .find(each => each?.blockedOn !== undefined)
+  const stateOf = (key: LimitKey): BlockedState | undefined =>
+    key.tenant !== undefined && dormant.has({ name: key.handler, who: handler, tenant: key.tenant })
+      ? {
+          key,
+          bound: table.boundOf(key.handler, key.tenant) ?? {},
+          blockedOn: 'start',
+          taken: 0,
+          why: undefined,
+        }
+      : allowances.get(limitKeyToString(key))
+  const allowance = keys.map(stateOf).find(each => each?.blockedOn !== undefined)
   if (allowance === undefined) return undefined
   const { bound, key, blockedOn: lacking, taken, why } = allowance
   const kind = table.limits.get(key.handler)?.isShared === true ? 'shared limit' : 'handler'
@@ -46,7 +58,7 @@ export function blockedReason(
 }
 
 export function limitViews(
-  { table, pauses, allowances, reservations, pauseTimes }: LimitsState,
+  { table, pauses, allowances, dormant, reservations, pauseTimes }: LimitsState,
   waitingOf: (handler: string, tenant?: string) => number,
   callsOf: (name: string) => number,
 ): LimitView[] {
@@ -54,7 +66,7 @@ export function limitViews(
   for (const [name, limit] of [...table.limits].sort(([a], [b]) => (a < b ? -1 : 1))) {
     const { all, tenant, handlers, isShared, override, concurrencyChange, tenants, isUndeclared } = limit
     const paused = pauseTimes.reasonOf(name)
-    const pausedTenants = pauseTimes.tenantsOf(name)
+    const stoppedTenants = [...pauseTimes.tenantsOf(name), ...dormant.tenantsOf(name)]
     const queued = (of?: string): number => handlers.reduce((sum, each) => sum + waitingOf(each, of), 0)
     const own = [...allowances.values()].filter(({ key }) => key.handler === name)
     const view = (bound: LimitValues, isPerTenant: boolean, only?: string): LimitView => {
@@ -63,7 +75,7 @@ export function limitViews(
         key.tenant === undefined ? !isPerTenant : isPerTenant && covers(key.tenant),
       )
       const blocked = held.filter(({ blockedOn }) => blockedOn !== undefined).map(({ key }) => key.tenant)
-      const waiting = isPerTenant ? [...new Set([...blocked, ...pausedTenants.filter(covers)])] : blocked
+      const waiting = isPerTenant ? [...new Set([...blocked, ...stoppedTenants.filter(covers)])] : blocked
       return {
         name,
         ...(isPerTenant ? { per: 'tenant' } : {}),

@@ -31,6 +31,7 @@ import type { SettingEntry } from '../../model/wire/settings.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import { type BlockingLimitKind, LimitAllowance, type PermitSize } from './allowance.ts'
 import { CoordinatorClaims } from './coordinator-claims.ts'
+import { DormantTenants, type TenantWait } from './dormant-tenants.ts'
 import { KeptTurns } from './kept-turns.ts'
 import { LimitPeers, type LimitsMesh } from './limit-peers.ts'
 import { LimitTable } from './limit-table.ts'
@@ -40,6 +41,7 @@ import { PauseTimes, parsePauseKey } from './pause-times.ts'
 import { Pauses } from './pauses.ts'
 import { Permit, type PermitHost, type PermitPart } from './permit.ts'
 import { limitKeyToString, PermitCoordinator, UNRECORDED_PERIOD_MS_MAX } from './permit-coordinator.ts'
+import { processOf } from './permit-pool.ts'
 import { QueuePauses } from './queue-pauses.ts'
 import { Reservations } from './reservations.ts'
 import { SlicedScan } from './sliced-scan.ts'
@@ -62,6 +64,8 @@ interface LimitsParts {
   readonly replaceOverride?: (name: string, override: RateOverride, version: string) => void
   /** Undefined if the node's storage does not survive a restart. */
   readonly usageStore?: UsageStore | undefined
+  /** Beyond this number of allowances, those of a rate per tenant are freed early (dormant-tenants.ts). */
+  readonly allowancesMax?: number | undefined
   /** Returns how often this member has started. */
   readonly boot?: () => number
   readonly requestTurnEnd: () => void
@@ -115,6 +119,7 @@ export class Limits {
   readonly #claims = new CoordinatorClaims()
   readonly #peers: LimitPeers
   readonly #usage: UsageLog
+  readonly #dormant: DormantTenants
   #lastAdmitted: {
     readonly who: string
     readonly tenant: string
@@ -171,7 +176,12 @@ export class Limits {
       learned: copy => this.#coordinator.mergeStarts(copy),
       requestTurnEnd: parts.requestTurnEnd,
     })
+    this.#dormant = new DormantTenants({
+      usage: this.#usage,
+      process: () => processOf({ node: this.#peers.self, incarnation: this.#incarnation }),
+    })
     this.#coordinator = new PermitCoordinator({
+      poolsMax: parts.allowancesMax,
       usage: this.#usage,
       now: () => this.#now,
       isOnlyNode: () => (parts.mesh()?.nodes().length ?? 1) < 2,
@@ -219,6 +229,7 @@ export class Limits {
     if (names.length === 0) return
     // Load the stored usage even if no run is due, because a node that joins the mesh needs a copy.
     if (names.some(name => hasRecordedRate(this.table.limits.get(name)))) this.#usage.load()
+    this.#resume(this.#dormant.takeAllOf(names))
     for (const allowance of this.#allowances.values()) {
       const { key } = allowance
       if (!names.includes(key.handler)) continue
@@ -312,7 +323,7 @@ export class Limits {
     if (this.pauses.isTripped(handler))
       claims.unshift({ name: PROBE_PREFIX + handler, cost: 0, hasSlot: true })
     const admission = this.admitClaims(handler, claims, tenant, waiting)
-    if (admission === 'tenant')
+    if (admission === 'tenant' && !this.#isDormant(handler, claims, tenant, now))
       for (const { allowance } of this.#partsOf(claims, tenant))
         if (allowance.key.tenant !== undefined && allowance.blockedOn !== undefined && allowance.needsReport)
           this.#keptTurns.keep(handler, allowance, missedTurn, now)
@@ -348,6 +359,7 @@ export class Limits {
     if (claims.some(({ name }) => this.isPaused(name, tenant))) return 'tenant'
     this.#expireOverrides()
     const now = this.#now
+    if (this.#isDormant(who, claims, tenant, now)) return 'tenant'
     const parts = this.#partsOf(claims, tenant)
     const wait = ({ allowance, cost, hasSlot }: PermitPart, shortage?: BlockingLimitKind): Admission => {
       allowance.waiters.set(who, { who, cost, hasSlot, count, isFresh: true })
@@ -378,6 +390,34 @@ export class Limits {
     if (admission !== 'yes') return admission
     this.#lastAdmitted = { who, tenant, parts: missing }
     return 'yes'
+  }
+
+  /** A tenant without an allowance becomes dormant here if its rate is used up, which saves a request. */
+  #isDormant(who: string, claims: readonly LimitClaim[], tenant: string, now: number): boolean {
+    if (!this.#dormant.isInUse) return false
+    this.#scheduleMaintenance(now + HEARTBEAT_INTERVAL_MS)
+    return this.table.withOtherRates(claims).some(({ name, cost }) => {
+      const rate = this.table.boundOf(name, tenant)?.rate
+      if (cost === 0 || rate === undefined) return false
+      return this.#allowances.has(limitKeyToString({ handler: name, tenant }))
+        ? this.#dormant.has({ name, who, tenant })
+        : this.#dormant.trySuspend({ name, who, tenant }, rate, now)
+    })
+  }
+
+  /** Withdraws the allowance's request if its tenant becomes dormant. */
+  #suspendIfUsedUp(allowance: LimitAllowance, now: number): void {
+    const { key, bound, blockedOn, waiters } = allowance
+    const [{ handler: name, tenant }, { rate }] = [key, bound]
+    if (tenant === undefined || rate === undefined || blockedOn !== 'start') return
+    const waiting = new Set([...this.#handlersOf(name), ...waiters.keys()])
+    if ([...waiting].every(who => this.#dormant.trySuspend({ name, who, tenant }, rate, now)))
+      allowance.close()
+  }
+
+  /** Returns true if the tenant has just asked for a permit for the handler. */
+  awaitsGrant(handler: string, tenant: string): boolean {
+    return this.#keptTurns.has(handler, tenant, this.#now)
   }
 
   readonly #isShared = ({ allowance }: PermitPart): boolean =>
@@ -484,14 +524,19 @@ export class Limits {
   flush(): void {
     if (this.#isStopped) return
     this.pauses.flush()
-    if (this.#allowances.size > 0 || !this.#coordinator.isIdle) this.#exchangePermits()
+    if (this.#isInUse) this.#exchangePermits()
     else this.#nextMaintenanceAt = Number.POSITIVE_INFINITY
     this.#usage.flush()
     this.#setTimer()
   }
 
+  get #isInUse(): boolean {
+    return this.#allowances.size > 0 || !this.#coordinator.isIdle || !this.#dormant.isEmpty
+  }
+
   #exchangePermits(): void {
     const now = this.#now
+    if (now >= this.#dormant.nextAt) this.#resume(this.#dormant.takeDue(now))
     if (now >= this.#nextMaintenanceAt) this.#runMaintenance(now)
     for (const allowance of this.#contended) this.#serveFirstWaiter(allowance, now)
     const messages = new OutgoingPermitMessages(this.#peers.self, this.#incarnation)
@@ -578,11 +623,11 @@ export class Limits {
 
   /** The time in ms until blocked runs might be able to start, or Infinity if no run is blocked. */
   get waitMs(): number {
-    let isWaiting = false
+    let isWaiting = !this.#dormant.isEmpty
     for (const { blockedOn: lacking } of this.#allowances.values())
       if (lacking !== undefined) isWaiting = true
     const permitAt = isWaiting
-      ? Math.min(this.#nextMaintenanceAt, this.#coordinator.nextAt)
+      ? Math.min(this.#nextMaintenanceAt, this.#coordinator.nextAt, this.#dormant.nextAt)
       : Number.POSITIVE_INFINITY
     return Math.min(permitAt, this.#pauseTimes.nextEndAt) - this.#now
   }
@@ -611,12 +656,10 @@ export class Limits {
   /** Returns this node's recent use of the named rate limits. */
   rateUsage(names: readonly string[]): RateUsage[] {
     return [...this.#allowances.values()]
-      .filter(
-        ({ key, bound }) =>
-          bound.rate !== undefined &&
-          names.includes(this.table.limits.get(key.handler)?.partOf ?? key.handler),
-      )
+      .filter(({ bound }) => bound.rate !== undefined)
       .map(allowance => allowance.rateUsage(this.#now))
+      .concat(this.#dormant.rateUsage(key => !this.#allowances.has(key)))
+      .filter(({ name }) => names.includes(this.table.limits.get(name)?.partOf ?? name))
   }
 
   /** Returns how long the handler stays paused, or Infinity while its circuit breaker is open. */
@@ -644,6 +687,7 @@ export class Limits {
       table: this.table,
       pauses: this.pauses,
       allowances: this.#allowances,
+      dormant: this.#dormant,
       reservations: this.#reservations,
       pauseTimes: this.#pauseTimes,
     }
@@ -665,6 +709,7 @@ export class Limits {
     let allowance = this.#allowances.get(text)
     if (allowance === undefined) {
       allowance = new LimitAllowance(key, bound, this.#incarnation)
+      this.#dormant.restore(allowance, this.#now)
       this.#allowances.set(text, allowance)
     } else if (allowance.bound !== bound) allowance.bound = bound
     this.#holding.add(allowance)
@@ -706,6 +751,11 @@ export class Limits {
     this.#parts.requestTurnEnd()
   }
 
+  #resume(waits: readonly TenantWait[]): void {
+    for (const { who, tenant } of waits) this.#parts.ready(who, tenant)
+    if (waits.length > 0) this.#parts.requestTurnEnd()
+  }
+
   /** Requests what the first waiter lacks, or wakes it. A waiter that ignores the offer must not block the others. */
   #serveFirstWaiter(allowance: LimitAllowance, now: number): void {
     const first = allowance.firstWaiter(now)
@@ -738,23 +788,36 @@ export class Limits {
     let isBusy = false
     const unvisited = new Set(this.#holding)
     const visit = (allowance: LimitAllowance): void => {
-      const state = allowance.tick(now, allowance.coordinator !== this.#peers.self)
-      if (state === 'over' && !this.#contended.has(allowance))
-        this.#allowances.delete(limitKeyToString(allowance.key))
-      else if (state !== 'quiet') isBusy = true
-      if (allowance.needsReport) this.#allowancesToReport.add(allowance)
-      if (allowance.holdsNothing) this.#holding.delete(allowance)
+      if (this.#maintain(allowance, now)) isBusy = true
       unvisited.delete(allowance)
     }
     const mayStop = (): boolean => isBusy || unvisited.size > 0
     for (const allowance of this.#allowanceScan.next(mayStop)) visit(allowance)
     for (const allowance of unvisited) visit(allowance)
     this.#coordinator.sweep()
-    const isLeft = this.#allowances.size > 0 || !this.#coordinator.isIdle
-    const isActive = isBusy || this.#allowanceScan.wasPartial || this.#coordinator.isActive
-    this.#nextMaintenanceAt = isLeft
+    // A dormant tenant needs the maintenance, because a temporary change of its rate can expire.
+    const isActive =
+      isBusy || this.#allowanceScan.wasPartial || this.#coordinator.isActive || !this.#dormant.isEmpty
+    this.#nextMaintenanceAt = this.#isInUse
       ? now + (isActive ? HEARTBEAT_INTERVAL_MS : IDLE_INTERVAL_MS)
       : Number.POSITIVE_INFINITY
+  }
+
+  /** Deletes the allowance if it is no longer needed. Returns true if it needs the next heartbeat. */
+  #maintain(allowance: LimitAllowance, now: number): boolean {
+    const hasTooMany = this.#allowances.size > (this.#parts.allowancesMax ?? Number.POSITIVE_INFINITY)
+    if (hasTooMany) this.#suspendIfUsedUp(allowance, now)
+    const state = allowance.tick(now, allowance.coordinator !== this.#peers.self)
+    const isUnused = state !== 'busy' && !this.#contended.has(allowance)
+    if (isUnused && (state === 'over' || (hasTooMany && this.#dormant.tryEvict(allowance, now)))) {
+      this.#allowances.delete(limitKeyToString(allowance.key))
+      this.#holding.delete(allowance)
+      return false
+    }
+    if (allowance.needsReport) this.#allowancesToReport.add(allowance)
+    // The scan needs several seconds to reach an allowance whose short period has ended.
+    if (allowance.holdsNothing && !(hasTooMany && state === 'quiet')) this.#holding.delete(allowance)
+    return state !== 'quiet'
   }
 
   // --- the other nodes
@@ -791,7 +854,12 @@ export class Limits {
   }
 
   #setTimer(): void {
-    const at = Math.min(this.#nextMaintenanceAt, this.#coordinator.nextAt, this.#usage.nextAt)
+    const at = Math.min(
+      this.#nextMaintenanceAt,
+      this.#coordinator.nextAt,
+      this.#usage.nextAt,
+      this.#dormant.nextAt,
+    )
     if (at === this.#timerAt || this.#isStopped) return
     this.#timer?.cancel()
     this.#timer = undefined

@@ -31,9 +31,17 @@ export const MAJORITY_WINDOW_MS = 1000
 export const UNRECORDED_PERIOD_MS_MAX = LEASE_MS + MAJORITY_WINDOW_MS
 /** The polling interval while a handler may have running attempts without permits. */
 const UNTRACKED_ATTEMPTS_POLL_MS = 100
+const STALE_REBALANCES_MAX = 256
+
+interface Rebalance {
+  readonly at: number
+  readonly pool: PermitPool
+}
 
 interface CoordinatorParts {
   readonly now: () => number
+  /** Beyond this number of pools, those without holders are removed early. */
+  readonly poolsMax?: number | undefined
   /** The snapshots of rate-limit usage. usage-log.ts documents the members. */
   readonly usage: {
     readonly isLoading: boolean
@@ -73,10 +81,7 @@ export class PermitCoordinator {
   readonly #poolsWithUnsharedStarts = new Set<PermitPool>()
   #lastGrantNumber = 0
   /** The scheduled rebalances. An entry is stale if its time differs from its pool's `balanceAt`. */
-  readonly #rebalances = new Heap<{ readonly at: number; readonly pool: PermitPool }>(
-    [],
-    (a, b) => a.at - b.at,
-  )
+  #rebalances = heapOf([])
 
   constructor(parts: CoordinatorParts) {
     this.#parts = parts
@@ -129,10 +134,21 @@ export class PermitCoordinator {
     for (const pool of this.#pools.values()) if (isMoved(pool.key)) this.#removePool(pool)
   }
 
+  get #hasTooManyPools(): boolean {
+    return this.#pools.size > (this.#parts.poolsMax ?? Number.POSITIVE_INFINITY)
+  }
+
+  #isRemovable(pool: PermitPool, now: number): boolean {
+    return pool.isIdle(now) || (this.#hasTooManyPools && pool.isInSnapshot)
+  }
+
   #removePool(pool: PermitPool): void {
     this.#pools.delete(limitKeyToString(pool.key))
     this.#dirtyPools.delete(pool)
     pool.balanceAt = Number.POSITIVE_INFINITY
+    // A stale entry would keep its pool in memory until the end of the rate's period.
+    if (this.#rebalances.length > 2 * this.#pools.size + STALE_REBALANCES_MAX)
+      this.#rebalances = heapOf(this.#rebalances.data.filter(({ at, pool }) => at === pool.balanceAt))
   }
 
   get hasUnrecordedUsage(): boolean {
@@ -165,7 +181,7 @@ export class PermitCoordinator {
       if (pool.expire(now(), LEASE_MS, isLive)) this.#dirtyPools.add(pool)
       this.#queueUnsharedStarts(pool)
       if (pool.hasHolders) this.isActive = true
-      else if (pool.isIdle(now())) this.#removePool(pool)
+      else if (this.#isRemovable(pool, now())) this.#removePool(pool)
     }
     this.isActive ||= this.#poolScan.wasPartial
     this.#hasRequestSinceSweep = false
@@ -222,7 +238,10 @@ export class PermitCoordinator {
       for (const { node, grant } of pool.takeGrants(rejection ?? pauseReason))
         grants.push({ node, grant: rejection === undefined ? grant : { ...grant, at: -LEASE_MS } })
       this.#queueUnsharedStarts(pool)
-      if (pool.isIdle(now) || !isOwn) this.#removePool(pool)
+      if (this.#isRemovable(pool, now) || !isOwn) this.#removePool(pool)
+      // The sweep needs several seconds to reach a pool.
+      else if (this.#hasTooManyPools && !pool.hasHolders && !pool.isRecorded)
+        this.#rebalanceBy(pool, now + LEASE_MS)
     }
     this.#dirtyPools.clear()
     return grants
@@ -247,4 +266,8 @@ export class PermitCoordinator {
     this.#rebalanceBy(pool, openAt)
     return "the previous limit coordinator's slots may still be in use"
   }
+}
+
+function heapOf(rebalances: Rebalance[]): Heap<Rebalance> {
+  return new Heap(rebalances, (a, b) => a.at - b.at)
 }

@@ -140,6 +140,11 @@ export class PermitPool {
     return (this.#rate?.periodMs ?? 0) > this.#unrecordedPeriodMsMax
   }
 
+  /** True if a new pool could continue from the recorded snapshot. */
+  get isInSnapshot(): boolean {
+    return this.isRecorded && !this.hasHolders && !this.hasUnsharedStarts
+  }
+
   get hasHolders(): boolean {
     return this.#holders.size > 0
   }
@@ -227,7 +232,7 @@ export class PermitPool {
     rate: Rate,
     now: number,
   ): void {
-    const process = `${node}/${life}`
+    const process = processOf({ node, incarnation: life })
     // `recent` lists all of the process's starts, so it replaces what this coordinator knew.
     if (recent !== undefined && pending !== undefined) this.#windows.delete(process)
     if (recent === undefined && begun.length === 0 && back === 0) return
@@ -524,7 +529,7 @@ function unsentTokensOf({ starts, unrecorded, recording }: PermitHolder): number
   return starts + unrecorded + recording
 }
 
-function processOf({ node, incarnation = 0 }: PermitHolder): string {
+export function processOf({ node, incarnation = 0 }: Pick<PermitHolder, 'node' | 'incarnation'>): string {
   return `${node}/${incarnation}`
 }
 

@@ -28,6 +28,14 @@ interface UsageLogParts {
   readonly requestTurnEnd: () => void
 }
 
+/** A limit per tenant has a snapshot for each tenant. As JSON, a snapshot needs a third of the memory. */
+interface Snapshot {
+  readonly json: string
+  /** The ages in the snapshot are relative to this time. */
+  readonly at: number
+  readonly periodMs: number
+}
+
 /** The interval at which expired snapshots are removed. */
 const SWEEP_MS = 10_000
 /** How long a peer that has missed a snapshot waits for all snapshots to be sent again. */
@@ -38,8 +46,8 @@ const SNAPSHOTS_PER_MESSAGE_MAX = 200
 
 export class UsageLog {
   readonly #parts: UsageLogParts
-  /** The snapshots by limit key. The ages in `copy` are relative to `at`. */
-  readonly #snapshots = new Map<string, { readonly copy: SharedStarts; readonly at: number }>()
+  /** The snapshots by limit key. */
+  readonly #snapshots = new Map<string, Snapshot>()
   /** The start ID of each live peer that has been sent all snapshots. */
   #updatedPeers = new Map<string, string | undefined>()
   /** The start ID of each peer that was live at the last check. */
@@ -71,7 +79,7 @@ export class UsageLog {
         const copy = aged(stored, agoMs)
         const key = limitKeyToString(copy)
         if (this.#snapshots.has(key) || isEmpty(copy)) this.#merge(copy)
-        else this.#snapshots.set(key, { copy, at: this.#parts.now() })
+        else this.#set(copy)
         learned(this.get(key) ?? copy)
       },
       () => {
@@ -83,7 +91,16 @@ export class UsageLog {
 
   get(key: string): SharedStarts | undefined {
     const known = this.#snapshots.get(key)
-    return known && aged(known.copy, this.#parts.now() - known.at)
+    return known && aged(JSON.parse(known.json), this.#parts.now() - known.at)
+  }
+
+  keys(): Iterable<string> {
+    return this.#snapshots.keys()
+  }
+
+  /** Adds starts to the snapshot in memory. The coordinator stores and shares them when it learns of them. */
+  remember(copy: SharedStarts): void {
+    this.#set(merged(this.get(limitKeyToString(copy)), copy))
   }
 
   /** Adds the snapshots that another node has sent. */
@@ -102,8 +119,9 @@ export class UsageLog {
   /** Stores and sends this coordinator's snapshots. Returns a function that checks whether they would survive its crash. */
   record(copies: readonly SharedStarts[]): () => boolean {
     for (const copy of copies) {
-      const known = this.#snapshots.get(limitKeyToString(copy))?.copy.granted ?? []
-      const version = known.reduce(
+      const known = this.#snapshots.get(limitKeyToString(copy))
+      const { granted = [] }: Partial<SharedStarts> = known === undefined ? {} : JSON.parse(known.json)
+      const version = granted.reduce(
         (max, each) => Math.max(max, each.version + 1),
         Math.floor(this.#parts.epochNow()),
       )
@@ -217,30 +235,39 @@ export class UsageLog {
 
   #merge(copy: SharedStarts): SharedStarts {
     const key = limitKeyToString(copy)
-    const known = this.get(key)
-    // Keep the higher count, because a new coordinator may know less about a dead process.
-    const starts = new Map(known?.starts)
-    for (const [process, ages] of copy.starts) starts.set(process, mergeAges(starts.get(process) ?? [], ages))
-    // Granted tokens can be returned, so their latest count wins instead.
-    const granted = new Map(known?.granted?.map(each => [each.process, each]))
-    for (const each of copy.granted ?? [])
-      if (each.version > (granted.get(each.process)?.version ?? Number.NEGATIVE_INFINITY))
-        granted.set(each.process, each)
-    const merged = { ...copy, starts: [...starts], granted: [...granted.values()] }
-    if (isEmpty(merged)) this.#snapshots.delete(key)
-    else this.#snapshots.set(key, { copy: merged, at: this.#parts.now() })
-    this.#parts.store?.set(key, isEmpty(merged) ? undefined : merged)
-    return merged
+    const result = merged(this.get(key), copy)
+    this.#set(result)
+    this.#parts.store?.set(key, isEmpty(result) ? undefined : result)
+    return result
+  }
+
+  #set(copy: SharedStarts): void {
+    const key = limitKeyToString(copy)
+    if (isEmpty(copy)) this.#snapshots.delete(key)
+    else
+      this.#snapshots.set(key, { json: JSON.stringify(copy), at: this.#parts.now(), periodMs: copy.periodMs })
   }
 
   #sweep(now: number): void {
     this.#sweptAt = now
-    for (const [key, { copy, at }] of this.#snapshots) {
-      if (now < at + copy.periodMs + LEASE_MS) continue
+    for (const [key, { at, periodMs }] of this.#snapshots) {
+      if (now < at + periodMs + LEASE_MS) continue
       this.#snapshots.delete(key)
       this.#parts.store?.set(key, undefined)
     }
   }
+}
+
+function merged(known: SharedStarts | undefined, copy: SharedStarts): SharedStarts {
+  // Keep the higher count, because a new coordinator may know less about a dead process.
+  const starts = new Map(known?.starts)
+  for (const [process, ages] of copy.starts) starts.set(process, mergeAges(starts.get(process) ?? [], ages))
+  // Granted tokens can be returned, so their latest count wins instead.
+  const granted = new Map(known?.granted?.map(each => [each.process, each]))
+  for (const each of copy.granted ?? [])
+    if (each.version > (granted.get(each.process)?.version ?? Number.NEGATIVE_INFINITY))
+      granted.set(each.process, each)
+  return { ...copy, starts: [...starts], granted: [...granted.values()] }
 }
 
 /** Returns the snapshot as it is `agoMs` later, without the starts that have left the rate window. */

@@ -161,6 +161,53 @@ test('a long rate holds through crashes and coordinator changes at any moment', 
   }
 })
 
+test('a rate per tenant holds through crashes, partitions and coordinator changes while tenants are dormant', () => {
+  const rate = { max: 4, periodMs: 20_000 }
+  const tenants = ['a', 'bb', 'ccc', 'dddd']
+  for (let seed = 0; seed < 60; seed++) {
+    const nodes = seed % 2 === 0 ? 3 : 5
+    const limit = { tenant: { rate, ...(seed % 3 === 0 && { concurrency: 2 }) } }
+    const world = new LimitWorld({ seed: `${seed}`, nodes, limit, tenants, runMs: [1, 50], allowancesMax: 0 })
+    for (let round = 0; round < 10; round++) {
+      world.clock.advance(world.between(4000, 9000))
+      for (const node of world.nodes) world.add(node, tenants[world.between(0, 3)], world.between(0, 3))
+      world.clock.advance(world.between(0, 1500))
+      const [victim, isCut] = [world.nodes[world.between(0, nodes)], world.between(0, 2) === 0]
+      if (victim === undefined) world.move()
+      else if (isCut) world.cut(world.nodes.map(node => Number(node === victim)))
+      else world.crash(victim)
+      world.clock.advance(world.between(100, 9000))
+      if (victim !== undefined && isCut) world.cut([])
+      else if (victim !== undefined) world.restart(victim)
+    }
+    for (let i = 0; i < 30 && world.nodes.some(isBusy); i++) world.clock.advance(rate.periodMs)
+    expect(world.nodes.some(isBusy), `seed ${seed}`).toBe(false)
+    for (const tenant of tenants) {
+      const starts = world.starts.filter(start => start.tenant === tenant)
+      expect(mostWithin(rate.periodMs, starts), `seed ${seed}`).toBeLessThanOrEqual(rate.max)
+    }
+    world.clock.advance(60_000)
+    expect(world.clock.pending, `seed ${seed}`).toBe(0)
+  }
+})
+
+test('all nodes get tokens of a dormant tenant, and few tokens are lost', () => {
+  const limit = { tenant: { rate: { max: 1, periodMs: 20_000 } } }
+  const world = new LimitWorld({
+    seed: '1',
+    nodes: 3,
+    limit,
+    tenants: ['a'],
+    runMs: [1, 50],
+    allowancesMax: 0,
+  })
+  for (const node of world.nodes) world.add(node, 'a', 100)
+  world.clock.advance(60 * 20_000)
+  expect(world.starts.length).toBeGreaterThanOrEqual(58)
+  for (const { name } of world.nodes)
+    expect(world.starts.filter(({ node }) => node === name).length, name).toBeGreaterThanOrEqual(10)
+})
+
 function isBusy({ waiting, running }: LimitWorld['nodes'][number]): boolean {
   return running.size > 0 || [...waiting.values()].some(count => count > 0)
 }

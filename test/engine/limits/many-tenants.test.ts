@@ -9,7 +9,7 @@ import { ManualClock } from '../dispatch/fixture.ts'
 const HOURLY = { rate: { max: 1, periodMs: 3_600_000 } }
 
 /** Serves the tenants in the order in which they were first throttled. Waking a tenant takes `wakeMs` of CPU time. */
-function nodeWith(limit, { wakeMs = 0, syncMs = 0 } = {}) {
+function nodeWith(limit, { wakeMs = 0, syncMs = 0, allowancesMax = Number.POSITIVE_INFINITY } = {}) {
   const clock = new ManualClock()
   let busyMs = 0
   let missedTurns = 0
@@ -22,7 +22,7 @@ function nodeWith(limit, { wakeMs = 0, syncMs = 0 } = {}) {
     for (const tenant of [...ready].sort((a, b) => placeOf(a) - placeOf(b))) {
       const queue = queues.get(tenant) as { left: number; missedTurn: number }
       const admission =
-        queue.left === 0 ? 'tenant' : limits.admit('work', tenant, 5, undefined, queue.missedTurn)
+        queue.left === 0 ? 'tenant' : limits.admit('work', tenant, queue.left, undefined, queue.missedTurn)
       if (admission === 'all') return
       if (admission === 'tenant') {
         ready.delete(tenant)
@@ -63,6 +63,7 @@ function nodeWith(limit, { wakeMs = 0, syncMs = 0 } = {}) {
       setTimer: (ms, callback) => clock.setTimer(ms, callback),
     },
     mesh: () => undefined,
+    allowancesMax,
     usageStore: usageStore as never,
     ready(_, tenant = '') {
       busyMs += wakeMs
@@ -134,4 +135,57 @@ test('thousands of tenants leave no timer once their rate windows have ended', (
   clock.advance(30_000)
   expect(started).toHaveLength(6000)
   expect(clock.pending).toBe(0)
+})
+
+/** Returns the allowances and pools that the node visits in the next heartbeats. */
+function countInMemory(clock: ManualClock): number {
+  using tick = vi.spyOn(LimitAllowance.prototype, 'tick')
+  using expire = vi.spyOn(PermitPool.prototype, 'expire')
+  clock.advance(11_000)
+  return new Set([...tick.mock.contexts, ...expire.mock.contexts]).size
+}
+
+test.each([
+  { limit: HOURLY, runsEach: 1 },
+  { limit: HOURLY, runsEach: 2 },
+  { limit: { ...HOURLY, concurrency: 1 }, runsEach: 2 },
+])('a node keeps few allowances for $runsEach runs per tenant under $limit', ({ limit, runsEach }) => {
+  const { clock, add, started } = nodeWith(limit, { allowancesMax: 50 })
+  add('t', 1500, runsEach)
+  clock.advance(3000)
+  expect(countInMemory(clock)).toBeLessThanOrEqual(2 * 50)
+  add('t', 1500, 1)
+  clock.advance(3_580_000)
+  expect(started).toHaveLength(1500)
+  clock.advance(9000)
+  expect(new Set(started.slice(1500)).size).toBe(1500)
+})
+
+test('the allowances of a short period are deleted soon after it has ended', () => {
+  const { clock, add } = nodeWith({ rate: { max: 1, periodMs: 1000 } }, { allowancesMax: 50 })
+  add('t', 12_000, 1)
+  clock.advance(2400)
+  expect(countInMemory(clock)).toBeLessThanOrEqual(2 * 50)
+})
+
+test('an evicted tenant continues with its earlier starts', () => {
+  const { clock, limits, add, started } = nodeWith({ rate: { ...HOURLY.rate, max: 3 } }, { allowancesMax: 0 })
+  for (let i = 0; i < 5; i++) {
+    add('t', 1, 1)
+    clock.advance(60_000)
+  }
+  expect(started).toHaveLength(3)
+  expect(limits.rateUsage(['work'])).toMatchObject([{ tenant: 't0', starts: { length: 3 } }])
+})
+
+test('a dormant tenant is reported as waiting, and starts when its rate is raised', () => {
+  const { clock, limits, add, started } = nodeWith(HOURLY, { allowancesMax: 0 })
+  add('t', 10, 3)
+  clock.advance(5000)
+  expect(countInMemory(clock)).toBe(0)
+  expect(limits.views(() => 2)).toMatchObject([{ waiting: 20 }])
+  expect(limits.blockedReason('work', 't3')).toContain('for tenant "t3" has reached its rate limit of 1/h')
+  limits.setLimit('work', { tenant: { rate: { ...HOURLY.rate, max: 2 } } })
+  clock.advance(100)
+  expect(started).toHaveLength(20)
 })

@@ -48,6 +48,8 @@ export interface LimitWorldOptions {
   readonly runMs: readonly [number, number]
   /** The minimum and maximum delay between dispatch and handler start. There is no delay by default. */
   readonly delayMs?: readonly [number, number]
+  /** Beyond this number of allowances, tenants become dormant. The default is no limit. */
+  readonly allowancesMax?: number
 }
 
 export class LimitWorld {
@@ -206,6 +208,7 @@ export class LimitWorld {
     const limits = new Limits({
       clock: this.clock,
       mesh: () => mesh,
+      allowancesMax: this.#options.allowancesMax,
       boot: () => life + 1,
       ready: () => this.#requestTurnEnd(node),
       requestTurnEnd: () => this.#requestTurnEnd(node),
