@@ -304,6 +304,57 @@ async function withThrottledTenants(): Promise<{ bed: NodeFixture; order: Task[]
   return { bed, order }
 }
 
+test.each([
+  { tasksEach: 2, limit: {} },
+  { tasksEach: 3, limit: {} },
+  { tasksEach: 2, limit: { cost: () => 1 } },
+])(
+  'throttled tenants with $tasksEach tasks keep no lane and no run in memory ($limit)',
+  async ({ tasksEach, limit }) => {
+    const bed = await started()
+    await fill(bed, tenants('slow', 600, tasksEach))
+    const order = record(bed, { concurrency: 10, limit: { ...limit, rate: '1/h', per: 'tenant' } })
+    await bed.clock.advanceBy(60_000)
+    expect(order).toHaveLength(600)
+    const [overflow] = bed.engine.execution.recordCache.backlog.overflowsOf('work')
+    // The first 64 tenants have ordinary lanes.
+    expect(overflow.list.size).toBeGreaterThan((600 - 80) * (tasksEach - 1))
+    expect(bed.engine.status.tasks.inMemory).toBeLessThan(80)
+    expect(bed.engine.status.runs.queued).toBe(600 * (tasksEach - 1))
+    await bed.clock.advanceBy((tasksEach - 1) * 3_600_000)
+    expect(byTenant(order)).toEqual(byTenant(tenants('slow', 600, tasksEach)))
+    await bed.stop()
+  },
+)
+
+test('two handlers share the tokens of a limit while its tenants are parked', async () => {
+  const bed = await started()
+  const runs: string[] = []
+  for (const name of ['a', 'b']) {
+    await fill(
+      bed,
+      tenants('t', 100, 20).map(task => ({ ...task, name })),
+    )
+    const limit = { name: 'shared', rate: '1/m', per: 'tenant' } as const
+    bed.node.handle(name, ({ tenant }) => void runs.push(`${name} ${tenant}`), { limit })
+  }
+  await bed.clock.advanceBy(19.9 * 60_000)
+  expect(runs).toHaveLength(2000)
+  expect(new Set(runs).size).toBe(200)
+  await bed.stop()
+})
+
+test('cancelling the queued runs of open lanes removes the overflow', async () => {
+  const bed = await started()
+  const ids = await fill(bed, tenants('t', 200, 1))
+  record(bed, {}, 1000)
+  await bed.clock.advanceBy(100_500)
+  for (const id of ids) await bed.done(bed.node.cancel(id))
+  await bed.clock.advanceBy(5000)
+  expect(bed.engine.execution.recordCache.backlog.overflowsOf('work')).toEqual([])
+  await bed.stop()
+})
+
 test('the pass for a few new tenants does not read past all throttled tenants', async () => {
   const { bed, order } = await withThrottledTenants()
   const before = bed.disk.cursorCount

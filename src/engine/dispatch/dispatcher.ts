@@ -52,7 +52,15 @@ export interface DispatcherOptions {
 
 type DispatchLimits = Pick<
   Limits,
-  'setLimit' | 'has' | 'needsCosts' | 'admit' | 'admitUnlessPaused' | 'take' | 'takeRunning' | 'queuePauses'
+  | 'setLimit'
+  | 'has'
+  | 'needsCosts'
+  | 'admit'
+  | 'admitUnlessPaused'
+  | 'take'
+  | 'takeRunning'
+  | 'queuePauses'
+  | 'awaitsGrant'
 >
 
 interface DispatcherParts<R extends DueRun> {
@@ -74,6 +82,8 @@ interface DispatcherParts<R extends DueRun> {
   readonly recoveryHost?: RecoveryHost<R> | undefined
   /** Called when a worker registers or replaces the named handler, or when one of several workers leaves. */
   handlerChanged?(name: string): void
+  /** Called when a limit or a pause no longer stops the handler's tenant. An empty tenant stands for the runs without one. */
+  unthrottled?(handler: string, tenant: string): void
   /** Called when the workers declare different defaults for the named handler. */
   defaultsChanged?(name: string): void
   /**
@@ -97,6 +107,8 @@ export type RunDispatcher<R extends DueRun> = Pick<
   | 'ownWaiting'
   | 'attachTail'
   | 'detachTail'
+  | 'runsAheadOf'
+  | 'awaitsGrant'
   | 'setPriorityFloors'
   | 'hasWorker'
   | 'withoutWorkerUntil'
@@ -243,6 +255,16 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#queues.detachTail(tail)
   }
 
+  /** Lists this engine's queued runs of the tail's tenant and priority. */
+  runsAheadOf(tail: QueueTail): DueRun[] {
+    return this.#queues.runsAheadOf(tail)
+  }
+
+  /** True if the tail's tenant is throttled only until a limit's coordinator has answered. */
+  awaitsGrant({ name, tenant }: QueueTail): boolean {
+    return this.#parts.limits?.awaitsGrant(handlerOf(name), tenant) === true
+  }
+
   /** Makes this engine's runs wait if their priority is below the floor of their queue. Replaces the earlier floors. */
   setPriorityFloors(floors: ReadonlyMap<string, number>): void {
     this.#queues.setPriorityFloors(floors)
@@ -308,7 +330,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     if (this.#needsCosts(run)) {
       this.#costs.remove(run)
       // The tenant's next run may be cheaper.
-      this.unthrottle(handlerOf(run.name), run.tenant)
+      this.#queues.unthrottle(handlerOf(run.name), run.tenant)
     }
     return true
   }
@@ -350,6 +372,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
    */
   unthrottle(name: string, tenant: string | undefined): void {
     this.#queues.unthrottle(name, tenant)
+    this.#parts.unthrottled?.(name, tenant ?? '')
   }
 
   /** Dispatches as many runs as workers and gates accept. Called at the end of every turn. */

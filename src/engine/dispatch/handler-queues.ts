@@ -87,13 +87,19 @@ export class HandlerQueues<R extends DueRun> {
   }
 
   attachTail(tail: QueueTail, isInTurn: boolean): void {
-    this.#queueOf(tail.name).attachTail(tail, isInTurn)
+    const queue = this.#queueOf(tail.name)
+    queue.attachTail(tail, isInTurn)
+    if (queue.held > 0 && !queue.reportedNoWorker) this.#joinRotation(queue)
   }
 
   detachTail(tail: QueueTail): void {
     const queue = this.#queueOf(tail.name)
     queue.detachTail(tail)
     if (!queue.inRotation && !this.#workers.hasHandler(queue.name)) this.#deleteIfEmpty(queue.name)
+  }
+
+  runsAheadOf(tail: QueueTail): R[] {
+    return this.#queueOf(tail.name).runsAheadOf(tail)
   }
 
   setPriorityFloors(floors: ReadonlyMap<string, number>): void {

@@ -119,6 +119,10 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     this.#priorityOf(tail.priority).own.detachTail(tail)
   }
 
+  runsAheadOf({ priority, tenant }: QueueTail): R[] {
+    return this.#priorityOf(priority).own.runsOf(tenant)
+  }
+
   /** The total weight of the queued runs. */
   get weight(): number {
     return this.#weight

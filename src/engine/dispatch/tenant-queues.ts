@@ -160,6 +160,10 @@ export class TenantQueues<R extends DueRun> {
       this.#delete(this.#rotation.shift() as TenantQueue<R>)
   }
 
+  runsOf(tenant: string): R[] {
+    return this.#queues.get(tenant)?.runs() ?? []
+  }
+
   tailSizeOf(tenant: string): number {
     return this.#queues.get(tenant)?.tail?.size ?? 0
   }

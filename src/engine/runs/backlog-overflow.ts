@@ -4,12 +4,13 @@
  *
  * The overflow has one place in the dispatcher's rotation. At its turn, a *pass* reads the list and opens a lane for each
  * tenant, one batch at a time. An *open lane* has the tenant's first entries, and reads further ones from the list. After
- * its turn, the lane closes, unless it becomes one of a limited number of *resident* lanes. A throttled tenant's lane stays
- * open without counting as resident, so that no pass has to return to it.
+ * its turn, the lane closes, unless it becomes one of a limited number of *resident* lanes. The lanes of the tenants that
+ * were throttled last stay open without counting as resident, because many waits are short. The other throttled
+ * tenants are *parked*: their entries and queued runs return to the list, and passes skip them until they are unthrottled.
  *
  * Invariants, tested by test/node/backlog-tenants.slow.test.ts:
  * - An entry is in its tenant's open lane if it is not above the lane's `until`. Otherwise it is in the list.
- * - A tenant with entries in the list is in `#continued`, or a current or requested pass will reach it.
+ * - A tenant with entries in the list is in `#continued` or `#parked`, or a current or requested pass will reach it.
  */
 
 import { BEFORE_ALL_TIMES, NEVER } from '../../model/task/record.ts'
@@ -27,6 +28,8 @@ export interface OverflowParts {
   readonly lanes: Lanes
   readonly lists: SortedLists
   readonly dispatcher: () => RunDispatcher<LiveRun>
+  /** Moves a parked tenant's run from the dispatcher to the backlog. */
+  readonly takeBack: (run: LiveRun) => void
   readonly requestTurnEnd: () => void
   /** The limit on lanes. */
   readonly lanesMax: number
@@ -63,6 +66,8 @@ interface Pass {
 const RESIDENTS_PER_LANE = 1 / 8
 /** The weight of the tasks for which a pass opens lanes together, as a fraction of the limit on lanes. */
 const BATCH_FRACTION = 1 / 32
+/** The number of throttled lanes that stay open. It exceeds a handler's unanswered requests (limits/kept-turns.ts). */
+const THROTTLED_LANES_MAX = 512
 const PAGE_MIN = 16
 /** A pass reads smaller pages while the tenants have more entries than this, because it skips most of them. */
 const SKIPPED_ENTRIES_MAX = 32
@@ -83,6 +88,10 @@ export class Overflow implements QueueTail, LaneSource {
   readonly #open = new Map<ByteString, OpenLane>()
   /** The open lanes whose tenants may have entries in the list. */
   readonly #continued = new Set<OpenLane>()
+  /** The throttled lanes that stay open, in the order in which they were throttled. */
+  readonly #throttled = new Set<OpenLane>()
+  /** The hashes of the parked tenants. */
+  readonly #parked = new Set<ByteString>()
   #unnamedCount = 0
   #residentCount = 0
   /** The latest time at which a task of the list became due, in epoch ms. */
@@ -122,7 +131,8 @@ export class Overflow implements QueueTail, LaneSource {
   /** Returns false if the tenant has no task here. */
   mayHold(tenant: string): boolean {
     if (this.#lanes.find({ queue: this.name, policy: this, tenant }) !== undefined) return false
-    return this.#waiting !== undefined || this.#pass !== undefined || this.#open.has(this.list.hashOf(tenant))
+    if (this.#waiting !== undefined || this.#pass !== undefined) return true
+    return this.#isSkipped(this.list.hashOf(tenant))
   }
 
   /** Counts the tenant's tasks that the dispatcher does not know. Stored entries count only during `OverflowList.holdCount`. */
@@ -154,12 +164,18 @@ export class Overflow implements QueueTail, LaneSource {
         this.#lists.add(lane.list, entry, isNew, tag)
         return this.update()
       }
-    } else if (lanes.hasStarted && this.#residentRoom > 0) lane = this.#openLane(hash, tenant, entry)
-    if (lane === undefined) this.#requestPass(hash)
-    else this.#continued.add(lane)
+    } else if (!this.#parked.has(hash)) {
+      if (lanes.hasStarted && this.#residentRoom > 0) lane = this.#openLane(hash, tenant, entry)
+      else this.#requestPass(hash)
+    }
+    if (lane !== undefined) this.#continued.add(lane)
+    this.#addToList(hash, entry, isNew, tag)
+    this.update()
+  }
+
+  #addToList(hash: ByteString, entry: ByteString, isNew: boolean, tag: number | undefined): void {
     this.#latestAt = Math.max(this.#latestAt, dueTimeOf(entry))
     this.#lists.add(this.list, hash + entry, isNew, tag ?? dueTimeOf(entry))
-    this.update()
   }
 
   delete(tenant: string, entry: ByteString): void {
@@ -175,6 +191,7 @@ export class Overflow implements QueueTail, LaneSource {
     if (this.list.size === 0) {
       this.#pass = undefined
       this.#waiting = undefined
+      this.#parked.clear()
       for (const lane of this.#continued) this.#endOfTasksReached(lane)
     }
     if (this.#isInTurn && this.#pass === undefined && this.#unnamedCount === 0) {
@@ -212,11 +229,15 @@ export class Overflow implements QueueTail, LaneSource {
       this.#readBatch(this.#pass, Math.max(2, this.#parts.lanesMax * BATCH_FRACTION))
   }
 
-  /** A pass of the whole list must read past the open lanes. It is used only if it opens at least as many lanes. */
+  /** A pass of the whole list must read past the tenants that it skips. It is used only if it opens at least as many lanes. */
   #requestPass(hash: ByteString): void {
     if (this.#waiting === 'all') return
     this.#waiting = (this.#waiting ?? new Set<ByteString>()).add(hash)
-    if (this.#waiting.size > Math.max(PAGE_MIN, this.#open.size)) this.#waiting = 'all'
+    if (this.#waiting.size > Math.max(PAGE_MIN, this.#open.size + this.#parked.size)) this.#waiting = 'all'
+  }
+
+  #isSkipped(hash: ByteString): boolean {
+    return this.#open.has(hash) || this.#parked.has(hash)
   }
 
   #readBatch(pass: Pass, weightMax: number): void {
@@ -245,7 +266,7 @@ export class Overflow implements QueueTail, LaneSource {
       if (weightLeft <= 0) return 0
       pass.from = endOfTenant(hash)
       const first = (entries[0] as ByteString).slice(HASH_BYTES)
-      if (this.#open.has(hash)) continue
+      if (this.#isSkipped(hash)) continue
       if (dueTimeOf(first) > pass.latestAt) {
         this.#requestPass(hash)
         continue
@@ -290,6 +311,8 @@ export class Overflow implements QueueTail, LaneSource {
 
   /** Moves the tenant's next entries to its lane, if that lane is empty. */
   fill(lane: OpenLane): void {
+    // The dispatcher demands a task of an empty lane if the lane's last run was withdrawn.
+    if (lane.queued === 0 && this.#closeIfDone(lane)) return
     if (lane.list.size > 0 || lane.isReading || !this.mayFill(lane)) return
     const { hash } = lane
     const wanted = Math.min(PAGE_MAX - 1, Math.max(FILL_MIN, Math.floor(this.#lanes.window)))
@@ -305,9 +328,45 @@ export class Overflow implements QueueTail, LaneSource {
 
   laneThrottled(lane: OpenLane, isThrottled: boolean): void {
     this.#change(lane, { isThrottled })
+    if (!isThrottled) return void this.#throttled.delete(lane)
+    const max = Math.min(THROTTLED_LANES_MAX, this.#parts.lanesMax * RESIDENTS_PER_LANE)
+    this.#throttled.add(lane)
+    while (this.#throttled.size > Math.max(1, max))
+      this.#park(this.#throttled.values().next().value as OpenLane)
+  }
+
+  #park(lane: OpenLane): void {
+    const { hash } = lane
+    this.#throttled.delete(lane)
+    this.#lists.readRange(lane.list, '', END_OF_LIST, PAGE_MAX, page => {
+      if (this.#open.get(hash) !== lane || !lane.isThrottled || this.#throttled.has(lane)) return
+      const dispatcher = this.#parts.dispatcher()
+      // The page is incomplete while the lane is loading or deleting a task.
+      if (page.entries.length < lane.size || dispatcher.awaitsGrant(lane))
+        return void this.#throttled.add(lane)
+      const runs = dispatcher.runsAheadOf(lane) as LiveRun[]
+      for (const entry of page.entries) this.#addToList(hash, entry, true, page.tagOf(entry))
+      this.#parked.add(hash)
+      // Otherwise, the lane would close itself as soon as it is empty.
+      this.#continued.add(lane)
+      page.remove(page.entries)
+      this.#close(lane)
+      for (const run of runs) this.#parts.takeBack(run)
+      this.update()
+    })
+  }
+
+  /** Lets the next pass open the tenant's lane, if the tenant is parked. */
+  unpark(tenant: string): void {
+    if (this.#parked.size === 0) return
+    const hash = this.list.hashOf(tenant)
+    if (!this.#parked.delete(hash)) return
+    this.#requestPass(hash)
+    this.update()
   }
 
   laneServed(lane: OpenLane): void {
+    if (this.#closeIfDone(lane)) return
     this.#change(lane, { isVisitor: false })
     if (lane.size > 0 || this.#staysResident(lane)) return
     this.#requestPass(lane.hash)
@@ -339,7 +398,15 @@ export class Overflow implements QueueTail, LaneSource {
     if (lane.size > 0) return
     // After a restart or a takeover, the tenant would otherwise miss its turns until the scan finds its next task.
     this.#lanes.requestStored(lane)
+    // A lane stays open while it has a queued run, so that its tenant can be parked.
+    if (lane.queued === 0) this.#close(lane)
+  }
+
+  #closeIfDone(lane: OpenLane): boolean {
+    if (lane.size > 0 || this.#continued.has(lane) || this.#open.get(lane.hash) !== lane) return false
     this.#close(lane)
+    this.update()
+    return true
   }
 
   /** Negative if too many lanes are resident. Lanes then close after their turns. */
@@ -381,6 +448,7 @@ export class Overflow implements QueueTail, LaneSource {
     this.#change(lane, { isVisitor: true })
     this.#open.delete(lane.hash)
     this.#continued.delete(lane)
+    this.#throttled.delete(lane)
   }
 
   #change(lane: OpenLane, change: Partial<Pick<OpenLane, 'isVisitor' | 'isThrottled'>>): void {

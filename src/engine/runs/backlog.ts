@@ -17,7 +17,7 @@ import { type LaneKey, lanePrefixOf } from '../store/lane-index.ts'
 import type { ByteString } from '../store/sorted-lists.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { Lane, Lanes } from './backlog-lanes.ts'
-import type { Overflow } from './backlog-overflow.ts'
+import type { Overflow, OverflowParts } from './backlog-overflow.ts'
 import { BacklogReader, type BacklogReaderParts } from './backlog-reader.ts'
 import type { LaneCursors } from './lane-cursors.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
@@ -33,6 +33,7 @@ interface BacklogParts extends Omit<BacklogReaderParts, 'admit' | 'lanes'> {
   readonly isRead: (range: number, due: number) => boolean
   readonly adopt: (record: LiveRecord) => void
   readonly cursors: () => LaneCursors | undefined
+  readonly takeBack: OverflowParts['takeBack']
 }
 
 /** Locates the entry of a task whose record is in memory. */
@@ -206,6 +207,11 @@ export class Backlog {
     const place = this.#places.get(record.id)
     if (place === undefined || place.entry !== this.#entryOf(record)) return false
     return place.wasAdded || this.#admitted === record.id || this.#parts.isRead(record.range, record.dueAt)
+  }
+
+  unthrottle(handler: string, tenant: string): void {
+    if (this.#overflows.isEmpty) return
+    for (const overflow of this.#overflows.ofHandler(handler)) overflow.unpark(tenant)
   }
 
   removeExhaustedLanes(): void {

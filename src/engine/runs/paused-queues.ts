@@ -20,13 +20,17 @@ export function moveToBacklog(
 ): void {
   const queues = [...dispatcher.waitingRuns().keys()].filter(queue => handlerOf(queue) === name)
   for (const run of queues.flatMap(queue => dispatcher.queuedRuns(queue).flat())) {
-    if (run.isForwarded || (tenant !== null && run.tenant !== tenant)) continue
-    const { record } = run
-    // Schedules and resuming workflows stay in the queue, because part of their state exists only in memory.
-    if (record.definition.recurring || workflowStepsOf(run) !== undefined) continue
-    if (lifecycle.context.ownership().ownsTask(record) && withdrawQueuedRun(lifecycle, run))
-      lifecycle.settle(record)
+    if (!run.isForwarded && (tenant === null || run.tenant === tenant)) returnToBacklog(lifecycle, run)
   }
+}
+
+/** Moves a queued run to the backlog. Its tenant must be paused or parked, or the run would be queued again. */
+export function returnToBacklog(lifecycle: Lifecycle, run: LiveRun): void {
+  const { record } = run
+  // Schedules and resuming workflows stay in the queue, because part of their state exists only in memory.
+  if (record.definition.recurring || workflowStepsOf(run) !== undefined) return
+  if (lifecycle.context.ownership().ownsTask(record) && withdrawQueuedRun(lifecycle, run))
+    lifecycle.settle(record)
 }
 
 /** Takes a run out of the dispatcher, so that its record can be evicted. Returns false if the run was not queued there. */

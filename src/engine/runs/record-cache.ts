@@ -22,7 +22,7 @@ import { isPostponed, type LiveRecord, type LiveRun, startDeadlineOf } from './l
 import { isImmediate, OrderHorizon } from './order-horizon.ts'
 import type { HandlerTenant } from './overflow-counts.ts'
 import { ownedRangesOf } from './ownership.ts'
-import { withdrawQueuedRun } from './paused-queues.ts'
+import { returnToBacklog, withdrawQueuedRun } from './paused-queues.ts'
 import { idOfEntry } from './queue-entry.ts'
 import { TimedReloads } from './timed-reloads.ts'
 import { WaitingCounts } from './waiting-counts.ts'
@@ -108,6 +108,10 @@ export class RecordCache {
     this.#lists = lists
     this.#deleteLeftoversAt = clock.monotonic() + LEFTOVER_DELAY_MS
     this.backlog = new Backlog(options.backlogMax, {
+      takeBack: run => {
+        returnToBacklog(lifecycle, run)
+        this.evictIfBlocked(run.record)
+      },
       ...shared,
       weigh: parts.weigh,
       adopt: adoptNow,
