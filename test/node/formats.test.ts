@@ -3,17 +3,26 @@
  *
  * formats/format-2.tgz comes from a killed process of the first version with that format. It contains an early message,
  * and runs that wait for a message, for an unhandled child task and for the year 2050.
+ *
+ * formats/lane-index.tgz comes from a closed node of the first version with a lane index. Its 24 tasks differ in handler,
+ * tenant, priority, due time and `inOrder`. Never regenerate these archives.
  */
 
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, expect, test } from 'vitest'
+import { ClassicLevel } from 'classic-level'
+import { afterEach, beforeEach, expect, test } from 'vitest'
+import { laneEntryOf, moveLaneEntry, tryDecodeStored } from '../../src/engine/store/lane-index.ts'
 import { createNode, type Run } from '../../src/index.ts'
+import type { StoreOp } from '../../src/ports/store.ts'
 import { isPosix } from '../support/platform.ts'
 
-const scratch = mkdtempSync(join(tmpdir(), 'carillon-formats-'))
+let scratch: string
+beforeEach(() => {
+  scratch = mkdtempSync(join(tmpdir(), 'carillon-formats-'))
+})
 afterEach(() => rmSync(scratch, { recursive: true, force: true }))
 
 test.runIf(isPosix)('workflow runs stored in format 2 resume without repeating steps', async () => {
@@ -50,4 +59,29 @@ test.runIf(isPosix)('workflow runs stored in format 2 resume without repeating s
     open: [{ state: 'waiting' }],
   })
   expect(again).toEqual([])
+})
+
+test.runIf(isPosix)('a stored lane index has the keys that this version computes for its tasks', async () => {
+  execFileSync('tar', ['-xzf', join(import.meta.dirname, 'formats', 'lane-index.tgz'), '-C', scratch])
+  const dataDir = join(scratch, 'lane-index')
+  const db = new ClassicLevel<Buffer, Buffer>(join(dataDir, 'db'), {
+    keyEncoding: 'buffer',
+    valueEncoding: 'buffer',
+  })
+  const entries = await db
+    .iterator()
+    .all()
+    .finally(() => db.close())
+  const withPrefix = (prefix: string) => entries.filter(([key]) => key[0] === prefix.charCodeAt(0))
+  const ops: StoreOp[] = []
+  for (const [key, value] of withPrefix('t')) {
+    const record = tryDecodeStored(key, value, { isOutbox: () => false })
+    if (record !== undefined) moveLaneEntry(record, laneEntryOf(record), ops)
+  }
+  expect(ops).toHaveLength(24)
+  expect(ops.map(({ key }) => Buffer.from(key)).sort(Buffer.compare)).toEqual(
+    withPrefix('l').map(([key]) => key),
+  )
+  await using node = await createNode({ dataDir, log: false })
+  expect(await Array.fromAsync(node.tasks())).toHaveLength(24)
 })

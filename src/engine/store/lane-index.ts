@@ -158,6 +158,7 @@ export async function clearLaneEntries(
     for (const [key, value] of page) {
       const record = tryDecodeStored(key, value, memory)
       if (record === undefined) continue
+      // An outbox record has no entry. The delivered task has the same ID, and its entry must stay.
       record.indexedLane = laneEntryOf(record)
       moveLaneEntry(record, undefined, ops)
     }
