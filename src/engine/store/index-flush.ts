@@ -224,7 +224,7 @@ export class IndexFlusher<R extends Run> {
   /** Frees the memory of finished runs. The size of a segment does not bound it, because an outcome omits the payload. */
   async #writeHistoryEarly(): Promise<void> {
     const { store, history } = this.#parts
-    const { ops, stored } = history.takeOps(this.#out, 0)
+    const { ops, stored } = history.takeOps(this.#out, 0, true)
     await this.#writeRunHistory()
     await store.write(await this.#writeLeadingSlices(ops), false)
     stored()

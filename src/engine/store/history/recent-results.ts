@@ -382,13 +382,17 @@ export class RecentResults {
 
   /**
    * Returns the writes for the synced batch that ends the flush of `segment`. Call `stored` after the write. The entries
-   * that replay can still rebuild are left for a later flush, unless their memory is needed.
+   * that replay can still rebuild are left for a later flush, unless `needsMemory` is true.
    */
-  takeOps(out: ByteWriter, segment = Number.POSITIVE_INFINITY): { ops: StoreOp[]; stored: () => void } {
+  takeOps(
+    out: ByteWriter,
+    segment = Number.POSITIVE_INFINITY,
+    needsMemory = this.needsFlush,
+  ): { ops: StoreOp[]; stored: () => void } {
     this.#buildEntriesThrough(segment)
     const ops: StoreOp[] = this.#keysToDelete.map(key => ({ type: 'del', key }))
     this.#keysToDelete = []
-    const through = this.needsFlush ? Number.POSITIVE_INFINITY : segment
+    const through = needsMemory ? Number.POSITIVE_INFINITY : segment
     const pending = this.#unflushedEntries.filter(entry => !entry.gone && entry.run !== undefined)
     const entries = pending.filter(({ createdSegment }) => createdSegment <= through)
     this.#unflushedEntries = pending.filter(({ createdSegment }) => createdSegment > through)
