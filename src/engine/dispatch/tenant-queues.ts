@@ -189,7 +189,10 @@ export class TenantQueues<R extends DueRun> {
       return this.#lastUsedQueue?.take()
     for (let queue = this.#next(); queue !== undefined; queue = this.#next()) {
       const isUnlimited = admit === undefined || queue.tenant === OVERFLOW_TENANT
+      const resumedCount = this.#resumed.length
       const admission = isUnlimited ? 'yes' : admit(queue.tenant, queue.peek(), queue.missedTurn)
+      // The check can unthrottle other tenants, for example if a temporary rate has ended. The front has then changed.
+      if (this.#resumed.length !== resumedCount) continue
       if (admission === 'all') return undefined
       if (admission === 'yes' && queue.length === 0) return void queue.tail?.demand()
       const isFirst = queue === this.#queueToServeFirst

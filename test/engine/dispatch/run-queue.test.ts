@@ -192,3 +192,15 @@ test('a lower priority does not overtake a task in a tail while a limit applies 
   expect([queue.shift(() => 'yes'), queue.shift(() => 'yes')]).toEqual([forwarded, undefined])
   expect(tail.demand).toHaveBeenCalled()
 })
+
+test('a tenant that is unthrottled during the check of another tenant keeps its runs', () => {
+  const queue = new RunQueue<TestRun>('a')
+  for (const [i, tenant] of [...'xyxy'].entries())
+    queue.push(Object.assign(new TestRun(`r${i}`, 'a', { tenant }), { handle: i + 1 }))
+  expect(queue.shift(tenant => (tenant === 'x' ? 'tenant' : 'all'))).toBeUndefined()
+  const admit = (): 'yes' => {
+    queue.unthrottle('x')
+    return 'yes'
+  }
+  expect(Array.from({ length: 5 }, () => queue.shift(admit)?.tenant)).toEqual([...'xyxy', undefined])
+})
