@@ -344,6 +344,34 @@ test('two handlers share the tokens of a limit while its tenants are parked', as
   await bed.stop()
 })
 
+test('the first status call counts the tasks of any number of parked tenants', async () => {
+  const bed = await started()
+  await fill(bed, [...tenants('two', 1100, 2), ...tenants('three', 1100, 3)])
+  record(bed, { concurrency: 100, limit: { rate: '1/h', per: 'tenant' } })
+  await bed.clock.advanceBy(60_000)
+  expect((await bed.done(bed.node.status())).limits).toMatchObject([{ waiting: 3300 }])
+  await bed.stop()
+})
+
+test('tenants that share a concurrency limit between two handlers cause no reads while they wait', async () => {
+  const bed = await started()
+  for (const name of ['a', 'b']) {
+    await fill(
+      bed,
+      tenants('t', 150, 3).map(task => ({ ...task, name })),
+    )
+    const limit = { name: 'shared', concurrency: 1, per: 'tenant' } as const
+    bed.node.handle(name, () => bed.sleep(60_000), { concurrency: 1000, limit })
+  }
+  await bed.clock.advanceBy(10_000)
+  const before = bed.disk.cursorCount
+  await bed.clock.advanceBy(10_000)
+  expect(bed.disk.cursorCount - before).toBeLessThan(10)
+  await bed.clock.advanceBy(6 * 60_000)
+  expect(bed.engine.status.runs.queued).toBe(0)
+  await bed.stop()
+})
+
 test('cancelling the queued runs of open lanes removes the overflow', async () => {
   const bed = await started()
   const ids = await fill(bed, tenants('t', 200, 1))

@@ -61,6 +61,7 @@ type DispatchLimits = Pick<
   | 'takeRunning'
   | 'queuePauses'
   | 'awaitsGrant'
+  | 'isContended'
 >
 
 interface DispatcherParts<R extends DueRun> {
@@ -109,6 +110,7 @@ export type RunDispatcher<R extends DueRun> = Pick<
   | 'detachTail'
   | 'runsAheadOf'
   | 'awaitsGrant'
+  | 'isContended'
   | 'setPriorityFloors'
   | 'hasWorker'
   | 'withoutWorkerUntil'
@@ -263,6 +265,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   /** True if the tail's tenant is throttled only until a limit's coordinator has answered. */
   awaitsGrant({ name, tenant }: QueueTail): boolean {
     return this.#parts.limits?.awaitsGrant(handlerOf(name), tenant) === true
+  }
+
+  /** True if the tail's tenant takes turns with other handlers under a shared limit. */
+  isContended({ name, tenant }: QueueTail): boolean {
+    return this.#parts.limits?.isContended(handlerOf(name), tenant) === true
   }
 
   /** Makes this engine's runs wait if their priority is below the floor of their queue. Replaces the earlier floors. */

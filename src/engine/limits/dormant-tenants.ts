@@ -2,13 +2,13 @@
  * Frees the allowances of a rate limit per tenant when a node has too many of them. An allowance and its pool need a few
  * kilobytes, and a rate's period can be a day.
  *
- * - A tenant whose rate is used up becomes *dormant*. It makes no request until its usage snapshot shows a free token.
+ * - A tenant whose rate is used up becomes *dormant*. It makes no request until shortly before a token is free.
  * - An allowance that only remembers recent starts moves them into the snapshot (usage-log.ts), and is deleted.
  *
  * Invariants, tested by test/engine/limits/many-tenants.test.ts and limits-model.long.test.ts:
  * - A new allowance continues with the starts of the deleted one. A coordinator replaces its count of this process's
  *   starts with the allowance's first report, so a start that is missing there would be granted again.
- * - A dormant tenant is woken when a token becomes free, or when its limit changes.
+ * - A dormant tenant is woken before a token becomes free, and when its limit changes.
  */
 
 import { hash32 } from '../../lib/hash.ts'
@@ -39,11 +39,13 @@ interface DormantTenantsParts {
   readonly process: () => string
 }
 
-/** A shorter wait is not worth the withdrawal of a request. */
+/** A request stays at the coordinator during a shorter wait. */
 const WAIT_MS_MIN = 1000
-/** A wait ends after a random delay, so that the same node or handler does not get every token. */
-const JITTER_MS_MAX = 1000
-const JITTER_SHARE_OF_PERIOD = 0.02
+/**
+ * A tenant wakes between half and all of this time before its token is free, so that it can compete with the requests of
+ * other nodes. The time is random, because the same node or handler would otherwise always ask first.
+ */
+const LEAD_MS_MAX = 800
 
 export class DormantTenants {
   readonly #parts: DormantTenantsParts
@@ -86,10 +88,9 @@ export class DormantTenants {
     const waitMs = waitMsOf(this.#parts.usage.get(limitKeyToString({ handler: name, tenant })), rate)
     if (waitMs < WAIT_MS_MIN) return false
     const fraction = (hash32(`${this.#parts.process()} ${who} ${tenant} ${now}`) >>> 0) / 2 ** 32
-    const jitterMs = fraction * Math.min(JITTER_MS_MAX, rate.periodMs * JITTER_SHARE_OF_PERIOD)
     const group = groupOf(wait)
     this.#tenants.set(group, (this.#tenants.get(group) ?? new Set<string>()).add(tenant))
-    this.#wakeups.push({ name, who, tenant, at: now + waitMs + jitterMs })
+    this.#wakeups.push({ name, who, tenant, at: now + waitMs - (LEAD_MS_MAX * (1 + fraction)) / 2 })
     return true
   }
 
@@ -126,6 +127,15 @@ export class DormantTenants {
     this.#parts.usage.remember({ ...key, periodMs, starts })
     this.#hasEvicted = true
     return true
+  }
+
+  /** Makes the starts of a limit's evicted tenants count for this period, if it is longer than their own. */
+  extendPeriod(name: string, periodMs: number): void {
+    const { usage } = this.#parts
+    for (const key of this.#hasEvicted ? usage.keys() : []) {
+      const copy = key.startsWith(`${name}/`) ? usage.get(key) : undefined
+      if (copy?.handler === name && copy.periodMs < periodMs) usage.remember({ ...copy, periodMs })
+    }
   }
 
   /** Gives a new allowance the starts of its evicted predecessor. */

@@ -230,6 +230,8 @@ export class Limits {
     // Load the stored usage even if no run is due, because a node that joins the mesh needs a copy.
     if (names.some(name => hasRecordedRate(this.table.limits.get(name)))) this.#usage.load()
     this.#resume(this.#dormant.takeAllOf(names))
+    for (const name of new Set(names))
+      this.#dormant.extendPeriod(name, this.table.limits.get(name)?.tenant?.rate?.periodMs ?? 0)
     for (const allowance of this.#allowances.values()) {
       const { key } = allowance
       if (!names.includes(key.handler)) continue
@@ -418,6 +420,15 @@ export class Limits {
   /** Returns true if the tenant has just asked for a permit for the handler. */
   awaitsGrant(handler: string, tenant: string): boolean {
     return this.#keptTurns.has(handler, tenant, this.#now)
+  }
+
+  /** Returns true if the handler competes with others for one of the tenant's limits. Each heartbeat then wakes it. */
+  isContended(handler: string, tenant: string): boolean {
+    if (this.#contended.size === 0) return false
+    return this.table.withOtherRates(this.table.usesOf(handler)).some(({ name }) => {
+      const allowance = this.#allowances.get(limitKeyToString({ handler: name, tenant }))
+      return allowance !== undefined && this.#contended.has(allowance)
+    })
   }
 
   readonly #isShared = ({ allowance }: PermitPart): boolean =>
@@ -721,7 +732,8 @@ export class Limits {
     if (allowance === undefined && grant.quota + grant.starts > 0) {
       // The grant crossed this node's release message, so the release must be sent again.
       const { handler, tenant } = grant
-      allowance = this.#allowanceOf({ handler, ...(tenant === undefined ? {} : { tenant }) }, {})
+      const key = { handler, ...(tenant === undefined ? {} : { tenant }) }
+      allowance = this.#allowanceOf(key, this.table.boundOf(handler, tenant) ?? {})
       allowance.coordinator = node
       allowance.needsReport = true
     }

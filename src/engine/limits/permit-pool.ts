@@ -95,6 +95,7 @@ export class PermitPool {
   /** After a pause: when the pause ended, when the next token is due, and how many tokens have been granted since. */
   #pacing: { readonly from: number; nextAt: number; count: number } | undefined
   #lastTokenTurn = 0
+  #lastServed: PermitHolder | undefined
 
   /**
    * `nextNumber` supplies grant numbers. They are never reused, even after a holder is removed. If the rate's period
@@ -178,7 +179,7 @@ export class PermitPool {
         lastRequestAt: now,
         at: request.at,
         servedAt: 0,
-        tokenTurn: 0,
+        tokenTurn: this.#newcomerTurn(),
         needsGrant: true,
         hasRestarted: false,
       },
@@ -218,6 +219,15 @@ export class PermitPool {
     this.#reportedProcesses.add(process)
     if (this.#inheritedTokens.delete(process) || unusedRateTokensOf(holder) !== unusedBefore)
       this.hasUnsharedStarts = true
+  }
+
+  /**
+   * A new holder goes first, unless the last tokens went to a holder that has left. A dormant tenant's node returns as a
+   * new holder for each token (dormant-tenants.ts), and must take turns with the nodes that keep waiting.
+   */
+  #newcomerTurn(): number {
+    const last = this.#lastServed
+    return last === undefined || this.#holders.get(last.node) === last ? 0 : ++this.#lastTokenTurn
   }
 
   /** Lowers the node's quota to at most `quota`. */
@@ -495,6 +505,7 @@ export class PermitPool {
       holder[this.isRecorded ? 'unrecorded' : 'starts'] += given
       this.hasUnsharedStarts = true
       served.push({ holder, given })
+      this.#lastServed = holder
       holder.needsGrant = true
       if (given > free)
         throw new InvariantError(

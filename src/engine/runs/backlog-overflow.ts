@@ -28,8 +28,8 @@ export interface OverflowParts {
   readonly lanes: Lanes
   readonly lists: SortedLists
   readonly dispatcher: () => RunDispatcher<LiveRun>
-  /** Moves a parked tenant's run from the dispatcher to the backlog. */
-  readonly takeBack: (run: LiveRun) => void
+  /** Moves a parked tenant's run from the dispatcher to the backlog. Returns false if the run must stay. */
+  readonly takeBack: (run: LiveRun) => boolean
   readonly requestTurnEnd: () => void
   /** The limit on lanes. */
   readonly lanesMax: number
@@ -90,7 +90,7 @@ export class Overflow implements QueueTail, LaneSource {
   readonly #continued = new Set<OpenLane>()
   /** The throttled lanes that stay open, in the order in which they were throttled. */
   readonly #throttled = new Set<OpenLane>()
-  /** The hashes of the parked tenants. */
+  /** The hashes of the parked tenants. The list maintains their counts, which `status()` needs. */
   readonly #parked = new Set<ByteString>()
   #unnamedCount = 0
   #residentCount = 0
@@ -183,6 +183,8 @@ export class Overflow implements QueueTail, LaneSource {
     const lane = this.#open.get(hash)
     if (lane !== undefined && entry <= lane.until) this.#lists.delete(lane.list, entry)
     else this.#lists.delete(this.list, hash + entry)
+    // The tenant's next task may cost fewer rate tokens.
+    this.unpark(tenant)
   }
 
   /** Makes the overflow join or leave the rotation, and removes it once it is empty. */
@@ -191,6 +193,7 @@ export class Overflow implements QueueTail, LaneSource {
     if (this.list.size === 0) {
       this.#pass = undefined
       this.#waiting = undefined
+      for (const hash of this.#parked) this.list.releaseCount(hash)
       this.#parked.clear()
       for (const lane of this.#continued) this.#endOfTasksReached(lane)
     }
@@ -328,7 +331,7 @@ export class Overflow implements QueueTail, LaneSource {
 
   laneThrottled(lane: OpenLane, isThrottled: boolean): void {
     this.#change(lane, { isThrottled })
-    if (!isThrottled) return void this.#throttled.delete(lane)
+    if (!isThrottled || this.#parts.dispatcher().isContended(lane)) return void this.#throttled.delete(lane)
     const max = Math.min(THROTTLED_LANES_MAX, this.#parts.lanesMax * RESIDENTS_PER_LANE)
     this.#throttled.add(lane)
     while (this.#throttled.size > Math.max(1, max))
@@ -345,13 +348,15 @@ export class Overflow implements QueueTail, LaneSource {
       if (page.entries.length < lane.size || dispatcher.awaitsGrant(lane))
         return void this.#throttled.add(lane)
       const runs = dispatcher.runsAheadOf(lane) as LiveRun[]
+      void this.list.holdCount(hash, !this.#continued.has(lane))
       for (const entry of page.entries) this.#addToList(hash, entry, true, page.tagOf(entry))
       this.#parked.add(hash)
       // Otherwise, the lane would close itself as soon as it is empty.
       this.#continued.add(lane)
       page.remove(page.entries)
       this.#close(lane)
-      for (const run of runs) this.#parts.takeBack(run)
+      // The runs ahead of one that must stay keep their places too.
+      for (const run of runs.reverse()) if (!this.#parts.takeBack(run)) break
       this.update()
     })
   }
@@ -361,6 +366,7 @@ export class Overflow implements QueueTail, LaneSource {
     if (this.#parked.size === 0) return
     const hash = this.list.hashOf(tenant)
     if (!this.#parked.delete(hash)) return
+    this.list.releaseCount(hash)
     this.#requestPass(hash)
     this.update()
   }

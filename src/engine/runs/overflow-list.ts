@@ -49,10 +49,13 @@ export class OverflowList extends SortedList {
     return this.storedCount === 0 || this.#counts.has(hash)
   }
 
-  /** Keeps `countOf` exact until `releaseCount`. Returns a promise if the store must be read first. */
-  holdCount(hash: ByteString): Promise<void> | undefined {
+  /**
+   * Keeps `countOf` exact until `releaseCount`. Returns a promise if the store must be read first. `isEmpty` promises
+   * that the list has no entry of the tenant.
+   */
+  holdCount(hash: ByteString, isEmpty = false): Promise<void> | undefined {
     const count = this.#counts.get(hash) ?? { value: undefined, holders: 0, read: undefined }
-    if (this.storedCount === 0) count.value = this.countOf(hash)
+    if (this.storedCount === 0 || isEmpty) count.value = this.countOf(hash)
     this.#counts.set(hash, count)
     count.holders++
     if (count.value !== undefined) return undefined

@@ -24,13 +24,14 @@ export function moveToBacklog(
   }
 }
 
-/** Moves a queued run to the backlog. Its tenant must be paused or parked, or the run would be queued again. */
-export function returnToBacklog(lifecycle: Lifecycle, run: LiveRun): void {
+/** Moves a queued run of a paused or parked tenant to the backlog. Returns false if the run must stay queued. */
+export function returnToBacklog(lifecycle: Lifecycle, run: LiveRun): boolean {
   const { record } = run
   // Schedules and resuming workflows stay in the queue, because part of their state exists only in memory.
-  if (record.definition.recurring || workflowStepsOf(run) !== undefined) return
-  if (lifecycle.context.ownership().ownsTask(record) && withdrawQueuedRun(lifecycle, run))
-    lifecycle.settle(record)
+  if (record.definition.recurring || workflowStepsOf(run) !== undefined) return false
+  if (!lifecycle.context.ownership().ownsTask(record) || !withdrawQueuedRun(lifecycle, run)) return false
+  lifecycle.settle(record)
+  return true
 }
 
 /** Takes a run out of the dispatcher, so that its record can be evicted. Returns false if the run was not queued there. */

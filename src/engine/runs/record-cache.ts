@@ -109,8 +109,9 @@ export class RecordCache {
     this.#deleteLeftoversAt = clock.monotonic() + LEFTOVER_DELAY_MS
     this.backlog = new Backlog(options.backlogMax, {
       takeBack: run => {
-        returnToBacklog(lifecycle, run)
+        if (!returnToBacklog(lifecycle, run)) return false
         this.evictIfBlocked(run.record)
+        return true
       },
       ...shared,
       weigh: parts.weigh,

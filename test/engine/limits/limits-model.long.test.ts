@@ -166,8 +166,9 @@ test('a rate per tenant holds through crashes, partitions and coordinator change
   const tenants = ['a', 'bb', 'ccc', 'dddd']
   for (let seed = 0; seed < 60; seed++) {
     const nodes = seed % 2 === 0 ? 3 : 5
+    const allowancesMax = [0, 0, seed % 4 < 2 ? 0 : 100, 0, 2]
     const limit = { tenant: { rate, ...(seed % 3 === 0 && { concurrency: 2 }) } }
-    const world = new LimitWorld({ seed: `${seed}`, nodes, limit, tenants, runMs: [1, 50], allowancesMax: 0 })
+    const world = new LimitWorld({ seed: `${seed}`, nodes, limit, tenants, runMs: [1, 50], allowancesMax })
     for (let round = 0; round < 10; round++) {
       world.clock.advance(world.between(4000, 9000))
       for (const node of world.nodes) world.add(node, tenants[world.between(0, 3)], world.between(0, 3))
@@ -191,7 +192,11 @@ test('a rate per tenant holds through crashes, partitions and coordinator change
   }
 })
 
-test('all nodes get tokens of a dormant tenant, and few tokens are lost', () => {
+test.each([
+  [0, 0, 0],
+  [0, 100, 0],
+  [100, 0, 100],
+])('all nodes get tokens if they keep %i, %i and %i allowances', (...allowancesMax) => {
   const limit = { tenant: { rate: { max: 1, periodMs: 20_000 } } }
   const world = new LimitWorld({
     seed: '1',
@@ -199,7 +204,7 @@ test('all nodes get tokens of a dormant tenant, and few tokens are lost', () => 
     limit,
     tenants: ['a'],
     runMs: [1, 50],
-    allowancesMax: 0,
+    allowancesMax,
   })
   for (const node of world.nodes) world.add(node, 'a', 100)
   world.clock.advance(60 * 20_000)

@@ -189,3 +189,15 @@ test('a dormant tenant is reported as waiting, and starts when its rate is raise
   clock.advance(100)
   expect(started).toHaveLength(20)
 })
+
+test('the starts of an evicted tenant count for a period that has become longer', () => {
+  const { clock, limits, add, started } = nodeWith(
+    { rate: { max: 1, periodMs: 60_000 } },
+    { allowancesMax: 0 },
+  )
+  add('t', 1, 2)
+  clock.advance(30_000)
+  limits.setLimit('work', { tenant: HOURLY })
+  clock.advance(600_000)
+  expect(started).toHaveLength(1)
+})

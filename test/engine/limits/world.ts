@@ -48,8 +48,8 @@ export interface LimitWorldOptions {
   readonly runMs: readonly [number, number]
   /** The minimum and maximum delay between dispatch and handler start. There is no delay by default. */
   readonly delayMs?: readonly [number, number]
-  /** Beyond this number of allowances, tenants become dormant. The default is no limit. */
-  readonly allowancesMax?: number
+  /** For each node, the number of allowances beyond which tenants become dormant. The default is no limit. */
+  readonly allowancesMax?: readonly number[]
 }
 
 export class LimitWorld {
@@ -208,7 +208,7 @@ export class LimitWorld {
     const limits = new Limits({
       clock: this.clock,
       mesh: () => mesh,
-      allowancesMax: this.#options.allowancesMax,
+      allowancesMax: this.#options.allowancesMax?.[Number(node.name.slice(1))],
       boot: () => life + 1,
       ready: () => this.#requestTurnEnd(node),
       requestTurnEnd: () => this.#requestTurnEnd(node),
