@@ -129,15 +129,6 @@ export class DormantTenants {
     return true
   }
 
-  /** Makes the starts of a limit's evicted tenants count for this period, if it is longer than their own. */
-  extendPeriod(name: string, periodMs: number): void {
-    const { usage } = this.#parts
-    for (const key of this.#hasEvicted ? usage.keys() : []) {
-      const copy = key.startsWith(`${name}/`) ? usage.get(key) : undefined
-      if (copy?.handler === name && copy.periodMs < periodMs) usage.remember({ ...copy, periodMs })
-    }
-  }
-
   /** Gives a new allowance the starts of its evicted predecessor. */
   restore({ key, recentStarts }: LimitAllowance, now: number): void {
     const usage = this.#hasEvicted ? this.#parts.usage.get(limitKeyToString(key)) : undefined

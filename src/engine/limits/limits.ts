@@ -231,7 +231,7 @@ export class Limits {
     if (names.some(name => hasRecordedRate(this.table.limits.get(name)))) this.#usage.load()
     this.#resume(this.#dormant.takeAllOf(names))
     for (const name of new Set(names))
-      this.#dormant.extendPeriod(name, this.table.limits.get(name)?.tenant?.rate?.periodMs ?? 0)
+      this.#usage.extendPeriod(name, this.table.limits.get(name)?.tenant?.rate?.periodMs ?? 0)
     for (const allowance of this.#allowances.values()) {
       const { key } = allowance
       if (!names.includes(key.handler)) continue
@@ -736,6 +736,7 @@ export class Limits {
       allowance = this.#allowanceOf(key, this.table.boundOf(handler, tenant) ?? {})
       allowance.coordinator = node
       allowance.needsReport = true
+      this.#scheduleMaintenance(this.#now + HEARTBEAT_INTERVAL_MS)
     }
     // Ignore a grant from a former coordinator.
     if (allowance?.coordinator !== node) return

@@ -95,7 +95,7 @@ export class PermitPool {
   /** After a pause: when the pause ended, when the next token is due, and how many tokens have been granted since. */
   #pacing: { readonly from: number; nextAt: number; count: number } | undefined
   #lastTokenTurn = 0
-  #lastServed: PermitHolder | undefined
+  #lastServedNode: string | undefined
 
   /**
    * `nextNumber` supplies grant numbers. They are never reused, even after a holder is removed. If the rate's period
@@ -222,12 +222,12 @@ export class PermitPool {
   }
 
   /**
-   * A new holder goes first, unless the last tokens went to a holder that has left. A dormant tenant's node returns as a
+   * A new holder goes first, unless the last tokens went to a node that has left. A dormant tenant's node returns as a
    * new holder for each token (dormant-tenants.ts), and must take turns with the nodes that keep waiting.
    */
   #newcomerTurn(): number {
-    const last = this.#lastServed
-    return last === undefined || this.#holders.get(last.node) === last ? 0 : ++this.#lastTokenTurn
+    const last = this.#lastServedNode
+    return last === undefined || this.#holders.has(last) ? 0 : ++this.#lastTokenTurn
   }
 
   /** Lowers the node's quota to at most `quota`. */
@@ -505,7 +505,7 @@ export class PermitPool {
       holder[this.isRecorded ? 'unrecorded' : 'starts'] += given
       this.hasUnsharedStarts = true
       served.push({ holder, given })
-      this.#lastServed = holder
+      this.#lastServedNode = holder.node
       holder.needsGrant = true
       if (given > free)
         throw new InvariantError(

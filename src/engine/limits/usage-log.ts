@@ -103,6 +103,14 @@ export class UsageLog {
     this.#set(merged(this.get(limitKeyToString(copy)), copy))
   }
 
+  /** Makes the starts of a limit's tenants count for a longer period. A tenant may have no allowance that would report it. */
+  extendPeriod(name: string, periodMs: number): void {
+    for (const [key, snapshot] of this.#snapshots) {
+      const copy = snapshot.periodMs < periodMs && key.startsWith(`${name}/`) ? this.get(key) : undefined
+      if (copy?.handler === name) this.#set({ ...copy, periodMs })
+    }
+  }
+
   /** Adds the snapshots that another node has sent. */
   receive(copies: readonly SharedStarts[]): void {
     this.load()

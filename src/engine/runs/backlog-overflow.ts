@@ -348,7 +348,7 @@ export class Overflow implements QueueTail, LaneSource {
       if (page.entries.length < lane.size || dispatcher.awaitsGrant(lane))
         return void this.#throttled.add(lane)
       const runs = dispatcher.runsAheadOf(lane) as LiveRun[]
-      void this.list.holdCount(hash, !this.#continued.has(lane))
+      void this.list.holdCount(hash, !this.#continued.has(lane) && this.#lists.excessMax === 0)
       for (const entry of page.entries) this.#addToList(hash, entry, true, page.tagOf(entry))
       this.#parked.add(hash)
       // Otherwise, the lane would close itself as soon as it is empty.
