@@ -100,15 +100,15 @@ describe.runIf(hasSentinel)('by default', () => {
   test('no write, claim, inbox change or mesh record is acknowledged before all replicas have it', async context => {
     const { set, store } = await withTwoReplicas(context)
     const connect = () => connectDuring(context, set.url)
-    const [{ inbox }, claimer, founder] = await Promise.all([connect(), connect(), connect()])
+    const [{ inbox }, deleter, claimer, founder] = await Promise.all(Array.from({ length: 4 }, connect))
     await inbox.insert({ id: 'old', bytes: Buffer.from('row') })
     set.pauseReplica(set.replicas[0])
-    // Each wait blocks its connection for a second, so the changes use several connections.
+    // Each wait blocks its connection for a second, so each change has its own connection.
     const changes = [
       store.write([put('a', 'unconfirmed')], SYNC),
       claimer.slots.take(2, { token: 'token', holder: thisProcess(), dead: '', asMesh: false }),
       inbox.insert({ id: 'new', bytes: Buffer.from('row') }),
-      inbox.delete(['old']),
+      deleter.inbox.delete(['old']),
       founder.slots.swapMeshRecord(undefined, 'name'),
     ]
     await Promise.all(changes.map(change => context.expect(change).rejects.toThrow('Only 1 of 2 replicas')))
