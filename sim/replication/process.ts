@@ -268,7 +268,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
     this.world.checkDot(range, actor, n, bytes)
     const { id } = this.made.apply(range, actor, n, bytes)
     this.#journal({ kind: 'change', range, actor, n, bytes })
-    this.replication.writerOf(range).wrote(bytes, this.made.get(range, id)?.dots ?? [])
+    this.replication.writerOf(range).wrote(bytes, 0, bytes.length, this.made.get(range, id)?.dots ?? [])
   }
 
   adopt(range: number, bytes: Uint8Array): void {

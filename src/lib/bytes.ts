@@ -7,6 +7,7 @@
  * peer, so the reader checks every length and throws CorruptBytes.
  */
 
+import { ByteCopier } from './byte-copier.ts'
 import { CorruptBytes } from './corrupt-bytes.ts'
 import { GENERATED_ID_LENGTH } from './id-generator.ts'
 
@@ -83,6 +84,8 @@ export class ByteWriter {
   #buffer: ArrayBuffer
   #dataView: DataView
   #position = 0
+  /** It is released when the bytes are read or discarded, so that an idle writer keeps no payload alive. */
+  #copier: ByteCopier | undefined
 
   constructor(initialBytes = 1024) {
     this.#initialBytes = Math.max(64, initialBytes)
@@ -102,6 +105,7 @@ export class ByteWriter {
     const keep = Math.max(RETAINED_BUFFER_BYTES, this.#initialBytes)
     if (size > 2 * keep && this.#position < size / 8) this.#allocate(keep)
     this.#position = 0
+    this.#copier?.release()
   }
 
   /** Removes everything from `position` on, for a message that failed halfway. */
@@ -113,12 +117,18 @@ export class ByteWriter {
 
   /** The bytes from `start` on, without a copy: valid until the next write or reset. */
   view(start = 0): Uint8Array {
+    this.#copier?.release()
     return new Uint8Array(this.#buffer, start, this.#position - start)
+  }
+
+  /** The whole buffer, of which `position` bytes are written. It is valid until the next write or reset. */
+  get source(): Uint8Array {
+    return this.#bytes
   }
 
   /** A copy of all bytes, with an ArrayBuffer of its own, so that it can be transferred. */
   take(): Uint8Array<ArrayBuffer> {
-    return new Uint8Array(this.#buffer, 0, this.#position).slice()
+    return this.view().slice()
   }
 
   u8(value: number): void {
@@ -173,7 +183,10 @@ export class ByteWriter {
     if (!(start >= 0 && start <= end && end <= source.length)) {
       throw new RangeError(`The slice ${start} to ${end} is out of range for ${source.length} bytes.`)
     }
-    this.bytes(source.subarray(start, end))
+    this.#reserve(end - start)
+    this.#copier ??= new ByteCopier()
+    this.#copier.copy(source, start, end, this.#bytes, this.#dataView, this.#position)
+    this.#position += end - start
   }
 
   /** Writes a varuint length followed by the bytes. */

@@ -283,11 +283,6 @@ export class Journal {
     this.endEntry()
   }
 
-  /** Returns the current entry's bytes from `position` on. The view is valid until the next entry starts. */
-  viewFrom(position: number): Uint8Array {
-    return this.#out.view(position)
-  }
-
   /** Finishes the change and returns its number. */
   end(range: number): number {
     this.endEntry()

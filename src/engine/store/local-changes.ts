@@ -7,7 +7,7 @@
 import { InvariantError } from '../../errors.ts'
 import type { ByteWriter } from '../../lib/bytes.ts'
 import type { ChangeWriter } from '../../model/task/change.ts'
-import { NO_BYTES, type TaskRecord } from '../../model/task/record.ts'
+import type { TaskRecord } from '../../model/task/record.ts'
 import { type Dot, START_ID_BYTES, START_PREFIX_BYTES } from '../../model/task/versions.ts'
 import type { Random } from '../../ports/random.ts'
 import type { Journal } from './journal.ts'
@@ -25,10 +25,10 @@ export interface RangeSink {
   /** True if the range has no other replica, and no former replica still has to respond. */
   readonly isUnshared: boolean
   /**
-   * Called after a change was journaled. `dots` are the other actors' dots in its record. `bytes` is valid only during
-   * the call, and is empty for an unshared range.
+   * Called after a change was journaled. The change is bytes [start, end) of `source`, which are valid only during the
+   * call. `dots` are the other actors' dots in its record.
    */
-  wrote(bytes: Uint8Array, dots: readonly Dot[]): void
+  wrote(source: Uint8Array, start: number, end: number, dots: readonly Dot[]): void
 }
 
 type ChangedRecord = Pick<TaskRecord, 'range' | 'pastDots' | 'markChangeApplied'>
@@ -76,6 +76,7 @@ export class MeshChanges implements LocalChanges {
   sink: ChangeSink | undefined
   /** The sink of the change that is being written. */
   #currentSink: RangeSink | undefined
+  #currentOut: ByteWriter | undefined
   #changeNumber = 0
   #bodyOffset = 0
 
@@ -127,6 +128,7 @@ export class MeshChanges implements LocalChanges {
       actor === own.index ? journal.begin(range) : journal.beginRemote(range, n, startIds.startIdOf(actor))
     if (this.writer.actor !== actor) this.writer = { actor, actors: startIds }
     this.#currentSink = sink
+    this.#currentOut = out
     this.#changeNumber = n
     this.#bodyOffset = out.position
     return out
@@ -134,10 +136,10 @@ export class MeshChanges implements LocalChanges {
 
   end(record: ChangedRecord): void {
     const sink = this.#currentSink as RangeSink
-    const bytes = sink.isUnshared ? NO_BYTES : this.#journal.viewFrom(this.#bodyOffset)
+    const { source, position: end } = this.#currentOut as ByteWriter
     this.#journal.endEntry()
     record.markChangeApplied(this.writer.actor, this.#changeNumber)
-    sink.wrote(bytes, record.pastDots)
+    sink.wrote(source, this.#bodyOffset, end, record.pastDots)
   }
 
   #sinkOf(range: number): RangeSink {

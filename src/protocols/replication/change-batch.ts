@@ -4,6 +4,7 @@
  * length.
  */
 
+import { ByteCopier } from '../../lib/byte-copier.ts'
 import { ByteReader, CorruptBytes } from '../../lib/bytes.ts'
 import type { Dot } from '../../model/task/versions.ts'
 
@@ -99,31 +100,47 @@ export class OpenBatch implements ChangeBatch {
   }
 }
 
+const NO_BUFFER = new Uint8Array(0)
+const NO_VIEW = new DataView(NO_BUFFER.buffer)
+
 /** Packs consecutive local changes into batches. */
 export class BatchWriter {
   readonly #sharedBytes: number
-  #buffer = new Uint8Array(0)
+  readonly #copier = new ByteCopier()
+  #buffer = NO_BUFFER
+  #view = NO_VIEW
   #position = 0
 
   constructor(sharedBytes = SHARED_BUFFER_BYTES) {
     this.#sharedBytes = sharedBytes
   }
 
-  /** Appends the change to `open` if possible, or starts a new batch. Returns the batch that contains the change. */
-  write(open: OpenBatch | undefined, dot: Dot, after: readonly Dot[], bytes: Uint8Array): OpenBatch {
-    const room = this.#buffer.length - this.#position
-    if (bytes.length + LENGTH_PREFIX_BYTES_MAX > room) {
-      this.#buffer = new Uint8Array(Math.max(this.#sharedBytes, bytes.length + LENGTH_PREFIX_BYTES_MAX))
+  /**
+   * Appends a change, bytes [from, to) of `source`, to `open` if possible, or starts a new batch. Returns the batch that
+   * contains the change.
+   */
+  write(
+    open: OpenBatch | undefined,
+    dot: Dot,
+    after: readonly Dot[],
+    source: Uint8Array,
+    from = 0,
+    to = source.length,
+  ): OpenBatch {
+    const size = to - from
+    if (size + LENGTH_PREFIX_BYTES_MAX > this.#buffer.length - this.#position) {
+      this.#buffer = new Uint8Array(Math.max(this.#sharedBytes, size + LENGTH_PREFIX_BYTES_MAX))
+      this.#view = new DataView(this.#buffer.buffer)
       this.#position = 0
     }
     const buffer = this.#buffer
     const start = this.#position
     let at = start
-    let length = bytes.length
+    let length = size
     for (; length > 127; length >>>= 7) buffer[at++] = (length & 127) | 128
     buffer[at++] = length
-    buffer.set(bytes, at)
-    const end = at + bytes.length
+    this.#copier.copy(source, from, to, buffer, this.#view, at)
+    const end = at + size
     this.#position = end
     const isNext =
       open !== undefined &&
@@ -135,5 +152,10 @@ export class BatchWriter {
     open.end = end
     open.count++
     return open
+  }
+
+  /** Lets the garbage collector free the source of the last change. */
+  releaseSource(): void {
+    this.#copier.release()
   }
 }

@@ -113,7 +113,7 @@ export class StoreFixture {
   /** The range states that replication would hold in a mesh. */
   states = new RangeStates()
   /** Called with each local change of a replicated store. */
-  wrote: (...change: [range: number, ...Parameters<RangeSink['wrote']>, dot: Dot]) => void = () => undefined
+  wrote: (range: number, bytes: Uint8Array, dots: readonly Dot[], dot: Dot) => void = () => undefined
   #life = 0
   #alive = false
 
@@ -180,9 +180,9 @@ export class StoreFixture {
     tasks.sink = {
       writerOf: range => {
         const { actor, n } = next(range)
-        const wrote: RangeSink['wrote'] = (bytes, dots) => {
+        const wrote: RangeSink['wrote'] = (source, start, end, dots) => {
           this.states.change(range, actor, n)
-          this.wrote(range, bytes.slice(), dots, { actor, n })
+          this.wrote(range, new Uint8Array(source.subarray(start, end)), dots, { actor, n })
         }
         return { actor, nextN: n, isUnshared: this.isUnshared, wrote }
       },

@@ -445,7 +445,7 @@ test("trace 38: a change to a copied record depends on that record's earlier cha
   // The record includes another actor's change, which the version vector does not cover yet.
   const foreign = bed.world.actors.learn(Uint8Array.of(9, 9, 9, 9, 9, 9, 9, 9))
   const has = replica.applied
-  replica.wrote(new Uint8Array(1), [{ actor: foreign, n: 4 }])
+  replica.wrote(new Uint8Array(1), 0, 1, [{ actor: foreign, n: 4 }])
   const [entry] = replica.log.missingBatches(replica.applied, has, 1000) ?? []
   expect(entry?.after).toContainEqual({ actor: foreign, n: 4 })
 })

@@ -60,14 +60,14 @@ export class ChangeLog {
     return this.#length
   }
 
-  /** Adds a locally written change. */
-  write(dot: Dot, after: readonly Dot[], bytes: Uint8Array): void {
-    const end = this.#openBatch?.end ?? 0
-    const batch = this.#writer.write(this.#openBatch, dot, after, bytes)
+  /** Adds a locally written change, which is bytes [start, end) of `source`. */
+  write(dot: Dot, after: readonly Dot[], source: Uint8Array, start = 0, end = source.length): void {
+    const previousEnd = this.#openBatch?.end ?? 0
+    const batch = this.#writer.write(this.#openBatch, dot, after, source, start, end)
     batch.isSentWithNext = this.#isInAtomicGroup
     if (batch === this.#openBatch) {
       this.#length++
-      this.#bytes += batch.end - end
+      this.#bytes += batch.end - previousEnd
     } else {
       this.push(batch)
       this.#openBatch = batch
@@ -116,6 +116,7 @@ export class ChangeLog {
 
   /** Closes the last batch, because it may have been sent. */
   seal(): void {
+    this.#writer.releaseSource()
     this.#openBatch = undefined
   }
 

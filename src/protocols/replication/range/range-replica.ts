@@ -342,15 +342,18 @@ export class RangeReplica implements Replica {
       if (actor !== this.actor && this.#appliedVector.of(actor) < n) this.#writer.addDependency(actor, n)
   }
 
-  /** Queues a journaled local change for replication. `dots` identifies the earlier changes that its record includes. */
-  wrote(bytes: Uint8Array, dots: readonly Dot[]): void {
+  /**
+   * Queues a journaled local change, bytes [start, end) of `source`, for replication. `dots` identifies the earlier
+   * changes that its record includes.
+   */
+  wrote(source: Uint8Array, start: number, end: number, dots: readonly Dot[]): void {
     if (this.role === 'deleting')
       throw new InvariantError(`range ${this.range} was changed while its replica was being deleted`)
     const { actor, nextN: n } = this
     if (dots.length > 0) this.dependOn(dots)
     const after = this.#writer.takeDependencies()
     this.#writer.wrote(n)
-    if (!this.isUnshared) this.log.write({ actor, n }, after, bytes)
+    if (!this.isUnshared) this.log.write({ actor, n }, after, source, start, end)
     else if (this.log.length > 0) this.log.clear()
     this.parts.touch(this)
     // A non-owner writes only for attempts that it is still running. No caller awaits the change, so register a wait to
