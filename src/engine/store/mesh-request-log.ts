@@ -96,8 +96,11 @@ export class MeshRequestLog implements Requests {
   agesUntil = Number.POSITIVE_INFINITY
   pausedUntil = Number.NEGATIVE_INFINITY
   readonly storesAge: boolean
-  /** The log has every executed request that had not expired at this time, in epoch ms. */
-  #agedUntil = 0
+  /**
+   * The log has every executed request that had not expired at this time, in epoch ms. It starts as a floating-point
+   * zero, because a change from a small integer would make V8 recompile the code that schedules tasks.
+   */
+  #agedUntil = -0
   /** The `seq` of the last loaded value that has an age record. */
   #ageRecordSeq: number | undefined
   readonly #windowMs: number
