@@ -5,12 +5,16 @@
 
 import { fdatasync, fsync } from 'node:fs'
 import type { FileHandle } from 'node:fs/promises'
-import { promisify } from 'node:util'
 
 export function syncFile(file: FileHandle): Promise<void> {
-  return process.permission === undefined ? promisify(fsync)(file.fd) : file.sync()
+  return process.permission === undefined ? syncDescriptor(fsync, file) : file.sync()
 }
 
 export function syncFileData(file: FileHandle): Promise<void> {
-  return process.permission === undefined ? promisify(fdatasync)(file.fd) : file.datasync()
+  return process.permission === undefined ? syncDescriptor(fdatasync, file) : file.datasync()
+}
+
+/** `promisify()` would create and describe a new function for each commit. */
+function syncDescriptor(sync: typeof fsync, { fd }: FileHandle): Promise<void> {
+  return new Promise((resolve, reject) => sync(fd, error => (error ? reject(error) : resolve())))
 }

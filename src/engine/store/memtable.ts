@@ -327,7 +327,11 @@ class SlotList<T extends { slot: number }> {
 
   /** Returns a copy of the current items. */
   values(): T[] {
-    return this.#slots.filter(item => item !== undefined)
+    // `filter()` would grow its result repeatedly.
+    const items = new Array<T>(this.size)
+    let count = 0
+    for (const item of this.#slots) if (item !== undefined) items[count++] = item
+    return items
   }
 }
 
