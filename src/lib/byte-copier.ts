@@ -1,6 +1,6 @@
 /**
- * Copies short byte ranges without allocating. `set()` needs a view of each range, and creating that view costs more than
- * copying a typical task four bytes at a time.
+ * Copies many short byte ranges from one source. `set()` needs a view of each range, and creating that view costs more
+ * than copying a typical task four bytes at a time.
  */
 
 const WORD_BYTES = 4

@@ -113,6 +113,7 @@ export class ByteWriter {
     if (!(position >= 0 && position <= this.#position))
       throw new RangeError(`Cannot truncate to position ${position}, which is out of range.`)
     this.#position = position
+    this.#copier?.release()
   }
 
   /** The bytes from `start` on, without a copy: valid until the next write or reset. */

@@ -1,6 +1,8 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { ByteCopier } from '../../src/lib/byte-copier.ts'
+import { ByteWriter } from '../../src/lib/bytes.ts'
+import { collectGarbage } from '../support/collect-garbage.ts'
 
 const SOURCE_BYTES = 600
 
@@ -41,3 +43,22 @@ test('a copy reads the current bytes of a source that has changed', () => {
     expect([...target]).toEqual(Array(8).fill(value))
   }
 })
+
+test.each(['view', 'take', 'reset', 'truncate'])(
+  'a writer releases its last source after %s()',
+  async method => {
+    const out = new ByteWriter()
+    const copyFromNewSource = () => {
+      const source = new Uint8Array(1000)
+      out.slice(source, 0, 100)
+      out.slice(source, 100, 200)
+      return new WeakRef(source.buffer)
+    }
+    const buffer = copyFromNewSource()
+    out[method](0)
+    await collectGarbage()
+    expect(buffer.deref()).toBeUndefined()
+    // Use the writer here, so that it stays alive during the collection.
+    expect(out.position).toBeLessThanOrEqual(200)
+  },
+)

@@ -14,7 +14,7 @@ export function syncFileData(file: FileHandle): Promise<void> {
   return process.permission === undefined ? syncDescriptor(fdatasync, file) : file.datasync()
 }
 
-/** `promisify()` would create and describe a new function for each commit. */
+/** `promisify()` would create a new function for each commit. */
 function syncDescriptor(sync: typeof fsync, { fd }: FileHandle): Promise<void> {
   return new Promise((resolve, reject) => sync(fd, error => (error ? reject(error) : resolve())))
 }

@@ -137,6 +137,8 @@ export class MeshChanges implements LocalChanges {
   end(record: ChangedRecord): void {
     const sink = this.#currentSink as RangeSink
     const { source, position: end } = this.#currentOut as ByteWriter
+    // The journal may discard this buffer when it is idle.
+    this.#currentOut = undefined
     this.#journal.endEntry()
     record.markChangeApplied(this.writer.actor, this.#changeNumber)
     sink.wrote(source, this.#bodyOffset, end, record.pastDots)
