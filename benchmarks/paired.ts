@@ -18,6 +18,11 @@ type Load = Parameters<typeof rate>[2]
 type Contender = readonly [bench: BenchMesh, load: Load]
 
 let baseline: string | undefined
+/**
+ * Alternates between repeats, because the first position is slower. In 21 comparisons of a mesh with an identical one,
+ * the mesh that started and ran first reached a median ratio of 0.98.
+ */
+let isBaselineFirst = true
 
 export const paired: Benchmark = {
   name: 'paired',
@@ -25,6 +30,7 @@ export const paired: Benchmark = {
   repeat: 3,
   async run({ quick, say, against = 'c2b3e37e' }) {
     baseline ??= packageAt(against)
+    isBaselineFirst = !isBaselineFirst
     say(`against ${against}`)
     const count = quick ? 4000 : 40_000
     const bulk = { do: 'bulk', count } as const
@@ -60,12 +66,14 @@ async function withBothVersions(
   start: (entry: string | undefined) => Promise<BenchMesh>,
   measure: (now: BenchMesh, before: BenchMesh) => Promise<BenchmarkResult[]>,
 ): Promise<BenchmarkResult[]> {
-  const now = await start(undefined)
+  const first = await start(isBaselineFirst ? baseline : undefined)
   try {
-    const before = await start(baseline)
-    return await measure(now, before).finally(() => before.stop())
+    const second = await start(isBaselineFirst ? undefined : baseline)
+    return await (isBaselineFirst ? measure(second, first) : measure(first, second)).finally(() =>
+      second.stop(),
+    )
   } finally {
-    await now.stop()
+    await first.stop()
   }
 }
 
@@ -73,8 +81,9 @@ async function withBothVersions(
 async function compare(name: string, subject: Contender, reference: Contender): Promise<BenchmarkResult> {
   const own = { contender: subject, secondsPerTask: 0, cpuUs: 0 }
   const other = { contender: reference, secondsPerTask: 0, cpuUs: 0 }
+  const sides = isBaselineFirst ? [other, own] : [own, other]
   for (let round = -WARM_UP_ROUNDS; round < ROUNDS; round++) {
-    for (const side of round % 2 === 0 ? [own, other] : [other, own]) {
+    for (const side of round % 2 === 0 ? sides : sides.toReversed()) {
       const [bench, load] = side.contender
       const { value, cpuUs = 0 } = await rate(bench, name, load)
       await sleep(PAUSE_MS)
