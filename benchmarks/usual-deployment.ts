@@ -89,12 +89,22 @@ export class Deployment {
     }
   }
 
+  /** Updates the statistics that the job queues need for their query plans. */
+  #analyze(): void {
+    try {
+      this.#server.sql('analyze', this.#database)
+    } catch (error) {
+      // The statement can deadlock with pg-boss's own maintenance, which continues after the statement is cancelled.
+      if (!String(error).includes('deadlock detected')) throw error
+      this.#server.sql('analyze', this.#database)
+    }
+  }
+
   /** Applies the workload for `ms`, and then waits until every task has run. */
   async measure(workload: Workload, ms: number): Promise<Measurement> {
     if (workload.kind === 'backlog') {
       await this.#ask({ workload: { kind: 'store', count: (workload.perSec * ms) / 1000 } })
-      // The job queues need current statistics for their query plans.
-      this.#server.sql('analyze', this.#database)
+      this.#analyze()
     }
     const databaseBefore = this.#databaseCounters()
     const before = await this.#ask({})
