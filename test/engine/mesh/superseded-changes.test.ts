@@ -29,9 +29,9 @@ function recordChanges(node: FixtureNode): Uint8Array[] {
   const changes: Uint8Array[] = []
   const replica = replicaOf(node)
   const wrote = replica.wrote.bind(replica)
-  vi.spyOn(replica, 'wrote').mockImplementation((bytes, dots) => {
-    changes.push(bytes.slice())
-    wrote(bytes, dots)
+  vi.spyOn(replica, 'wrote').mockImplementation((source, start, end, dots) => {
+    changes.push(new Uint8Array(source.subarray(start, end)))
+    wrote(source, start, end, dots)
   })
   return changes
 }
