@@ -18,10 +18,7 @@ type Load = Parameters<typeof rate>[2]
 type Contender = readonly [bench: BenchMesh, load: Load]
 
 let baseline: string | undefined
-/**
- * Alternates between repeats, because the first position is slower. In 21 comparisons of a mesh with an identical one,
- * the mesh that started and ran first reached a median ratio of 0.98.
- */
+/** Alternates between repeats, because the version that goes first is slightly slower. */
 let isBaselineFirst = true
 
 export const paired: Benchmark = {

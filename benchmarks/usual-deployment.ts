@@ -94,7 +94,7 @@ export class Deployment {
     try {
       this.#server.sql('analyze', this.#database)
     } catch (error) {
-      // The statement can deadlock with pg-boss's own maintenance, which continues after the statement is cancelled.
+      // The statement can deadlock with a session of the measured library.
       if (!String(error).includes('deadlock detected')) throw error
       this.#server.sql('analyze', this.#database)
     }
