@@ -3,7 +3,7 @@
  * of a recurring task, and until interrupted runs restart.
  */
 
-import type { Guarantee } from '../src/model/task/policy.ts'
+import type { Guarantee } from '../src/model/task/policy/policy.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
 import { percentiles, sleep } from './measure.ts'
 import { BenchMesh, type Fire } from './mesh-nodes.ts'

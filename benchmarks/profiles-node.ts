@@ -2,7 +2,7 @@
 
 import { pathToFileURL } from 'node:url'
 import type { createNode as create } from '../src/index.ts'
-import type { Guarantee, Precision, Profile } from '../src/model/task/policy.ts'
+import type { Guarantee, Precision, Profile } from '../src/model/task/policy/policy.ts'
 import { PAYLOAD, percentiles, sleep, stopwatch } from './measure.ts'
 
 export interface Place {

@@ -7,7 +7,7 @@
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
-import type { Guarantee, Precision, Profile } from '../src/model/task/policy.ts'
+import type { Guarantee, Precision, Profile } from '../src/model/task/policy/policy.ts'
 import { DATABASES, type Database } from '../test/support/databases.ts'
 import type { Benchmark, BenchmarkOptions, BenchmarkResult } from './benchmark.ts'
 import { builtProgram, packageEntry } from './built.ts'

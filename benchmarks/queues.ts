@@ -1,7 +1,7 @@
 /** Measures `queues()` on three nodes that store a large backlog. `--size` sets the number of tasks. */
 
 import assert from 'node:assert/strict'
-import { NO_TASKS } from '../src/model/task/queues.ts'
+import { NO_TASKS } from '../src/model/task/controls/queues.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
 import { percentiles, sleep } from './measure.ts'
 import { BenchMesh } from './mesh-nodes.ts'

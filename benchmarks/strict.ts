@@ -3,7 +3,7 @@
  * three nodes, and call latency. Also measures exactly-once failover after `kill -9`.
  */
 
-import type { Guarantee } from '../src/model/task/policy.ts'
+import type { Guarantee } from '../src/model/task/policy/policy.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
 import { createNode } from './built-package.ts'
 import { killed } from './failover.ts'

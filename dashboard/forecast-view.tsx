@@ -14,17 +14,17 @@ import {
   suggestedJitterMs,
 } from '../src/model/task/schedule/forecast.ts'
 import type { TaskView } from '../src/model/task/views.ts'
-import { calendars } from './calendars.ts'
-import { Chart } from './chart.tsx'
-import { Dialog } from './dialog.tsx'
-import { currentOptions } from './draft.ts'
-import { clockText, formatDuration, formatExactDuration, numberText, pluralize } from './format.ts'
-import { OutcomeIcon } from './marks.tsx'
-import { errorOf, type Mesh, useDisconnectedSince, useMesh } from './mesh.ts'
-import { isDefinedInCode } from './origin.tsx'
-import { ErrorBanner, useNotify } from './parts.tsx'
-import { useHasRole } from './role.tsx'
+import { calendars } from './data/calendars.ts'
+import { errorOf, type Mesh, useDisconnectedSince, useMesh } from './data/mesh.ts'
+import { useHasRole } from './data/role.tsx'
+import { Chart } from './parts/chart.tsx'
+import { Dialog } from './parts/dialog.tsx'
+import { clockText, formatDuration, formatExactDuration, numberText, pluralize } from './parts/format.ts'
+import { OutcomeIcon } from './parts/marks.tsx'
+import { ErrorBanner, useNotify } from './parts/parts.tsx'
 import { hrefOf } from './route.ts'
+import { currentOptions } from './task/draft.ts'
+import { isDefinedInCode } from './task/origin.tsx'
 
 const PAGE_SIZE = 1000
 const RETRY_DELAY_MS = 5000

@@ -4,10 +4,7 @@ import { type JSX, render } from 'preact'
 import { useEffect, useMemo, useState } from 'preact/hooks'
 import type { StatusView } from '../src/model/task/views.ts'
 import type { MeshEvent } from '../src/model/wire/events.ts'
-import { useAutoReload } from './auto-reload.ts'
-import { BellLogo } from './bell.tsx'
-import { ForecastPage } from './forecast-view.tsx'
-import { BROWSER_ZONE, nodeText, setNodeNames, timeWithSecondsText } from './format.ts'
+import { useAutoReload } from './data/auto-reload.ts'
 import {
   CONNECTION_KEY,
   errorOf,
@@ -17,19 +14,22 @@ import {
   useDisconnectedSince,
   useLoaded,
   useMesh,
-} from './mesh.ts'
-import { MeshPage } from './mesh-view.tsx'
-import { Overview } from './overview.tsx'
-import { NotificationProvider } from './parts.tsx'
-import { RoleProvider } from './role.tsx'
+} from './data/mesh.ts'
+import { RoleProvider } from './data/role.tsx'
+import { BASE_URL, IS_MOUNTED_IN_APP, SIGN_IN_METHOD } from './data/served.ts'
+import { forgetToken, requestTokenFromTabs, storedToken, storeToken } from './data/session.ts'
+import { ForecastPage } from './forecast-view.tsx'
+import { MeshPage } from './mesh/mesh-view.tsx'
+import { Overview } from './overview/overview.tsx'
+import { BellLogo } from './parts/bell.tsx'
+import { BROWSER_ZONE, nodeText, setNodeNames, timeWithSecondsText } from './parts/format.ts'
+import { NotificationProvider } from './parts/parts.tsx'
 import { hrefOf, type Route } from './route.ts'
-import { Runs } from './runs.tsx'
-import { BASE_URL, IS_MOUNTED_IN_APP, SIGN_IN_METHOD } from './served.ts'
-import { forgetToken, requestTokenFromTabs, storedToken, storeToken } from './session.ts'
+import { Runs } from './runs/runs.tsx'
 import { SignIn, SignInToAppNotice } from './sign-in.tsx'
-import { Task } from './task.tsx'
-import { TaskForm } from './task-form.tsx'
-import { Tasks } from './tasks.tsx'
+import { Task } from './task/task.tsx'
+import { TaskForm } from './task/task-form.tsx'
+import { Tasks } from './tasks/tasks.tsx'
 import { goTo, useRoute } from './use-route.ts'
 
 const VIEWS: readonly {

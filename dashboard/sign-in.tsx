@@ -2,9 +2,9 @@
 
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
-import { BellLogo } from './bell.tsx'
-import { errorOf, Mesh } from './mesh.ts'
-import { BASE_URL, SIGN_IN_METHOD } from './served.ts'
+import { errorOf, Mesh } from './data/mesh.ts'
+import { BASE_URL, SIGN_IN_METHOD } from './data/served.ts'
+import { BellLogo } from './parts/bell.tsx'
 
 /** Hints on where to find the token. A node that uses a database has no token file. */
 const TOKEN_HINTS = {

@@ -1,6 +1,6 @@
 /** Connects the public node API and its worker to a simulated engine, in place of the engine thread. */
 
-import { auditOwnCalls } from '../src/api/audit-own-calls.ts'
+import { auditOwnCalls } from '../src/api/audit/audit-own-calls.ts'
 import type { BaseClientOptions, BaseClientParts } from '../src/api/base-client.ts'
 import { LocalNode } from '../src/api/local-node.ts'
 import type { Engine } from '../src/engine/engine.ts'

@@ -5,11 +5,11 @@
 
 import type { Engine } from '../src/engine/engine.ts'
 import { groupOf, INTERNAL_DEAD_LETTERS, queueStateOf } from '../src/engine/store/counts/group.ts'
+import { laneEntryOf, taskIdOfLaneKey } from '../src/engine/store/indexes/lane-index.ts'
 import { rangeOfKey, taskIdOf } from '../src/engine/store/keys.ts'
-import { laneEntryOf, taskIdOfLaneKey } from '../src/engine/store/lane-index.ts'
 import { decodeSnapshot } from '../src/engine/store/record-codec.ts'
 import { fromLatin1, tryDecode } from '../src/lib/bytes.ts'
-import { QUEUE_STATES, type QueueState } from '../src/model/task/queues.ts'
+import { QUEUE_STATES, type QueueState } from '../src/model/task/controls/queues.ts'
 import { Run, type TaskRecord } from '../src/model/task/record.ts'
 import type { SimulatedDisk } from './simulated-store.ts'
 

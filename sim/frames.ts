@@ -5,8 +5,8 @@
 
 import { ByteReader, ByteWriter } from '../src/lib/bytes.ts'
 import { writeDefinition } from '../src/model/task/definition.ts'
-import { DEFAULT_POLICY, type Policy } from '../src/model/task/policy.ts'
-import { withTenant } from '../src/model/task/policy-text.ts'
+import { DEFAULT_POLICY, type Policy } from '../src/model/task/policy/policy.ts'
+import { withTenant } from '../src/model/task/policy/policy-text.ts'
 import type { CallRequest, EngineEvent } from '../src/model/wire/calls.ts'
 import { MESSAGE, REPEATED_ERROR_STATUS, SCHEDULE_STATUS, type WireError } from '../src/model/wire/frame.ts'
 import { type Hello, type RunMessage, readRun } from '../src/model/wire/worker-protocol.ts'

@@ -5,7 +5,7 @@
  * Times named `at` are on the monotonic clock. Times with `wall` in their names are epoch milliseconds.
  */
 
-import type { Policy } from '../src/model/task/policy.ts'
+import type { Policy } from '../src/model/task/policy/policy.ts'
 import type { Schedule } from '../src/model/task/schedule/schedule.ts'
 import type { StatusView, TaskView } from '../src/model/task/views.ts'
 import { SimulationHistory } from './run.ts'

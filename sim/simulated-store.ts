@@ -12,7 +12,7 @@
 
 import { CarillonError, type ErrorCode, invariant } from '../src/errors.ts'
 import { fromLatin1, toLatin1 } from '../src/lib/bytes.ts'
-import { OrderedMap, type OrderedMapSnapshot } from '../src/lib/ordered-map.ts'
+import { OrderedMap, type OrderedMapSnapshot } from '../src/lib/collections/ordered-map.ts'
 import type { Clock } from '../src/ports/clock.ts'
 import { type Random, streamOf } from '../src/ports/random.ts'
 import type { CursorOptions, KeyRange, Store, StoreCursor, StoreOp } from '../src/ports/store.ts'

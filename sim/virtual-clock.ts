@@ -10,7 +10,7 @@
 
 import { defer } from '../src/adapters/system/native-time.ts'
 import { invariant } from '../src/errors.ts'
-import { isOriginal } from '../src/lib/microtask.ts'
+import { isOriginal } from '../src/lib/time/microtask.ts'
 import type { Clock, Timer } from '../src/ports/clock.ts'
 import type { Random } from '../src/ports/random.ts'
 

@@ -4,9 +4,9 @@
  */
 
 import { ByteWriter } from '../src/lib/bytes.ts'
-import { callerIdOfRun } from '../src/model/task/derived-ids.ts'
-import { runIdOf } from '../src/model/task/ids.ts'
-import { DEFAULT_POLICY } from '../src/model/task/policy.ts'
+import { callerIdOfRun } from '../src/model/task/ids/derived-ids.ts'
+import { runIdOf } from '../src/model/task/ids/ids.ts'
+import { DEFAULT_POLICY } from '../src/model/task/policy/policy.ts'
 import { MESSAGE } from '../src/model/wire/frame.ts'
 import {
   ABORT_REASONS,

@@ -10,8 +10,8 @@ import {
   type MisfirePolicy,
   type Overlap,
   type Policy,
-} from '../src/model/task/policy.ts'
-import type { RetryPolicy } from '../src/model/task/retry.ts'
+} from '../src/model/task/policy/policy.ts'
+import type { RetryPolicy } from '../src/model/task/policy/retry.ts'
 import type { CronSchedule, Schedule } from '../src/model/task/schedule/schedule.ts'
 import type { Random } from '../src/ports/random.ts'
 import { Arrivals } from './arrivals.ts'

@@ -5,7 +5,7 @@
  */
 
 import { DEFAULT_OPTIONS, type EngineOptions } from '../src/engine/config.ts'
-import { QUARANTINE_WAIT_MS_MAX } from '../src/engine/runs/quarantine.ts'
+import { QUARANTINE_WAIT_MS_MAX } from '../src/engine/runs/crashes/quarantine.ts'
 import { hash32 } from '../src/lib/hash.ts'
 import { isHiddenAsEnded } from '../src/model/task/pending.ts'
 import type { TaskView } from '../src/model/task/views.ts'

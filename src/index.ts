@@ -45,7 +45,12 @@ export type {
 export type { Run } from './api/handlers/run.ts'
 export { NonRetryableError } from './api/handlers/run-errors.ts'
 export { RateLimitError, type RateLimitErrorOptions } from './api/limits/rate-limit-error.ts'
-export type { CreateClientOptions, CreateNodeOptions, KeepRunsOptions, MeshOptions } from './api/options.ts'
+export type {
+  CreateClientOptions,
+  CreateNodeOptions,
+  KeepRunsOptions,
+  MeshOptions,
+} from './api/options/options.ts'
 export type { EachOptions, EachPage } from './api/steps/loop-pages.ts'
 export type {
   ChildrenOptions,
@@ -108,23 +113,23 @@ export type {
   BulkState,
   BulkView,
 } from './model/task/bulk.ts'
+export type { FreezeProgress, FreezeView, Thawed } from './model/task/controls/freeze.ts'
+export type { QueuePause } from './model/task/controls/queue-controls.ts'
+export type { QueueCounts, QueueList, QueueState, QueueView } from './model/task/controls/queues.ts'
 export {
   type Crontab,
   type CrontabEntry,
   type CrontabOptions,
   parseCrontab,
 } from './model/task/crontab/parse.ts'
-export type { FreezeProgress, FreezeView, Thawed } from './model/task/freeze.ts'
-export type { HandlerDefaults } from './model/task/handler-defaults.ts'
-export type { HostReport, HostResult } from './model/task/host-report.ts'
-export type { Meta, MetaOptions } from './model/task/meta.ts'
+export type { HostReport, HostResult } from './model/task/hosts/host-report.ts'
+export type { ProcessIncident } from './model/task/monitoring/process-incident.ts'
+export type { RunForecast } from './model/task/monitoring/run-forecast.ts'
 export type { AnyTaskOptions } from './model/task/options/options.ts'
 export type { RunHistory, RunsFilter } from './model/task/options/run-filter.ts'
-export type { Guarantee, Overlap, Policy, Precision, Profile } from './model/task/policy.ts'
-export type { ProcessIncident } from './model/task/process-incident.ts'
-export type { QueuePause } from './model/task/queue-controls.ts'
-export type { QueueCounts, QueueList, QueueState, QueueView } from './model/task/queues.ts'
-export type { RunForecast } from './model/task/run-forecast.ts'
+export type { HandlerDefaults } from './model/task/policy/handler-defaults.ts'
+export type { Meta, MetaOptions } from './model/task/policy/meta.ts'
+export type { Guarantee, Overlap, Policy, Precision, Profile } from './model/task/policy/policy.ts'
 export type { CalendarView } from './model/task/schedule/calendars/calendar.ts'
 export type { CalendarOptions } from './model/task/schedule/calendars/options.ts'
 export type { CalendarReport, CalendarResult } from './model/task/schedule/calendars/report.ts'
@@ -136,6 +141,7 @@ export {
   type RruleOccurrences,
 } from './model/task/schedule/recurrence.ts'
 export type { DstPolicy, Schedule } from './model/task/schedule/schedule.ts'
+export type { WhenAnyOptions, WhenOptions } from './model/task/schedule/when.ts'
 export type { ContentFilter, FoundRun, RunSearchPage, TaskSearchPage } from './model/task/search.ts'
 export type { RunEnd, RunState, TaskState } from './model/task/states.ts'
 export type {
@@ -154,6 +160,5 @@ export type {
   TaskView,
   Verdict,
 } from './model/task/views.ts'
-export type { WhenAnyOptions, WhenOptions } from './model/task/when.ts'
 export type { AuditEntry, AuditPage } from './model/wire/audit.ts'
 export type { EngineEvent } from './model/wire/calls.ts'

@@ -1,10 +1,10 @@
 /** The entry point of the test kit. It validates the options and bootstraps the mesh. */
 
-import { checkHandlers, checkHooks } from '../src/api/node-options.ts'
+import { checkHandlers, checkHooks } from '../src/api/options/node-options.ts'
 import type { Handlers, NoHandlers } from '../src/api/types.ts'
 import { invalid } from '../src/model/task/options/schema.ts'
 import { instantOf } from '../src/model/task/options/validate.ts'
-import { PROFILES } from '../src/model/task/policy.ts'
+import { PROFILES } from '../src/model/task/policy/policy.ts'
 import { checkOptionNames } from './checks.ts'
 import { type MeshSettings, SimulatedTestMesh } from './test-mesh.ts'
 import type { TestMesh, TestMeshOptions } from './types.ts'

@@ -9,7 +9,7 @@ import type { Duration, Handler, Handlers, Instant, Node } from '../src/api/type
 import { CarillonError, isCarillonError } from '../src/errors.ts'
 import { invalid } from '../src/model/task/options/schema.ts'
 import { instantOf } from '../src/model/task/options/validate.ts'
-import type { Profile } from '../src/model/task/policy.ts'
+import type { Profile } from '../src/model/task/policy/policy.ts'
 import { parseDuration } from '../src/model/task/schedule/duration.ts'
 import { checkOptionNames } from './checks.ts'
 import { Driver } from './driver.ts'

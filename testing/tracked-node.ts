@@ -3,9 +3,9 @@
  * tests receive.
  */
 
-import type { CalendarCalls } from '../src/api/calendars.ts'
 import type { HandlerOptions } from '../src/api/handlers/define-handler.ts'
 import type { Middleware } from '../src/api/handlers/handler-types.ts'
+import type { CalendarCalls } from '../src/api/settings/calendars.ts'
 import type { CallOptions, Handler, Node, Task } from '../src/api/types.ts'
 import type { RunHistory, RunsFilter } from '../src/model/task/options/run-filter.ts'
 import { readCalendar } from '../src/model/task/schedule/calendars/read.ts'

@@ -7,8 +7,8 @@
 import type { Middleware } from '../src/api/handlers/handler-types.ts'
 import type { CheckReport } from '../src/api/steps/replay-check.ts'
 import type { Duration, Handlers, Instant, Node, NoHandlers } from '../src/api/types.ts'
-import type { Meta, MetaOptions } from '../src/model/task/meta.ts'
-import type { Profile } from '../src/model/task/policy.ts'
+import type { Meta, MetaOptions } from '../src/model/task/policy/meta.ts'
+import type { Profile } from '../src/model/task/policy/policy.ts'
 
 /** Options for `createTestMesh()`. */
 export interface TestMeshOptions<H = NoHandlers> {

@@ -10,9 +10,9 @@ export const SLOWEST_FILES = [
   'testing/steps-deploys',
   'sim/mesh/scenarios',
   'sim/mutants',
-  'engine/mesh/client/worlds',
+  'engine/client/worlds',
   'sim/mesh/world',
-  'engine/mesh/client/rolling-restart',
+  'engine/client/rolling-restart',
   'node/strict-sleep',
 ].map(name => `test/${name}.long.test.ts`)
 

@@ -15,8 +15,8 @@ export const PARTS: readonly string[] = ['quick', 'core', ...GROUPS.map(({ name 
 const CPU_BOUND = /^test\/(?:sim|testing|model|protocols|engine|architecture)\//
 /** These files start real nodes, whose calls have real-time deadlines, unlike the rest of their folders. */
 const WITH_REAL_NODES = new Set([
-  'test/engine/mesh/client/rolling-restart.long.test.ts',
-  'test/engine/requests/queries.long.test.ts',
+  'test/engine/client/rolling-restart.long.test.ts',
+  'test/engine/requests/queries/queries.long.test.ts',
 ])
 /**
  * Real-time files that run one at a time, because they take so much CPU time from other files that calls there miss

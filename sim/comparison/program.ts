@@ -5,7 +5,7 @@
 
 import type { Node } from '../../src/api/types.ts'
 import type { TaskOptions } from '../../src/model/task/options/options.ts'
-import type { Guarantee } from '../../src/model/task/policy.ts'
+import type { Guarantee } from '../../src/model/task/policy/policy.ts'
 import type { Random } from '../../src/ports/random.ts'
 import { pickOf } from '../seeded-random.ts'
 import type { CallOptions } from './deployment.ts'

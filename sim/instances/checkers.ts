@@ -2,7 +2,7 @@
 
 import { LEASE_OPTIONS } from '../../src/adapters/stores/databases/slot-search.ts'
 import { LEASE_MS } from '../../src/adapters/stores/databases/slots.ts'
-import type { Guarantee } from '../../src/model/task/policy.ts'
+import type { Guarantee } from '../../src/model/task/policy/policy.ts'
 import type { RunView } from '../../src/model/task/views.ts'
 import type {
   Fault,

@@ -4,7 +4,7 @@ import type { Message } from '../../src/adapters/network/database/messages.ts'
 import { DatabaseTimeoutError } from '../../src/adapters/stores/databases/database-server.ts'
 import type { SlotHolder } from '../../src/adapters/system/process-identity.ts'
 import { CarillonError } from '../../src/errors.ts'
-import { OrderedMap } from '../../src/lib/ordered-map.ts'
+import { OrderedMap } from '../../src/lib/collections/ordered-map.ts'
 import type { InstancesPorts } from './history.ts'
 import type { ProcessWithGlobals } from './virtual-globals.ts'
 

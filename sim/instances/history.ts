@@ -1,6 +1,6 @@
 /** What the application and the operator of an instance simulation have observed. All times are monotonic ms. */
 
-import type { Guarantee } from '../../src/model/task/policy.ts'
+import type { Guarantee } from '../../src/model/task/policy/policy.ts'
 import type { Failure } from '../failures.ts'
 import { SimulationHistory } from '../run.ts'
 import type { SeededRandom } from '../seeded-random.ts'

@@ -2,7 +2,7 @@
 
 import type { LocalNode } from '../../src/api/local-node.ts'
 import { isCarillonError } from '../../src/errors.ts'
-import type { Guarantee } from '../../src/model/task/policy.ts'
+import type { Guarantee } from '../../src/model/task/policy/policy.ts'
 import type { TaskView } from '../../src/model/task/views.ts'
 import type { Timer } from '../../src/ports/clock.ts'
 import { below, pickOf } from '../seeded-random.ts'

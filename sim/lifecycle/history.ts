@@ -3,7 +3,7 @@
  * ran, and when processes crashed. All times are epoch milliseconds.
  */
 
-import type { Guarantee } from '../../src/model/task/policy.ts'
+import type { Guarantee } from '../../src/model/task/policy/policy.ts'
 import type { Failure } from '../failures.ts'
 import { SimulationHistory } from '../run.ts'
 

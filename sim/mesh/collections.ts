@@ -4,9 +4,9 @@
  */
 
 import { Session } from 'node:inspector'
-import { Deque } from '../../src/lib/deque.ts'
-import { ChurnMap } from '../../src/lib/fast-maps.ts'
-import { IdMap } from '../../src/lib/id-map.ts'
+import { Deque } from '../../src/lib/collections/deque.ts'
+import { ChurnMap } from '../../src/lib/collections/fast-maps.ts'
+import { IdMap } from '../../src/lib/collections/id-map.ts'
 import { Run, TaskRecord } from '../../src/model/task/record.ts'
 
 /** Entry counts keyed by `Class.#field`, summed over all instances of the class. */

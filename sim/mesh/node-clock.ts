@@ -3,7 +3,7 @@
  * skewed.
  */
 
-import { MonotonicClock } from '../../src/lib/monotonic-clock.ts'
+import { MonotonicClock } from '../../src/lib/time/monotonic-clock.ts'
 import type { Clock } from '../../src/ports/clock.ts'
 
 /**

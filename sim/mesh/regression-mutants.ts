@@ -3,16 +3,16 @@
  * docs/internals/replication.md for the protocol rules involved.
  */
 
-import { OwnerCheck } from '../../src/engine/dispatch/owner-check.ts'
+import { OwnerCheck } from '../../src/engine/dispatch/remote/owner-check.ts'
 import { QuorumContact } from '../../src/engine/mesh/ranges/quorum-contact.ts'
-import { updateCrashMark } from '../../src/engine/runs/crash-marks.ts'
-import { Recovery } from '../../src/engine/runs/crash-recovery.ts'
+import { updateCrashMark } from '../../src/engine/runs/crashes/crash-marks.ts'
+import { Recovery } from '../../src/engine/runs/crashes/crash-recovery.ts'
 import { HeldOutcomes } from '../../src/engine/runs/held-outcomes.ts'
 import type { LiveRun } from '../../src/engine/runs/live-run.ts'
 import { Takeover } from '../../src/engine/runs/takeover.ts'
-import { IndexReader } from '../../src/engine/store/index-reader.ts'
+import { IndexReader } from '../../src/engine/store/indexes/index-reader.ts'
 import { RangeStates } from '../../src/engine/store/range-states.ts'
-import { MonotonicClock } from '../../src/lib/monotonic-clock.ts'
+import { MonotonicClock } from '../../src/lib/time/monotonic-clock.ts'
 import { Activation } from '../../src/protocols/replication/range/activation.ts'
 import { OutgoingMessages } from '../../src/protocols/replication/range/outgoing.ts'
 import { PeerProgress } from '../../src/protocols/replication/range/peer-progress.ts'

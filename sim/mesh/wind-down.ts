@@ -3,7 +3,7 @@
  * the checkers need from each node.
  */
 
-import { QUARANTINE_WAIT_MS_MAX } from '../../src/engine/runs/quarantine.ts'
+import { QUARANTINE_WAIT_MS_MAX } from '../../src/engine/runs/crashes/quarantine.ts'
 import { SimulatedProcess } from '../process.ts'
 import type { Trace } from '../trace.ts'
 import type { VirtualClock } from '../virtual-clock.ts'

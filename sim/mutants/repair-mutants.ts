@@ -2,7 +2,7 @@
 
 import { FifoTargets } from '../../src/api/bulk/fifo-targets.ts'
 import { BulkLoop } from '../../src/api/bulk/loop.ts'
-import { CallSender } from '../../src/api/call-sender.ts'
+import { CallSender } from '../../src/api/calls/call-sender.ts'
 import { QueuePauses } from '../../src/engine/limits/queue-pauses.ts'
 import { ChildTasks } from '../../src/engine/runs/steps/children.ts'
 import type { Mutant } from './mutant.ts'

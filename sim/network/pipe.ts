@@ -8,7 +8,7 @@
  */
 
 import { CopyBuffers } from '../../src/lib/bytes.ts'
-import { Deque } from '../../src/lib/deque.ts'
+import { Deque } from '../../src/lib/collections/deque.ts'
 import type { NetworkChannel } from '../../src/ports/network.ts'
 import { streamOf } from '../../src/ports/random.ts'
 import type { Socket } from './host.ts'

@@ -2,7 +2,7 @@
  * The invariant checkers of the replication explorer. They use only the recorded history and the members' final states.
  */
 
-import { parseRunId } from '../../src/model/task/ids.ts'
+import { parseRunId } from '../../src/model/task/ids/ids.ts'
 import { hasEnded } from '../../src/model/task/merge.ts'
 import type { Cluster } from './cluster.ts'
 import type { Mix } from './environment.ts'

@@ -5,7 +5,7 @@ import { RunTotals } from '../../src/engine/events/events.ts'
 import { collectMetrics, taskMetrics } from '../../src/engine/metrics.ts'
 import type { Metric } from '../../src/engine/node-metrics.ts'
 import { QueueMetrics } from '../../src/engine/queue-metrics.ts'
-import { NO_FIGURES } from '../../src/model/task/queues.ts'
+import { NO_FIGURES } from '../../src/model/task/controls/queues.ts'
 import type { StatusView } from '../../src/model/task/views.ts'
 import { code, page, sentence } from './markdown.ts'
 

@@ -6,8 +6,8 @@ import { apiPages } from './api.ts'
 
 /** The source file, name and page of each main type. */
 const MAIN_TYPES = [
-  ['src/api/options.ts', 'CreateNodeOptions', 'interfaces/CreateNodeOptions'],
-  ['src/api/options.ts', 'MeshOptions', 'interfaces/MeshOptions'],
+  ['src/api/options/options.ts', 'CreateNodeOptions', 'interfaces/CreateNodeOptions'],
+  ['src/api/options/options.ts', 'MeshOptions', 'interfaces/MeshOptions'],
   ['src/api/types.ts', 'Node', 'interfaces/Node'],
   ['src/api/contracts/common-calls.ts', 'CommonCalls', 'interfaces/Node'],
   ['src/model/task/options/options.ts', 'TaskOptions', 'interfaces/TaskOptions'],

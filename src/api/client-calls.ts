@@ -2,9 +2,11 @@
 
 import { CarillonError } from '../errors.ts'
 import { isQueueFilter } from '../model/task/bulk.ts'
-import { idsOfKey } from '../model/task/derived-ids.ts'
-import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
+import type { FreezeProgress, FreezeView, Thawed } from '../model/task/controls/freeze.ts'
+import { type QueueList, toQueueList } from '../model/task/controls/queues.ts'
+import { idsOfKey } from '../model/task/ids/derived-ids.ts'
 import { PAYLOAD_BYTES_MAX } from '../model/task/json-value.ts'
+import type { RunForecast } from '../model/task/monitoring/run-forecast.ts'
 import { checkContentFilter } from '../model/task/options/content-filter.ts'
 import { checkStepName, serializeMessage } from '../model/task/options/invalid-input.ts'
 import type { Instant } from '../model/task/options/options.ts'
@@ -23,8 +25,6 @@ import {
   invalid,
 } from '../model/task/options/schema.ts'
 import { checkId } from '../model/task/options/validate.ts'
-import { type QueueList, toQueueList } from '../model/task/queues.ts'
-import type { RunForecast } from '../model/task/run-forecast.ts'
 import { parseDuration } from '../model/task/schedule/duration.ts'
 import { readInstant, readPastInstant } from '../model/task/schedule/instant.ts'
 import { checkZone } from '../model/task/schedule/zone.ts'
@@ -50,9 +50,9 @@ import type { BackupPage, BackupReadRequest, BackupSnapshotSet, Inbox } from '..
 import type { CallFields, CallResponses, ForgottenStore, TaskFilter } from '../model/wire/calls.ts'
 import type { CopiedRuns, RunFilter } from '../model/wire/history.ts'
 import { type RunsPerMinute, runsPerMinute } from '../model/wire/runs-per-minute.ts'
-import { auditQueryOf } from './audit-query.ts'
-import { checkedCallOptions, checkSignal } from './call-options.ts'
-import type { CallSender } from './call-sender.ts'
+import { auditQueryOf } from './audit/audit-query.ts'
+import { checkedCallOptions, checkSignal } from './calls/call-options.ts'
+import type { CallSender } from './calls/call-sender.ts'
 import type { AuditFilter } from './contracts/audit.ts'
 import type {
   BackfillOptions,

@@ -3,10 +3,10 @@
  * types.
  */
 
-import { auditOwnCalls } from './audit-own-calls.ts'
+import { auditOwnCalls } from './audit/audit-own-calls.ts'
 import { LocalClient, openClient } from './local-client.ts'
 import { substituteFor } from './node-substitute.ts'
-import type { CreateClientOptions } from './options.ts'
+import type { CreateClientOptions } from './options/options.ts'
 import type { Client, DeferredIf, Handlers, NoHandlers } from './types.ts'
 
 /**

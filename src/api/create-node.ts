@@ -16,19 +16,21 @@ import { instanceName, machineName, workerName } from '../adapters/system/proces
 import { SystemClock } from '../adapters/system/system-clock.ts'
 import { SystemRandom } from '../adapters/system/system-random.ts'
 import { startThreadPool, widenThreadPool } from '../adapters/threads/thread-pool.ts'
-import type { FreezeView } from '../model/task/freeze.ts'
-import { hostLabels, labelsOfNamedProcess } from '../model/task/hosts.ts'
+import type { FreezeView } from '../model/task/controls/freeze.ts'
+import { hostLabels, labelsOfNamedProcess } from '../model/task/hosts/hosts.ts'
 import { invalid } from '../model/task/options/schema.ts'
-import { auditOwnCalls } from './audit-own-calls.ts'
+import { auditOwnCalls } from './audit/audit-own-calls.ts'
 import type { TlsFiles } from './contracts/server.ts'
-import { unusedTokenWarning, withEnvironment } from './environment.ts'
+import type { Log } from './events/warnings.ts'
 import { setExitCodeOnFailure } from './exit-code.ts'
 import { withAnnouncedCommands } from './handlers/announced-commands.ts'
 import { getHandlerPlacement } from './handlers/handler-at.ts'
 import { tracingLoaded } from './handlers/tracing.ts'
 import { loadHttp } from './load-http.ts'
 import { LocalNode } from './local-node.ts'
-import { meshSettings } from './mesh-options.ts'
+import { substituteFor } from './node-substitute.ts'
+import { unusedTokenWarning, withEnvironment } from './options/environment.ts'
+import { meshSettings } from './options/mesh-options.ts'
 import {
   apiUrls,
   checkApiUrl,
@@ -49,13 +51,11 @@ import {
   storeUrl,
   urlOfSlot,
   watchdogSettings,
-} from './node-options.ts'
-import { substituteFor } from './node-substitute.ts'
-import { type CreateNodeOptions, checkNodeShape } from './options.ts'
+} from './options/node-options.ts'
+import { type CreateNodeOptions, checkNodeShape } from './options/options.ts'
 import { closeOnSignals } from './process-signals.ts'
 import { HandlerWorkers, startThread } from './thread.ts'
 import type { DeferredIf, Handlers, Node, NoHandlers } from './types.ts'
-import type { Log } from './warnings.ts'
 
 // This must run on import, because libuv's pool size is fixed at first use, which may precede `createNode()`.
 widenThreadPool()

@@ -5,8 +5,8 @@
 import { type Fields, Type } from '../lib/json-schema.ts'
 import { createValidator, invalid, object } from '../model/task/options/schema.ts'
 import type { MountedApi, MountOptions } from './contracts/server.ts'
-import { apiTokenIn } from './environment.ts'
-import { TOKEN } from './options.ts'
+import { apiTokenIn } from './options/environment.ts'
+import { TOKEN } from './options/options.ts'
 import type { DashboardHandler, DashboardOptions } from './types.ts'
 
 const checkShape = createValidator(

@@ -2,13 +2,13 @@
 
 import { DATABASE } from '../adapters/network/addresses.ts'
 import { CarillonError } from '../errors.ts'
-import { withEnvironment } from './environment.ts'
-import { meshSettings } from './mesh-options.ts'
-import { checkedStorePassword, encryptionKeys, storeUrl } from './node-options.ts'
-import type { CreateClientOptions } from './options.ts'
+import type { Log } from './events/warnings.ts'
+import { withEnvironment } from './options/environment.ts'
+import { meshSettings } from './options/mesh-options.ts'
+import { checkedStorePassword, encryptionKeys, storeUrl } from './options/node-options.ts'
+import type { CreateClientOptions } from './options/options.ts'
 import { startThread } from './thread.ts'
 import type { Handlers } from './types.ts'
-import type { Log } from './warnings.ts'
 
 export function startDatabaseClient(
   options: CreateClientOptions<Handlers>,

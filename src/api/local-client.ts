@@ -4,18 +4,24 @@ import { workerName } from '../adapters/system/process-identity.ts'
 import { SystemClock } from '../adapters/system/system-clock.ts'
 import { SystemRandom } from '../adapters/system/system-random.ts'
 import { CarillonError } from '../errors.ts'
-import { labelsOfNamedProcess } from '../model/task/hosts.ts'
+import { labelsOfNamedProcess } from '../model/task/hosts/hosts.ts'
 import { invalid } from '../model/task/options/schema.ts'
-import { AlertCalls } from './alerts.ts'
 import { BaseClient, type BaseClientOptions, type BaseClientParts } from './base-client.ts'
-import { checkSignal } from './call-options.ts'
+import { checkSignal } from './calls/call-options.ts'
 import { startDatabaseClient } from './database-client.ts'
-import { withMeshSecret } from './environment.ts'
+import { CLIENT_EVENTS } from './events/listeners.ts'
 import { setExitCodeOnFailure } from './exit-code.ts'
-import { CLIENT_EVENTS } from './listeners.ts'
-import { parseJoinSettings } from './mesh-options.ts'
-import { checkedLimits, checkHandlers, checkHooks, createLogger, watchdogSettings } from './node-options.ts'
-import { type CreateClientOptions, checkClientShape } from './options.ts'
+import { withMeshSecret } from './options/environment.ts'
+import { parseJoinSettings } from './options/mesh-options.ts'
+import {
+  checkedLimits,
+  checkHandlers,
+  checkHooks,
+  createLogger,
+  watchdogSettings,
+} from './options/node-options.ts'
+import { type CreateClientOptions, checkClientShape } from './options/options.ts'
+import { AlertCalls } from './settings/alerts.ts'
 import { abortError, startThread } from './thread.ts'
 import type { Handlers } from './types.ts'
 

@@ -32,7 +32,7 @@ import type {
 } from '../adapters/workers/worker-pools.ts'
 import { CarillonError } from '../errors.ts'
 import { printable } from '../lib/text.ts'
-import { tryAgain } from '../lib/try-again.ts'
+import { tryAgain } from '../lib/time/try-again.ts'
 import { fromWireError } from '../model/wire/frame.ts'
 import type { WorkerChannel } from '../ports/worker-channel.ts'
 

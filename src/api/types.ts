@@ -3,13 +3,13 @@
  * are allowed but untyped. These types must not refer to types from dependencies.
  */
 
-import type { HostReport } from '../model/task/host-report.ts'
-import type { LimitOptions } from '../model/task/limits.ts'
+import type { LimitOptions } from '../model/task/controls/limits.ts'
+import type { HostReport } from '../model/task/hosts/host-report.ts'
 import type { CommandOptions } from '../model/task/options/options.ts'
-import type { Policy } from '../model/task/policy.ts'
+import type { Policy } from '../model/task/policy/policy.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
+import type { Dependencies } from '../model/task/schedule/when.ts'
 import type { DrainView } from '../model/task/views.ts'
-import type { Dependencies } from '../model/task/when.ts'
 import type { EngineEvent } from '../model/wire/calls.ts'
 import type { Role } from './contracts/access.ts'
 import type {
@@ -24,7 +24,7 @@ import type { GivenTask, GivenTasks, MessageFor, Middleware, ResultOf } from './
 import type { ContainerOptions, HandlerAtOptions } from './handlers/placement-options.ts'
 import type { Run } from './handlers/run.ts'
 
-export type { LimitOptions } from '../model/task/limits.ts'
+export type { LimitOptions } from '../model/task/controls/limits.ts'
 export type {
   CommandOptions,
   DebounceOptions,

@@ -107,7 +107,7 @@ async function meshCredentials(
   name: string | undefined,
   env: Readonly<Record<string, string | undefined>>,
 ): Promise<MeshJoinOptions['mesh']> {
-  const { meshSecretIn } = await import('../api/mesh-options.ts')
+  const { meshSecretIn } = await import('../api/options/mesh-options.ts')
   const secret = meshSecretIn(env)
   return { ...(name === undefined ? {} : { name }), ...(secret === undefined ? {} : { secret }) }
 }

@@ -1,6 +1,6 @@
 /** Describes a run's progress for `carillon show` and the dashboard. */
 
-import { fractionOf } from '../model/task/progress.ts'
+import { fractionOf } from '../model/task/monitoring/progress.ts'
 import { isRunEnd } from '../model/task/states.ts'
 import type { RunView } from '../model/task/views.ts'
 import { formatDuration } from './texts.ts'

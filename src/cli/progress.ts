@@ -1,7 +1,12 @@
 /** Waits for runs to finish, formats their outcomes and draws progress bars. */
 
 import { printable } from '../lib/text.ts'
-import { type HostReport, type HostResult, hostReportOf, hostSummary } from '../model/task/host-report.ts'
+import {
+  type HostReport,
+  type HostResult,
+  hostReportOf,
+  hostSummary,
+} from '../model/task/hosts/host-report.ts'
 import type { RunView } from '../model/task/views.ts'
 import { EXIT } from './arguments.ts'
 import type { CommandContext, Style } from './context.ts'

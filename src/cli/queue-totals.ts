@@ -1,6 +1,6 @@
 /** The sums of `queues()` over all handlers, for the commands that summarize a mesh. */
 
-import { type QueueCounts, totalCounts } from '../model/task/queues.ts'
+import { type QueueCounts, totalCounts } from '../model/task/controls/queues.ts'
 import type { RemoteNode } from './remote.ts'
 
 export interface QueueTotals extends QueueCounts {

@@ -1,8 +1,8 @@
 /** The flags that select tasks or runs by their contents, queue state or failure group. */
 
 import type { BulkFilter } from '../model/task/bulk.ts'
+import type { QueueState } from '../model/task/controls/queues.ts'
 import type { RunsFilter } from '../model/task/options/run-filter.ts'
-import type { QueueState } from '../model/task/queues.ts'
 import { type ContentFilter, gapWarnings, mergeGaps, NO_GAPS, searchPages } from '../model/task/search.ts'
 import type { RunView } from '../model/task/views.ts'
 import { omitUndefined, usageError } from './arguments.ts'

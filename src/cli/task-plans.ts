@@ -1,6 +1,6 @@
 /** Helpers for commands that compare the tasks in a file with a node's tasks before changing them. */
 
-import { idOfKey } from '../model/task/derived-ids.ts'
+import { idOfKey } from '../model/task/ids/derived-ids.ts'
 import type { defineTask } from '../model/task/options/validate.ts'
 
 /**

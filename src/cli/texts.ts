@@ -3,15 +3,15 @@
  * zone. `--json` output uses epoch milliseconds instead.
  */
 
-import type { TaskCalendars } from '../model/task/policy.ts'
+import type { TaskCalendars } from '../model/task/policy/policy.ts'
 import { jitterText } from '../model/task/schedule/auto-jitter.ts'
 import { exceptionsText } from '../model/task/schedule/calendars/exceptions-text.ts'
 import { DURATION_UNITS, formatExactDuration } from '../model/task/schedule/duration.ts'
 import type { Schedule } from '../model/task/schedule/schedule.ts'
+import { describeDependencies, isDependencySchedule } from '../model/task/schedule/when.ts'
 import { localFields } from '../model/task/schedule/zone.ts'
 import { commandOf } from '../model/task/task-label.ts'
 import type { RunView, TaskView } from '../model/task/views.ts'
-import { describeDependencies, isDependencySchedule } from '../model/task/when.ts'
 import type { RemoteNode } from './remote.ts'
 
 /** Formats a duration with its two largest units, such as '3h 12m'. Short durations look like '1.9s' or '250ms'. */

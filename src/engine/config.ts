@@ -3,7 +3,7 @@
  * defaults.
  */
 
-import type { FreezeView } from '../model/task/freeze.ts'
+import type { FreezeView } from '../model/task/controls/freeze.ts'
 import type { ZoneLookup } from '../model/task/schedule/zone.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { Inbox } from '../ports/inbox.ts'
@@ -13,9 +13,9 @@ import type { Store } from '../ports/store.ts'
 import type { StoreLease } from '../ports/store-lease.ts'
 import { DEFAULT_MEMBERSHIP_OPTIONS } from '../protocols/membership/options.ts'
 import { REPLICATION_DEFAULTS } from '../protocols/replication/options.ts'
+import type { ClientOptions } from './client/proxy.ts'
 import type { DispatcherOptions } from './dispatch/dispatcher.ts'
-import type { ForwardedRunsOptions } from './dispatch/forwarded-runs.ts'
-import type { ClientOptions } from './mesh/client/proxy.ts'
+import type { ForwardedRunsOptions } from './dispatch/remote/forwarded-runs.ts'
 import type { Mesh, MeshOptions } from './mesh/mesh.ts'
 import type { CallsOptions } from './requests/call-services.ts'
 import type { EngineContext } from './runs/context.ts'

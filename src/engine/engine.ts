@@ -7,8 +7,8 @@
  */
 
 import { CarillonError, invariant, SHUTTING_DOWN_TEXT } from '../errors.ts'
-import type { Lack } from '../model/task/lost-changes.ts'
-import type { NodeQueues } from '../model/task/queues.ts'
+import type { NodeQueues } from '../model/task/controls/queues.ts'
+import type { Lack } from '../model/task/monitoring/lost-changes.ts'
 import type { StatusView } from '../model/task/views.ts'
 import { VERSION } from '../package-version.ts'
 import type { WorkerChannel } from '../ports/worker-channel.ts'
@@ -33,7 +33,7 @@ import { STANDALONE_OWNERSHIP } from './runs/ownership.ts'
 import { type EngineState, Shutdown } from './shutdown.ts'
 import { SlotHandover } from './slot-handover.ts'
 import { StandIns } from './stand-ins.ts'
-import { AGING_PAUSE_MS } from './store/request-log.ts'
+import { AGING_PAUSE_MS } from './store/requests/request-log.ts'
 import type { OpenedStore } from './store/task-store-contract.ts'
 import { Turns } from './turn.ts'
 

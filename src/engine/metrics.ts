@@ -8,7 +8,7 @@ import type { Buckets } from '../lib/histogram.ts'
 import type { LimitView, MeshView, StatusView } from '../model/task/views.ts'
 import { labelOf, type RunTotals } from './events/events.ts'
 import { gauge, type Metric, meshReadyMetric, nodeMetrics, type Sample } from './node-metrics.ts'
-import type { HostInstance } from './requests/node-status.ts'
+import type { HostInstance } from './requests/queries/node-status.ts'
 
 interface MetricsParts {
   readonly status: StatusView

@@ -7,7 +7,7 @@ import {
   QUEUE_STATES,
   type QueueFigures,
   totalCounts,
-} from '../model/task/queues.ts'
+} from '../model/task/controls/queues.ts'
 import { HANDLERS_MAX, OTHER_HANDLERS_LABEL } from './events/events.ts'
 import { gauge, type Metric } from './node-metrics.ts'
 

@@ -1,7 +1,7 @@
 /** Stops an engine, either gracefully or immediately after an unrecoverable error. */
 
 import { CarillonError, isCarillonError, isTransientStoreError } from '../errors.ts'
-import { sleep, waitUntil } from '../lib/try-again.ts'
+import { sleep, waitUntil } from '../lib/time/try-again.ts'
 import { wireError } from '../model/wire/frame.ts'
 import type { EngineBase } from './assembly/base.ts'
 import type { Execution } from './assembly/execution.ts'

@@ -4,7 +4,7 @@
  */
 
 import type { Buckets } from '../lib/histogram.ts'
-import type { NodeQueues } from '../model/task/queues.ts'
+import type { NodeQueues } from '../model/task/controls/queues.ts'
 import type { StatusView } from '../model/task/views.ts'
 import type { Metric, Sample } from './node-metrics.ts'
 

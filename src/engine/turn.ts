@@ -5,7 +5,7 @@
  * The current time is cached for the whole turn, because reading the clock costs more than most operations that use it.
  */
 
-import { microtask } from '../lib/microtask.ts'
+import { microtask } from '../lib/time/microtask.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { Turn } from './runs/context.ts'
 

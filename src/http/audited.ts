@@ -3,9 +3,9 @@
  * instead of routes, so a bulk request gets one entry for each task that it changed.
  */
 
-import { type Change, TEXT_LENGTH_MAX } from '../api/audit-changes.ts'
-import { withoutAudit } from '../api/audit-own-calls.ts'
-import { callAndRecord, RULES } from '../api/audit-rules.ts'
+import { type Change, TEXT_LENGTH_MAX } from '../api/audit/audit-changes.ts'
+import { withoutAudit } from '../api/audit/audit-own-calls.ts'
+import { callAndRecord, RULES } from '../api/audit/audit-rules.ts'
 import { printable } from '../lib/text.ts'
 import type { NodeCalls } from './route.ts'
 

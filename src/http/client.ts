@@ -41,8 +41,11 @@ import { inParallel } from '../lib/in-parallel.ts'
 import { isDate } from '../lib/is-date.ts'
 import type { Static } from '../lib/json-schema.ts'
 import type { BulkAction } from '../model/task/bulk.ts'
-import type { Failures } from '../model/task/failure-groups.ts'
-import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
+import type { FreezeProgress, FreezeView, Thawed } from '../model/task/controls/freeze.ts'
+import { type QueueList, toQueueList } from '../model/task/controls/queues.ts'
+import type { Failures } from '../model/task/failures/failure-groups.ts'
+import { parseRunId } from '../model/task/ids/run-ids.ts'
+import type { RunForecast } from '../model/task/monitoring/run-forecast.ts'
 import { checkContentFilter } from '../model/task/options/content-filter.ts'
 import { checkStepName, invalid, serializeMessage } from '../model/task/options/invalid-input.ts'
 import type { Instant } from '../model/task/options/options.ts'
@@ -53,9 +56,6 @@ import {
   type RunHistory,
   type RunsFilter,
 } from '../model/task/options/run-filter.ts'
-import { type QueueList, toQueueList } from '../model/task/queues.ts'
-import type { RunForecast } from '../model/task/run-forecast.ts'
-import { parseRunId } from '../model/task/run-ids.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import {
   isContentSearch,

@@ -8,7 +8,7 @@ export const TASKS_PER_REQUEST_MAX = 10_000
 export const IDS_PER_REQUEST_MAX = 1000
 
 /**
- * Identifies what scheduled a task: `program`, or an origin from model/task/policy-text.ts.
+ * Identifies what scheduled a task: `program`, or an origin from model/task/policy/policy-text.ts.
  */
 export const ORIGIN_HEADER = 'carillon-origin'
 export const PROGRAM_ORIGIN = 'program'

@@ -3,7 +3,7 @@
 import { changeInOrder, fifoTargetsOf } from '../api/bulk/fifo-targets.ts'
 import type { ChangeOptions } from '../api/contracts/common-calls.ts'
 import { isTransientError } from '../errors.ts'
-import { parseRunId } from '../model/task/ids.ts'
+import { parseRunId } from '../model/task/ids/ids.ts'
 import type { TaskView } from '../model/task/views.ts'
 import type { Target } from '../model/wire/bulk.ts'
 import { type BulkOperation, collectRejections, type NodeCalls } from './route.ts'

@@ -8,8 +8,13 @@
 
 import type { CallOptions } from '../api/contracts/common-calls.ts'
 import { type ObjectOf, Type } from '../lib/json-schema.ts'
-import { failureGroupOf } from '../model/task/failed-run.ts'
-import { type FailureGroup, FailureGroups, type Failures, FIRST_PART } from '../model/task/failure-groups.ts'
+import { failureGroupOf } from '../model/task/failures/failed-run.ts'
+import {
+  type FailureGroup,
+  FailureGroups,
+  type Failures,
+  FIRST_PART,
+} from '../model/task/failures/failure-groups.ts'
 import { readPastInstant } from '../model/task/schedule/instant.ts'
 import type { RunView } from '../model/task/views.ts'
 import { SCAN_CURSOR_LENGTH_MAX } from '../model/wire/bulk.ts'

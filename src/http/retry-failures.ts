@@ -7,7 +7,7 @@ import { type FifoMark, FifoTargets, isFifoTarget, markOf, throwIfBlocked } from
 import type { CallOptions, RetryChange } from '../api/contracts/common-calls.ts'
 import { ignoresStepChanges } from '../api/contracts/retry.ts'
 import { type Fields, type ObjectOf, type Static, Type } from '../lib/json-schema.ts'
-import { parseRunId } from '../model/task/ids.ts'
+import { parseRunId } from '../model/task/ids/ids.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
 import { type Cutoff, SCAN_CURSOR_LENGTH_MAX, type Selection, type Target } from '../model/wire/bulk.ts'
 import { changeTargets } from './each.ts'

@@ -9,9 +9,9 @@
 import { REAL_TIME } from '../adapters/system/real-time.ts'
 import { AUTO_KEY_PREFIX } from '../api/contracts/constants.ts'
 import { CarillonError, type ErrorCode, TRANSIENT_REMOTE_CODES } from '../errors.ts'
-import { backoffMs, sleep } from '../lib/try-again.ts'
+import { backoffMs, sleep } from '../lib/time/try-again.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
-import type { Origin } from '../model/task/policy-text.ts'
+import type { Origin } from '../model/task/policy/policy-text.ts'
 import { ORIGIN_HEADER, type PROGRAM_ORIGIN } from './contract.ts'
 import { nonCarillonResponseError } from './foreign-responses.ts'
 

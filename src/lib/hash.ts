@@ -45,7 +45,7 @@ export const RANGES_MAX = 65_536
 /**
  * Returns the range (shard) of a task ID, by dividing the hash space into `ranges` equal parts. For a generated ID,
  * only the suffix is hashed, so tasks that are created together can share a range. An internal message to a task
- * (model/task/notices.ts) belongs to that task's range.
+ * (model/task/steps/notices.ts) belongs to that task's range.
  */
 export function rangeOf(id: string, ranges: number): number {
   const mark = id.length > GENERATED_ID_LENGTH ? id.indexOf(NOTICE_ID_SEPARATOR) : -1

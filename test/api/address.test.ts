@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { parseAddress } from '../../src/api/node-options.ts'
+import { parseAddress } from '../../src/api/options/node-options.ts'
 
 test.each<[string, object]>([
   ['127.0.0.1:7410', { host: '127.0.0.1', port: 7410 }],

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { RecentEvents } from '../../src/api/events.ts'
+import { RecentEvents } from '../../src/api/events/events.ts'
 import type { MeshEvent } from '../../src/model/wire/events.ts'
 
 const eventOf = (n: number, name = 'mail'): MeshEvent => ({

@@ -13,7 +13,7 @@ const EXCEPTIONS: readonly Exception[] = [
     why: 'pure and synchronous',
   })),
   {
-    path: 'src/model/task/derived-ids.ts',
+    path: 'src/model/task/ids/derived-ids.ts',
     what: 'node:crypto createHash',
     why: 'pure and synchronous: the id of a key',
   },

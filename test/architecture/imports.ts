@@ -21,7 +21,7 @@ const LAYERS: readonly (readonly Module[])[] = [
   [{ name: 'engine/runs' }],
   [{ name: 'engine/requests' }],
   [{ name: 'engine/mesh/peers' }],
-  [{ name: 'engine/mesh/ranges' }, { name: 'engine/mesh/client' }],
+  [{ name: 'engine/mesh/ranges' }, { name: 'engine/client' }],
   [{ name: 'engine/alerts' }],
   [{ name: 'engine/mesh' }],
   [{ name: 'engine' }],

@@ -10,12 +10,12 @@ import { type AlertView, alertView, parseAlertOptions } from '../../src/engine/a
 import { CarillonError } from '../../src/errors.ts'
 import { errorBody } from '../../src/http/error-responses.ts'
 import type { Retried } from '../../src/http/failures.ts'
-import { idOfKey } from '../../src/model/task/derived-ids.ts'
-import type { Failures } from '../../src/model/task/failure-groups.ts'
+import type { Failures } from '../../src/model/task/failures/failure-groups.ts'
+import { idOfKey } from '../../src/model/task/ids/derived-ids.ts'
 import type { TaskOptions } from '../../src/model/task/options/options.ts'
 import { PagedHistory, type RunHistory, type RunsFilter } from '../../src/model/task/options/run-filter.ts'
 import { defineTask } from '../../src/model/task/options/validate.ts'
-import { DEFAULT_POLICY, type Policy, policyText } from '../../src/model/task/policy.ts'
+import { DEFAULT_POLICY, type Policy, policyText } from '../../src/model/task/policy/policy.ts'
 import { recurrenceOf } from '../../src/model/task/schedule/recurrence.ts'
 import type {
   DrainView,

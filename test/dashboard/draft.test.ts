@@ -8,11 +8,11 @@ import {
   optionsOf,
   parsePayload,
   validateDraft,
-} from '../../dashboard/draft.ts'
-import { idOfKey } from '../../src/model/task/derived-ids.ts'
-import { doneByText } from '../../src/model/task/done-by.ts'
+} from '../../dashboard/task/draft.ts'
+import { idOfKey } from '../../src/model/task/ids/derived-ids.ts'
 import { defineTask } from '../../src/model/task/options/validate.ts'
-import { DEFAULT_POLICY } from '../../src/model/task/policy.ts'
+import { doneByText } from '../../src/model/task/policy/done-by.ts'
+import { DEFAULT_POLICY } from '../../src/model/task/policy/policy.ts'
 import { clockChangeEffectText, nextClockChange } from '../../src/model/task/schedule/clock-changes.ts'
 import type { CronSchedule, Schedule } from '../../src/model/task/schedule/schedule.ts'
 import type { TaskView } from '../../src/model/task/views.ts'

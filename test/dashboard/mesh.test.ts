@@ -1,8 +1,8 @@
 /** Tests how the dashboard reports mesh health. */
 
 import { expect, test } from 'vitest'
-import { arcsOf } from '../../dashboard/arcs.ts'
-import { meshIssues } from '../../dashboard/mesh-issues.ts'
+import { arcsOf } from '../../dashboard/mesh/arcs.ts'
+import { meshIssues } from '../../dashboard/mesh/mesh-issues.ts'
 import type { MeshView, RingView, StatusView } from '../../src/model/task/views.ts'
 
 const NOW = Date.UTC(2026, 9, 24, 12)

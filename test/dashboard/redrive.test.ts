@@ -1,10 +1,10 @@
 /** Tests retrying failed runs with the same or a new payload. */
 
 import { expect, test } from 'vitest'
-import { runsOfGroup } from '../../dashboard/error-groups.ts'
-import { redrive, redriveSummary } from '../../dashboard/redrive.ts'
+import { runsOfGroup } from '../../dashboard/runs/error-groups.ts'
+import { redrive, redriveSummary } from '../../dashboard/runs/redrive.ts'
 import { applyMergePatch } from '../../src/lib/json.ts'
-import { DEFAULT_POLICY } from '../../src/model/task/policy.ts'
+import { DEFAULT_POLICY } from '../../src/model/task/policy/policy.ts'
 import type { Schedule } from '../../src/model/task/schedule/schedule.ts'
 import type { RunView, TaskView } from '../../src/model/task/views.ts'
 

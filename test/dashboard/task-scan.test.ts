@@ -1,7 +1,7 @@
 /** Tests how the overview finds failing and upcoming tasks beyond its first page, in virtual time. */
 
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { scanTasks, TaskScan } from '../../dashboard/task-scan.ts'
+import { scanTasks, TaskScan } from '../../dashboard/overview/task-scan.ts'
 import type { ClientCalls } from '../../src/api/client-calls.ts'
 import { meshOf } from '../testing/meshes.ts'
 

@@ -1,7 +1,7 @@
 /** Tests the data behind a workflow's time axis and the rows of failed tasks, in virtual time. */
 
 import { expect, test } from 'vitest'
-import { barsOf, stepSpans } from '../../dashboard/step-spans.ts'
+import { barsOf, stepSpans } from '../../dashboard/workflows/step-spans.ts'
 import type { RunView } from '../../src/model/task/views.ts'
 import { meshOf } from '../testing/meshes.ts'
 

@@ -1,7 +1,7 @@
 /** A real node with a real server on loopback, and helpers for requests. */
 
 import { connect } from 'node:net'
-import type { CreateNodeOptions } from '../../src/api/options.ts'
+import type { CreateNodeOptions } from '../../src/api/options/options.ts'
 import type { Handlers, Node } from '../../src/api/types.ts'
 import { createNode } from '../../src/index.ts'
 

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { NonRetryableError } from '../../src/index.ts'
-import type { Failures } from '../../src/model/task/failure-groups.ts'
+import type { Failures } from '../../src/model/task/failures/failure-groups.ts'
 import { ApiFixture } from './api-fixture.ts'
 
 let bed: ApiFixture

@@ -1,7 +1,7 @@
 /** The routes that change many tasks keep the order of `inOrder` tasks, also across pages and requests. */
 
 import { afterEach, expect, test, vi } from 'vitest'
-import { redrive } from '../../dashboard/redrive.ts'
+import { redrive } from '../../dashboard/runs/redrive.ts'
 import { CarillonError } from '../../src/errors.ts'
 import { HttpClient } from '../../src/http/client.ts'
 import { retryFailures } from '../../src/http/retry-failures.ts'

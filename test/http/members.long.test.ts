@@ -3,7 +3,7 @@
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import type { MemberApi } from '../../src/api/contracts/access.ts'
-import { apiUrls, urlOfSlot } from '../../src/api/node-options.ts'
+import { apiUrls, urlOfSlot } from '../../src/api/options/node-options.ts'
 import { type CreateNodeOptions, createNode, type Handlers } from '../../src/index.ts'
 import { eventually, LoopbackNodes, SECRET } from '../support/loopback-nodes.ts'
 

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { wholeSecondWithin } from '../../src/lib/earliest-timer.ts'
+import { wholeSecondWithin } from '../../src/lib/time/earliest-timer.ts'
 
 describe('wholeSecondWithin', () => {
   test('periodic checks that started at different times run at the same instants', () => {

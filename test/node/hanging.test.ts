@@ -1,8 +1,8 @@
 /** Tests the reports of hanging runs, the runs that they block, and a task's last success. */
 
 import { afterEach, expect, test } from 'vitest'
-import type { HangingRun } from '../../src/model/task/hanging.ts'
-import { hangingReason, hangingTitle } from '../../src/model/task/hanging.ts'
+import type { HangingRun } from '../../src/model/task/monitoring/hanging.ts'
+import { hangingReason, hangingTitle } from '../../src/model/task/monitoring/hanging.ts'
 import { BEGAN_AT, NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 const MINUTE = 60_000

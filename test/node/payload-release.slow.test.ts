@@ -2,7 +2,7 @@
 
 import { expect, onTestFinished, test } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
-import { PACING_DELAY_MS_MAX } from '../../src/engine/store/request-pacer.ts'
+import { PACING_DELAY_MS_MAX } from '../../src/engine/store/requests/request-pacer.ts'
 import { TaskStore } from '../../src/engine/store/task-store.ts'
 import { MeshFixture } from '../engine/mesh/fixture.ts'
 import { collectGarbage } from '../support/collect-garbage.ts'

@@ -6,7 +6,7 @@ import { below, pickOf, SeededRandom } from '../../sim/seeded-random.ts'
 import { RateLimitError } from '../../src/api/limits/rate-limit-error.ts'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
 import { HANDLERS_MAX } from '../../src/engine/events/events.ts'
-import { NO_TASKS, QUEUE_STATES } from '../../src/model/task/queues.ts'
+import { NO_TASKS, QUEUE_STATES } from '../../src/model/task/controls/queues.ts'
 import { NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 const TINY = {

@@ -10,7 +10,7 @@ import type { RunHistoryOptions } from '../../src/engine/store/history/options.t
 import { keysWithPrefix } from '../../src/engine/store/keys.ts'
 import { pagesOf } from '../../src/engine/store/pages.ts'
 import { groupFailures } from '../../src/http/failures.ts'
-import { allFailures } from '../../src/model/task/failure-groups.ts'
+import { allFailures } from '../../src/model/task/failures/failure-groups.ts'
 import { listed, NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 const DAY = 86_400_000

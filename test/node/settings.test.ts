@@ -2,7 +2,7 @@
 
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { LocalNode } from '../../src/api/local-node.ts'
-import type { SettingEntries, SharedSettings } from '../../src/api/settings.ts'
+import type { SettingEntries, SharedSettings } from '../../src/api/settings/settings.ts'
 import { listed, NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 let bed: NodeFixture

@@ -1,7 +1,7 @@
 /** Standbys on a real database: their TCP port, their startup checks, and the slots that earlier deployments left. */
 
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
-import type { CreateNodeOptions } from '../../src/api/options.ts'
+import type { CreateNodeOptions } from '../../src/api/options/options.ts'
 import type { Handlers } from '../../src/api/types.ts'
 import { createClient, createNode, type Node } from '../../src/index.ts'
 import { hasPostgres, PostgresServer } from '../support/postgres-server.ts'

@@ -13,7 +13,7 @@ import {
   OMITS_CANCELLATIONS,
   REORDERS_FIFO_TASKS,
 } from '../../sim/mutants/repair-mutants.ts'
-import { AttemptReconciler } from '../../src/engine/dispatch/attempt-reconciler.ts'
+import { AttemptReconciler } from '../../src/engine/dispatch/remote/attempt-reconciler.ts'
 import { Rebalancing } from '../../src/engine/mesh/ranges/rebalancing.ts'
 
 const without = <T extends object>(target: T, method: keyof T & string): Mutant =>

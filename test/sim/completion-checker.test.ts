@@ -5,7 +5,7 @@ import { cancelChecker } from '../../sim/checkers/cancel.ts'
 import { completionChecker } from '../../sim/checkers/completion.ts'
 import { type Attempt, History, type Op, UNSENT_CALL_FIELDS } from '../../sim/history.ts'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
-import { DEFAULT_POLICY } from '../../src/model/task/policy.ts'
+import { DEFAULT_POLICY } from '../../src/model/task/policy/policy.ts'
 
 const ENDED_AT = 300_000
 const ENDLESS = { kind: 'every', everyMs: 1000, from: 'phase', anchor: 0 }

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import { recurrenceChecker } from '../../sim/checkers/recurrence.ts'
 import { type Attempt, History, type Op, UNSENT_CALL_FIELDS } from '../../sim/history.ts'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
-import { DEFAULT_POLICY } from '../../src/model/task/policy.ts'
+import { DEFAULT_POLICY } from '../../src/model/task/policy/policy.ts'
 
 /**
  * A task runs every 10 s. A schedule of every 7 s with `max: 1` replaces it, in a call that lasts from second 5 to second

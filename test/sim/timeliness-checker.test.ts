@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import { timelinessChecker } from '../../sim/checkers/timeliness.ts'
 import { type Attempt, History } from '../../sim/history.ts'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
-import { DEFAULT_POLICY } from '../../src/model/task/policy.ts'
+import { DEFAULT_POLICY } from '../../src/model/task/policy/policy.ts'
 
 type Busy = readonly [client: number, from: number, until: number]
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { Guarantee } from '../../src/model/task/policy.ts'
+import type { Guarantee } from '../../src/model/task/policy/policy.ts'
 import { checkRuns, type HandlerEvent } from './rolling-restart-checker.ts'
 
 test.each<[Guarantee, string, string[]]>([

@@ -1,6 +1,6 @@
 /** Checks the handler invocations of the rolling-restart soak test against the guarantee of each task. */
 
-import type { Guarantee } from '../../src/model/task/policy.ts'
+import type { Guarantee } from '../../src/model/task/policy/policy.ts'
 
 export interface AcknowledgedTask {
   readonly id: string

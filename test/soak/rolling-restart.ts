@@ -9,7 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { enableFastStarts } from '../../benchmarks/fast-starts.ts'
 import { freshDir, percentiles } from '../../benchmarks/measure.ts'
 import { SeededRandom } from '../../sim/seeded-random.ts'
-import type { Guarantee } from '../../src/model/task/policy.ts'
+import type { Guarantee } from '../../src/model/task/policy/policy.ts'
 import type { StatusView, TaskView } from '../../src/model/task/views.ts'
 import { freePort } from '../support/free-port.ts'
 import {

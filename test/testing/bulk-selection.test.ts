@@ -1,7 +1,7 @@
 /** Which tasks a bulk operation selects, and what happens when the selection fails. */
 
 import { afterEach, expect, test, vi } from 'vitest'
-import { Queries } from '../../src/engine/requests/queries.ts'
+import { Queries } from '../../src/engine/requests/queries/queries.ts'
 import { TaskStore } from '../../src/engine/store/task-store.ts'
 import { CarillonError } from '../../src/errors.ts'
 import { sumOfPreviews } from '../../src/model/task/bulk.ts'

@@ -2,7 +2,7 @@
 
 import { beforeAll, expect, test, vi } from 'vitest'
 import { HANDLER_OPTION_NAMES } from '../../src/api/handlers/define-handler.ts'
-import { LIMIT_OPTION_NAMES } from '../../src/model/task/limits.ts'
+import { LIMIT_OPTION_NAMES } from '../../src/model/task/controls/limits.ts'
 import { TASK_SCHEMA } from '../../src/model/task/options/options.ts'
 import { brokenPromises, drawCombinations, NAMES, optionOf } from './combinations/combinations.ts'
 

@@ -2,7 +2,7 @@
 
 import { describe, expect, test } from 'vitest'
 import type { Run, TaskOptions } from '../../src/index.ts'
-import { hostReportOf } from '../../src/model/task/host-report.ts'
+import { hostReportOf } from '../../src/model/task/hosts/host-report.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { meshOf } from './meshes.ts'
 

@@ -1,14 +1,14 @@
 /** Failures with different statuses or exit codes form different groups, and the IDs of 0.5.0 still select them all. */
 
 import { expect, test } from 'vitest'
-import { hashText } from '../../src/model/task/derived-ids.ts'
-import { failureGroupOf } from '../../src/model/task/failed-run.ts'
+import { failureGroupOf } from '../../src/model/task/failures/failed-run.ts'
 import {
   errorStatusOf,
   type FailureGroup,
   FailureGroups,
   failureText,
-} from '../../src/model/task/failure-groups.ts'
+} from '../../src/model/task/failures/failure-groups.ts'
+import { hashText } from '../../src/model/task/ids/derived-ids.ts'
 import { listed } from '../node/fixture.ts'
 import { meshOf } from './meshes.ts'
 

@@ -3,7 +3,7 @@
 import { describe, expect, test, vi } from 'vitest'
 import { Primacy } from '../../src/engine/mesh/ranges/primacy.ts'
 import { HeldOutcomes } from '../../src/engine/runs/held-outcomes.ts'
-import { HELD_OUTCOMES_MAX } from '../../src/engine/runs/step-barrier.ts'
+import { HELD_OUTCOMES_MAX } from '../../src/engine/runs/steps/step-barrier.ts'
 import { RateLimitError } from '../../src/index.ts'
 import { meshOf } from './meshes.ts'
 

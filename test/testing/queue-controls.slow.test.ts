@@ -3,7 +3,7 @@
 import { describe, expect, test } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
 import { defineHandler, RateLimitError, type Run } from '../../src/index.ts'
-import { CONTROLS_MAX } from '../../src/model/task/queue-controls.ts'
+import { CONTROLS_MAX } from '../../src/model/task/controls/queue-controls.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { NodeFixture, SHORT_SEGMENTS } from '../node/fixture.ts'
 import { meshOf } from './meshes.ts'

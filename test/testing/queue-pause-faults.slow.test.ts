@@ -2,7 +2,7 @@
 
 import { expect, test, vi } from 'vitest'
 import { watchAlerts } from '../../src/adapters/alerts/node-alerts.ts'
-import { CallSender } from '../../src/api/call-sender.ts'
+import { CallSender } from '../../src/api/calls/call-sender.ts'
 import type { LocalNode } from '../../src/api/local-node.ts'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
 import { QueuePauses } from '../../src/engine/limits/queue-pauses.ts'

@@ -1,8 +1,8 @@
 /** A run that needs more than a minute to crash its process fails alone. */
 
 import { expect, test } from 'vitest'
-import { lostError } from '../../src/engine/runs/crash-marks.ts'
-import { CrashWindows } from '../../src/engine/runs/crash-windows.ts'
+import { lostError } from '../../src/engine/runs/crashes/crash-marks.ts'
+import { CrashWindows } from '../../src/engine/runs/crashes/crash-windows.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { deadlyMesh, lastRunOf } from './deadly-mesh.ts'
 

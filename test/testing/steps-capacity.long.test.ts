@@ -8,7 +8,7 @@ import type { Run } from '../../src/api/handlers/run.ts'
 import { MeshRecords } from '../../src/engine/store/mesh-records.ts'
 import { TaskStore } from '../../src/engine/store/task-store.ts'
 import { toExportedTask } from '../../src/model/task/options/export.ts'
-import { Steps } from '../../src/model/task/steps.ts'
+import { Steps } from '../../src/model/task/steps/steps.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { meshOf } from './meshes.ts'
 

@@ -1,10 +1,14 @@
 /** When a temporary change of a limit expires, the change that it covered applies again. */
 
 import { expect, test } from 'vitest'
-import type { SharedSettings } from '../../src/api/settings.ts'
-import { parseRate } from '../../src/model/task/limits.ts'
-import { controlAt, isLaterControl, type QueueControl } from '../../src/model/task/queue-controls.ts'
-import { changeAt, coverChange, EARLIER_CHANGES_MAX } from '../../src/model/task/temporary-changes.ts'
+import type { SharedSettings } from '../../src/api/settings/settings.ts'
+import { parseRate } from '../../src/model/task/controls/limits.ts'
+import { controlAt, isLaterControl, type QueueControl } from '../../src/model/task/controls/queue-controls.ts'
+import {
+  changeAt,
+  coverChange,
+  EARLIER_CHANGES_MAX,
+} from '../../src/model/task/controls/temporary-changes.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { meshOf } from './meshes.ts'
 

@@ -3,8 +3,8 @@
 import { describe, expect, test } from 'vitest'
 import type { Run } from '../../src/index.ts'
 import { periodStart } from '../../src/model/task/schedule/period.ts'
+import { PENDING_COMPLETIONS_MAX, PeriodPairing } from '../../src/model/task/schedule/when-periods.ts'
 import { zoneOf } from '../../src/model/task/schedule/zone.ts'
-import { PENDING_COMPLETIONS_MAX, PeriodPairing } from '../../src/model/task/when-periods.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { meshOf } from './meshes.ts'
 

@@ -5,7 +5,7 @@
 
 import type { Run } from '../../../src/api/handlers/run.ts'
 import { hash32 } from '../../../src/lib/hash.ts'
-import type { Guarantee } from '../../../src/model/task/policy.ts'
+import type { Guarantee } from '../../../src/model/task/policy/policy.ts'
 import type { Application } from '../tasks/application-worker.ts'
 import type { AuditedTask, AuditHistory, Invocation, TaskOrigin } from './audit-history.ts'
 import type { OneOffJob } from './jobs.ts'

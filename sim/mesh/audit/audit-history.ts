@@ -1,6 +1,6 @@
 /** AuditHistory: everything that the users and handlers of the audit workload observed. Times are on the monotonic clock. */
 
-import type { Guarantee } from '../../../src/model/task/policy.ts'
+import type { Guarantee } from '../../../src/model/task/policy/policy.ts'
 import type { RunView, TaskView } from '../../../src/model/task/views.ts'
 import type { Job, RecurringJob } from './jobs.ts'
 

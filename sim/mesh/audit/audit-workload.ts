@@ -1,6 +1,6 @@
 /** AuditWorkload: users of the public API who retry their calls (callers.ts) and record every response. */
 
-import { idOfKey } from '../../../src/model/task/derived-ids.ts'
+import { idOfKey } from '../../../src/model/task/ids/derived-ids.ts'
 import { isRunEnd } from '../../../src/model/task/states.ts'
 import type { RunView } from '../../../src/model/task/views.ts'
 import { Arrivals } from '../../arrivals.ts'

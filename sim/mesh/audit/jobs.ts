@@ -1,6 +1,6 @@
 /** The tasks of the audit workload, as data that is drawn from the seed. */
 
-import type { Guarantee } from '../../../src/model/task/policy.ts'
+import type { Guarantee } from '../../../src/model/task/policy/policy.ts'
 import type { Random } from '../../../src/ports/random.ts'
 import { below, pickOf } from '../../seeded-random.ts'
 

@@ -3,7 +3,7 @@
  * the guarantee of the task. The only exemptions are a clock that was set back, and `cancel()` on a side that decides alone.
  */
 
-import { isStrict } from '../../../src/model/task/policy.ts'
+import { isStrict } from '../../../src/model/task/policy/policy.ts'
 import { FINAL_TASK_STATES } from '../../../src/model/task/states.ts'
 import type { FailureKind } from '../../failures.ts'
 import { newTaskLog } from '../../history.ts'

@@ -1,7 +1,7 @@
 /** Checks the responses and final states of the decision workload's edited tasks, coalesced keys and probes. */
 
 import { isDeepStrictEqual } from 'node:util'
-import { parseRunId } from '../../../src/model/task/ids.ts'
+import { parseRunId } from '../../../src/model/task/ids/ids.ts'
 import { newTaskLog } from '../../history.ts'
 import type { Reply } from '../audit/audit-history.ts'
 import type { CoalescedKey, EditedTask, TaskCalls } from '../decisions/decision-history.ts'

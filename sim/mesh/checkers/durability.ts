@@ -4,7 +4,7 @@
  */
 
 import { rangeOf } from '../../../src/lib/hash.ts'
-import { parseRunId } from '../../../src/model/task/ids.ts'
+import { parseRunId } from '../../../src/model/task/ids/ids.ts'
 import { IN_FLIGHT_MS, mustExistAfter, possibleLastChanges, runsOf } from '../../checkers/task-log.ts'
 import type { Attempt, Op } from '../../history.ts'
 import { RANGES } from '../engine-node.ts'

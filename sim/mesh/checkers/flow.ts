@@ -8,7 +8,7 @@
  */
 
 import { rangeOf } from '../../../src/lib/hash.ts'
-import type { Rate } from '../../../src/model/task/limits.ts'
+import type { Rate } from '../../../src/model/task/controls/limits.ts'
 import { RANGES } from '../engine-node.ts'
 import {
   HANDLER_CONCURRENCY_LIMIT,

@@ -5,7 +5,7 @@
  */
 
 import { rangeOf } from '../../../src/lib/hash.ts'
-import { parseRunId } from '../../../src/model/task/ids.ts'
+import { parseRunId } from '../../../src/model/task/ids/ids.ts'
 import type { CronSchedule, EverySchedule } from '../../../src/model/task/schedule/schedule.ts'
 import { runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'

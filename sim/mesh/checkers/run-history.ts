@@ -3,7 +3,7 @@
  * happen. It must be sorted by end time and have no duplicates. `explain()` must agree with it.
  */
 
-import { parseRunId } from '../../../src/model/task/ids.ts'
+import { parseRunId } from '../../../src/model/task/ids/ids.ts'
 import type { RunView } from '../../../src/model/task/views.ts'
 import { runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'

@@ -1,6 +1,6 @@
 /** The rules for one strict run that all workloads share. No fault excuses a violation. */
 
-import { parseRunId } from '../../../src/model/task/ids.ts'
+import { parseRunId } from '../../../src/model/task/ids/ids.ts'
 import type { ReportedEnd } from '../audit/audit-history.ts'
 import type { MeshHistory } from '../history.ts'
 import { formatSeconds } from './checker.ts'

@@ -1,6 +1,6 @@
 /** Helpers for mesh checkers that derive a task's expected state from its recorded calls, and format its timeline. */
 
-import { parseRunId } from '../../../src/model/task/ids.ts'
+import { parseRunId } from '../../../src/model/task/ids/ids.ts'
 import { LOST_ATTEMPTS_MAX } from '../../checkers/completion.ts'
 import { failuresUpTo } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'

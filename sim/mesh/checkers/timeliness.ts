@@ -3,7 +3,7 @@
  * unless a fault affects a node that it needs.
  */
 
-import { SUSPICION_MS } from '../../../src/engine/runs/crash-marks.ts'
+import { SUSPICION_MS } from '../../../src/engine/runs/crashes/crash-marks.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'

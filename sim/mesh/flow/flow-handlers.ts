@@ -4,7 +4,12 @@
  */
 
 import type { Run } from '../../../src/api/handlers/run.ts'
-import { type HandlerLimit, parseHandlerLimit, type Rate, rateText } from '../../../src/model/task/limits.ts'
+import {
+  type HandlerLimit,
+  parseHandlerLimit,
+  type Rate,
+  rateText,
+} from '../../../src/model/task/controls/limits.ts'
 import type { Application } from '../tasks/application-worker.ts'
 import { type FlowHandler, type FlowHistory, SHARING_HANDLERS } from './flow-history.ts'
 

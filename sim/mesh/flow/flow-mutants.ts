@@ -3,7 +3,7 @@
 import { Permits } from '../../../src/api/limits/permits.ts'
 import { LimitTable } from '../../../src/engine/limits/limit-table.ts'
 import { type LimitClaim, Limits } from '../../../src/engine/limits/limits.ts'
-import type { HandlerLimit } from '../../../src/model/task/limits.ts'
+import type { HandlerLimit } from '../../../src/model/task/controls/limits.ts'
 import type { Mutant } from '../../mutants/mutant.ts'
 import { patchMutant } from '../../mutants/patched.ts'
 

@@ -4,7 +4,7 @@
  * expected order is known.
  */
 
-import { findIdInSlot, hashSlotOfSequence } from '../../../src/model/task/ids.ts'
+import { findIdInSlot, hashSlotOfSequence } from '../../../src/model/task/ids/ids.ts'
 import type { Random } from '../../../src/ports/random.ts'
 import { Arrivals } from '../../arrivals.ts'
 import { newTaskLog } from '../../history.ts'

@@ -5,7 +5,7 @@
 
 import type { Run } from '../../../src/api/handlers/run.ts'
 import type { Handlers } from '../../../src/api/types.ts'
-import type { Guarantee } from '../../../src/model/task/policy.ts'
+import type { Guarantee } from '../../../src/model/task/policy/policy.ts'
 import { type Action, type ChildSpec, RACE_PREFIX, type Script } from './script.ts'
 import type { StepHistory, WorkflowInvocation } from './step-history.ts'
 

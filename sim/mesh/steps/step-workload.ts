@@ -3,7 +3,7 @@
  * does not change a seed's other calls. Each message to a task is sent only after the previous one was acknowledged.
  */
 
-import type { Guarantee } from '../../../src/model/task/policy.ts'
+import type { Guarantee } from '../../../src/model/task/policy/policy.ts'
 import { type Random, streamOf } from '../../../src/ports/random.ts'
 import { Arrivals } from '../../arrivals.ts'
 import { newTaskLog } from '../../history.ts'

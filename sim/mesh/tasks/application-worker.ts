@@ -6,7 +6,7 @@
 import { BaseClient, type BaseClientOptions } from '../../../src/api/base-client.ts'
 import type { Handlers } from '../../../src/api/types.ts'
 import { CarillonError } from '../../../src/errors.ts'
-import type { HandlerLimit } from '../../../src/model/task/limits.ts'
+import type { HandlerLimit } from '../../../src/model/task/controls/limits.ts'
 import type { WorkerChannel } from '../../../src/ports/worker-channel.ts'
 import type { SimulatedProcess } from '../../process.ts'
 import type { SeededRandom } from '../../seeded-random.ts'

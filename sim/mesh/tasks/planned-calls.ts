@@ -6,8 +6,8 @@
  * A call is skipped if the previous call has no response yet.
  */
 
-import { DEFAULT_POLICY, type Policy } from '../../../src/model/task/policy.ts'
-import type { RetryPolicy } from '../../../src/model/task/retry.ts'
+import { DEFAULT_POLICY, type Policy } from '../../../src/model/task/policy/policy.ts'
+import type { RetryPolicy } from '../../../src/model/task/policy/retry.ts'
 import type { CronSchedule, Schedule } from '../../../src/model/task/schedule/schedule.ts'
 import { DEFAULT_BEHAVIOR, type HandlerBehavior, type Method, type TaskSpec } from '../../history.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'

@@ -5,7 +5,7 @@
 
 import { hash32 } from '../../../src/lib/hash.ts'
 import { IdGenerator } from '../../../src/lib/id-generator.ts'
-import { DEFAULT_POLICY, type Policy } from '../../../src/model/task/policy.ts'
+import { DEFAULT_POLICY, type Policy } from '../../../src/model/task/policy/policy.ts'
 import type { Schedule } from '../../../src/model/task/schedule/schedule.ts'
 import type { Random } from '../../../src/ports/random.ts'
 import { Arrivals } from '../../arrivals.ts'

@@ -3,7 +3,7 @@
  * past hours in random order, sometimes twice and sometimes for only one of the two tasks.
  */
 
-import { type Completion, PeriodPairing } from '../../../src/model/task/when-periods.ts'
+import { type Completion, PeriodPairing } from '../../../src/model/task/schedule/when-periods.ts'
 import type { Mutant } from '../../mutants/mutant.ts'
 import { patchMutant } from '../../mutants/patched.ts'
 import { below, pickOf } from '../../seeded-random.ts'

@@ -3,7 +3,7 @@
  */
 
 import { rangeOf } from '../../../src/lib/hash.ts'
-import { parseRunId } from '../../../src/model/task/ids.ts'
+import { parseRunId } from '../../../src/model/task/ids/ids.ts'
 import { formatSeconds, type MeshChecker } from '../checkers/checker.ts'
 import {
   explainIgnoredChange,

@@ -1,13 +1,13 @@
 /** Mutants of freezes, skips, backfills and `when`. Each timing checker must detect at least one. */
 
 import type { Execution } from '../../../src/engine/assembly/execution.ts'
-import { Freeze } from '../../../src/engine/requests/freeze.ts'
+import { Freeze } from '../../../src/engine/requests/controls/freeze.ts'
 import { RunWriter } from '../../../src/engine/runs/lifecycle/run-writer.ts'
 import type { LiveRecord } from '../../../src/engine/runs/live-run.ts'
 import { MarkerIndex, type StoredMarker } from '../../../src/engine/runs/when/markers.ts'
 import { TaskStore } from '../../../src/engine/store/task-store.ts'
+import type { FreezeProgress } from '../../../src/model/task/controls/freeze.ts'
 import { withSchedule } from '../../../src/model/task/definition.ts'
-import type { FreezeProgress } from '../../../src/model/task/freeze.ts'
 import type { Mutant } from '../../mutants/mutant.ts'
 import { patchMutant } from '../../mutants/patched.ts'
 

@@ -5,7 +5,7 @@
 
 import { BaseClient } from '../../../src/api/base-client.ts'
 import { CarillonError, isCarillonError } from '../../../src/errors.ts'
-import { sleep } from '../../../src/lib/try-again.ts'
+import { sleep } from '../../../src/lib/time/try-again.ts'
 import type { TaskOptions } from '../../../src/model/task/options/options.ts'
 import { streamOf } from '../../../src/ports/random.ts'
 import type { SimulatedProcess } from '../../process.ts'

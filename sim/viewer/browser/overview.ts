@@ -1,6 +1,6 @@
 /** A minimap of the whole simulation that shows activity, faults, violations and the visible time span. */
 
-import { clampSpan } from '../../../dashboard/span.ts'
+import { clampSpan } from '../../../dashboard/parts/span.ts'
 import { KINDS } from '../kinds.ts'
 import { endOf } from '../model/rows.ts'
 import { GUTTER_PX } from './chart.ts'

@@ -1,6 +1,6 @@
 /** The viewer's UI state: the visible time span, the search and the selection. Views subscribe to its changes. */
 
-import { clampSpan, padSpan, panSpan, type Span, zoomSpan } from '../../../dashboard/span.ts'
+import { clampSpan, padSpan, panSpan, type Span, zoomSpan } from '../../../dashboard/parts/span.ts'
 import { KINDS, type Kind } from '../kinds.ts'
 import { type Entry, entriesOf, matchingEntries } from '../model/entries.ts'
 import type { Density } from '../model/layout.ts'

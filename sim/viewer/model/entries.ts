@@ -1,6 +1,6 @@
 /** Builds the chronological event list. Every item has an entry for its start, and some also have one for their end. */
 
-import type { Span } from '../../../dashboard/span.ts'
+import type { Span } from '../../../dashboard/parts/span.ts'
 import { KINDS } from '../kinds.ts'
 import type { Item, Recording } from '../recording.ts'
 import { firstIndexWhere } from './rows.ts'

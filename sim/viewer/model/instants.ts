@@ -1,6 +1,6 @@
 /** Formats virtual times and axis labels. Tick positions come from the dashboard's time axis. */
 
-import { type Span, ticksOf } from '../../../dashboard/span.ts'
+import { type Span, ticksOf } from '../../../dashboard/parts/span.ts'
 
 export interface Tick {
   readonly at: number

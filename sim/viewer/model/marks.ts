@@ -3,7 +3,7 @@
  * depends on the screen width instead of the item count.
  */
 
-import type { Span } from '../../../dashboard/span.ts'
+import type { Span } from '../../../dashboard/parts/span.ts'
 import { KINDS } from '../kinds.ts'
 import type { Item } from '../recording.ts'
 import { endOf, type RowItems, visibleIndexRange } from './rows.ts'

@@ -3,7 +3,7 @@
  * their row.
  */
 
-import { assignTracks, type Span } from '../../../dashboard/span.ts'
+import { assignTracks, type Span } from '../../../dashboard/parts/span.ts'
 import { KINDS, ROWS, type Row } from '../kinds.ts'
 import type { Item, Recording } from '../recording.ts'
 

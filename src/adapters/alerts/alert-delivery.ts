@@ -6,7 +6,7 @@
 import { hostname } from 'node:os'
 import { unescape as percentDecode } from 'node:querystring'
 import { redact } from '../../lib/redact.ts'
-import type { Alert, AlertMessage } from '../../model/task/alert.ts'
+import type { Alert, AlertMessage } from '../../model/task/monitoring/alert.ts'
 import { shellHandler } from '../shell/shell.ts'
 
 interface SentMessage extends AlertMessage {

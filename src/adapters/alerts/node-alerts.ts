@@ -5,7 +5,7 @@ import { Alerts, type AlertsParts } from '../../engine/alerts/notifier.ts'
 import type { NodeObservation } from '../../engine/alerts/rules.ts'
 import type { Engine } from '../../engine/engine.ts'
 import { shortNode } from '../../lib/text.ts'
-import { handlerOf } from '../../model/task/policy-text.ts'
+import { handlerOf } from '../../model/task/policy/policy-text.ts'
 import { entriesOf, readSetting, settingId } from '../../model/wire/settings.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { muteCopiedAlerts } from './copied-alerts.ts'
@@ -20,7 +20,7 @@ interface NodeAlertsOptions {
   readonly ownUrl?: () => Promise<string | undefined>
 }
 
-/** A node's announcement of its HTTP API (see api/api-addresses.ts). */
+/** A node's announcement of its HTTP API (see api/settings/api-addresses.ts). */
 interface ApiAnnouncement {
   readonly urls?: readonly string[]
   /** The host name, followed by a space and other machine identifiers. */

@@ -9,7 +9,7 @@
 import type { Engine } from '../../engine/engine.ts'
 import { concernsRuns } from '../../engine/events/event-types.ts'
 import { CarillonError, isCarillonError } from '../../errors.ts'
-import { dataLossText } from '../../model/task/lost-changes.ts'
+import { dataLossText } from '../../model/task/monitoring/lost-changes.ts'
 import { isBuiltInQueue } from '../../model/task/record-kind.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { ViewMember } from '../../protocols/membership/view.ts'

@@ -3,7 +3,7 @@
  * several turns of the event loop. With a small CPU quota, a call would otherwise wait for a long step in each turn.
  */
 
-import { sleep } from '../../lib/try-again.ts'
+import { sleep } from '../../lib/time/try-again.ts'
 import type { Clock } from '../../ports/clock.ts'
 
 /** Shorter work needs no pause, so a fast machine loses no time. */

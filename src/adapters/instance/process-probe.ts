@@ -4,7 +4,7 @@
  */
 
 import type { ProcessProbe } from '../../engine/instance/ports.ts'
-import { sleep } from '../../lib/try-again.ts'
+import { sleep } from '../../lib/time/try-again.ts'
 import { RECONNECT_GRACE_MS } from '../failover/disconnected-holders.ts'
 import type { DatabaseSlots } from '../stores/databases/slots.ts'
 import { hasProcessExited, thisProcess } from '../system/process-identity.ts'

@@ -1,6 +1,6 @@
 /** Decides whether an instance keeps a slot that is not a member of the database's mesh, because it is new or was drained. */
 
-import { sleep } from '../../lib/try-again.ts'
+import { sleep } from '../../lib/time/try-again.ts'
 import { type DatabaseSlots, hasHolderExited, type KnownSlot } from '../stores/databases/slots.ts'
 import { REAL_TIME } from '../system/real-time.ts'
 import type { SlotWatcher } from './slot-watcher.ts'

@@ -3,7 +3,7 @@
 import type { Engine } from '../../engine/engine.ts'
 import type { HostedScheduler } from '../../engine/instance/ports.ts'
 import { type CarillonError, isCarillonError } from '../../errors.ts'
-import { dataLossText } from '../../model/task/lost-changes.ts'
+import { dataLossText } from '../../model/task/monitoring/lost-changes.ts'
 import { loadAlerts, openAlerts } from '../alerts/open-alerts.ts'
 import { Failover } from '../failover/failover.ts'
 import { startFailoverEngine } from '../failover/failover-engine.ts'

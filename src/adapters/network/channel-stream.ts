@@ -7,7 +7,7 @@
  */
 
 import { CorruptBytes } from '../../lib/bytes.ts'
-import { Deque } from '../../lib/deque.ts'
+import { Deque } from '../../lib/collections/deque.ts'
 import { creditFrame, emptyFrame, FRAME_HEADER_BYTES, FrameDecoder, writeFrameHeader } from './frames.ts'
 import type { ByteStream } from './libp2p.ts'
 

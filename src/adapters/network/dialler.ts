@@ -4,7 +4,7 @@
  * backoff.
  */
 
-import { backoffMs } from '../../lib/try-again.ts'
+import { backoffMs } from '../../lib/time/try-again.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { DialFailure } from '../../ports/network.ts'
 import type { Random } from '../../ports/random.ts'

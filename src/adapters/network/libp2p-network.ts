@@ -8,7 +8,7 @@
 
 import { CarillonError, InvariantError, invariant } from '../../errors.ts'
 import { hexOf } from '../../lib/bytes.ts'
-import { wholeSecondWithin } from '../../lib/earliest-timer.ts'
+import { wholeSecondWithin } from '../../lib/time/earliest-timer.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { DisconnectReason, Network, NetworkChannel, NetworkEvents, Topics } from '../../ports/network.ts'
 import type { Random } from '../../ports/random.ts'

@@ -9,7 +9,7 @@
  *   log to a table.
  * - A synced write makes earlier writes durable. LevelDB rotates its log without syncing the old file, so this class
  *   syncs older logs. A power failure just after a rotation can still lose older unsynced writes and keep newer ones.
- *   Replay handles the resulting journal gap (engine/store/replay.ts).
+ *   Replay handles the resulting journal gap (engine/store/journal/replay.ts).
  * - A missing CURRENT file causes STORE_CORRUPT. LevelDB would treat the store as empty and delete its data.
  * - A reliable lock. LevelDB's lock is lost when the process closes any descriptor of LOCK, so it is replaced. Within a
  *   process, LevelDB compares only path strings, so always open the store through data-dir.ts.

@@ -7,7 +7,7 @@
 
 import { CarillonError } from '../../errors.ts'
 import { fromLatin1, toLatin1 } from '../../lib/bytes.ts'
-import { OrderedMap } from '../../lib/ordered-map.ts'
+import { OrderedMap } from '../../lib/collections/ordered-map.ts'
 import type { CursorOptions, KeyRange, Store, StoreCursor, StoreOp } from '../../ports/store.ts'
 
 const stringBytesMax = 1024

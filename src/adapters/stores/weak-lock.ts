@@ -8,7 +8,7 @@
  */
 
 import { fstatSync, statSync, utimesSync } from 'node:fs'
-import { waitUntil } from '../../lib/try-again.ts'
+import { waitUntil } from '../../lib/time/try-again.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { setRepeatingTimer, wallNow } from '../system/native-time.ts'
 import { hasProcessExited, processStart, type SlotHolder, thisProcess } from '../system/process-identity.ts'

@@ -5,7 +5,7 @@ import { existsSync, readFileSync, statfsSync } from 'node:fs'
 import { link, open, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { CarillonError } from '../../errors.ts'
-import { tryAgain } from '../../lib/try-again.ts'
+import { tryAgain } from '../../lib/time/try-again.ts'
 import { NATIVE_TIME } from './native-time.ts'
 import { syncFile } from './sync-file.ts'
 

@@ -8,7 +8,7 @@ import { performance } from 'node:perf_hooks'
 import * as timers from 'node:timers'
 import { scheduler } from 'node:timers/promises'
 import { runInNewContext } from 'node:vm'
-import { isOriginal } from '../../lib/microtask.ts'
+import { isOriginal } from '../../lib/time/microtask.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 
 const { setTimeout, clearTimeout, setImmediate } = timers
@@ -74,7 +74,7 @@ export function setRepeatingTimer(ms: number, callback: () => void): Timer {
   return { cancel: () => timer.cancel() }
 }
 
-/** The real timers, in the form that lib/try-again.ts takes. */
+/** The real timers, in the form that lib/time/try-again.ts takes. */
 export const NATIVE_TIME: Pick<Clock, 'monotonic' | 'setTimer'> = { monotonic: monotonicNow, setTimer }
 
 /** Blocks for up to 3 ms to distinguish a running `Date` from a frozen one. */

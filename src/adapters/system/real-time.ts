@@ -1,5 +1,5 @@
 /**
- * The global timers, for code that needs delays but has no Clock (lib/try-again.ts). This file also works in browsers.
+ * The global timers, for code that needs delays but has no Clock (lib/time/try-again.ts). This file also works in browsers.
  * A test framework can fake these timers, so a node's code in the application's thread uses native-time.ts instead.
  */
 

@@ -1,14 +1,14 @@
 /**
  * Implements the Clock port with the system's clock and timers. Wall time is Date.now(), which can jump. Monotonic time
- * is performance.now(), which on Linux excludes system suspension (CLOCK_MONOTONIC), so lib/monotonic-clock.ts adds
+ * is performance.now(), which on Linux excludes system suspension (CLOCK_MONOTONIC), so lib/time/monotonic-clock.ts adds
  * that time. Timer delays are rounded up and clamped, because Node rounds down and treats delays above 2^31-1 ms as 1
  * ms.
  */
 
 import { uptime } from 'node:os'
 import { invariant } from '../../errors.ts'
-import { microtask } from '../../lib/microtask.ts'
-import { MonotonicClock } from '../../lib/monotonic-clock.ts'
+import { microtask } from '../../lib/time/microtask.ts'
+import { MonotonicClock } from '../../lib/time/monotonic-clock.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import { defer, isDateFaked, monotonicNow, setTimer, wallNow } from './native-time.ts'
 

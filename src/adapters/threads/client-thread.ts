@@ -4,8 +4,8 @@
  */
 
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads'
+import { ClientProxy } from '../../engine/client/proxy.ts'
 import { DEFAULT_CLIENT_OPTIONS } from '../../engine/config.ts'
-import { ClientProxy } from '../../engine/mesh/client/proxy.ts'
 import { CarillonError } from '../../errors.ts'
 import { wireError } from '../../model/wire/frame.ts'
 import { ClientCredentials } from '../network/credentials.ts'

@@ -10,7 +10,7 @@
 import { workerData } from 'node:worker_threads'
 import type { Engine } from '../../engine/engine.ts'
 import { CarillonError } from '../../errors.ts'
-import { dataLossText } from '../../model/task/lost-changes.ts'
+import { dataLossText } from '../../model/task/monitoring/lost-changes.ts'
 import { openAlerts } from '../alerts/open-alerts.ts'
 import type { OpenMonitor } from '../monitoring/monitor.ts'
 import type { OpenedNetwork } from '../network/open-network.ts'

@@ -2,7 +2,7 @@
 
 import type { MessagePort } from 'node:worker_threads'
 import type { RunHistoryOptions } from '../../engine/store/history/options.ts'
-import type { FreezeView } from '../../model/task/freeze.ts'
+import type { FreezeView } from '../../model/task/controls/freeze.ts'
 import type { MonitorSettings } from '../monitoring/monitor.ts'
 import type { NetworkSettings } from '../network/open-network.ts'
 

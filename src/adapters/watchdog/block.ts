@@ -5,7 +5,7 @@
  * the thread used a CPU or slept in a synchronous call. Each stack sample is weighted by the work that preceded it.
  */
 
-import type { ProcessIncident } from '../../model/task/process-incident.ts'
+import type { ProcessIncident } from '../../model/task/monitoring/process-incident.ts'
 import type { ThreadUsage } from './main-thread.ts'
 import type { Culprit } from './messages.ts'
 

@@ -11,7 +11,7 @@ import {
   incidentText,
   isProcessIncident,
   type ProcessIncident,
-} from '../../model/task/process-incident.ts'
+} from '../../model/task/monitoring/process-incident.ts'
 import type { LogLine } from '../threads/thread-data.ts'
 import type { IncidentSink } from './watchdog.ts'
 

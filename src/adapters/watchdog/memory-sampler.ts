@@ -1,6 +1,6 @@
 /** Measures the application thread's heap and the process's resident memory, each with its limit. */
 
-import { INCIDENT_RUNS_MAX } from '../../model/task/process-incident.ts'
+import { INCIDENT_RUNS_MAX } from '../../model/task/monitoring/process-incident.ts'
 import { heapFlagBytes, memoryLimitBytes } from '../system/memory-limit.ts'
 import { activeRuns, type TrackedRun } from './current-run.ts'
 import type { Culprit, MemorySample } from './messages.ts'

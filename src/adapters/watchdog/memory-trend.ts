@@ -1,6 +1,6 @@
 /** Follows memory use, and prepares a crash report while memory is nearly exhausted. A dying process cannot write one. */
 
-import { INCIDENT_TEXT_MAX, type ProcessIncident } from '../../model/task/process-incident.ts'
+import { INCIDENT_TEXT_MAX, type ProcessIncident } from '../../model/task/monitoring/process-incident.ts'
 import { formatRoughDuration } from '../../model/task/schedule/duration.ts'
 import type { MemorySample } from './messages.ts'
 

@@ -3,7 +3,7 @@
 import { channel as channelNamed } from 'node:diagnostics_channel'
 import { performance } from 'node:perf_hooks'
 import { isMainThread, MessageChannel, type Worker as Thread } from 'node:worker_threads'
-import type { ProcessIncident } from '../../model/task/process-incident.ts'
+import type { ProcessIncident } from '../../model/task/monitoring/process-incident.ts'
 import { monotonicNow } from '../system/native-time.ts'
 import { runtimeName } from '../system/platform.ts'
 import { runSources, type TrackedRun, updateCheckpoints } from './current-run.ts'

@@ -7,7 +7,7 @@
  */
 
 import { executionAsyncResource } from 'node:async_hooks'
-import { microtask } from '../../lib/microtask.ts'
+import { microtask } from '../../lib/time/microtask.ts'
 import type { CallStack } from '../system/call-stack.ts'
 import { currentTag, forkTag, type RunTag, type TrackedRun } from './current-run.ts'
 import { observePromiseCallbacks } from './promise-checkpoints.ts'

@@ -6,7 +6,7 @@
 import { write } from 'node:fs'
 import { receiveMessageOnPort } from 'node:worker_threads'
 import { printable } from '../../lib/text.ts'
-import type { ProcessIncident } from '../../model/task/process-incident.ts'
+import type { ProcessIncident } from '../../model/task/monitoring/process-incident.ts'
 import { Block, TICK_MS } from './block.ts'
 import { interruptMainThread, mainThreadUsage } from './main-thread.ts'
 import { MemoryTrend } from './memory-trend.ts'

@@ -4,8 +4,8 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import type { HandlerDefaults } from '../../model/task/handler-defaults.ts'
-import type { Profile } from '../../model/task/policy.ts'
+import type { HandlerDefaults } from '../../model/task/policy/handler-defaults.ts'
+import type { Profile } from '../../model/task/policy/policy.ts'
 import { fromWireError, type WireError } from '../../model/wire/frame.ts'
 import type { WorkerChannel, WorkerChannelEvents } from '../../ports/worker-channel.ts'
 import { preloadFlags } from '../threads/node-flags.ts'

@@ -4,7 +4,7 @@
  */
 
 import type { MessagePort } from 'node:worker_threads'
-import { backoffMs, sleep } from '../../lib/try-again.ts'
+import { backoffMs, sleep } from '../../lib/time/try-again.ts'
 import { type WireError, wireError } from '../../model/wire/frame.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
 import { exitGuardsEnded } from '../shell/exit-guard.ts'

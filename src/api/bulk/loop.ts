@@ -6,12 +6,12 @@
  */
 
 import { type CarillonError, isCarillonError, TRANSIENT_REMOTE_CODES } from '../../errors.ts'
-import { sleep } from '../../lib/try-again.ts'
+import { sleep } from '../../lib/time/try-again.ts'
 import type { BulkRejection, BulkView } from '../../model/task/bulk.ts'
-import { parseRunId } from '../../model/task/ids.ts'
-import { parseRate } from '../../model/task/limits.ts'
+import { parseRate } from '../../model/task/controls/limits.ts'
+import { parseRunId } from '../../model/task/ids/ids.ts'
 import type { ScanOutput, ScanPage, Target } from '../../model/wire/bulk.ts'
-import { retryDetail, taskChange } from '../audit-changes.ts'
+import { retryDetail, taskChange } from '../audit/audit-changes.ts'
 import { changesPayload } from '../contracts/retry.ts'
 import type { Run } from '../handlers/handler-types.ts'
 import type { Worker, WorkerClock } from '../workers/worker.ts'

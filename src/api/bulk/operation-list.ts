@@ -6,7 +6,7 @@
 import { isCarillonError } from '../../errors.ts'
 import type { BulkView } from '../../model/task/bulk.ts'
 import type { CallOptions } from '../contracts/common-calls.ts'
-import type { SharedSettings } from '../settings.ts'
+import type { SharedSettings } from '../settings/settings.ts'
 
 const SETTING = 'bulk-operations'
 const ENTRY = 'recent'

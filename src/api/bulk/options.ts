@@ -3,13 +3,13 @@
 import { CarillonError } from '../../errors.ts'
 import { omitUndefined } from '../../lib/omit-undefined.ts'
 import { BULK_ACTIONS, type BulkAction, type BulkFilter } from '../../model/task/bulk.ts'
-import { parseRate } from '../../model/task/limits.ts'
+import { parseRate } from '../../model/task/controls/limits.ts'
 import { checkBulkFilterShape, invalid } from '../../model/task/options/schema.ts'
 import type { Selection } from '../../model/wire/bulk.ts'
-import { checkedCallOptions } from '../call-options.ts'
+import { checkedCallOptions } from '../calls/call-options.ts'
+import { checkRequestId } from '../calls/request-ids.ts'
 import { checkFilterValues } from '../contracts/bulk.ts'
 import type { BulkOptions, RetryChange } from '../contracts/common-calls.ts'
-import { checkRequestId } from '../request-ids.ts'
 import { checkRetryOptions } from '../retry-run.ts'
 
 const OPTIONS = ['rate', 'payload', 'merge', 'from', 'ignoreStepChanges', 'signal', 'requestId'] as const

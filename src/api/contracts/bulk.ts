@@ -2,7 +2,7 @@
 
 import { isTransientError } from '../../errors.ts'
 import { isObject, isPlainObject } from '../../lib/json.ts'
-import { backoffMs, sleep } from '../../lib/try-again.ts'
+import { backoffMs, sleep } from '../../lib/time/try-again.ts'
 import {
   type BulkAction,
   type BulkFilter,

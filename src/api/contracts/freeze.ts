@@ -1,14 +1,14 @@
 /** Validates `freeze()` options and waits until no handler is running. Shared by nodes, clients and the CLI. */
 
 import { CarillonError, TRANSIENT_REMOTE_CODES } from '../../errors.ts'
-import { backoffMs, sleep } from '../../lib/try-again.ts'
+import { backoffMs, sleep } from '../../lib/time/try-again.ts'
 import {
   FREEZE_MS_MAX,
   FREEZE_REASON_LENGTH_MAX,
   type FreezeProgress,
   type FreezeView,
   nodesText,
-} from '../../model/task/freeze.ts'
+} from '../../model/task/controls/freeze.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
 import type { Clock } from '../../ports/clock.ts'

@@ -1,12 +1,12 @@
 /** Decides which hosts get a child task in one run of a task with the `on` option. */
 
 import { CarillonError } from '../../errors.ts'
-import { sleep } from '../../lib/try-again.ts'
-import { hostReportOf } from '../../model/task/host-report.ts'
-import { hostLabel, hostOfLabel } from '../../model/task/hosts.ts'
+import { sleep } from '../../lib/time/try-again.ts'
+import { hostReportOf } from '../../model/task/hosts/host-report.ts'
+import { hostLabel, hostOfLabel } from '../../model/task/hosts/hosts.ts'
 import { toExportedTask } from '../../model/task/options/export.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
-import type { Policy } from '../../model/task/policy.ts'
+import type { Policy } from '../../model/task/policy/policy.ts'
 import type { RunView } from '../../model/task/views.ts'
 import type { CallResponses } from '../../model/wire/calls.ts'
 import type { CommonCalls } from '../contracts/common-calls.ts'

@@ -7,13 +7,13 @@
  */
 
 import { isCarillonError } from '../../errors.ts'
-import { childGroupIdPrefix } from '../../model/task/derived-ids.ts'
 import {
   buildHostReport,
   type HostReport,
   type HostResult,
   hostSummary,
-} from '../../model/task/host-report.ts'
+} from '../../model/task/hosts/host-report.ts'
+import { childGroupIdPrefix } from '../../model/task/ids/derived-ids.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { hasPendingRuns } from '../../model/task/views.ts'
 import { ERROR_BYTES_MAX, FOLLOW_UPS_MAX, RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'

@@ -3,10 +3,10 @@
  * result is an ordinary function of one run, so tests can call it directly.
  */
 
-import { type LimitOptions, parseHandlerLimit } from '../../model/task/limits.ts'
+import { type LimitOptions, parseHandlerLimit } from '../../model/task/controls/limits.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import { type Duration, parseHandlerDefaults, type RetryOptions } from '../../model/task/options/options.ts'
-import { checkedCallOptions, isTaskOption } from '../call-options.ts'
+import { checkedCallOptions, isTaskOption } from '../calls/call-options.ts'
 import type { Backoff } from './backoff.ts'
 import { type BatchConfig, type BatchOptions, checkBatch, createBatchConfig } from './batches.ts'
 import type { AnyHandler } from './inline-executor.ts'

@@ -10,15 +10,15 @@
  *   }
  */
 
-import type { Meta } from '../../model/task/meta.ts'
 import type {
   AnyTaskOptions,
   CommandOptions,
   Duration,
   TaskOptions,
 } from '../../model/task/options/options.ts'
+import type { Meta } from '../../model/task/policy/meta.ts'
 import type { Instant } from '../../model/task/schedule/instant.ts'
-import type { Dependencies, WhenOptions } from '../../model/task/when.ts'
+import type { Dependencies, WhenOptions } from '../../model/task/schedule/when.ts'
 import type { EachOptions, EachPage } from '../steps/loop-pages.ts'
 import type {
   ChildrenOptions,

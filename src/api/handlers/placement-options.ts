@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url'
 import { type ContainerSpec, RUNTIMES, type RuntimeName } from '../../adapters/containers/runtime.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
-import { checkedCallOptions } from '../call-options.ts'
+import { checkedCallOptions } from '../calls/call-options.ts'
 import { type HandlerOptions, handlerOptionsOf } from './define-handler.ts'
 import type { HttpTarget } from './http-handler.ts'
 

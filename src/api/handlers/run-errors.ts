@@ -3,7 +3,7 @@
 import { shareIdentity } from '../../class-identity.ts'
 import { CarillonError } from '../../errors.ts'
 import { truncateMiddle } from '../../lib/text.ts'
-import { type HostReport, hostReportOf } from '../../model/task/host-report.ts'
+import { type HostReport, hostReportOf } from '../../model/task/hosts/host-report.ts'
 import type { RunView } from '../../model/task/views.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { copyValue, isError, propertyOf } from './error-properties.ts'

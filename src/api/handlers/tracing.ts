@@ -1,6 +1,6 @@
 /**
  * Creates OpenTelemetry spans for each `schedule()` call and each attempt. The task carries the trace context (see
- * model/task/policy-text.ts), so an attempt on any node links to the scheduling span.
+ * model/task/policy/policy-text.ts), so an attempt on any node links to the scheduling span.
  *
  * The OpenTelemetry API is loaded only if a provider is registered under its global symbol.
  */

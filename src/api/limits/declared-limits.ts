@@ -10,7 +10,7 @@ import {
   strictestValues,
   unknownLimitError,
   usesOf,
-} from '../../model/task/limits.ts'
+} from '../../model/task/controls/limits.ts'
 import type { LimitCosts } from '../../model/wire/limits.ts'
 import { getHandlerMetadata } from '../handlers/define-handler.ts'
 import { getHandlerPlacement } from '../handlers/handler-at.ts'

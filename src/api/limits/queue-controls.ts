@@ -1,19 +1,19 @@
 /** Implements `pauseQueue()` and `resumeQueue()`, and sends the concurrency changes of `setLimit()`. */
 
-import { invalid } from '../../model/task/options/invalid-input.ts'
-import type { Duration } from '../../model/task/options/options.ts'
-import { checkName } from '../../model/task/options/validate.ts'
-import { TENANT_FORMAT_HINT, TENANT_LENGTH_MAX, TENANT_PATTERN } from '../../model/task/policy-text.ts'
 import {
   CONTROL_MS_MAX,
   type ControlChange,
   type ControlTarget,
   pauseOf,
-} from '../../model/task/queue-controls.ts'
+} from '../../model/task/controls/queue-controls.ts'
+import { invalid } from '../../model/task/options/invalid-input.ts'
+import type { Duration } from '../../model/task/options/options.ts'
+import { checkName } from '../../model/task/options/validate.ts'
+import { TENANT_FORMAT_HINT, TENANT_LENGTH_MAX, TENANT_PATTERN } from '../../model/task/policy/policy-text.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
 import type { CallResponses } from '../../model/wire/calls.ts'
-import { checkedCallOptions } from '../call-options.ts'
-import type { CallSender } from '../call-sender.ts'
+import { checkedCallOptions } from '../calls/call-options.ts'
+import type { CallSender } from '../calls/call-sender.ts'
 import type {
   PauseQueueOptions,
   QueuePaused,

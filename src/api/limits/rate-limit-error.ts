@@ -5,7 +5,7 @@ import { isDate } from '../../lib/is-date.ts'
 import { DEFAULT_PAUSE_MS } from '../../lib/retry-permit.ts'
 import type { Duration } from '../../model/task/options/options.ts'
 import { boundedPauseMs } from '../../model/wire/limits.ts'
-import { checkedCallOptions } from '../call-options.ts'
+import { checkedCallOptions } from '../calls/call-options.ts'
 import { parseRetryAfter, toDelayMs } from './retry-after.ts'
 
 /** Options for {@link RateLimitError}. */

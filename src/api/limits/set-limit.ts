@@ -12,16 +12,16 @@ import {
   type RateOverride,
   rateText,
   unknownLimitError,
-} from '../../model/task/limits.ts'
+} from '../../model/task/controls/limits.ts'
+import { coverChange } from '../../model/task/controls/temporary-changes.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
-import { handlerOf } from '../../model/task/policy-text.ts'
+import { handlerOf } from '../../model/task/policy/policy-text.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
-import { coverChange } from '../../model/task/temporary-changes.ts'
 import type { StatusView } from '../../model/task/views.ts'
-import { checkedCallOptions } from '../call-options.ts'
-import type { CallSender } from '../call-sender.ts'
+import { checkedCallOptions } from '../calls/call-options.ts'
+import type { CallSender } from '../calls/call-sender.ts'
 import type { CommonCalls, LimitChange, SetLimitOptions } from '../contracts/common-calls.ts'
-import type { SharedSettings } from '../settings.ts'
+import type { SharedSettings } from '../settings/settings.ts'
 import type { Permits } from './permits.ts'
 import { checkedDuration, checkedTarget, sendControl } from './queue-controls.ts'
 

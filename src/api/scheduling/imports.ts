@@ -7,7 +7,7 @@ import { type CarillonError, isCarillonError } from '../../errors.ts'
 import { ByteWriter } from '../../lib/bytes.ts'
 import { inParallel } from '../../lib/in-parallel.ts'
 import { type DefinitionInput, writeDefinition } from '../../model/task/definition.ts'
-import { callerIdOfRun } from '../../model/task/derived-ids.ts'
+import { callerIdOfRun } from '../../model/task/ids/derived-ids.ts'
 import {
   backfillSourceOf,
   findIdInSlot,
@@ -16,12 +16,12 @@ import {
   isInHashSlot,
   keyedIdInSlot,
   NAME_PATTERN,
-} from '../../model/task/ids.ts'
+} from '../../model/task/ids/ids.ts'
 import type { ExportedTask } from '../../model/task/options/export.ts'
 import { checkId, defineTask, type TaskDefaults } from '../../model/task/options/validate.ts'
-import { keyCandidatesIn } from '../../model/task/policy-text.ts'
+import { keyCandidatesIn } from '../../model/task/policy/policy-text.ts'
 import type { TaskView } from '../../model/task/views.ts'
-import type { EngineCalls } from '../calls.ts'
+import type { EngineCalls } from '../calls/calls.ts'
 import type { ScheduledBody } from '../contracts/common-calls.ts'
 
 export interface ImportedTask {

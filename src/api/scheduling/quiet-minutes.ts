@@ -27,9 +27,9 @@ import {
 } from '../../model/task/schedule/forecast.ts'
 import { forecastRecurrence, stableJitter } from '../../model/task/schedule/recurrence.ts'
 import { calendarsOf, type Schedule } from '../../model/task/schedule/schedule.ts'
+import { isDependencySchedule } from '../../model/task/schedule/when.ts'
 import type { TaskView } from '../../model/task/views.ts'
-import { isDependencySchedule } from '../../model/task/when.ts'
-import { type SendOptions, unlessDeferred } from '../calls.ts'
+import { type SendOptions, unlessDeferred } from '../calls/calls.ts'
 
 interface AutoJitterPlannerParts {
   readonly now: () => number

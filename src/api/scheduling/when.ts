@@ -7,13 +7,13 @@
 
 import type { TaskCallSequencer } from '../../engine/requests/call-order.ts'
 import { CarillonError } from '../../errors.ts'
-import { backoffMs, sleep } from '../../lib/try-again.ts'
+import { backoffMs, sleep } from '../../lib/time/try-again.ts'
 import type { DefinitionInput } from '../../model/task/definition.ts'
+import { cycleError, dependencyIdsOf, findDependencyCycle } from '../../model/task/schedule/when.ts'
 import type { TaskView } from '../../model/task/views.ts'
-import { cycleError, dependencyIdsOf, findDependencyCycle } from '../../model/task/when.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { type SendOptions, unlessDeferred } from '../calls.ts'
-import { FROM_OUTBOX } from '../outboxes.ts'
+import { type SendOptions, unlessDeferred } from '../calls/calls.ts'
+import { FROM_OUTBOX } from './outboxes.ts'
 
 interface DependencySchedulerParts {
   /** Serializes this process's calls per task. */

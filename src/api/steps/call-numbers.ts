@@ -7,7 +7,7 @@
  * Older releases ignore these notes and still number calls by arrival.
  */
 
-import { hashText } from '../../model/task/derived-ids.ts'
+import { hashText } from '../../model/task/ids/derived-ids.ts'
 import { parseEntryBody, type StepKind } from '../../model/task/steps/entries.ts'
 import { stepKeyOf } from '../../model/task/steps/keys.ts'
 import { BRANCH_NOTE_PREFIX, noteEntry } from '../../model/task/steps/notes.ts'

@@ -10,7 +10,7 @@
 import { captureStack } from '../../adapters/system/call-stack.ts'
 import { callersOf, callSiteId } from '../../adapters/system/function-sources.ts'
 import { CarillonError } from '../../errors.ts'
-import { childGroupIdPrefix, hashText, retryIdOf } from '../../model/task/derived-ids.ts'
+import { childGroupIdPrefix, hashText, retryIdOf } from '../../model/task/ids/derived-ids.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import {
@@ -32,9 +32,9 @@ import {
   retriedChildNoteKey,
   substituteChildNoteKey,
 } from '../../model/task/steps/notes.ts'
-import type { Steps } from '../../model/task/steps.ts'
+import type { Steps } from '../../model/task/steps/steps.ts'
 import { FOLLOW_UPS_MAX } from '../../model/wire/worker-protocol.ts'
-import { checkedCallOptions } from '../call-options.ts'
+import { checkedCallOptions } from '../calls/call-options.ts'
 import { startsChildren } from './handler-source.ts'
 import { type ChildrenOptions, checkStepName, parseDeployHints, type StepsHost } from './step-options.ts'
 import { decodeStepError } from './step-values.ts'

@@ -5,7 +5,7 @@
 
 import { AsyncResource } from 'node:async_hooks'
 import { utf8Of } from '../../lib/bytes.ts'
-import { sleep } from '../../lib/try-again.ts'
+import { sleep } from '../../lib/time/try-again.ts'
 import {
   NO_BODY,
   parseEntryBody,

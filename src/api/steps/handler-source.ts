@@ -5,7 +5,7 @@
 
 import type { CallStack } from '../../adapters/system/call-stack.ts'
 import { callersOf } from '../../adapters/system/function-sources.ts'
-import { hashText } from '../../model/task/derived-ids.ts'
+import { hashText } from '../../model/task/ids/derived-ids.ts'
 import type { StepKind } from '../../model/task/steps/entries.ts'
 
 /**

@@ -7,7 +7,7 @@
  * by accident.
  */
 
-import { hashText } from '../../model/task/derived-ids.ts'
+import { hashText } from '../../model/task/ids/derived-ids.ts'
 import { NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
 import { loopError } from './loop-pages.ts'
 import type { StepLog } from './step-log.ts'

@@ -6,9 +6,9 @@
 
 import { decodeExport } from '../../engine/store/record-codec.ts'
 import { printable } from '../../lib/text.ts'
-import { runIdOf } from '../../model/task/ids.ts'
+import { runIdOf } from '../../model/task/ids/ids.ts'
+import { mayRetry } from '../../model/task/policy/retry.ts'
 import { Run, type TaskRecord } from '../../model/task/record.ts'
-import { mayRetry } from '../../model/task/retry.ts'
 import { fromChunks } from '../../model/task/steps/chunks.ts'
 import { NO_BODY, parseEntryBody } from '../../model/task/steps/entries.ts'
 import {
@@ -17,7 +17,7 @@ import {
   NOTE,
   type ReplayMismatch,
 } from '../../model/task/steps/notes.ts'
-import type { Steps } from '../../model/task/steps.ts'
+import type { Steps } from '../../model/task/steps/steps.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { decodeSteps, encodeRecordedSteps, encodeStepUpdate } from '../../model/wire/steps.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'

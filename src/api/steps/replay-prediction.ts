@@ -2,7 +2,7 @@
 
 import type { StepEntry } from '../../model/task/steps/entries.ts'
 import { parseStepKey, stepKeyOf } from '../../model/task/steps/keys.ts'
-import type { Steps } from '../../model/task/steps.ts'
+import type { Steps } from '../../model/task/steps/steps.ts'
 import { FunctionSource, startsChildren } from './handler-source.ts'
 import type { StepHistory } from './replayed-steps.ts'
 import { sleepCall, waitCall } from './wait-calls.ts'

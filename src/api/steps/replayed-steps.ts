@@ -1,8 +1,8 @@
 /** Looks up the steps recorded by earlier invocations of a run, and replays their results in the original order. */
 
-import { Heap } from '../../lib/heap.ts'
-import { microtask } from '../../lib/microtask.ts'
-import { hashText } from '../../model/task/derived-ids.ts'
+import { Heap } from '../../lib/collections/heap.ts'
+import { microtask } from '../../lib/time/microtask.ts'
+import { hashText } from '../../model/task/ids/derived-ids.ts'
 import {
   CALL_KINDS,
   isAbandonedEntry,
@@ -11,8 +11,8 @@ import {
 } from '../../model/task/steps/entries.ts'
 import { isInLoop, originalKeyOf, stepKeyOf } from '../../model/task/steps/keys.ts'
 import { droppedStepNoteKey, noteOf } from '../../model/task/steps/notes.ts'
+import type { Steps } from '../../model/task/steps/steps.ts'
 import { isTimedOutResult } from '../../model/task/steps/timed-out.ts'
-import type { Steps } from '../../model/task/steps.ts'
 import type { CallNumbers } from './call-numbers.ts'
 import { UnreplayedSteps } from './unreplayed-steps.ts'
 

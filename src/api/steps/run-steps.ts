@@ -26,11 +26,11 @@ import {
   noteEntry,
   noteOf,
 } from '../../model/task/steps/notes.ts'
+import { Steps } from '../../model/task/steps/steps.ts'
 import { timedOutKeyOf } from '../../model/task/steps/timed-out.ts'
-import { Steps } from '../../model/task/steps.ts'
 import { decodeStepUpdate } from '../../model/wire/steps.ts'
 import { RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
-import { checkedCallOptions } from '../call-options.ts'
+import { checkedCallOptions } from '../calls/call-options.ts'
 import { WorkflowAttempt } from './attempt.ts'
 import { CallOrder, type TrackedCall } from './call-order.ts'
 import { CallSite } from './call-site.ts'

@@ -7,9 +7,9 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import { Deque } from '../../lib/deque.ts'
+import { Deque } from '../../lib/collections/deque.ts'
 import type { Writable } from '../../lib/writable.ts'
-import { hashText } from '../../model/task/derived-ids.ts'
+import { hashText } from '../../model/task/ids/derived-ids.ts'
 import {
   NO_BODY,
   STEP_BYTES_MAX,
@@ -18,7 +18,7 @@ import {
   type StepKind,
 } from '../../model/task/steps/entries.ts'
 import { droppedStepNoteKey, noteEntry, noteOf, waitStartNoteKey } from '../../model/task/steps/notes.ts'
-import type { Steps } from '../../model/task/steps.ts'
+import type { Steps } from '../../model/task/steps/steps.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { encodeSteps } from '../../model/wire/steps.ts'
 import type { StepsHost } from './step-options.ts'

@@ -6,16 +6,16 @@
  */
 
 import type { CallPermit } from '../../lib/retry-permit.ts'
+import { parseCallLimit } from '../../model/task/controls/limits.ts'
 import type { ChildOrigin } from '../../model/task/definition.ts'
-import { parseCallLimit } from '../../model/task/limits.ts'
 import { checkStepName } from '../../model/task/options/invalid-input.ts'
 import { checkStepShape, parseRetry, type TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
-import type { RetryPolicy } from '../../model/task/retry.ts'
+import type { RetryPolicy } from '../../model/task/policy/retry.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
 import type { Instant } from '../../model/task/schedule/instant.ts'
 import type { Timer } from '../../ports/clock.ts'
-import { checkedCallOptions } from '../call-options.ts'
+import { checkedCallOptions } from '../calls/call-options.ts'
 import type { CallLimit } from '../limits/permits.ts'
 import type { OutcomeSequencer } from './turns.ts'
 

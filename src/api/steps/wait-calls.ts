@@ -6,7 +6,7 @@
 import { invalid } from '../../model/task/options/schema.ts'
 import { type Duration, parseDuration } from '../../model/task/schedule/duration.ts'
 import { type Instant, readInstant } from '../../model/task/schedule/instant.ts'
-import { checkedCallOptions } from '../call-options.ts'
+import { checkedCallOptions } from '../calls/call-options.ts'
 import { checkStepName, parseDeployHints, type SleepOptions, type WaitOptions } from './step-options.ts'
 
 export interface WaitCall {

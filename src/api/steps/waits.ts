@@ -3,7 +3,7 @@
  * remain, the run is suspended. The handler is not notified: its promises simply never settle.
  */
 
-import { microtask } from '../../lib/microtask.ts'
+import { microtask } from '../../lib/time/microtask.ts'
 import { progressNote } from '../../model/task/steps/continuation.ts'
 import {
   CALL_KINDS,

@@ -6,11 +6,11 @@
  */
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
-import { NAME_PATTERN } from '../../model/task/ids.ts'
+import { NAME_PATTERN } from '../../model/task/ids/ids.ts'
 import { parseHandlerDefaults } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import { checkName } from '../../model/task/options/validate.ts'
-import { isQueueName } from '../../model/task/policy-text.ts'
+import { isQueueName } from '../../model/task/policy/policy-text.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { errorText } from '../../model/wire/worker-protocol.ts'

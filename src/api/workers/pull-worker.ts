@@ -3,13 +3,13 @@
  * pending fetch requests, so the engine sends runs only while a request is waiting.
  */
 
-import type { HandlerDefaults } from '../../model/task/handler-defaults.ts'
-import { metaField } from '../../model/task/meta.ts'
+import type { HandlerDefaults } from '../../model/task/policy/handler-defaults.ts'
+import { metaField } from '../../model/task/policy/meta.ts'
 import type { AbortReason, OutcomeKind } from '../../model/wire/worker-protocol.ts'
 import type { Random } from '../../ports/random.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
+import { EngineLink } from '../calls/engine-link.ts'
 import type { FetchedRun } from '../contracts/workers.ts'
-import { EngineLink } from '../engine-link.ts'
 import type { ChildDefinitions } from '../handlers/child-definitions.ts'
 import type { Executor, ExecutorHost, HandlerRun } from '../handlers/run.ts'
 import { Worker, type WorkerClock } from './worker.ts'

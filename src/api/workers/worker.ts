@@ -11,13 +11,13 @@
 
 import { inEmptyContext } from '../../adapters/system/async-context.ts'
 import { type ByteReader, ByteWriter, utf8Of } from '../../lib/bytes.ts'
-import { Deque } from '../../lib/deque.ts'
-import { HandleMap } from '../../lib/fast-maps.ts'
-import { isFanOutQueue } from '../../model/task/fan-out.ts'
-import type { HandlerDefaults } from '../../model/task/handler-defaults.ts'
-import { isHostQueue } from '../../model/task/hosts.ts'
-import { type HandlerLimit, LIMITS_WITHOUT_HANDLER } from '../../model/task/limits.ts'
-import { processLabel, queueNameOf } from '../../model/task/policy-text.ts'
+import { Deque } from '../../lib/collections/deque.ts'
+import { HandleMap } from '../../lib/collections/fast-maps.ts'
+import { type HandlerLimit, LIMITS_WITHOUT_HANDLER } from '../../model/task/controls/limits.ts'
+import { isFanOutQueue } from '../../model/task/hosts/fan-out.ts'
+import { isHostQueue } from '../../model/task/hosts/hosts.ts'
+import type { HandlerDefaults } from '../../model/task/policy/handler-defaults.ts'
+import { processLabel, queueNameOf } from '../../model/task/policy/policy-text.ts'
 import { STEP_BYTES_MAX } from '../../model/task/steps/entries.ts'
 import {
   type AnnouncedAllowlists,
@@ -43,7 +43,7 @@ import {
 } from '../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
-import type { EngineLink, LinkUser } from '../engine-link.ts'
+import type { EngineLink, LinkUser } from '../calls/engine-link.ts'
 import type { DelayOf } from '../handlers/backoff.ts'
 import type { ChildDefinitions } from '../handlers/child-definitions.ts'
 import {

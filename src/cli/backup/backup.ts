@@ -1,5 +1,5 @@
 /**
- * `carillon backup`: writes a consistent snapshot of all tasks (engine/requests/backup-cut.ts), plus calendars and run
+ * `carillon backup`: writes a consistent snapshot of all tasks (engine/requests/backup/backup-cut.ts), plus calendars and run
  * history. Finished tasks are included while they are retained.
  */
 

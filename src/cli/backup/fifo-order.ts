@@ -3,11 +3,11 @@
  * reaches an empty queue first starts first. If the tasks are sent in order, even an interrupted import leaves no gap.
  */
 
-import { compare, fifoPositionOf } from '../../engine/runs/fifo-sequence.ts'
+import { compare, fifoPositionOf } from '../../engine/runs/backlog/fifo-sequence.ts'
 import { type LiveRecord, LiveRun } from '../../engine/runs/live-run.ts'
 import { decodeExport } from '../../engine/store/record-codec.ts'
 import { tryDecode } from '../../lib/bytes.ts'
-import { backfillSourceOf } from '../../model/task/ids.ts'
+import { backfillSourceOf } from '../../model/task/ids/ids.ts'
 import { isExported } from '../../model/task/options/export.ts'
 import { RESERVED_HANDLERS } from '../../model/task/record-kind.ts'
 import type { Backup, TaskLine } from './backup-file.ts'

@@ -1,11 +1,15 @@
 /** Reads the tasks of a mesh, with their pending messages, as lines of a backup. */
 
-import { isFollowUpId } from '../../model/task/derived-ids.ts'
+import { isFollowUpId } from '../../model/task/ids/derived-ids.ts'
 import { paginate } from '../../model/task/options/run-filter.ts'
+import { dependencyIdsOf, isDependencySchedule } from '../../model/task/schedule/when.ts'
+import {
+  type Completion,
+  PeriodPairing,
+  REMEMBERED_PERIODS_MAX,
+} from '../../model/task/schedule/when-periods.ts'
 import { zoneOf } from '../../model/task/schedule/zone.ts'
 import type { RunView, TaskView } from '../../model/task/views.ts'
-import { dependencyIdsOf, isDependencySchedule } from '../../model/task/when.ts'
-import { type Completion, PeriodPairing, REMEMBERED_PERIODS_MAX } from '../../model/task/when-periods.ts'
 import type { BackupPage, BackupSnapshotSet, BackupTask } from '../../model/wire/backup.ts'
 import { exportWithChunks } from '../commands/export.ts'
 import type { RemoteNode } from '../remote.ts'

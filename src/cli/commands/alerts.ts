@@ -1,7 +1,7 @@
 /** `carillon alert`: sets, lists, tests and removes the alerts of a mesh. */
 
 import type { AlertOptions, AlertView } from '../../engine/alerts/options.ts'
-import type { AlertKind } from '../../model/task/alert.ts'
+import type { AlertKind } from '../../model/task/monitoring/alert.ts'
 import { formatExactDuration } from '../../model/task/schedule/duration.ts'
 import { EXIT, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'

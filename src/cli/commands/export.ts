@@ -6,7 +6,7 @@
 import type { TasksFilter } from '../../api/contracts/common-calls.ts'
 import { isCarillonError } from '../../errors.ts'
 import { printable } from '../../lib/text.ts'
-import { frozenText } from '../../model/task/freeze.ts'
+import { frozenText } from '../../model/task/controls/freeze.ts'
 import { type ExportedTask, toExportedTask } from '../../model/task/options/export.ts'
 import { paginate } from '../../model/task/options/run-filter.ts'
 import type { CalendarView } from '../../model/task/schedule/calendars/calendar.ts'

@@ -3,7 +3,7 @@
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
 import { waitUntilFrozen } from '../../api/contracts/freeze.ts'
 import { printable } from '../../lib/text.ts'
-import { type FreezeProgress, frozenText, nodesText } from '../../model/task/freeze.ts'
+import { type FreezeProgress, frozenText, nodesText } from '../../model/task/controls/freeze.ts'
 import type { StatusView } from '../../model/task/views.ts'
 import { EXIT, pluralize, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'

@@ -2,7 +2,7 @@
 
 import type { SetLimitOptions } from '../../api/contracts/common-calls.ts'
 import { printable } from '../../lib/text.ts'
-import { CONCURRENCY_MAX, unknownLimitError } from '../../model/task/limits.ts'
+import { CONCURRENCY_MAX, unknownLimitError } from '../../model/task/controls/limits.ts'
 import type { StatusView } from '../../model/task/views.ts'
 import { EXIT, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'

@@ -2,8 +2,12 @@
 
 import { isCarillonError } from '../../errors.ts'
 import { nodeNamer, nodeText, printable, shortNode } from '../../lib/text.ts'
-import { indirectLinkText, linkProblems, linkProblemText } from '../../model/task/indirect-links.ts'
-import { instancesOf } from '../../model/task/instance-texts.ts'
+import {
+  indirectLinkText,
+  linkProblems,
+  linkProblemText,
+} from '../../model/task/monitoring/indirect-links.ts'
+import { instancesOf } from '../../model/task/monitoring/instance-texts.ts'
 import type { DrainView, MeshView, RangeView, RingView } from '../../model/task/views.ts'
 import { CliError, EXIT, pluralize, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'

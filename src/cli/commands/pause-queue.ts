@@ -1,9 +1,9 @@
 /** `carillon pause-queue` and `carillon resume-queue`. */
 
 import { printable } from '../../lib/text.ts'
-import { nodesText } from '../../model/task/freeze.ts'
-import { handlerOf } from '../../model/task/policy-text.ts'
-import { type QueuePause, queuePauseText, resumeAdvice } from '../../model/task/queue-controls.ts'
+import { nodesText } from '../../model/task/controls/freeze.ts'
+import { type QueuePause, queuePauseText, resumeAdvice } from '../../model/task/controls/queue-controls.ts'
+import { handlerOf } from '../../model/task/policy/policy-text.ts'
 import { EXIT } from '../arguments.ts'
 import { type CommandContext, shellQuote } from '../context.ts'
 import { findNode } from '../find-node.ts'

@@ -20,8 +20,8 @@ import {
   scheduleOf,
 } from '../../model/task/schedule/recurrence.ts'
 import { calendarsOf, type RecurringSchedule, zoneNameOf } from '../../model/task/schedule/schedule.ts'
+import { formatIdList, isDependencySchedule } from '../../model/task/schedule/when.ts'
 import { checkZone } from '../../model/task/schedule/zone.ts'
-import { formatIdList, isDependencySchedule } from '../../model/task/when.ts'
 import { EXIT, parseDurationArg, taskNotFoundError, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'

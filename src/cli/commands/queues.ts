@@ -1,7 +1,7 @@
 /** `carillon queues`: prints the number of tasks of each handler by state. */
 
 import { printable } from '../../lib/text.ts'
-import { QUEUE_STATES, type QueueView } from '../../model/task/queues.ts'
+import { QUEUE_STATES, type QueueView } from '../../model/task/controls/queues.ts'
 import { EXIT } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'

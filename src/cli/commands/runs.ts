@@ -5,7 +5,7 @@
 
 import type { FailureFilter } from '../../http/failures.ts'
 import { printable } from '../../lib/text.ts'
-import { allFailures, failureText } from '../../model/task/failure-groups.ts'
+import { allFailures, failureText } from '../../model/task/failures/failure-groups.ts'
 import type { RunsFilter } from '../../model/task/options/run-filter.ts'
 import { type ContentFilter, isContentSearch } from '../../model/task/search.ts'
 import { isRunEnd, type RunState } from '../../model/task/states.ts'

@@ -16,7 +16,11 @@ import { parseInterval } from '../../model/task/schedule/cron-advice.ts'
 import { quartzInterpretation } from '../../model/task/schedule/foreign/cron-fields.ts'
 import { PERIODS } from '../../model/task/schedule/period.ts'
 import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
-import { dependencyIdsOf, describeDependencies, isDependencySchedule } from '../../model/task/when.ts'
+import {
+  dependencyIdsOf,
+  describeDependencies,
+  isDependencySchedule,
+} from '../../model/task/schedule/when.ts'
 import { CliError, EXIT, omitUndefined, parseDurationArg, parseJsonArg, usageError } from '../arguments.ts'
 import type { CalendarLine } from '../backup/backup-file.ts'
 import { reportLines } from '../calendar-report.ts'

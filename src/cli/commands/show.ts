@@ -1,11 +1,11 @@
 /** The commands that show the details of one task: `show`, `steps` and `runs ID`. */
 
 import { meshNamer, type NodeNamer, nodeNamer, printable } from '../../lib/text.ts'
-import { doneByText } from '../../model/task/done-by.ts'
-import { placementText } from '../../model/task/fan-out.ts'
-import { hostReportOf } from '../../model/task/host-report.ts'
+import { placementText } from '../../model/task/hosts/fan-out.ts'
+import { hostReportOf } from '../../model/task/hosts/host-report.ts'
+import { doneByText } from '../../model/task/policy/done-by.ts'
+import { isDependencySchedule } from '../../model/task/schedule/when.ts'
 import type { LastRun, RunView, TaskView } from '../../model/task/views.ts'
-import { isDependencySchedule } from '../../model/task/when.ts'
 import { CliError, EXIT } from '../arguments.ts'
 import { type CommandContext, toCliFailure } from '../context.ts'
 import { findNode } from '../find-node.ts'

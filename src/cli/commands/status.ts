@@ -1,20 +1,27 @@
 /** `carillon status`: prints a summary of a node's state. */
 
 import { nodeText, printable } from '../../lib/text.ts'
-import { frozenText, nodesText } from '../../model/task/freeze.ts'
-import { hangingAdvice, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
-import { heldAdvice, heldTitle } from '../../model/task/held.ts'
-import { linkProblems, linkProblemText } from '../../model/task/indirect-links.ts'
+import { frozenText, nodesText } from '../../model/task/controls/freeze.ts'
+import { QUEUE_STATES } from '../../model/task/controls/queues.ts'
+import { hangingAdvice, hangingReason, hangingTitle } from '../../model/task/monitoring/hanging.ts'
+import { linkProblems, linkProblemText } from '../../model/task/monitoring/indirect-links.ts'
 import {
   instancesOf,
   roleCountsText,
   UNREACHABLE_SCHEDULER_ADVICE,
   withSchedulerCounts,
-} from '../../model/task/instance-texts.ts'
-import { dataLossText } from '../../model/task/lost-changes.ts'
-import { MISMATCHED_RANGES_ADVICE, mismatchedRangesText } from '../../model/task/missing-replicas.ts'
-import { incidentAdvice, incidentText, recentIncidents } from '../../model/task/process-incident.ts'
-import { QUEUE_STATES } from '../../model/task/queues.ts'
+} from '../../model/task/monitoring/instance-texts.ts'
+import { dataLossText } from '../../model/task/monitoring/lost-changes.ts'
+import {
+  MISMATCHED_RANGES_ADVICE,
+  mismatchedRangesText,
+} from '../../model/task/monitoring/missing-replicas.ts'
+import {
+  incidentAdvice,
+  incidentText,
+  recentIncidents,
+} from '../../model/task/monitoring/process-incident.ts'
+import { heldAdvice, heldTitle } from '../../model/task/steps/held.ts'
 import type { LimitView, MeshView, StatusView } from '../../model/task/views.ts'
 import { isCommandQueue } from '../../model/wire/command-allowlist.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'

@@ -4,7 +4,7 @@
  */
 
 import { printable } from '../../lib/text.ts'
-import { heldAdvice } from '../../model/task/held.ts'
+import { heldAdvice } from '../../model/task/steps/held.ts'
 import type { RunView, StepView, TaskView } from '../../model/task/views.ts'
 import { pluralize } from '../arguments.ts'
 import { type CommandContext, shellQuote } from '../context.ts'

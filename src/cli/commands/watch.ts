@@ -2,7 +2,7 @@
 
 import { checkedFilter } from '../../api/contracts/event-filter.ts'
 import { type NodeNamer, nodeNamer, printable } from '../../lib/text.ts'
-import { roleChangeText } from '../../model/task/instance-texts.ts'
+import { roleChangeText } from '../../model/task/monitoring/instance-texts.ts'
 import type { EventType, MeshEvent } from '../../model/wire/events.ts'
 import { EXIT } from '../arguments.ts'
 import type { CommandContext, Style } from '../context.ts'

@@ -1,18 +1,25 @@
 /** The `carillon doctor` checks that are based on the status of a running node and its mesh. */
 
 import { nodeText, printable } from '../../lib/text.ts'
-import { frozenText } from '../../model/task/freeze.ts'
-import { hangingAdvice, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
-import { heldAdvice, heldTitle } from '../../model/task/held.ts'
-import { linkProblems, linkProblemText } from '../../model/task/indirect-links.ts'
+import { frozenText } from '../../model/task/controls/freeze.ts'
+import { hangingAdvice, hangingReason, hangingTitle } from '../../model/task/monitoring/hanging.ts'
+import { linkProblems, linkProblemText } from '../../model/task/monitoring/indirect-links.ts'
 import {
   roleCountsText,
   UNREACHABLE_SCHEDULER_ADVICE,
   withSchedulerCounts,
-} from '../../model/task/instance-texts.ts'
-import { dataLossText } from '../../model/task/lost-changes.ts'
-import { MISMATCHED_RANGES_ADVICE, mismatchedRangesText } from '../../model/task/missing-replicas.ts'
-import { incidentAdvice, incidentText, recentIncidents } from '../../model/task/process-incident.ts'
+} from '../../model/task/monitoring/instance-texts.ts'
+import { dataLossText } from '../../model/task/monitoring/lost-changes.ts'
+import {
+  MISMATCHED_RANGES_ADVICE,
+  mismatchedRangesText,
+} from '../../model/task/monitoring/missing-replicas.ts'
+import {
+  incidentAdvice,
+  incidentText,
+  recentIncidents,
+} from '../../model/task/monitoring/process-incident.ts'
+import { heldAdvice, heldTitle } from '../../model/task/steps/held.ts'
 import type { MeshView, StatusView } from '../../model/task/views.ts'
 import { isCommandQueue } from '../../model/wire/command-allowlist.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'

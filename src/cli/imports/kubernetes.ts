@@ -5,7 +5,7 @@
  */
 
 import { isObject } from '../../lib/json.ts'
-import type { Overlap } from '../../model/task/policy.ts'
+import type { Overlap } from '../../model/task/policy/policy.ts'
 import { parseKubernetesCron } from '../../model/task/schedule/foreign/dialects.ts'
 import type { CommandContext } from '../context.ts'
 import { type DocumentFormat, documentsOf } from './documents.ts'

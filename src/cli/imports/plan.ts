@@ -7,10 +7,10 @@
  */
 
 import { isDeepStrictEqual } from 'node:util'
-import { hashText, idOfKey } from '../../model/task/derived-ids.ts'
+import { hashText, idOfKey } from '../../model/task/ids/derived-ids.ts'
 import type { ExportedTask } from '../../model/task/options/export.ts'
 import { defineTask } from '../../model/task/options/validate.ts'
-import { DEFAULT_POLICY } from '../../model/task/policy.ts'
+import { DEFAULT_POLICY } from '../../model/task/policy/policy.ts'
 import { type ScheduleFields, toScheduleOptions } from '../../model/task/schedule/foreign/times.ts'
 import { recurrenceOf } from '../../model/task/schedule/recurrence.ts'
 import type { RecurringSchedule, Schedule } from '../../model/task/schedule/schedule.ts'

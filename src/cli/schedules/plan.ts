@@ -5,17 +5,17 @@
 
 import { isDeepStrictEqual } from 'node:util'
 import type { DefinitionInput } from '../../model/task/definition.ts'
-import { fromStoredPolicy } from '../../model/task/fan-out.ts'
-import { metaField } from '../../model/task/meta.ts'
+import { fromStoredPolicy } from '../../model/task/hosts/fan-out.ts'
 import { toExportedTask } from '../../model/task/options/export.ts'
-import { DEFAULT_POLICY, type Policy } from '../../model/task/policy.ts'
+import { metaField } from '../../model/task/policy/meta.ts'
+import { DEFAULT_POLICY, type Policy } from '../../model/task/policy/policy.ts'
 import type { CalendarsByName } from '../../model/task/schedule/calendars/calendar.ts'
 import { missingCalendar } from '../../model/task/schedule/calendars/names.ts'
 import { hasScheduleEnded, recurrenceOf } from '../../model/task/schedule/recurrence.ts'
 import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
+import { dependencyIdsOf } from '../../model/task/schedule/when.ts'
 import { FINAL_TASK_STATES } from '../../model/task/states.ts'
 import type { TaskView } from '../../model/task/views.ts'
-import { dependencyIdsOf } from '../../model/task/when.ts'
 import { type DeclaredTask, owningFileName, type SchedulesFile } from './schedules-file.ts'
 
 /** `end` cancels the task. `over` means that the task has already reached its `max` or its end time. */

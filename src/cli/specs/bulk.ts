@@ -1,6 +1,6 @@
 /** Specs of the commands that follow and stop bulk operations, and the flags that start an operation. */
 
-import { QUEUE_STATES } from '../../model/task/queues.ts'
+import { QUEUE_STATES } from '../../model/task/controls/queues.ts'
 import type { OptionSpec } from '../flags.ts'
 import type { CommandSpec } from './command.ts'
 import { CONNECTION_OPTIONS, SEARCH_OPTIONS } from './options.ts'

@@ -1,7 +1,7 @@
 /** Specs of the commands for node health, backups, access keys, alerts and shell completion. */
 
 import { ROLES } from '../../api/contracts/access.ts'
-import { ALERT_KINDS } from '../../model/task/alert.ts'
+import { ALERT_KINDS } from '../../model/task/monitoring/alert.ts'
 import type { CommandSpec } from './command.ts'
 import { CONNECTION_OPTIONS, withDeprecatedAlias } from './options.ts'
 

@@ -1,6 +1,6 @@
 /** The spec of `carillon up`, which starts a node or a worker. */
 
-import { NODE_SCHEMA } from '../../api/options.ts'
+import { NODE_SCHEMA } from '../../api/options/options.ts'
 import type { CommandSpec } from './command.ts'
 import {
   CRONTAB_FORMAT_OPTION,

@@ -5,7 +5,7 @@
 
 import { redact } from '../../lib/redact.ts'
 import { printable } from '../../lib/text.ts'
-import { hostLabel } from '../../model/task/hosts.ts'
+import { hostLabel } from '../../model/task/hosts/hosts.ts'
 import type { LoadedCrontab } from '../crontab/read-crontab.ts'
 import type { Daemon, TaskCalls } from './daemon.ts'
 import type { Settings } from './up-settings.ts'

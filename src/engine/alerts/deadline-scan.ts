@@ -6,7 +6,7 @@
 import { entriesOf, readSetting } from '../../model/wire/settings.ts'
 import type { DeadlineTasks } from '../events/deadline-tasks.ts'
 import type { LiveRun } from '../runs/live-run.ts'
-import type { RecordKey } from '../store/index-reader.ts'
+import type { RecordKey } from '../store/indexes/index-reader.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { AlertsParts } from './notifier.ts'
 

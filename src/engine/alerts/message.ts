@@ -3,7 +3,7 @@
  * resolved incidents.
  */
 
-import type { AlertKind, AlertMessage, ReportedIncident } from '../../model/task/alert.ts'
+import type { AlertKind, AlertMessage, ReportedIncident } from '../../model/task/monitoring/alert.ts'
 import { formatRoughDuration } from '../../model/task/schedule/duration.ts'
 
 /** An incident or a resolution that is about to be sent. */

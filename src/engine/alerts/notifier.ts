@@ -12,7 +12,12 @@
  */
 
 import { isCarillonError } from '../../errors.ts'
-import { type Alert, type AlertKind, type AlertMessage, DEFAULT_ALERT } from '../../model/task/alert.ts'
+import {
+  type Alert,
+  type AlertKind,
+  type AlertMessage,
+  DEFAULT_ALERT,
+} from '../../model/task/monitoring/alert.ts'
 import type { StatusView } from '../../model/task/views.ts'
 import type { CallResponses } from '../../model/wire/calls.ts'
 import {

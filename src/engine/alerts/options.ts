@@ -2,8 +2,8 @@
 
 import { Type } from '../../lib/json-schema.ts'
 import { redact } from '../../lib/redact.ts'
-import { ALERT_KINDS, type Alert, type AlertKind, DEFAULT_ALERT } from '../../model/task/alert.ts'
-import { NAME_PATTERN } from '../../model/task/ids.ts'
+import { NAME_PATTERN } from '../../model/task/ids/ids.ts'
+import { ALERT_KINDS, type Alert, type AlertKind, DEFAULT_ALERT } from '../../model/task/monitoring/alert.ts'
 import { type Duration, parseDurationOrDefault } from '../../model/task/options/options.ts'
 import { createValidator, invalid, NAME_TEXT } from '../../model/task/options/schema.ts'
 

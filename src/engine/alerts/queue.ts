@@ -17,7 +17,7 @@
  *    node with outdated settings must not delete a notification.
  */
 
-import { type Alert, type AlertKind, alertCovers } from '../../model/task/alert.ts'
+import { type Alert, type AlertKind, alertCovers } from '../../model/task/monitoring/alert.ts'
 import { type PendingNotice, resolvedText, takeoverText } from './message.ts'
 import { DATABASE_OUTAGE, type Incident, POSSIBLE_DATABASE_OUTAGE } from './rules.ts'
 

@@ -3,8 +3,8 @@
 import { isCarillonError } from '../../errors.ts'
 import { recurrenceOf } from '../../model/task/schedule/recurrence.ts'
 import { calendarsOf } from '../../model/task/schedule/schedule.ts'
+import { awaitedIds, isDependencySchedule } from '../../model/task/schedule/when.ts'
 import type { RunView, TaskView } from '../../model/task/views.ts'
-import { awaitedIds, isDependencySchedule } from '../../model/task/when.ts'
 import type { InternalCalls } from '../mesh/peers/internal-calls.ts'
 
 export interface StalledDependency {

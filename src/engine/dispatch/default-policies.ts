@@ -1,10 +1,10 @@
 /** Applies the default `retry` and `timeout` that workers have announced to the policies of tasks. */
 
 import type { Definition } from '../../model/task/definition.ts'
-import { applicableDefaults, type HandlerDefaults } from '../../model/task/handler-defaults.ts'
-import { isHostQueue } from '../../model/task/hosts.ts'
-import type { Policy } from '../../model/task/policy.ts'
-import { handlerOf } from '../../model/task/policy-text.ts'
+import { isHostQueue } from '../../model/task/hosts/hosts.ts'
+import { applicableDefaults, type HandlerDefaults } from '../../model/task/policy/handler-defaults.ts'
+import type { Policy } from '../../model/task/policy/policy.ts'
+import { handlerOf } from '../../model/task/policy/policy-text.ts'
 
 interface QueueDefaults {
   readonly defaults: HandlerDefaults

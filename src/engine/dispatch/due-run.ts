@@ -68,12 +68,12 @@ export interface WorkerName {
 }
 
 /**
- * The `tenant` of a tail that stands for many tenants (engine/runs/backlog-overflow.ts). Such a tail keeps its turn until
+ * The `tenant` of a tail that stands for many tenants (engine/runs/backlog/backlog-overflow.ts). Such a tail keeps its turn until
  * it is detached. No real tenant contains this character.
  */
 export const OVERFLOW_TENANT = '\0'
 
-/** The tasks of one handler, priority and tenant that wait behind the queued runs (engine/runs/backlog.ts). */
+/** The tasks of one handler, priority and tenant that wait behind the queued runs (engine/runs/backlog/backlog.ts). */
 export interface QueueTail {
   readonly name: string
   readonly priority: number

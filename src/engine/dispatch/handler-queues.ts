@@ -4,10 +4,10 @@
  */
 
 import { InvariantError } from '../../errors.ts'
-import { Deque } from '../../lib/deque.ts'
-import { LastLookupCachingMap } from '../../lib/fast-maps.ts'
+import { Deque } from '../../lib/collections/deque.ts'
+import { LastLookupCachingMap } from '../../lib/collections/fast-maps.ts'
 import type { PayloadWeigher } from '../../model/task/payload-weight.ts'
-import { handlerOf } from '../../model/task/policy-text.ts'
+import { handlerOf } from '../../model/task/policy/policy-text.ts'
 import type { DueRun, HandlerQueue, OwnRunsHost, QueueTail } from './due-run.ts'
 import { RunQueue } from './run-queue.ts'
 import { WorkerGaps } from './worker-gaps.ts'

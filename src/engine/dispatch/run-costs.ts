@@ -5,7 +5,7 @@
  * The costs are only a cache. A run that is evicted and loaded again is evaluated again.
  */
 
-import { handlerOf } from '../../model/task/policy-text.ts'
+import { handlerOf } from '../../model/task/policy/policy-text.ts'
 import { NO_BYTES } from '../../model/task/record.ts'
 import type { RunCostAnswer } from '../../model/wire/run-costs.ts'
 import type { DueRun } from './due-run.ts'

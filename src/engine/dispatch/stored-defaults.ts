@@ -4,8 +4,8 @@
  */
 
 import { tryParseChecksummedJson } from '../../lib/checksum.ts'
-import { type HandlerDefaults, isHandlerDefaults } from '../../model/task/handler-defaults.ts'
-import { processLabelIn } from '../../model/task/policy-text.ts'
+import { type HandlerDefaults, isHandlerDefaults } from '../../model/task/policy/handler-defaults.ts'
+import { processLabelIn } from '../../model/task/policy/policy-text.ts'
 import { HANDLER_DEFAULTS_KEY } from '../store/keys.ts'
 import type { SharedStore } from '../store/retrying-store.ts'
 import { ValueWriter } from '../store/value-writer.ts'

@@ -13,8 +13,8 @@
  * is attached and served once.
  */
 
-import { Deque } from '../../lib/deque.ts'
-import { Heap } from '../../lib/heap.ts'
+import { Deque } from '../../lib/collections/deque.ts'
+import { Heap } from '../../lib/collections/heap.ts'
 import type { Admission } from '../limits/limits.ts'
 import { type DueRun, OVERFLOW_TENANT, type QueueTail } from './due-run.ts'
 

@@ -11,10 +11,10 @@
  */
 
 import { type ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
-import { HandleMap, LastLookupCachingMap } from '../../lib/fast-maps.ts'
-import { type HandlerDefaults, isHandlerDefaults } from '../../model/task/handler-defaults.ts'
-import { type HandlerLimit, hasComputedCost, isHandlerLimit } from '../../model/task/limits.ts'
-import { handlerOf } from '../../model/task/policy-text.ts'
+import { HandleMap, LastLookupCachingMap } from '../../lib/collections/fast-maps.ts'
+import { type HandlerLimit, hasComputedCost, isHandlerLimit } from '../../model/task/controls/limits.ts'
+import { type HandlerDefaults, isHandlerDefaults } from '../../model/task/policy/handler-defaults.ts'
+import { handlerOf } from '../../model/task/policy/policy-text.ts'
 import {
   type AttemptQuery,
   type AttemptReattachment,

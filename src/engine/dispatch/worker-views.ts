@@ -1,6 +1,6 @@
 /** Describes workers for `status()`. A process appears once, even if its handlers have threads or processes of their own. */
 
-import { handlerOf } from '../../model/task/policy-text.ts'
+import { handlerOf } from '../../model/task/policy/policy-text.ts'
 import { isBuiltInQueue } from '../../model/task/record-kind.ts'
 import type { WorkerView } from '../../model/task/views.ts'
 import type { DueRun } from './due-run.ts'

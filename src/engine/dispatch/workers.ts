@@ -3,11 +3,11 @@
  * worker is another engine, and is used only if no local worker has capacity.
  */
 
-import { isFanOutQueue } from '../../model/task/fan-out.ts'
-import { type HandlerDefaults, mergeDefaults } from '../../model/task/handler-defaults.ts'
-import { hostLabel, isHostQueue, matchingHost } from '../../model/task/hosts.ts'
-import { type HandlerLimit, strictestLimit } from '../../model/task/limits.ts'
-import { handlerOf, labelIn, processLabelIn, queueNameOf } from '../../model/task/policy-text.ts'
+import { type HandlerLimit, strictestLimit } from '../../model/task/controls/limits.ts'
+import { isFanOutQueue } from '../../model/task/hosts/fan-out.ts'
+import { hostLabel, isHostQueue, matchingHost } from '../../model/task/hosts/hosts.ts'
+import { type HandlerDefaults, mergeDefaults } from '../../model/task/policy/handler-defaults.ts'
+import { handlerOf, labelIn, processLabelIn, queueNameOf } from '../../model/task/policy/policy-text.ts'
 import { isBroadcastCallHandler, isBulkHandler } from '../../model/task/record-kind.ts'
 import { commandOf, parsedPayload } from '../../model/task/task-label.ts'
 import type { ProcessView } from '../../model/task/views.ts'

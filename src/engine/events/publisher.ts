@@ -8,10 +8,11 @@
  */
 
 import { utf8Of } from '../../lib/bytes.ts'
-import { runIdOf } from '../../model/task/ids.ts'
-import { metaField } from '../../model/task/meta.ts'
+import { runIdOf } from '../../model/task/ids/ids.ts'
+import { metaField } from '../../model/task/policy/meta.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import { isBuiltInQueue, isBulkHandler } from '../../model/task/record-kind.ts'
+import { dependencyIdsOf } from '../../model/task/schedule/when.ts'
 import {
   durationOf,
   isVisibleStep,
@@ -20,7 +21,6 @@ import {
 } from '../../model/task/steps/entries.ts'
 import { stepDisplayName } from '../../model/task/steps/keys.ts'
 import type { RunView } from '../../model/task/views.ts'
-import { dependencyIdsOf } from '../../model/task/when.ts'
 import {
   EVENTS_TOPIC,
   type EventError,

@@ -3,7 +3,7 @@
  * counted. The arrivals follow from the starts and from the change in the queue's length between two samples.
  */
 
-import { LastLookupCachingMap } from '../../lib/fast-maps.ts'
+import { LastLookupCachingMap } from '../../lib/collections/fast-maps.ts'
 
 interface Flow {
   arrived: number

@@ -1,7 +1,7 @@
 /** Decides when an instance starts an engine, and what follows the engine's failure. */
 
 import { CarillonError, type ErrorCode, invariant, isCarillonError } from '../../errors.ts'
-import { backoffMs } from '../../lib/try-again.ts'
+import { backoffMs } from '../../lib/time/try-again.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { HostedScheduler, SchedulerLauncher } from './ports.ts'

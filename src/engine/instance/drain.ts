@@ -1,10 +1,10 @@
 /** Answers the `drain` call. A scheduler without a standby moves its tasks to other schedulers. Any other instance only finishes its runs. */
 
-import { waitUntil } from '../../lib/try-again.ts'
+import { waitUntil } from '../../lib/time/try-again.ts'
 import type { CallResponses } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
+import type { Relay } from '../client/relay.ts'
 import type { Engine } from '../engine.ts'
-import type { Relay } from '../mesh/client/relay.ts'
 
 interface DrainHost {
   engine(): Engine | undefined

@@ -3,9 +3,9 @@
 import { InvariantError, isCarillonError } from '../../errors.ts'
 import { ByteReader } from '../../lib/bytes.ts'
 import { generatedAt, IdGenerator } from '../../lib/id-generator.ts'
-import { tryAgain } from '../../lib/try-again.ts'
+import { tryAgain } from '../../lib/time/try-again.ts'
 import { CALLER_BYTES, Definition } from '../../model/task/definition.ts'
-import { isStrict } from '../../model/task/policy.ts'
+import { isStrict } from '../../model/task/policy/policy.ts'
 import {
   DEFERRED_ROW_PREFIX,
   type DeferredCall,
@@ -19,8 +19,8 @@ import {
 import type { Clock } from '../../ports/clock.ts'
 import type { Inbox, InboxRow } from '../../ports/inbox.ts'
 import type { Random } from '../../ports/random.ts'
-import type { RelayInbox } from '../mesh/client/deferral.ts'
-import type { GatewaySession } from '../mesh/client/gateway-session.ts'
+import type { RelayInbox } from '../client/deferral.ts'
+import type { GatewaySession } from '../client/gateway-session.ts'
 import { DeferralMarker } from './deferral-marker.ts'
 
 interface InboxWriterHost {

@@ -4,7 +4,7 @@
  */
 
 import { shortNode } from '../../lib/text.ts'
-import { waitUntil } from '../../lib/try-again.ts'
+import { waitUntil } from '../../lib/time/try-again.ts'
 import type { MeshView, StatusView } from '../../model/task/views.ts'
 import type { InstanceState } from '../../model/wire/instances.ts'
 import type { Clock } from '../../ports/clock.ts'

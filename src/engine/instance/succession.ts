@@ -1,6 +1,6 @@
 /** Chooses the standby that takes over from a scheduler, and hands the slot over to it. */
 
-import { waitUntil } from '../../lib/try-again.ts'
+import { waitUntil } from '../../lib/time/try-again.ts'
 import type { InstanceState } from '../../model/wire/instances.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { HostedScheduler } from './ports.ts'

@@ -11,7 +11,7 @@
  */
 
 import { InvariantError } from '../../errors.ts'
-import type { LimitValues, Rate } from '../../model/task/limits.ts'
+import type { LimitValues, Rate } from '../../model/task/controls/limits.ts'
 import type { LimitKey, PermitGrant, QuotaRequest } from '../../model/wire/limits.ts'
 import type { RateUsage } from '../../model/wire/queue-load.ts'
 import { ArrivalMargin } from './arrival-margin.ts'

@@ -6,7 +6,7 @@
  * unused margin for an occasional slow one, so the average delay stays near the base margin.
  */
 
-import type { Rate } from '../../model/task/limits.ts'
+import type { Rate } from '../../model/task/controls/limits.ts'
 
 /** The base margin, as a share of the period or of one second, whichever is shorter. */
 const BASE_SHARE = 0.05

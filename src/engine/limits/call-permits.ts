@@ -1,11 +1,11 @@
 /**
  * Grants permits for single calls: limited steps, retries, `withLimit()` and runs whose cost is a function. The caller
  * reports when it begins and ends. If the caller disconnects, its permits are released and count as used. An
- * instance first gets time to claim them in a new session (mesh/client/held-permits.ts).
+ * instance first gets time to claim them in a new session (client/held-permits.ts).
  */
 
 import { CarillonError } from '../../errors.ts'
-import { checkCost, unknownLimitError } from '../../model/task/limits.ts'
+import { checkCost, unknownLimitError } from '../../model/task/controls/limits.ts'
 import type { CallRequest } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { LimitClaim, Limits } from './limits.ts'

@@ -11,9 +11,9 @@
  * - A dormant tenant is woken before a token becomes free, and when its limit changes.
  */
 
+import { Heap } from '../../lib/collections/heap.ts'
 import { hash32 } from '../../lib/hash.ts'
-import { Heap } from '../../lib/heap.ts'
-import type { Rate } from '../../model/task/limits.ts'
+import type { Rate } from '../../model/task/controls/limits.ts'
 import type { SharedStarts } from '../../model/wire/limits.ts'
 import type { RateUsage } from '../../model/wire/queue-load.ts'
 import type { LimitAllowance } from './allowance.ts'

@@ -14,9 +14,9 @@ import {
   type RateOverride,
   strictestValues,
   usesOf,
-} from '../../model/task/limits.ts'
-import type { QueueControl } from '../../model/task/queue-controls.ts'
-import { changeAt } from '../../model/task/temporary-changes.ts'
+} from '../../model/task/controls/limits.ts'
+import type { QueueControl } from '../../model/task/controls/queue-controls.ts'
+import { changeAt } from '../../model/task/controls/temporary-changes.ts'
 
 export interface NamedLimit extends HandlerLimit {
   readonly handlers: readonly string[]

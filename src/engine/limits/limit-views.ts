@@ -1,6 +1,6 @@
 /** Describes the limits of this node for `status()` and `explain()`. */
 
-import { type LimitValues, rateText } from '../../model/task/limits.ts'
+import { type LimitValues, rateText } from '../../model/task/controls/limits.ts'
 import type { LimitView } from '../../model/task/views.ts'
 import type { LimitKey } from '../../model/wire/limits.ts'
 import type { LimitAllowance } from './allowance.ts'

@@ -8,16 +8,16 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import { TimerGroup } from '../../lib/timer-group.ts'
+import { TimerGroup } from '../../lib/time/timer-group.ts'
 import {
   type HandlerLimit,
   isRateOverride,
   type LimitValues,
   type RateOverride,
-} from '../../model/task/limits.ts'
-import { handlerOf } from '../../model/task/policy-text.ts'
-import { isActive, type QueueControl } from '../../model/task/queue-controls.ts'
-import { changeAt } from '../../model/task/temporary-changes.ts'
+} from '../../model/task/controls/limits.ts'
+import { isActive, type QueueControl } from '../../model/task/controls/queue-controls.ts'
+import { changeAt } from '../../model/task/controls/temporary-changes.ts'
+import { handlerOf } from '../../model/task/policy/policy-text.ts'
 import type { LimitView } from '../../model/task/views.ts'
 import type {
   LimitCosts,

@@ -15,7 +15,7 @@
  * before it grants tokens (usage-log.ts), and its successor continues from that snapshot.
  */
 
-import { Heap } from '../../lib/heap.ts'
+import { Heap } from '../../lib/collections/heap.ts'
 import type { LimitKey, QuotaRequest, SharedStarts } from '../../model/wire/limits.ts'
 import { type AddressedGrant, PermitPool } from './permit-pool.ts'
 import { SlicedScan } from './sliced-scan.ts'

@@ -13,7 +13,7 @@
  */
 
 import { InvariantError } from '../../errors.ts'
-import { type LimitValues, type Rate, stricterLimitValues } from '../../model/task/limits.ts'
+import { type LimitValues, type Rate, stricterLimitValues } from '../../model/task/controls/limits.ts'
 import type { LimitKey, PermitGrant, QuotaRequest, SharedStarts } from '../../model/wire/limits.ts'
 import { mergeAges, RateWindow } from './rate-window.ts'
 

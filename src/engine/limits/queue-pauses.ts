@@ -3,7 +3,12 @@
  * running handlers nor other handlers that share a limit.
  */
 
-import { isActive, pauseOf, type QueueControl, type QueuePause } from '../../model/task/queue-controls.ts'
+import {
+  isActive,
+  pauseOf,
+  type QueueControl,
+  type QueuePause,
+} from '../../model/task/controls/queue-controls.ts'
 
 export class QueuePauses {
   /** The active pauses by handler and tenant. */

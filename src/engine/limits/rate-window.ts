@@ -3,7 +3,7 @@
  * after its latest start. The count is therefore never too low, and memory does not grow with the rate.
  */
 
-import type { Rate } from '../../model/task/limits.ts'
+import type { Rate } from '../../model/task/controls/limits.ts'
 
 interface Entry {
   readonly from: number

@@ -5,7 +5,7 @@
 
 import { isCarillonError, isTransientStoreError } from '../../errors.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../lib/checksum.ts'
-import { hashText } from '../../model/task/derived-ids.ts'
+import { hashText } from '../../model/task/ids/derived-ids.ts'
 import { areSharedStarts, type SharedStarts } from '../../model/wire/limits.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { PLACEHOLDER_VALUE, type StoreOp } from '../../ports/store.ts'

@@ -11,7 +11,7 @@
  */
 
 import { tryParseChecksummedJson } from '../../lib/checksum.ts'
-import { sleep } from '../../lib/try-again.ts'
+import { sleep } from '../../lib/time/try-again.ts'
 import type { MeshView } from '../../model/task/views.ts'
 import { isNewerThanOldestPeer } from '../../model/wire/capabilities.ts'
 import type { Clock } from '../../ports/clock.ts'

@@ -23,7 +23,7 @@
 
 import { CarillonError } from '../../errors.ts'
 import type { NamedNode } from '../../lib/text.ts'
-import { waitUntil } from '../../lib/try-again.ts'
+import { waitUntil } from '../../lib/time/try-again.ts'
 import type { DrainView } from '../../model/task/views.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Membership } from '../../protocols/membership/membership.ts'

@@ -16,7 +16,7 @@ import { responsesNeeded } from '../../protocols/replication/range/quorum-round.
 import type { RangeReplica } from '../../protocols/replication/range/range-replica.ts'
 import { missingDataError } from '../requests/merge-responses.ts'
 import type { LiveRun } from '../runs/live-run.ts'
-import { findStagedItems } from '../store/staged-records.ts'
+import { findStagedItems } from '../store/strict/staged-records.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { Ranges } from './ranges/ranges.ts'
 import type { CatchUpResult } from './replica-catch-up.ts'

@@ -9,7 +9,7 @@
  */
 
 import { shortNode } from '../../lib/text.ts'
-import { waitUntil } from '../../lib/try-again.ts'
+import { waitUntil } from '../../lib/time/try-again.ts'
 import { AWAITING_ADMISSION } from '../../model/wire/admission.ts'
 import type { CallResponses } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'

@@ -7,7 +7,7 @@
 
 import { CarillonError } from '../../errors.ts'
 import { shortNode } from '../../lib/text.ts'
-import { waitUntil } from '../../lib/try-again.ts'
+import { waitUntil } from '../../lib/time/try-again.ts'
 import type { CallResponses } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { OtherNodes } from './peers/fan-out.ts'

@@ -7,7 +7,7 @@
  */
 
 import { isCarillonError } from '../../errors.ts'
-import { waitUntil } from '../../lib/try-again.ts'
+import { waitUntil } from '../../lib/time/try-again.ts'
 import {
   type CallRequest,
   type CallResponses,

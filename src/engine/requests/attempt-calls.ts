@@ -8,7 +8,7 @@
  * rejected and retried.
  */
 
-import { parseRunId } from '../../model/task/ids.ts'
+import { parseRunId } from '../../model/task/ids/ids.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import { fenceText } from '../../model/task/versions.ts'
 import type { RunView } from '../../model/task/views.ts'

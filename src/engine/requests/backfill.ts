@@ -7,24 +7,24 @@
  * without jitter, and its generation is the same on every node. Its record is retained for a year after it ends. Only a
  * cancelled occurrence can be created again.
  *
- * FIFO queues control the order and concurrency (engine/runs/in-order.ts).
+ * FIFO queues control the order and concurrency (engine/runs/backlog/in-order.ts).
  */
 
 import { CarillonError } from '../../errors.ts'
 import { ByteReader, ByteWriter, utf8Of } from '../../lib/bytes.ts'
 import { Definition, writeDefinition } from '../../model/task/definition.ts'
-import { BACKFILLABLE_ID_LENGTH_MAX, backfillIdsOf, callerIdOfRun } from '../../model/task/derived-ids.ts'
+import { BACKFILLABLE_ID_LENGTH_MAX, backfillIdsOf, callerIdOfRun } from '../../model/task/ids/derived-ids.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
-import { policyText } from '../../model/task/policy.ts'
-import { withTenant } from '../../model/task/policy-text.ts'
+import { policyText } from '../../model/task/policy/policy.ts'
+import { withTenant } from '../../model/task/policy/policy-text.ts'
 import { TaskRecord } from '../../model/task/record.ts'
 import type { ScheduleExceptions } from '../../model/task/schedule/calendars/exceptions.ts'
 import { endOfDay, isDateOnly, readPastInstant } from '../../model/task/schedule/instant.ts'
 import { Jitter } from '../../model/task/schedule/jitter.ts'
 import { type Recurrence, type RecurringSchedule, zoneNameOf } from '../../model/task/schedule/schedule.ts'
+import { dependencyIdsOf } from '../../model/task/schedule/when.ts'
 import { DAY_MS } from '../../model/task/schedule/zone.ts'
 import { type BackfillView, backfillTagOf } from '../../model/task/views.ts'
-import { dependencyIdsOf } from '../../model/task/when.ts'
 import type { CallRequest, MeshCalls } from '../../model/wire/calls.ts'
 import type { Events } from '../events/events.ts'
 import type { CommitLog } from '../runs/commit-log.ts'
@@ -33,10 +33,10 @@ import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
 import { stateOf } from '../runs/views.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { hasCalendars } from './calendars.ts'
 import type { RetryRound } from './call-order.ts'
+import { hasCalendars } from './controls/calendars.ts'
 import { isOpenRemotely, notReplicatedYet } from './merge-responses.ts'
-import { notFound } from './queries.ts'
+import { notFound } from './queries/queries.ts'
 
 interface BackfillParts {
   readonly store: TaskStore<LiveRun>

@@ -11,15 +11,15 @@ import {
 import { CAPABILITIES, unsupportedVersionText } from '../../model/wire/capabilities.ts'
 import { childStateOf, parentStateOf } from '../runs/steps/family-states.ts'
 import { receiveRemoteSteps } from '../runs/steps/legacy-step-calls.ts'
-import { pauseAging } from '../store/request-log.ts'
+import { pauseAging } from '../store/requests/request-log.ts'
 import { parentRoleOf } from './actions/relatives.ts'
 import { backfill } from './backfill.ts'
 import type { RetryRound } from './call-order.ts'
 import type { CallServices, CallsParts } from './call-services.ts'
 import { type Command, toTaskId } from './change-tasks.ts'
 import { withIncidents } from './explain/incidents.ts'
-import { handleHistorySync } from './history.ts'
-import { listQueues } from './queue-list.ts'
+import { handleHistorySync } from './queries/history.ts'
+import { listQueues } from './queries/queue-list.ts'
 import type { Responder } from './results.ts'
 
 /**

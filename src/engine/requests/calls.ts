@@ -5,12 +5,12 @@
 
 import { CarillonError } from '../../errors.ts'
 import { type CallRequest, callDefinitionOf, isTaskRequest } from '../../model/wire/calls.ts'
+import { orderKeysOf } from './backup/restore.ts'
 import { type CallHandlers, callHandlers, type TableMethod } from './call-handlers.ts'
 import type { RetryRound } from './call-order.ts'
 import type { CallServices, CallsParts } from './call-services.ts'
 import { toTaskId } from './change-tasks.ts'
 import { isCommand } from './commands.ts'
-import { orderKeysOf } from './restore.ts'
 import type { Responder } from './results.ts'
 
 export class Calls {

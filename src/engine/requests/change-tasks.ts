@@ -5,7 +5,7 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import { parseRunId } from '../../model/task/ids.ts'
+import { parseRunId } from '../../model/task/ids/ids.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import { addManualRun, isExhaustedTombstone } from '../../model/task/transitions.ts'
@@ -15,7 +15,7 @@ import { type CommandParts, journal } from './actions/command-parts.ts'
 import { pause, resume } from './actions/pause.ts'
 import type { ParentRole } from './actions/relatives.ts'
 import { retry } from './actions/retry.ts'
-import { restoreInbox } from './restore-inbox.ts'
+import { restoreInbox } from './backup/restore-inbox.ts'
 import { skip } from './skip.ts'
 
 export type Command = Exclude<MethodOf<'change'>, 'change-setting' | 'backfill'>

@@ -5,11 +5,11 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import { mergeHangingRuns } from '../../model/task/hanging.ts'
-import { mergeHeldRuns } from '../../model/task/held.ts'
-import { parseRunId } from '../../model/task/ids.ts'
-import { retainedIncidents } from '../../model/task/process-incident.ts'
+import { parseRunId } from '../../model/task/ids/ids.ts'
+import { mergeHangingRuns } from '../../model/task/monitoring/hanging.ts'
+import { retainedIncidents } from '../../model/task/monitoring/process-incident.ts'
 import { isRunEnd } from '../../model/task/states.ts'
+import { mergeHeldRuns } from '../../model/task/steps/held.ts'
 import type { LimitView, MeshView, RunView, StatusView, StoreTold, TaskView } from '../../model/task/views.ts'
 import type { PeerTaskReports } from '../../model/wire/calls.ts'
 import { mergeWorkers } from '../dispatch/worker-views.ts'

@@ -1,5 +1,5 @@
 /**
- * Tells a closing client whether the owners of all tasks have received its outcomes (mesh/client/outcome-confirmation.ts).
+ * Tells a closing client whether the owners of all tasks have received its outcomes (client/outcome-confirmation.ts).
  * A scheduler on a shared database stops without waiting for the attempts on clients, so it can miss an outcome. Its successor
  * then asks the client again, which requires the client to stay.
  *
@@ -8,8 +8,8 @@
 
 import type { CallRequest, MeshCalls } from '../../model/wire/calls.ts'
 import type { MemberView } from '../../protocols/membership/view.ts'
-import type { AttemptReconciler } from '../dispatch/attempt-reconciler.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
+import type { AttemptReconciler } from '../dispatch/remote/attempt-reconciler.ts'
 
 /** The client repeats its call if a scheduler does not respond in this time. */
 const RESPONSE_TIMEOUT_MS = 1000

@@ -1,6 +1,6 @@
 /** Holds the incidents of this node's process and of its clients. */
 
-import { type ProcessIncident, retainedIncidents } from '../../model/task/process-incident.ts'
+import { type ProcessIncident, retainedIncidents } from '../../model/task/monitoring/process-incident.ts'
 import type { Explanation } from '../../model/task/views.ts'
 
 /** A run that finished this soon after its scheduled time was not affected by an incident. */

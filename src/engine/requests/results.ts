@@ -7,7 +7,7 @@
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import type { Definition } from '../../model/task/definition.ts'
-import { parseRunId } from '../../model/task/ids.ts'
+import { parseRunId } from '../../model/task/ids/ids.ts'
 import { parsedPayload, taskLabel } from '../../model/task/task-label.ts'
 import type { RunView } from '../../model/task/views.ts'
 import type { MeshCalls } from '../../model/wire/calls.ts'
@@ -23,7 +23,7 @@ import { NO_RETRY_ROUND, type RetryRound, type TaskCallSequencer } from './call-
 import { toTaskId } from './change-tasks.ts'
 import type { InboxReader } from './inbox/reader.ts'
 import { missingDataError, remoteResult } from './merge-responses.ts'
-import type { Queries } from './queries.ts'
+import type { Queries } from './queries/queries.ts'
 
 /** Receives the response to a call. It is a session or the forwarder. */
 export interface Responder {

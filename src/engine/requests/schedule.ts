@@ -6,23 +6,23 @@
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { CorruptBytes } from '../../lib/bytes.ts'
 import type { Definition } from '../../model/task/definition.ts'
-import { isStrict } from '../../model/task/policy.ts'
+import { isStrict } from '../../model/task/policy/policy.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { isBulkHandler } from '../../model/task/record-kind.ts'
 import { isTaskFinished } from '../../model/task/transitions.ts'
 import { delaysOnlyCall } from '../../model/wire/busy-owner-error.ts'
 import { isPlainTask } from '../../model/wire/inbox-row.ts'
-import { isCoalesced } from '../runs/coalescing.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
 import { notCommittedError } from '../runs/commit-log.ts'
 import type { LiveRecord } from '../runs/live-run.ts'
 import type { OwnedTask } from '../runs/ownership.ts'
-import { withExistingJitter } from '../runs/replace-definition.ts'
+import { isCoalesced } from '../runs/schedules/coalescing.ts'
+import { withExistingJitter } from '../runs/schedules/replace-definition.ts'
 import type { DefiningCall } from '../store/history/recent-results.ts'
-import { pauseAging } from '../store/request-log.ts'
-import type { RequestPacer } from '../store/request-pacer.ts'
-import { hasCalendars } from './calendars.ts'
+import { pauseAging } from '../store/requests/request-log.ts'
+import type { RequestPacer } from '../store/requests/request-pacer.ts'
 import { fifoQueueOf, orderKeysOfTask, type RetryRound, type TaskCallSequencer } from './call-order.ts'
+import { hasCalendars } from './controls/calendars.ts'
 import type { RejectedRequests } from './rejected-requests.ts'
 import { outboxReceiptIdOf, writeOutboxReceipt } from './schedule/outbox-receipts.ts'
 import { EXISTS, findRequest, REPLACED, type ScheduleResult } from './schedule/results.ts'
@@ -435,7 +435,7 @@ export interface ScheduledBatch {
   readonly results: ScheduleResults
   /** The position that must be committed before the response is sent. */
   readonly position: LogPosition
-  /** How long the response waits, because the request log is filling up (store/request-pacer.ts). */
+  /** How long the response waits, because the request log is filling up (store/requests/request-pacer.ts). */
   readonly delayMs?: number
 }
 

@@ -1,7 +1,7 @@
 /**
  * Skips occurrences of a recurring task manually. Skips are stored in a new version of the task's definition, so they
  * are persisted and replicated with it. They survive when an application schedules the task again
- * (engine/runs/replace-definition.ts).
+ * (engine/runs/schedules/replace-definition.ts).
  *
  * A skipped day is stored as a period, so it stays skipped if a deployment or a calendar changes the time of day.
  */
@@ -20,15 +20,15 @@ import {
   SKIPS_MAX,
   STORED_SKIPS_MAX,
 } from '../../model/task/schedule/skip-spans.ts'
+import { dependencyIdsOf } from '../../model/task/schedule/when.ts'
 import { checkZone, DAY_MS, INSTANT_MAX, localToInstant } from '../../model/task/schedule/zone.ts'
 import type { Skipped } from '../../model/task/views.ts'
-import { dependencyIdsOf } from '../../model/task/when.ts'
 import type { CallRequest } from '../../model/wire/calls.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
-import { isFromCompletion } from '../runs/schedule-exceptions.ts'
-import { processedUpToOf, setSkips } from '../runs/skips.ts'
+import { isFromCompletion } from '../runs/schedules/schedule-exceptions.ts'
+import { processedUpToOf, setSkips } from '../runs/schedules/skips.ts'
 import type { TaskStore } from '../store/task-store.ts'
 
 interface SkipParts {

@@ -18,7 +18,7 @@ import {
 import type { RunHistoryStore } from '../store/history/run-history.ts'
 import { onceCommitted } from './commit-log.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
-import type { MissedOccurrences } from './occurrences.ts'
+import type { MissedOccurrences } from './schedules/occurrences.ts'
 
 /** A running attempt's log lines are written only after it has run this long. Most attempts finish sooner. */
 const LIVE_WRITE_AFTER_MS = 1000

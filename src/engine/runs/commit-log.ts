@@ -5,14 +5,14 @@
  */
 
 import { CarillonError, isCarillonError, isTransientStoreError } from '../../errors.ts'
-import { LastLookupCachingMap } from '../../lib/fast-maps.ts'
-import { isStrict } from '../../model/task/policy.ts'
+import { LastLookupCachingMap } from '../../lib/collections/fast-maps.ts'
+import { isStrict } from '../../model/task/policy/policy.ts'
 import type { OwnershipPeriod, ProposalOutcome } from '../../model/task/record.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { Dot } from '../../model/task/versions.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { Events } from '../events/events.ts'
-import type { AfterSync } from '../store/journal.ts'
+import type { AfterSync } from '../store/journal/journal.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import type { OwnedTask, Ownership } from './ownership.ts'

@@ -3,7 +3,7 @@
  * a request, and cannot reject it, because its run has already ended. Other handlers continue.
  */
 
-import { handlerOf } from '../../model/task/policy-text.ts'
+import { handlerOf } from '../../model/task/policy/policy-text.ts'
 import type { Timer } from '../../ports/clock.ts'
 import type { EngineContext } from './context.ts'
 

@@ -6,10 +6,10 @@
  * The outcomes of workflows and final failures also wait here for contact with a majority (step-barrier.ts).
  */
 
-import { EarliestTimer } from '../../lib/earliest-timer.ts'
+import { EarliestTimer } from '../../lib/time/earliest-timer.ts'
 import type { OutcomeMessage } from '../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { cloneOutcome } from '../dispatch/attempt-reports.ts'
+import { cloneOutcome } from '../dispatch/remote/attempt-reports.ts'
 import type { LiveRun } from './live-run.ts'
 
 interface HeldOutcomesParts {

@@ -5,7 +5,7 @@
  * load.
  */
 
-import { Deque } from '../../lib/deque.ts'
+import { Deque } from '../../lib/collections/deque.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { LiveRun } from './live-run.ts'
 

@@ -14,12 +14,12 @@
  * - The end is journaled immediately. Callers receive the result once it is synced.
  *
  * A strict run commits a claim before it starts (lifecycle/claims.ts). In a mesh, its transitions apply to a draft
- * (engine/store/drafts.ts), and their effects wait until the change is published.
+ * (engine/store/strict/drafts.ts), and their effects wait until the change is published.
  */
 
 import { InvariantError } from '../../errors.ts'
 import type { RequestDedupEntry } from '../../model/task/change.ts'
-import { runIdOf } from '../../model/task/ids.ts'
+import { runIdOf } from '../../model/task/ids/ids.ts'
 import { NEVER, NO_BYTES } from '../../model/task/record.ts'
 import { isProtocolState } from '../../model/task/record-kind.ts'
 import type { RunEnd } from '../../model/task/states.ts'
@@ -34,9 +34,6 @@ import { wireError } from '../../model/wire/frame.ts'
 import { type AbortReason, errorText, type OutcomeMessage } from '../../model/wire/worker-protocol.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import { EventsPerSecond } from '../timers/grouping.ts'
-import { ActionCorrector } from './action-corrector.ts'
-import { ActionRecorder } from './action-recorder.ts'
-import { isCoalesced } from './coalescing.ts'
 import { DeferredStartWriter } from './lazy-starts.ts'
 import { Attempts } from './lifecycle/attempts.ts'
 import { countOutcomeForBreaker } from './lifecycle/breaker-counts.ts'
@@ -52,8 +49,11 @@ import { MissedRuns } from './lifecycle/missed-runs.ts'
 import { retryAfterFailure, retryAfterTimeout, retryOrFail } from './lifecycle/retries.ts'
 import { RunWriter } from './lifecycle/run-writer.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
-import { hasDroppableRuns, type Occurrences } from './occurrences.ts'
+import { ActionCorrector } from './repair/action-corrector.ts'
+import { ActionRecorder } from './repair/action-recorder.ts'
 import { RunEvents } from './run-events.ts'
+import { isCoalesced } from './schedules/coalescing.ts'
+import { hasDroppableRuns, type Occurrences } from './schedules/occurrences.ts'
 import { isCleanedUp } from './steps/clean-ups.ts'
 
 export class Lifecycle implements FeatureLifecycle {

@@ -3,7 +3,7 @@
 import { NEVER, Run, type TaskRecord } from '../../model/task/record.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
 import type { UnfinishedRunNotes } from '../store/history/attempt-notes.ts'
-import { clearSuspicion, crashMarkOf } from './crash-marks.ts'
+import { clearSuspicion, crashMarkOf } from './crashes/crash-marks.ts'
 
 export { isCreatedEarly, isPostponed } from '../../model/task/unstarted-runs.ts'
 

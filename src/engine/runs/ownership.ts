@@ -4,7 +4,7 @@
  */
 
 import type { CarillonError } from '../../errors.ts'
-import type { ChangeTarget } from '../store/drafts.ts'
+import type { ChangeTarget } from '../store/strict/drafts.ts'
 
 /** An existing task, or the definition of a task that is about to be created. */
 export type OwnedTask = ChangeTarget

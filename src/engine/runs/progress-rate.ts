@@ -1,6 +1,6 @@
 /** Estimates when a run will finish, from the rate of its recent progress reports. */
 
-import { fractionOf } from '../../model/task/progress.ts'
+import { fractionOf } from '../../model/task/monitoring/progress.ts'
 import type { RunView } from '../../model/task/views.ts'
 import type { LiveRun } from './live-run.ts'
 

@@ -3,7 +3,7 @@
  * event for the end of a run also waits for its commit, and comes from engine/requests/results.ts.
  */
 
-import { effectiveDueTime, type FreezeView } from '../../model/task/freeze.ts'
+import { effectiveDueTime, type FreezeView } from '../../model/task/controls/freeze.ts'
 import type { RunEnd } from '../../model/task/states.ts'
 import { isVisibleStep, type StepEntry, type VisibleStep } from '../../model/task/steps/entries.ts'
 import { NOTE, noteOf } from '../../model/task/steps/notes.ts'
@@ -11,7 +11,7 @@ import type { OutcomeMessage } from '../../model/wire/worker-protocol.ts'
 import type { Events } from '../events/events.ts'
 import { LateEvents, type LateEventsParts } from './commit-log.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
-import type { MissedOccurrences } from './occurrences.ts'
+import type { MissedOccurrences } from './schedules/occurrences.ts'
 import { runView } from './views.ts'
 
 /** The outcomes in which the handler returned or threw. */

@@ -7,24 +7,24 @@
  *   attempts continue, and this node writes their outcomes (docs/internals/replication.md, rules 4 and 15).
  * - When a remote change arrives, local attempts of runs that ended elsewhere are aborted.
  * - Attempts that a client or another node has kept resume here once they are reported, even if their start was never
- *   journaled (engine/dispatch/attempt-reconciler.ts).
+ *   journaled (engine/dispatch/remote/attempt-reconciler.ts).
  */
 
-import { isStrict } from '../../model/task/policy.ts'
+import { isStrict } from '../../model/task/policy/policy.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import { returnUnstarted } from '../../model/task/transitions.ts'
 import { fenceText, START_PREFIX_BYTES } from '../../model/task/versions.ts'
 import { attemptName } from '../../model/wire/worker-protocol.ts'
 import type { MemberView } from '../../protocols/membership/view.ts'
-import type { AttemptReconciler } from '../dispatch/attempt-reconciler.ts'
 import type { Dispatcher, RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
+import type { AttemptReconciler } from '../dispatch/remote/attempt-reconciler.ts'
 import type { ApplyResult } from '../store/change-applier.ts'
+import { nextAttemptAt, type RecordCache } from './backlog/record-cache.ts'
 import type { EngineContext } from './context.ts'
-import type { CrashSuspectTracker } from './crash-tracker.ts'
+import type { CrashSuspectTracker } from './crashes/crash-tracker.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import { continueRunning, type LiveRecord, type LiveRun } from './live-run.ts'
-import { nextAttemptAt, type RecordCache } from './record-cache.ts'
 import type { AttemptHandover } from './strict/attempt-handover.ts'
 
 export interface TakeoverParts extends EngineContext {

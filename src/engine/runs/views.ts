@@ -3,12 +3,13 @@
  * and results only here.
  */
 
-import { childGroupIdPrefix } from '../../model/task/derived-ids.ts'
-import { fromStoredPolicy } from '../../model/task/fan-out.ts'
-import { backfillSourceOf, runIdOf } from '../../model/task/ids.ts'
-import { metaField } from '../../model/task/meta.ts'
-import { DEFAULT_POLICY } from '../../model/task/policy.ts'
+import { fromStoredPolicy } from '../../model/task/hosts/fan-out.ts'
+import { childGroupIdPrefix } from '../../model/task/ids/derived-ids.ts'
+import { backfillSourceOf, runIdOf } from '../../model/task/ids/ids.ts'
+import { metaField } from '../../model/task/policy/meta.ts'
+import { DEFAULT_POLICY } from '../../model/task/policy/policy.ts'
 import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
+import { isDependencySchedule } from '../../model/task/schedule/when.ts'
 import { isRunEnd, type TaskState } from '../../model/task/states.ts'
 import { bytesOfBody, isChunked } from '../../model/task/steps/chunks.ts'
 import { storedProgress } from '../../model/task/steps/continuation.ts'
@@ -33,18 +34,17 @@ import {
   replayMismatchOf,
   waitStartNoteOf,
 } from '../../model/task/steps/notes.ts'
-import type { Steps } from '../../model/task/steps.ts'
+import type { Steps } from '../../model/task/steps/steps.ts'
 import { isTaskFinished } from '../../model/task/transitions.ts'
 import type { HoldView, RunView, StepView, TaskView } from '../../model/task/views.ts'
-import { isDependencySchedule } from '../../model/task/when.ts'
 import type { RunNotes } from '../store/history/attempt-notes.ts'
 import type { EndedRun } from '../store/history/ended-run.ts'
 import type { HistoryRun } from '../store/history/history-format.ts'
 import { taskStateOf } from '../store/history/recent-results.ts'
-import { type MarkedError, withoutCrashMark } from './crash-marks.ts'
+import { type MarkedError, withoutCrashMark } from './crashes/crash-marks.ts'
 import { isPostponed, type LiveRecord, type LiveRun } from './live-run.ts'
-import { withoutCalendarMark } from './postponed-retries.ts'
 import { progressFields } from './progress-rate.ts'
+import { withoutCalendarMark } from './schedules/postponed-retries.ts'
 
 export function stateOf(record: TaskRecord): TaskState {
   if (record.cancelled) return 'cancelled'

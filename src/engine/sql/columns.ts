@@ -1,12 +1,12 @@
 /** Converts task records and history entries to the columns of the SQL views (docs/databases/sql.md). */
 
 import type { Definition } from '../../model/task/definition.ts'
-import { runIdOf } from '../../model/task/ids.ts'
+import { runIdOf } from '../../model/task/ids/ids.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import { recordKind } from '../../model/task/record-kind.ts'
 import { deadRunOf } from '../../model/task/transitions.ts'
-import { type MarkedError, withoutCrashMark } from '../runs/crash-marks.ts'
-import { withoutCalendarMark } from '../runs/postponed-retries.ts'
+import { type MarkedError, withoutCrashMark } from '../runs/crashes/crash-marks.ts'
+import { withoutCalendarMark } from '../runs/schedules/postponed-retries.ts'
 import { parseStoredJson, storedPayloadOf } from '../runs/views.ts'
 import { queueStateOf } from '../store/counts/group.ts'
 import type { EndedRun } from '../store/history/ended-run.ts'

@@ -3,7 +3,7 @@
  * engine maintains, in the background. Those rows would otherwise look current, and outlive retention and encryption.
  */
 
-import { sleep, waitUntil } from '../../lib/try-again.ts'
+import { sleep, waitUntil } from '../../lib/time/try-again.ts'
 import type { EraseSqlRows } from '../../ports/sql-tables.ts'
 import type { Mirror } from '../config.ts'
 import type { EngineContext } from '../runs/context.ts'

@@ -4,7 +4,7 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import { sleep } from '../../lib/try-again.ts'
+import { sleep } from '../../lib/time/try-again.ts'
 import type { SqlTables } from '../../ports/sql-tables.ts'
 import type { Mirror } from '../config.ts'
 import type { EngineContext } from '../runs/context.ts'

@@ -10,8 +10,8 @@
  */
 
 import { ByteReader, tryDecode } from '../../lib/bytes.ts'
-import { Deque } from '../../lib/deque.ts'
-import { LastLookupCachingMap, LazyIndex } from '../../lib/fast-maps.ts'
+import { Deque } from '../../lib/collections/deque.ts'
+import { LastLookupCachingMap, LazyIndex } from '../../lib/collections/fast-maps.ts'
 import {
   definesTask,
   mayEndTask,

@@ -14,12 +14,12 @@
  * - `mg`: the members' starts that run a version after 0.5.0 (engine/mesh/auto-forget.ts).
  * - `mh`: the handlers' default `retry` and `timeout` (engine/dispatch/stored-defaults.ts).
  * - `mi`: recent event loop blocks and out-of-memory crashes (adapters/watchdog/incident-store.ts).
- * - `mj`: the latest time at which queued runs were waiting on a running node (engine/runs/downtime.ts).
- * - `mk`: whether the mesh has calendars (engine/requests/calendars.ts).
+ * - `mj`: the latest time at which queued runs were waiting on a running node (engine/runs/schedules/downtime.ts).
+ * - `mk`: whether the mesh has calendars (engine/requests/controls/calendars.ts).
  * - `ml<hash>`: the recent usage of a rate limit (engine/limits/usage-store.ts).
  * - `mn`: the ranges whose copies descend from a confirmed owner (engine/mesh/ranges/inherited-ranges.ts).
  * - `mo`: an upper bound on the due times of accepted `inOrder` tasks.
- * - `mp`: the queue pauses and concurrency changes (engine/requests/queue-controls.ts).
+ * - `mp`: the queue pauses and concurrency changes (engine/requests/controls/queue-controls.ts).
  * - `mt`: present if the usage of a rate limit has been stored.
  * - `mu`: present if the audit log has been used. The value is the time up to which the log was truncated.
  * - `mv`: present once the range states cover the store's early standalone boots (early-boots.ts).
@@ -39,7 +39,7 @@
  * - `r/<range>/<id>/<instant>`: the last run and the details of a finished task.
  * - `f/<partition>/<id>`: the dead letter index (dead-letters/entry.ts).
  * - `w/<process>/<list>/<entry>`: a waiting task's temporary queue entry (sorted-lists.ts).
- * - `w/<process>/<number>/<sequence>`: a FIFO sequence that has left memory (engine/runs/sequence-pages.ts).
+ * - `w/<process>/<number>/<sequence>`: a FIFO sequence that has left memory (engine/runs/backlog/sequence-pages.ts).
  * - `x/<seq>`: a corrupt journal blob that a repair skipped.
  * - `h...`: the run history (history/history-format.ts).
  * - `u...`: the audit log (audit-store.ts).

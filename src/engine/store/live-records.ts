@@ -1,6 +1,6 @@
 /** The live records in memory, by task ID. */
 
-import { IdMap } from '../../lib/id-map.ts'
+import { IdMap } from '../../lib/collections/id-map.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 
 export class LiveRecords<R extends Run> {

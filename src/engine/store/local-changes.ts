@@ -10,7 +10,7 @@ import type { ChangeWriter } from '../../model/task/change.ts'
 import type { TaskRecord } from '../../model/task/record.ts'
 import { type Dot, START_ID_BYTES, START_PREFIX_BYTES } from '../../model/task/versions.ts'
 import type { Random } from '../../ports/random.ts'
-import type { Journal } from './journal.ts'
+import type { Journal } from './journal/journal.ts'
 import type { Identity } from './meta.ts'
 
 /** The interface to replication, which numbers local changes and sends them to other replicas. */

@@ -9,7 +9,7 @@
  * A standalone store has only live records and tombstones, and does not group them by range.
  */
 
-import { LastLookupCachingMap, LazyIndex } from '../../lib/fast-maps.ts'
+import { LastLookupCachingMap, LazyIndex } from '../../lib/collections/fast-maps.ts'
 import { rangeOf } from '../../lib/hash.ts'
 import { hasEnded } from '../../model/task/merge.ts'
 import { RECURRING_OVERHEAD_BYTES } from '../../model/task/payload-weight.ts'

@@ -15,7 +15,7 @@ import {
   type Update,
 } from '../../model/task/change.ts'
 import { readDefinitionRequest } from '../../model/task/definition.ts'
-import { requestNumberOf } from '../../model/task/derived-ids.ts'
+import { requestNumberOf } from '../../model/task/ids/derived-ids.ts'
 import { mergeRun } from '../../model/task/merge.ts'
 import { Run, type TaskRecord } from '../../model/task/record.ts'
 import { isRunEnd } from '../../model/task/states.ts'
@@ -44,19 +44,18 @@ import {
   FinishedRuns,
   taskIdsOf,
 } from './deferred-changes.ts'
-import { Drafts, type DraftsHost } from './drafts.ts'
 import { EvictedEnds } from './evicted-ends.ts'
 import { type FinishedGenerations, isGenerationsPage } from './history/finished-generations.ts'
 import type { RecentResults, RecentResultsOptions } from './history/recent-results.ts'
-import type { PendingRangeDeletions } from './index-flush.ts'
-import type { IndexReader } from './index-reader.ts'
-import type { Journal } from './journal.ts'
-import { JOURNAL_ENTRY_KIND } from './journal-blob.ts'
+import type { PendingRangeDeletions } from './indexes/index-flush.ts'
+import type { IndexReader } from './indexes/index-reader.ts'
+import { ReadQuota } from './indexes/read-quota.ts'
+import type { UnflushedRecords } from './indexes/unflushed-records.ts'
+import type { Journal } from './journal/journal.ts'
+import { JOURNAL_ENTRY_KIND } from './journal/journal-blob.ts'
 import type { MeshChanges } from './local-changes.ts'
 import { type Memtable, memoryOf, RECORD_OVERHEAD_BYTES } from './memtable.ts'
-import { decodeCopiedRequests, type MeshRequestLog, recordCopiedRequests } from './mesh-request-log.ts'
 import type { Identity } from './meta.ts'
-import { ReadQuota } from './read-quota.ts'
 import { canonicalRecordString, decodeFromReplica, encodeForReplica, headOf } from './record-codec.ts'
 import { restoreDots } from './record-dots.ts'
 import {
@@ -66,7 +65,12 @@ import {
   type RecordRetentionOptions,
 } from './record-retention.ts'
 import { type PageCallback, type RecordPage, ReplicaReads } from './replica-reads.ts'
-import type { UnflushedRecords } from './unflushed-records.ts'
+import {
+  decodeCopiedRequests,
+  type MeshRequestLog,
+  recordCopiedRequests,
+} from './requests/mesh-request-log.ts'
+import { Drafts, type DraftsHost } from './strict/drafts.ts'
 
 interface MeshRecordsOptions extends RecordRetentionOptions {
   readonly history: RecentResultsOptions

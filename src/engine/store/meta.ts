@@ -11,7 +11,7 @@ import { RANGES_MAX } from '../../lib/hash.ts'
 import { Actors, START_ID_BYTES } from '../../model/task/versions.ts'
 import type { Random } from '../../ports/random.ts'
 import type { Store, StoreOp } from '../../ports/store.ts'
-import { type Actor, STORE_ID_BYTES } from './journal-blob.ts'
+import { type Actor, STORE_ID_BYTES } from './journal/journal-blob.ts'
 import {
   ABSENCES_KEY,
   AUDIT_MARKER_KEY,
@@ -88,7 +88,7 @@ export interface Identity {
   readonly inheritedRanges?: Uint8Array | undefined
 }
 
-/** The persisted registration of a client that runs handlers (engine/dispatch/attempt-reconciler.ts). */
+/** The persisted registration of a client that runs handlers (engine/dispatch/remote/attempt-reconciler.ts). */
 export interface StoredRegistration {
   readonly worker: string
   readonly handlers: readonly string[]

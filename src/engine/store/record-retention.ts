@@ -13,18 +13,18 @@
 
 import { nextCorrection } from '../../model/task/actions/corrections.ts'
 import type { Definition } from '../../model/task/definition.ts'
-import { isStrict } from '../../model/task/policy.ts'
+import { isStrict } from '../../model/task/policy/policy.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import { LATE_STEPS_NOTE } from '../../model/task/steps/notes.ts'
-import { type Steps, workflowStepsOf } from '../../model/task/steps.ts'
+import { type Steps, workflowStepsOf } from '../../model/task/steps/steps.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
 import { type ChangeApplier, CLIENT_RETRY_MS } from './change-applier.ts'
 import type { DeferredChanges } from './deferred-changes.ts'
-import type { Drafts } from './drafts.ts'
-import type { Journal } from './journal.ts'
-import { FINISHED_RUNS_ONLY, JOURNAL_ENTRY_KIND } from './journal-blob.ts'
+import type { Journal } from './journal/journal.ts'
+import { FINISHED_RUNS_ONLY, JOURNAL_ENTRY_KIND } from './journal/journal-blob.ts'
 import type { Memtable } from './memtable.ts'
+import type { Drafts } from './strict/drafts.ts'
 
 export interface RecordRetentionOptions {
   readonly requestWindowMs: number

@@ -9,18 +9,18 @@ import {
   writeRequestOnly,
   writeUpdate,
 } from '../../model/task/change.ts'
-import { isStrict } from '../../model/task/policy.ts'
+import { isStrict } from '../../model/task/policy/policy.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { Dot } from '../../model/task/versions.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { RecentResults } from './history/recent-results.ts'
-import type { Journal } from './journal.ts'
+import type { UnflushedRecords } from './indexes/unflushed-records.ts'
+import type { Journal } from './journal/journal.ts'
 import type { LocalChanges } from './local-changes.ts'
 import { inheritIndexState, type Memtable, type Tombstone } from './memtable.ts'
 import type { MeshRecords } from './mesh-records.ts'
-import type { Requests } from './request-log.ts'
-import type { UnflushedRecords } from './unflushed-records.ts'
+import type { Requests } from './requests/request-log.ts'
 
 interface RecordWriterParts<R extends Run> {
   readonly journal: Journal

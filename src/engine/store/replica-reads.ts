@@ -2,7 +2,7 @@
 
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import type { RecordHead } from '../../protocols/replication/replica-host.ts'
-import type { IndexReader } from './index-reader.ts'
+import type { IndexReader } from './indexes/index-reader.ts'
 import type { Memtable } from './memtable.ts'
 import { headOf } from './record-codec.ts'
 

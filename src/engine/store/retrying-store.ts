@@ -7,7 +7,7 @@
 
 import { CarillonError, isCarillonError, isTransientStoreError } from '../../errors.ts'
 import { withFullStop } from '../../lib/full-stop.ts'
-import { sleep } from '../../lib/try-again.ts'
+import { sleep } from '../../lib/time/try-again.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { CursorOptions, KeyRange, Store, StoreCursor, StoreOp, TextPage } from '../../ports/store.ts'
 

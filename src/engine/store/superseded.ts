@@ -1,6 +1,6 @@
 /**
  * Rebuilds generations of tasks whose changes arrive after a greater generation of the same id. The merge ignores these changes, but
- * users may have received acknowledgements for them (engine/runs/reconciliation.ts). The rebuilt records exist only in memory.
+ * users may have received acknowledgements for them (engine/runs/repair/reconciliation.ts). The rebuilt records exist only in memory.
  *
  * A range copy skips superseded generations, so a change can arrive without its creation. The record is then partial: it has only the later changes.
  */

@@ -1,12 +1,12 @@
 /** What the task store needs from the engine, and what its startup reports. */
 
 import type { CarillonError } from '../../errors.ts'
-import type { Lack } from '../../model/task/lost-changes.ts'
+import type { Lack } from '../../model/task/monitoring/lost-changes.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import type { RangeState } from '../../protocols/replication/replica-host.ts'
 import type { RunHistoryOptions } from './history/options.ts'
 import type { RecentResultsOptions } from './history/recent-results.ts'
-import type { JournalOptions } from './journal.ts'
+import type { JournalOptions } from './journal/journal.ts'
 import type { MeshRecordsHost } from './mesh-records.ts'
 
 export interface TaskStoreOptions {

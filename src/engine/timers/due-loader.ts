@@ -17,10 +17,10 @@ import { readSortableF64 } from '../../lib/bytes.ts'
 import { BEFORE_ALL_TIMES, NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { StoreCursor } from '../../ports/store.ts'
-import type { NextDueBounds } from '../store/index-bounds.ts'
+import type { NextDueBounds } from '../store/indexes/index-bounds.ts'
+import { ReadQuota } from '../store/indexes/read-quota.ts'
 import { firstDueKey, taskIdOfDueKey } from '../store/keys.ts'
 import { memoryOf } from '../store/memtable.ts'
-import { ReadQuota } from '../store/read-quota.ts'
 
 export interface DueLoaderOptions {
   /** How far ahead tasks are loaded. A longer time uses more memory but fewer cursors. */

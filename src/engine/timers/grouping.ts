@@ -3,8 +3,8 @@
  * with many such tasks starts them once per second, and lets their completions share a commit.
  */
 
-import { wholeSecondWithin } from '../../lib/earliest-timer.ts'
-import { type Policy, PRECISION_MS } from '../../model/task/policy.ts'
+import { wholeSecondWithin } from '../../lib/time/earliest-timer.ts'
+import { type Policy, PRECISION_MS } from '../../model/task/policy/policy.ts'
 import type { TaskRecord } from '../../model/task/record.ts'
 
 const SECOND_MS = 1000

@@ -7,9 +7,9 @@
  * clock, so it detects a clock jump within that time.
  */
 
-import { wholeSecondWithin } from '../../lib/earliest-timer.ts'
+import { wholeSecondWithin } from '../../lib/time/earliest-timer.ts'
 import { type PayloadWeigher, timerWeightOf } from '../../model/task/payload-weight.ts'
-import { PRECISION_MS, type Precision } from '../../model/task/policy.ts'
+import { PRECISION_MS, type Precision } from '../../model/task/policy/policy.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import { EventsPerSecond, endOfSecond, isGroupable } from './grouping.ts'

@@ -3,7 +3,7 @@
 import type { ApiCaller } from '../../api/contracts/access.ts'
 import { ALERT_OPTIONS, type AlertView } from '../../engine/alerts/options.ts'
 import { type Fields, Type } from '../../lib/json-schema.ts'
-import { ALERT_KINDS } from '../../model/task/alert.ts'
+import { ALERT_KINDS } from '../../model/task/monitoring/alert.ts'
 import { route } from '../route.ts'
 import { ACCESS_KEY_SCHEMA, CALLER, NEW_ACCESS_KEY_SCHEMA, orNull } from '../schemas/shared.ts'
 import { STATUS } from '../schemas/views.ts'

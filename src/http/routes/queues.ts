@@ -1,7 +1,7 @@
 /** The route that counts the tasks of each handler. */
 
 import { type Fields, Type } from '../../lib/json-schema.ts'
-import { type QueueView, toQueuesResponse } from '../../model/task/queues.ts'
+import { type QueueView, toQueuesResponse } from '../../model/task/controls/queues.ts'
 import { route } from '../route.ts'
 import { HANDLER_NAME_SCHEMA, orNull } from '../schemas/shared.ts'
 import { QUEUE_PAUSE } from '../schemas/views.ts'

@@ -3,7 +3,7 @@
 import '../../check-node.ts'
 import { setTimer } from '../../adapters/system/native-time.ts'
 import { createNode } from '../../api/create-node.ts'
-import type { CreateNodeOptions } from '../../api/options.ts'
+import type { CreateNodeOptions } from '../../api/options/options.ts'
 import type { DashboardHandler, DashboardOptions, Handlers, Node } from '../../api/types.ts'
 import { CarillonError } from '../../errors.ts'
 

@@ -9,7 +9,7 @@
 import { type HandlerOptions, handlerOptionsOf } from '../../api/handlers/define-handler.ts'
 import type { Node } from '../../api/types.ts'
 import { CarillonError } from '../../errors.ts'
-import { parseHandlerLimit } from '../../model/task/limits.ts'
+import { parseHandlerLimit } from '../../model/task/controls/limits.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import { checkName } from '../../model/task/options/validate.ts'
 

@@ -7,8 +7,8 @@
 
 import '../../check-node.ts'
 import { createNode } from '../../api/create-node.ts'
-import { checkHandlers } from '../../api/node-options.ts'
-import { type CreateNodeOptions, checkNodeShape } from '../../api/options.ts'
+import { checkHandlers } from '../../api/options/node-options.ts'
+import { type CreateNodeOptions, checkNodeShape } from '../../api/options/options.ts'
 import type { Handlers, Node, NoHandlers } from '../../api/types.ts'
 import { whenClosed } from '../../api/when-closed.ts'
 

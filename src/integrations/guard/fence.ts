@@ -5,8 +5,8 @@
 
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
 import { CarillonError } from '../../errors.ts'
-import { backoffMs, sleep } from '../../lib/try-again.ts'
-import { hashText } from '../../model/task/derived-ids.ts'
+import { backoffMs, sleep } from '../../lib/time/try-again.ts'
+import { hashText } from '../../model/task/ids/derived-ids.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 
 /** An object with an idempotency key, such as a handler's `run` or a step's context. */

@@ -2,11 +2,11 @@
 
 import { randomBytes } from 'node:crypto'
 import type { DefinitionInput } from '../../model/task/definition.ts'
-import { idOfKey } from '../../model/task/derived-ids.ts'
+import { idOfKey } from '../../model/task/ids/derived-ids.ts'
 import type { AnyTaskOptions, CommandOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import { defineTask, type TaskDefaults } from '../../model/task/options/validate.ts'
-import type { Dependencies } from '../../model/task/when.ts'
+import type { Dependencies } from '../../model/task/schedule/when.ts'
 import { escapeNonAscii, isSyncDatabase, run, statement, type Transaction, toPromiseApi } from './sql.ts'
 
 /** A task that `enqueue()` wrote to the outbox table. */

@@ -12,7 +12,7 @@
 
 import { monotonicNow, setTimer } from '../../adapters/system/native-time.ts'
 import { printable } from '../../lib/text.ts'
-import { backoffMs } from '../../lib/try-again.ts'
+import { backoffMs } from '../../lib/time/try-again.ts'
 import type { Timer } from '../../ports/clock.ts'
 import type { Row } from './sql.ts'
 import { IS_PENDING_SQL } from './table.ts'

@@ -10,7 +10,7 @@
  */
 
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
-import { tryAgain } from '../../lib/try-again.ts'
+import { tryAgain } from '../../lib/time/try-again.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 
 /**

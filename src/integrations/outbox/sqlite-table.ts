@@ -1,7 +1,7 @@
 /** The outbox table in SQLite. No lock is held while scheduling, because it would block all other writers. */
 
 import { NATIVE_TIME } from '../../adapters/system/native-time.ts'
-import { sleep } from '../../lib/try-again.ts'
+import { sleep } from '../../lib/time/try-again.ts'
 import { isWithinTransaction, type Row, type SyncDatabase } from './sql.ts'
 import { idsOf, OLDEST_ROWS_SQL, type OutboxTable, PENDING_IDS_SQL, type RelayRows } from './table.ts'
 

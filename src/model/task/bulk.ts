@@ -1,6 +1,6 @@
 /** The public types of bulk operations, which apply one action to every task that matches a filter. */
 
-import type { QueueState } from './queues.ts'
+import type { QueueState } from './controls/queues.ts'
 import type { ContentFilter } from './search.ts'
 import type { TaskState } from './states.ts'
 

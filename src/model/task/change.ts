@@ -43,7 +43,7 @@ import type { ActionLog } from './actions/log.ts'
 import { CALLER_BYTES, DEFINITION_BYTES_MAX, Definition, readIsPlainDefinition } from './definition.ts'
 import { listOf, Run, type TaskRecord } from './record.ts'
 import { isRunEnd, RUN_STATES, type RunState } from './states.ts'
-import { readSteps } from './steps.ts'
+import { readSteps } from './steps/steps.ts'
 import {
   type ActorCodec,
   CHANGE_AUTHOR,

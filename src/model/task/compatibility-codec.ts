@@ -9,7 +9,7 @@ import { calendarsOf, type Schedule } from './schedule/schedule.ts'
 export const RESERVED_NAME_SUFFIX = '/needs-a-newer-carillon'
 
 // --- Extended schedules use calendars, skips, an RRULE or Quartz day syntax. They are stored inside a placeholder interval, under a
-// reserved handler name. The wrapper also marks the record's `next` as a time to check, not an occurrence (engine/runs/schedule-exceptions.ts).
+// reserved handler name. The wrapper also marks the record's `next` as a time to check, not an occurrence (engine/runs/schedules/schedule-exceptions.ts).
 
 const EXTENDED_SCHEDULE_PREFIX = '{"kind":"every","from":"completion","everyMs":1,"anchor":0,"is":'
 /** Matches the Quartz day-of-month syntax in a cron pattern, such as `L-3`, `LW` or `15W`. */

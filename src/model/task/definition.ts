@@ -20,7 +20,7 @@ import {
 } from './compatibility-codec.ts'
 import { intern, parseObject } from './definition-json.ts'
 import { PAYLOAD_BYTES_MAX } from './json-value.ts'
-import { DEFAULT_POLICY, type Policy, type StoredPolicy } from './policy.ts'
+import { DEFAULT_POLICY, type Policy, type StoredPolicy } from './policy/policy.ts'
 import {
   decodeEmbeddedFields,
   decodePolicy,
@@ -30,7 +30,7 @@ import {
   type Origin,
   queueNameOf,
   traceIn,
-} from './policy-text.ts'
+} from './policy/policy-text.ts'
 import { type RecordKind, recordKind } from './record-kind.ts'
 import type { EverySchedule, Schedule } from './schedule/schedule.ts'
 

@@ -9,16 +9,16 @@
 import { ByteReader, fromBase64, utf8Of } from '../../lib/bytes.ts'
 import { asIndependentOneOff, DEFINITION_BYTES_MAX, Definition } from './definition.ts'
 import { hasEnded } from './merge.ts'
+import { isStrict } from './policy/policy.ts'
+import type { Run, TaskRecord } from './record.ts'
+import { isChunked } from './steps/chunks.ts'
 import {
   encodeInheritanceNotice,
   type InheritanceNotice,
   type LostUserAction,
   type TaskRequest,
   writeNotice,
-} from './notices.ts'
-import { isStrict } from './policy.ts'
-import type { Run, TaskRecord } from './record.ts'
-import { isChunked } from './steps/chunks.ts'
+} from './steps/notices.ts'
 
 /**
  * The revision number that marks an incomplete record of a task that lost a merge. That task's own definition is

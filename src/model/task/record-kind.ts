@@ -5,7 +5,7 @@
 
 import { NOTICE_ID_SEPARATOR } from '../../lib/hash.ts'
 import { RESERVED_NAME_SUFFIX } from './compatibility-codec.ts'
-import { isFanOutQueue } from './fan-out.ts'
+import { isFanOutQueue } from './hosts/fan-out.ts'
 
 export type RecordKind =
   | 'task'

@@ -25,7 +25,7 @@ import { type ActionLog, revisionMinOf } from './actions/log.ts'
 import type { Definition } from './definition.ts'
 import { type CountGroup, isRunEnd, type RunState } from './states.ts'
 import { isCleanUp } from './steps/notes.ts'
-import type { Steps } from './steps.ts'
+import type { Steps } from './steps/steps.ts'
 import { type Dot, SUPERSEDED_FIRST_VERSION, type Version } from './versions.ts'
 
 /** A timestamp later than all others. As a due time, it means that nothing is scheduled. */
@@ -142,7 +142,7 @@ export class TaskRecord<R extends Run = Run> {
 
   // The remaining fields are local bookkeeping. They are neither stored nor replicated.
 
-  /** The oldest journal segment with a change that is not yet flushed to the index, or 0 (engine/store/unflushed-records.ts). */
+  /** The oldest journal segment with a change that is not yet flushed to the index, or 0 (engine/store/indexes/unflushed-records.ts). */
   segment = 0
   /** The journal segment in which this process created the task, or 0 if the record was loaded or replicated. */
   createdSegment = 0
@@ -158,7 +158,7 @@ export class TaskRecord<R extends Run = Run> {
   indexedDue: number
   /** The group in which the index counts its version of the record (engine/store/counts/task-counts.ts). */
   indexedGroup: CountGroup | undefined = undefined
-  /** The key of the stored version's entry in the lane index, without the ID (engine/store/lane-index.ts). */
+  /** The key of the stored version's entry in the lane index, without the ID (engine/store/indexes/lane-index.ts). */
   indexedLane: string | undefined = undefined
   /** The record's handle in the timing wheel, or -1 if no timer is armed (engine/timers/record-timers.ts). */
   timer: number
@@ -175,7 +175,7 @@ export class TaskRecord<R extends Run = Run> {
   outbox = false
   /**
    * The period of range ownership in which this draft was made. A draft is the owner's uncommitted working copy of an
-   * at-most-once or exactly-once task (engine/store/drafts.ts). Undefined on all other records.
+   * at-most-once or exactly-once task (engine/store/strict/drafts.ts). Undefined on all other records.
    */
   tenure: OwnershipPeriod | undefined = undefined
 

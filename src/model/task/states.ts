@@ -10,7 +10,7 @@
  */
 
 import { InvariantError } from '../../errors.ts'
-import type { QueueState } from './queues.ts'
+import type { QueueState } from './controls/queues.ts'
 
 export const TASK_STATES = [
   'scheduled',

@@ -9,7 +9,7 @@
 import type { Change } from './change.ts'
 import type { Definition } from './definition.ts'
 import { hasEnded } from './merge.ts'
-import { isStrict } from './policy.ts'
+import { isStrict } from './policy/policy.ts'
 import { NEVER, type TaskRecord } from './record.ts'
 
 interface Generation {

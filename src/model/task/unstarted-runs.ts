@@ -7,7 +7,7 @@ export function isCreatedEarly({ state, startedAt, manual }: Run): boolean {
   return state === 'waiting' && startedAt === 0 && !manual
 }
 
-/** Returns true if calendars have postponed the run's first attempt (engine/runs/quiet-hours.ts). Users see such a run as queued. */
+/** Returns true if calendars have postponed the run's first attempt (engine/runs/schedules/quiet-hours.ts). Users see such a run as queued. */
 export function isPostponed(run: Run): boolean {
   return run.state === 'retrying' && run.attempt === 0 && run.body.length === 0
 }

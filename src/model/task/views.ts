@@ -3,19 +3,19 @@
  * share. Timestamps are epoch milliseconds. states.ts defines the terms.
  */
 
-import type { FreezeView } from './freeze.ts'
-import type { HandlerDefaults } from './handler-defaults.ts'
-import type { HangingRun } from './hanging.ts'
-import type { HostResult } from './host-report.ts'
-import type { Lack } from './lost-changes.ts'
-import type { Meta } from './meta.ts'
-import type { Policy } from './policy.ts'
-import type { Origin } from './policy-text.ts'
-import type { ProcessIncident } from './process-incident.ts'
-import type { QueuePause } from './queue-controls.ts'
+import type { FreezeView } from './controls/freeze.ts'
+import type { QueuePause } from './controls/queue-controls.ts'
+import type { HostResult } from './hosts/host-report.ts'
+import type { HangingRun } from './monitoring/hanging.ts'
+import type { Lack } from './monitoring/lost-changes.ts'
+import type { ProcessIncident } from './monitoring/process-incident.ts'
+import type { HandlerDefaults } from './policy/handler-defaults.ts'
+import type { Meta } from './policy/meta.ts'
+import type { Policy } from './policy/policy.ts'
+import type { Origin } from './policy/policy-text.ts'
 import type { Schedule } from './schedule/schedule.ts'
+import { isDependencySchedule } from './schedule/when.ts'
 import type { RunEnd, RunState, TaskState } from './states.ts'
-import { isDependencySchedule } from './when.ts'
 
 /** A snapshot of a task, as returned by `task()` and `tasks()`. */
 export interface TaskView {

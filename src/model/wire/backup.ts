@@ -1,8 +1,8 @@
-/** The messages of a backup (engine/requests/backup-cut.ts) and of a restore. */
+/** The messages of a backup (engine/requests/backup/backup-cut.ts) and of a restore. */
 
-import type { ChildNotice } from '../task/notices.ts'
+import type { Completion } from '../task/schedule/when-periods.ts'
+import type { ChildNotice } from '../task/steps/notices.ts'
 import type { TaskView } from '../task/views.ts'
-import type { Completion } from '../task/when-periods.ts'
 import type { CopiedRuns } from './history.ts'
 
 /** A set of mutually consistent snapshots, one on each node that owns ranges. */

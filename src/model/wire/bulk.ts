@@ -1,7 +1,7 @@
 /** The messages of bulk operations: the `scan-tasks` call, and the condition that makes a change safe to repeat. */
 
 import type { BulkAction, BulkFilter } from '../task/bulk.ts'
-import type { FailureGroup } from '../task/failure-groups.ts'
+import type { FailureGroup } from '../task/failures/failure-groups.ts'
 
 /** A point in time by the owners' clocks, as a hybrid logical clock timestamp and in epoch ms. */
 export interface Cutoff {

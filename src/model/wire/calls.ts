@@ -8,20 +8,20 @@ import type { CarillonError } from '../../errors.ts'
 import { CorruptBytes } from '../../lib/bytes.ts'
 import type { BulkFilter } from '../task/bulk.ts'
 import { decodeCall } from '../task/compatibility-codec.ts'
-import type { FamilyState } from '../task/family.ts'
 import {
   type FreezeProgress,
   type FreezeState,
   type FreezeView,
   isFreezeState,
   type Thawed,
-} from '../task/freeze.ts'
-import { isProcessIncident } from '../task/process-incident.ts'
-import { areQueueControls, isControlChange, type QueueControl } from '../task/queue-controls.ts'
-import type { CollectedQueues, NodeQueues, QueuesResponse } from '../task/queues.ts'
-import type { Disownment } from '../task/relatives.ts'
-import type { RunForecast } from '../task/run-forecast.ts'
+} from '../task/controls/freeze.ts'
+import { areQueueControls, isControlChange, type QueueControl } from '../task/controls/queue-controls.ts'
+import type { CollectedQueues, NodeQueues, QueuesResponse } from '../task/controls/queues.ts'
+import { isProcessIncident } from '../task/monitoring/process-incident.ts'
+import type { RunForecast } from '../task/monitoring/run-forecast.ts'
 import type { ContentFilter, RunSearchPage, TaskSearchPage } from '../task/search.ts'
+import type { FamilyState } from '../task/steps/family.ts'
+import type { Disownment } from '../task/steps/relatives.ts'
 import type { TimedOutVerdict } from '../task/steps/timed-out.ts'
 import type {
   BackfillView,
@@ -362,7 +362,7 @@ export const CALLS = {
     answer<EmptyResponse>(),
   ),
 
-  // --- Backups (engine/requests/backup-cut.ts). `backup` is the ID that `backup-open` returned.
+  // --- Backups (engine/requests/backup/backup-cut.ts). `backup` is the ID that `backup-open` returned.
   'backup-open': defineListCall({}, answer<BackupSnapshotSet>()),
   'backup-read': defineNodeCall(
     { backup: isString, node: isString, after: PAGINATION_FIELDS.after, piece: optional(isString) },
@@ -1074,7 +1074,7 @@ interface NodeFreeze {
   readonly runs: readonly string[]
 }
 
-/** Handles the freeze calls (engine/requests/freeze.ts). */
+/** Handles the freeze calls (engine/requests/controls/freeze.ts). */
 export interface FreezeCalls {
   readonly view: FreezeView | undefined
   readonly latest: FreezeView | undefined

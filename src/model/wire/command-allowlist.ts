@@ -5,8 +5,8 @@
  */
 
 import { hash64Hex } from '../../lib/hash.ts'
-import { isFanOutQueue } from '../task/fan-out.ts'
-import { handlerOf } from '../task/policy-text.ts'
+import { isFanOutQueue } from '../task/hosts/fan-out.ts'
+import { handlerOf } from '../task/policy/policy-text.ts'
 
 export const COMMAND_HANDLER = 'command'
 /** Larger allowlists are not announced, so their workers receive every command. */

@@ -13,7 +13,7 @@
  */
 
 import { CorruptBytes } from '../../lib/bytes.ts'
-import type { Meta } from '../task/meta.ts'
+import type { Meta } from '../task/policy/meta.ts'
 import type { RunEnd } from '../task/states.ts'
 import type { StepView } from '../task/views.ts'
 

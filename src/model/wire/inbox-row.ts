@@ -10,7 +10,7 @@
 import { ByteReader, ByteWriter, CorruptBytes, readHex, tryDecode, writeHex } from '../../lib/bytes.ts'
 import { addChecksum, verifyChecksum } from '../../lib/checksum.ts'
 import { CALLER_BYTES, Definition } from '../task/definition.ts'
-import type { Policy } from '../task/policy.ts'
+import type { Policy } from '../task/policy/policy.ts'
 import type { ChangeRequest } from './calls.ts'
 
 const PLAIN_FORMAT = 1

@@ -4,7 +4,7 @@
  * nodes arrive in order.
  */
 
-import { isLimitValues, type LimitValues } from '../task/limits.ts'
+import { isLimitValues, type LimitValues } from '../task/controls/limits.ts'
 import { isCount } from './frame.ts'
 
 /** Identifies a limit, or one tenant's part of it. The tenant '' stands for runs without a tenant. */

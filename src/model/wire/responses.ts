@@ -6,10 +6,10 @@
  * shapes against responses recorded from each supported release.
  */
 
-import { type FreezeState, isFreezeState } from '../task/freeze.ts'
-import { isProcessIncident } from '../task/process-incident.ts'
-import { areQueueControls, type QueueControl } from '../task/queue-controls.ts'
-import { DISOWNMENTS } from '../task/relatives.ts'
+import { type FreezeState, isFreezeState } from '../task/controls/freeze.ts'
+import { areQueueControls, type QueueControl } from '../task/controls/queue-controls.ts'
+import { isProcessIncident } from '../task/monitoring/process-incident.ts'
+import { DISOWNMENTS } from '../task/steps/relatives.ts'
 import { TIMED_OUT_VERDICTS } from '../task/steps/timed-out.ts'
 import { isAuditPosition, isStoredAuditEntry } from './audit.ts'
 import {

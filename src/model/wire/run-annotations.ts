@@ -2,7 +2,7 @@
 
 import { type ByteReader, type ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import { JSON_BYTES_MAX } from '../task/definition.ts'
-import { TENANT_BYTES_MAX } from '../task/policy-text.ts'
+import { TENANT_BYTES_MAX } from '../task/policy/policy-text.ts'
 import { ITEMS_PER_MESSAGE_MAX, MESSAGE } from './frame.ts'
 import type { RunMessage } from './worker-protocol.ts'
 

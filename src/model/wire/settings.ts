@@ -3,8 +3,8 @@
  * stored as the payload of a hidden, permanently paused task, so it reuses task storage, replication and failover. The
  * task's ID starts with a reserved character, and lists, counts and events exclude it.
  *
- * To add a setting, put its name in SETTING_NAMES. The application thread uses `client.settings` (api/settings.ts), and
- * the engine uses `engine.requests.settings` (engine/requests/settings.ts).
+ * To add a setting, put its name in SETTING_NAMES. The application thread uses `client.settings` (api/settings/settings.ts), and
+ * the engine uses `engine.requests.settings` (engine/requests/controls/settings.ts).
  *
  * An entry is changed by compare-and-set. Both sides of a partition may make changes, so settings are merged entry by
  * entry. If both sides changed an entry, the higher generation wins, and then the higher change count. A node that has

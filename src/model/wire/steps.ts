@@ -23,7 +23,7 @@ import {
   writeEntries,
 } from '../task/steps/entries.ts'
 import { isCleanUp, NOTE, noteEntry } from '../task/steps/notes.ts'
-import { readSteps, Steps } from '../task/steps.ts'
+import { readSteps, Steps } from '../task/steps/steps.ts'
 import { FOLLOW_UPS_MAX } from './worker-protocol.ts'
 
 /** The maximum size of a message, in bytes. */

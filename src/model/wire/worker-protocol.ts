@@ -9,10 +9,10 @@
 
 import { type ByteReader, type ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import { jsonByteLength, truncateMiddle } from '../../lib/text.ts'
+import type { HandlerLimit } from '../task/controls/limits.ts'
 import { DEFINITION_BYTES_MAX } from '../task/definition.ts'
-import type { HandlerDefaults } from '../task/handler-defaults.ts'
 import { PAYLOAD_BYTES_MAX } from '../task/json-value.ts'
-import type { HandlerLimit } from '../task/limits.ts'
+import type { HandlerDefaults } from '../task/policy/handler-defaults.ts'
 import { STEPS_RECORD_BYTES_MAX } from '../task/steps/entries.ts'
 import type { ClientRegistration } from './attempt-reconciliation.ts'
 import type { AnnouncedAllowlists } from './command-allowlist.ts'

@@ -11,8 +11,8 @@
  */
 
 import { CarillonError, InvariantError } from '../../errors.ts'
-import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import { RANGES_MAX } from '../../lib/hash.ts'
+import { EarliestTimer } from '../../lib/time/earliest-timer.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { EpochService } from './epoch-service.ts'
 import { type CommitWatermarks, type EpochResult, type EpochStep, IMPLIED_MARK } from './epochs.ts'

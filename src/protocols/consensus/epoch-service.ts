@@ -5,7 +5,6 @@
  */
 
 import { ByteReader, CorruptBytes } from '../../lib/bytes.ts'
-import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import {
   bool,
   decode,
@@ -22,6 +21,7 @@ import {
   type ValueOf,
   varuint,
 } from '../../lib/layout.ts'
+import { EarliestTimer } from '../../lib/time/earliest-timer.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { Store } from '../../ports/store.ts'

@@ -7,7 +7,6 @@
  */
 
 import { ByteReader, ByteWriter } from '../../lib/bytes.ts'
-import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import {
   decode,
   type Layout,
@@ -17,6 +16,7 @@ import {
   type ValueOf,
   varuint,
 } from '../../lib/layout.ts'
+import { EarliestTimer } from '../../lib/time/earliest-timer.ts'
 import type { KnownVoters } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'

@@ -4,7 +4,7 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import { waitUntil } from '../../lib/try-again.ts'
+import { waitUntil } from '../../lib/time/try-again.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Gossip } from './gossip.ts'
 import type { Members } from './members.ts'

@@ -5,7 +5,7 @@
  * In general, shorter times detect failures sooner but cause more false positives.
  */
 
-import { EarliestTimer } from '../../lib/earliest-timer.ts'
+import { EarliestTimer } from '../../lib/time/earliest-timer.ts'
 import type { Clock } from '../../ports/clock.ts'
 
 export interface Timings {

@@ -1,6 +1,6 @@
 /** Tracks the directly connected nodes, and queues relay messages for those whose `calls` channel has no credit. */
 
-import { Deque } from '../../lib/deque.ts'
+import { Deque } from '../../lib/collections/deque.ts'
 import type { Network } from '../../ports/network.ts'
 import { encodeRelayMessage, type RelayMessage } from './messages.ts'
 

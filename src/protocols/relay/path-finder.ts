@@ -3,7 +3,7 @@
  * A probe that arrives has shown that both hops work. A fully connected mesh sends no probes and needs no timer.
  */
 
-import { EarliestTimer } from '../../lib/earliest-timer.ts'
+import { EarliestTimer } from '../../lib/time/earliest-timer.ts'
 import type { Clock } from '../../ports/clock.ts'
 
 /** The time that a direct dial gets before the search begins. */

@@ -12,7 +12,7 @@
  * queue is acknowledged, so the remaining changes are not examined.
  */
 
-import { upperBound } from '../../lib/upper-bound.ts'
+import { upperBound } from '../../lib/collections/upper-bound.ts'
 import type { Dot } from '../../model/task/versions.ts'
 import type { Replica } from './range/replica.ts'
 import type { VersionVector } from './version-vector.ts'

@@ -5,8 +5,8 @@
  */
 
 import { InvariantError, invariant } from '../../errors.ts'
-import { wholeSecondWithin } from '../../lib/earliest-timer.ts'
-import { LastLookupCachingMap } from '../../lib/fast-maps.ts'
+import { LastLookupCachingMap } from '../../lib/collections/fast-maps.ts'
+import { wholeSecondWithin } from '../../lib/time/earliest-timer.ts'
 import type { Dot } from '../../model/task/versions.ts'
 import { type AckCallback, type AckLevel, isChangeReplicated } from './acknowledgements.ts'
 import { BatchWriter } from './change-batch.ts'

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { text as textOf } from 'node:stream/consumers'
 import { expect, onTestFinished, test } from 'vitest'
 import { deliverAlert } from '../../../src/adapters/alerts/alert-delivery.ts'
-import type { AlertMessage } from '../../../src/model/task/alert.ts'
+import type { AlertMessage } from '../../../src/model/task/monitoring/alert.ts'
 import { isPosix } from '../../support/platform.ts'
 
 const message = (text: string): AlertMessage => ({

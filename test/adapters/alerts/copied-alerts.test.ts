@@ -1,6 +1,6 @@
 import { expect, test, vi } from 'vitest'
 import { muteCopiedAlerts } from '../../../src/adapters/alerts/copied-alerts.ts'
-import { DEFAULT_ALERT } from '../../../src/model/task/alert.ts'
+import { DEFAULT_ALERT } from '../../../src/model/task/monitoring/alert.ts'
 import { applyEntryChange, NO_SETTING, settingText } from '../../../src/model/wire/settings.ts'
 
 test('a copy logs an inherited alert instead of sending it, until the alert is set again', async () => {

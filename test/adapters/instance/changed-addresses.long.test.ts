@@ -3,7 +3,7 @@
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { type InstanceData, openInstance } from '../../../src/adapters/instance/open-instance.ts'
 import { Libp2pNetwork } from '../../../src/adapters/network/libp2p-network.ts'
-import { meshSettings } from '../../../src/api/mesh-options.ts'
+import { meshSettings } from '../../../src/api/options/mesh-options.ts'
 import { CarillonError } from '../../../src/errors.ts'
 import { hasPostgres, PostgresServer } from '../../support/postgres-server.ts'
 

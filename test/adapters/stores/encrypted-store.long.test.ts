@@ -5,7 +5,7 @@ import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
-import type { CreateNodeOptions } from '../../../src/api/options.ts'
+import type { CreateNodeOptions } from '../../../src/api/options/options.ts'
 import type { Handlers, Node } from '../../../src/api/types.ts'
 import { createNode } from '../../../src/index.ts'
 import { hasPostgres, PostgresServer } from '../../support/postgres-server.ts'

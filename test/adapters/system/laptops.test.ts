@@ -12,7 +12,7 @@ import { shellQuote } from '../../../src/cli/context.ts'
 import { checkDataDirectory } from '../../../src/cli/doctor/data-checks.ts'
 import { quoteShellWord } from '../../../src/cli/imports/reading.ts'
 import { createNode } from '../../../src/index.ts'
-import { resumeAdvice } from '../../../src/model/task/queue-controls.ts'
+import { resumeAdvice } from '../../../src/model/task/controls/queue-controls.ts'
 
 const { platform } = process
 const setPlatform = (value: string) => Object.defineProperty(process, 'platform', { value })

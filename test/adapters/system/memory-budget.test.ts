@@ -1,6 +1,6 @@
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { memoryBudget } from '../../../src/adapters/system/memory-budget.ts'
-import { parseMaxMemory } from '../../../src/api/node-options.ts'
+import { parseMaxMemory } from '../../../src/api/options/node-options.ts'
 
 const MIB = 1024 * 1024
 

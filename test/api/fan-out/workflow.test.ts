@@ -4,7 +4,7 @@ import { PLAN_STEP, planFanOut } from '../../../src/api/fan-out/plan.ts'
 import { FanOutWorkflow } from '../../../src/api/fan-out/workflow.ts'
 import { serializeThrown } from '../../../src/api/handlers/run-errors.ts'
 import type { Run } from '../../../src/index.ts'
-import { labelsOfNamedProcess } from '../../../src/model/task/hosts.ts'
+import { labelsOfNamedProcess } from '../../../src/model/task/hosts/hosts.ts'
 import { ERROR_BYTES_MAX, errorText } from '../../../src/model/wire/worker-protocol.ts'
 
 /** Replays a run whose plan has this many hosts, all of which fail. */

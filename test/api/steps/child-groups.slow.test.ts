@@ -3,7 +3,7 @@
 import { expect, test } from 'vitest'
 import { ChildGroups, parseChildrenOptions } from '../../../src/api/steps/child-groups.ts'
 import { STEP_ENTRY_DEFAULTS, type StepEntry } from '../../../src/model/task/steps/entries.ts'
-import { Steps } from '../../../src/model/task/steps.ts'
+import { Steps } from '../../../src/model/task/steps/steps.ts'
 
 const host = { id: 'a@1', fingerprint: 'me', child: () => new Uint8Array(0) }
 const wanted = Buffer.from(JSON.stringify({ count: 2, prefix: 'a@1/c0.1.', mode: 'all' }))

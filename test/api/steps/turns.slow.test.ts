@@ -6,7 +6,7 @@ import { RunSteps } from '../../../src/api/steps/run-steps.ts'
 import type { StepsHost } from '../../../src/api/steps/step-options.ts'
 import { jsonBody, STEP_ENTRY_DEFAULTS, type StepEntry } from '../../../src/model/task/steps/entries.ts'
 import { CALL_NOTE_PREFIX, isWaitStartNote } from '../../../src/model/task/steps/notes.ts'
-import { Steps } from '../../../src/model/task/steps.ts'
+import { Steps } from '../../../src/model/task/steps/steps.ts'
 import { decodeSteps, encodeStepUpdate } from '../../../src/model/wire/steps.ts'
 
 function attempt(known?: Steps) {

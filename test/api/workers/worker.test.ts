@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, test } from 'vitest'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
-import { EngineLink } from '../../../src/api/engine-link.ts'
+import { EngineLink } from '../../../src/api/calls/engine-link.ts'
 import { type AnyHandler, InlineExecutor } from '../../../src/api/handlers/inline-executor.ts'
 import type { Executor, ExecutorHost, HandlerRun } from '../../../src/api/handlers/run.ts'
 import { Worker } from '../../../src/api/workers/worker.ts'

@@ -14,7 +14,7 @@ import {
   outageOf,
 } from '../../../src/engine/alerts/rules.ts'
 import { RunTotals } from '../../../src/engine/events/events.ts'
-import { DEFAULT_ALERT } from '../../../src/model/task/alert.ts'
+import { DEFAULT_ALERT } from '../../../src/model/task/monitoring/alert.ts'
 import type { StatusView } from '../../../src/model/task/views.ts'
 
 const STARTED = 1e12

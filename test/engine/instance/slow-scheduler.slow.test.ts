@@ -2,8 +2,8 @@
 
 import { beforeAll, describe, expect, test, vi } from 'vitest'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
-import { Relay } from '../../../src/engine/mesh/client/relay.ts'
-import { OrderHorizon } from '../../../src/engine/runs/order-horizon.ts'
+import { Relay } from '../../../src/engine/client/relay.ts'
+import { OrderHorizon } from '../../../src/engine/runs/backlog/order-horizon.ts'
 import { RetryingStore } from '../../../src/engine/store/retrying-store.ts'
 import { loadModules, type Member, onSharedDatabase, type SharedDatabase } from './shared-database.ts'
 

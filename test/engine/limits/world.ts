@@ -9,7 +9,7 @@ import { Limits } from '../../../src/engine/limits/limits.ts'
 import type { Permit } from '../../../src/engine/limits/permit.ts'
 import { LEASE_MS } from '../../../src/engine/limits/permit-coordinator.ts'
 import { missingMajority } from '../../../src/engine/mesh/ranges/majority.ts'
-import type { HandlerLimit } from '../../../src/model/task/limits.ts'
+import type { HandlerLimit } from '../../../src/model/task/controls/limits.ts'
 import type { PermitsRequest } from '../../../src/model/wire/limits.ts'
 import { ManualClock } from '../dispatch/fixture.ts'
 

@@ -2,9 +2,9 @@
 
 import { expect, test, vi } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
-import { OrderHorizon } from '../../../src/engine/runs/order-horizon.ts'
+import { OrderHorizon } from '../../../src/engine/runs/backlog/order-horizon.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
-import { rangeOfSequence } from '../../../src/model/task/ids.ts'
+import { rangeOfSequence } from '../../../src/model/task/ids/ids.ts'
 import { RANGES } from './fixture.ts'
 import { EXACTLY_ONCE, idsOf, StrictFixture } from './strict-fixture.ts'
 

@@ -2,7 +2,7 @@
 
 import { expect, test, vi } from 'vitest'
 import { VersionGate } from '../../../src/engine/mesh/peers/version-gate.ts'
-import { restore } from '../../../src/engine/requests/restore.ts'
+import { restore } from '../../../src/engine/requests/backup/restore.ts'
 import { EXACTLY_ONCE, StrictFixture } from './strict-fixture.ts'
 
 test.each([

@@ -2,7 +2,7 @@
 
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { RunCosts } from '../../../src/engine/dispatch/run-costs.ts'
-import { Recovery } from '../../../src/engine/runs/crash-recovery.ts'
+import { Recovery } from '../../../src/engine/runs/crashes/crash-recovery.ts'
 import { type FixtureNode, MeshFixture } from './fixture.ts'
 
 test.each(['at-least-once', 'at-most-once', 'exactly-once'] as const)(

@@ -1,5 +1,8 @@
 import { expect, onTestFinished, test } from 'vitest'
-import { CALLER_MEMORY_BYTES, IDLE_CALLER_RETENTION_WINDOWS } from '../../../src/engine/store/request-log.ts'
+import {
+  CALLER_MEMORY_BYTES,
+  IDLE_CALLER_RETENTION_WINDOWS,
+} from '../../../src/engine/store/requests/request-log.ts'
 import { MeshFixture } from './fixture.ts'
 
 test('a chain of follow-ups waits while the request log is full, and other handlers continue', async () => {

@@ -1,7 +1,7 @@
 /** `mesh.forgetAfter` removes dead members automatically, but only if no data can be lost. */
 
 import { afterEach, expect, test, vi } from 'vitest'
-import { meshSettings } from '../../../src/api/mesh-options.ts'
+import { meshSettings } from '../../../src/api/options/mesh-options.ts'
 import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
 import { AutoForget, type HealthReport, isSafeToForget } from '../../../src/engine/mesh/auto-forget.ts'
 import type { MemberView } from '../../../src/protocols/membership/view.ts'

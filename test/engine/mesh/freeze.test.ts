@@ -1,7 +1,7 @@
 /** New members lose the only member that knows whether the mesh is frozen. */
 
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { Freeze } from '../../../src/engine/requests/freeze.ts'
+import { Freeze } from '../../../src/engine/requests/controls/freeze.ts'
 import { type FixtureNode, MeshFixture } from './fixture.ts'
 
 test.each(['that member', 'a thaw', 'that member, after a restart'])(

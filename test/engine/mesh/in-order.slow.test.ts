@@ -2,7 +2,7 @@
 
 import { afterEach, expect, test } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
-import { findIdInSlot, hashSlotOfSequence } from '../../../src/model/task/ids.ts'
+import { findIdInSlot, hashSlotOfSequence } from '../../../src/model/task/ids/ids.ts'
 import { type FixtureNode, MeshFixture } from './fixture.ts'
 
 let bed: MeshFixture

@@ -1,7 +1,7 @@
 /** Tests grouped low-precision tasks in a mesh, whose replicas must not mistake the delay for a failed owner. */
 
 import { afterEach, expect, test } from 'vitest'
-import type { Guarantee } from '../../../src/model/task/policy.ts'
+import type { Guarantee } from '../../../src/model/task/policy/policy.ts'
 import { BEGAN_AT, type FixtureNode, MeshFixture } from './fixture.ts'
 
 const COUNT = 600

@@ -1,7 +1,7 @@
 /** Tests which runs are suspects after a node crash. */
 
 import { expect, test } from 'vitest'
-import { CrashSuspectTracker } from '../../../src/engine/runs/crash-tracker.ts'
+import { CrashSuspectTracker } from '../../../src/engine/runs/crashes/crash-tracker.ts'
 import { BEGAN_AT, type FixtureNode, MeshFixture } from './fixture.ts'
 
 /**

@@ -2,7 +2,7 @@
 
 import { expect, test } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
-import { NO_TASKS, totalCounts } from '../../../src/model/task/queues.ts'
+import { NO_TASKS, totalCounts } from '../../../src/model/task/controls/queues.ts'
 import { EXACTLY_ONCE, StrictFixture } from './strict-fixture.ts'
 
 const OPTIONS = {

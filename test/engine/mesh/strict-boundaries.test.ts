@@ -5,7 +5,7 @@ import { ResultChunks } from '../../../src/engine/runs/steps/result-chunks.ts'
 import { ByteWriter } from '../../../src/lib/bytes.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { CALLER_BYTES, writeDefinition } from '../../../src/model/task/definition.ts'
-import { policyText } from '../../../src/model/task/policy.ts'
+import { policyText } from '../../../src/model/task/policy/policy.ts'
 import { RANGES } from './fixture.ts'
 import { EXACTLY_ONCE, idsOf, StrictFixture } from './strict-fixture.ts'
 

@@ -2,7 +2,7 @@
 
 import { expect, test } from 'vitest'
 import { encodeReport } from '../../../src/engine/runs/strict/report.ts'
-import { writeStagedItem } from '../../../src/engine/store/staged-records.ts'
+import { writeStagedItem } from '../../../src/engine/store/strict/staged-records.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { RANGES } from './fixture.ts'
 import { EXACTLY_ONCE, StrictFixture } from './strict-fixture.ts'

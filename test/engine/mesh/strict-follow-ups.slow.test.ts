@@ -2,7 +2,7 @@
 
 import { expect, test, vi } from 'vitest'
 import { FollowUps } from '../../../src/engine/requests/schedule/follow-ups.ts'
-import { MeshRequestLog } from '../../../src/engine/store/mesh-request-log.ts'
+import { MeshRequestLog } from '../../../src/engine/store/requests/mesh-request-log.ts'
 import { TaskStore } from '../../../src/engine/store/task-store.ts'
 import { AT_MOST_ONCE, EXACTLY_ONCE, StrictFixture } from './strict-fixture.ts'
 

@@ -1,7 +1,7 @@
 /** A bug in the commit protocol stops the node before it applies or acknowledges a change. */
 
 import { expect, test, vi } from 'vitest'
-import { Drafts } from '../../../src/engine/store/drafts.ts'
+import { Drafts } from '../../../src/engine/store/strict/drafts.ts'
 import { EpochHolder } from '../../../src/protocols/consensus/epoch-holder.ts'
 import { EpochService } from '../../../src/protocols/consensus/epoch-service.ts'
 import { EXACTLY_ONCE, StrictFixture } from './strict-fixture.ts'

@@ -1,5 +1,5 @@
 import { expect, onTestFinished, test } from 'vitest'
-import { OUTBOX_CALL_META_KEY } from '../../../src/model/task/meta.ts'
+import { OUTBOX_CALL_META_KEY } from '../../../src/model/task/policy/meta.ts'
 import { listed, NodeFixture, SHORT_SEGMENTS } from '../../node/fixture.ts'
 import { MeshFixture } from '../mesh/fixture.ts'
 

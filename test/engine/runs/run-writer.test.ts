@@ -2,7 +2,7 @@ import { expect, test, vi } from 'vitest'
 import type { RunContext } from '../../../src/engine/runs/lifecycle/host.ts'
 import { RunWriter } from '../../../src/engine/runs/lifecycle/run-writer.ts'
 import { type LiveRecord, LiveRun } from '../../../src/engine/runs/live-run.ts'
-import { Steps } from '../../../src/model/task/steps.ts'
+import { Steps } from '../../../src/model/task/steps/steps.ts'
 
 test('a superseded attempt is journaled only if it has steps', () => {
   const updated = vi.fn()

@@ -15,11 +15,11 @@ import {
   JOURNAL_ENTRY_KIND,
   openBlob,
   sealBlob,
-} from '../../../src/engine/store/journal-blob.ts'
+} from '../../../src/engine/store/journal/journal-blob.ts'
 import { META_KEY } from '../../../src/engine/store/keys.ts'
 import { encodeMeta, registerBoot } from '../../../src/engine/store/meta.ts'
 import { decodeSnapshot, encodeSnapshot } from '../../../src/engine/store/record-codec.ts'
-import { RequestLog } from '../../../src/engine/store/request-log.ts'
+import { RequestLog } from '../../../src/engine/store/requests/request-log.ts'
 import { isCarillonError } from '../../../src/errors.ts'
 import { ByteWriter, CorruptBytes } from '../../../src/lib/bytes.ts'
 import { crc32, parseChecksummedJson, toChecksummedJson } from '../../../src/lib/checksum.ts'

@@ -1,7 +1,7 @@
 /** A lazy journal entry has no waiting caller, so it waits briefly to share a write with other entries. */
 
 import { beforeEach, expect, test } from 'vitest'
-import type { Journal } from '../../../src/engine/store/journal.ts'
+import type { Journal } from '../../../src/engine/store/journal/journal.ts'
 import { OPTIONS, StoreFixture } from './fixture.ts'
 
 const { lazyMs } = OPTIONS.journal

@@ -15,14 +15,14 @@ import {
   JOURNAL_ENTRY_KIND,
   openBlob,
   sealBlob,
-} from '../../../src/engine/store/journal-blob.ts'
+} from '../../../src/engine/store/journal/journal-blob.ts'
+import { type ReplayResult, replay } from '../../../src/engine/store/journal/replay.ts'
+import { StandaloneBlobReader } from '../../../src/engine/store/journal/replay-standalone.ts'
 import { corruptBlobKey, journalKey, taskKey } from '../../../src/engine/store/keys.ts'
 import { Memtable } from '../../../src/engine/store/memtable.ts'
 import { type Identity, registerBoot } from '../../../src/engine/store/meta.ts'
 import { decodeSnapshot, encodeSnapshot } from '../../../src/engine/store/record-codec.ts'
-import { type ReplayResult, replay } from '../../../src/engine/store/replay.ts'
-import { StandaloneBlobReader } from '../../../src/engine/store/replay-standalone.ts'
-import { RequestLog } from '../../../src/engine/store/request-log.ts'
+import { RequestLog } from '../../../src/engine/store/requests/request-log.ts'
 import { ByteWriter, CorruptBytes } from '../../../src/lib/bytes.ts'
 import { writeCreated, writeUpdate } from '../../../src/model/task/change.ts'
 import { Run, TaskRecord } from '../../../src/model/task/record.ts'

@@ -2,8 +2,8 @@
 
 import { beforeEach, describe, expect, test } from 'vitest'
 import { firstDueKey, taskIdOfDueKey, taskKey } from '../../../src/engine/store/keys.ts'
-import { MeshRequestLog } from '../../../src/engine/store/mesh-request-log.ts'
-import { RequestLog } from '../../../src/engine/store/request-log.ts'
+import { MeshRequestLog } from '../../../src/engine/store/requests/mesh-request-log.ts'
+import { RequestLog } from '../../../src/engine/store/requests/request-log.ts'
 import { isCarillonError } from '../../../src/errors.ts'
 import type { Run, TaskRecord } from '../../../src/model/task/record.ts'
 import { StoreChecker } from './checker.ts'

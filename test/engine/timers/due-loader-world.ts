@@ -5,7 +5,7 @@
 
 import { expect } from 'vitest'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
-import { NextDueBounds } from '../../../src/engine/store/index-bounds.ts'
+import { NextDueBounds } from '../../../src/engine/store/indexes/index-bounds.ts'
 import { dueKey, firstDueKey, taskIdOfDueKey } from '../../../src/engine/store/keys.ts'
 import { DueLoader, type DueLoaderStore } from '../../../src/engine/timers/due-loader.ts'
 import { type Run, TaskRecord } from '../../../src/model/task/record.ts'

@@ -4,7 +4,7 @@ import { ByteReader, ByteWriter, CorruptBytes } from '../../../src/lib/bytes.ts'
 import { readDefinition } from '../../../src/model/task/change.ts'
 import { DEFINITION_BYTES_MAX, Definition, withoutPayload } from '../../../src/model/task/definition.ts'
 import { PAYLOAD_BYTES_MAX } from '../../../src/model/task/json-value.ts'
-import { DEFAULT_POLICY } from '../../../src/model/task/policy.ts'
+import { DEFAULT_POLICY } from '../../../src/model/task/policy/policy.ts'
 import {
   badBytes,
   CALLER,

@@ -12,7 +12,7 @@ import { applyChange, hasEnded, type MergeResult, mergeRecords } from '../../../
 import { BEFORE_ALL_TIMES, NEVER, Run, type TaskRecord } from '../../../src/model/task/record.ts'
 import { isRunEnd, RUN_STATES, type RunState } from '../../../src/model/task/states.ts'
 import { STEP_ENTRY_DEFAULTS } from '../../../src/model/task/steps/entries.ts'
-import { Steps } from '../../../src/model/task/steps.ts'
+import { Steps } from '../../../src/model/task/steps/steps.ts'
 import { LOCAL_ACTOR_CODEC, meshFence, type Version } from '../../../src/model/task/versions.ts'
 import { definitionOf, EVERY_SECOND, recordOf, runOf, runs } from '../../support/tasks.ts'
 

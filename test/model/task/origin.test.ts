@@ -7,7 +7,7 @@ import {
   encodePolicy,
   ORIGINS,
   withTenant,
-} from '../../../src/model/task/policy-text.ts'
+} from '../../../src/model/task/policy/policy-text.ts'
 import { definitionBytes, EVERY_SECOND, PLAIN } from '../../support/tasks.ts'
 
 const TRACE = `00-${'a1'.repeat(16)}-${'b2'.repeat(8)}-01`

@@ -2,7 +2,7 @@
 
 import { expect, test } from 'vitest'
 import { STEP_ENTRY_DEFAULTS, type StepEntry } from '../../../src/model/task/steps/entries.ts'
-import { Steps } from '../../../src/model/task/steps.ts'
+import { Steps } from '../../../src/model/task/steps/steps.ts'
 
 function restarted(payload: string, sizes: readonly number[]): Steps {
   const steps = new Steps()

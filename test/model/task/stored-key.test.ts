@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { ByteReader, ByteWriter } from '../../../src/lib/bytes.ts'
 import { Definition, writeDefinition } from '../../../src/model/task/definition.ts'
-import { idOfKey } from '../../../src/model/task/derived-ids.ts'
+import { idOfKey } from '../../../src/model/task/ids/derived-ids.ts'
 import { defineTask } from '../../../src/model/task/options/validate.ts'
 
 const DEFAULTS = { policy: {}, policyText: '', mintId: () => 'a', idOfKey, now: () => 0 }

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { ByteReader } from '../../../src/lib/bytes.ts'
 import { Definition, type DefinitionInput } from '../../../src/model/task/definition.ts'
-import { DEFAULT_POLICY } from '../../../src/model/task/policy.ts'
-import { decodePolicy, encodePolicy, traceIn } from '../../../src/model/task/policy-text.ts'
+import { DEFAULT_POLICY } from '../../../src/model/task/policy/policy.ts'
+import { decodePolicy, encodePolicy, traceIn } from '../../../src/model/task/policy/policy-text.ts'
 import { definitionBytes, EVERY_SECOND, PLAIN } from '../../support/tasks.ts'
 
 const TRACE = `00-${'a1'.repeat(16)}-${'b2'.repeat(8)}-01`

@@ -13,7 +13,7 @@ import { SeededRandom } from '../../../sim/seeded-random.ts'
 import { Trace } from '../../../sim/trace.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 import { ByteReader, ByteWriter } from '../../../src/lib/bytes.ts'
-import { DEFAULT_POLICY } from '../../../src/model/task/policy.ts'
+import { DEFAULT_POLICY } from '../../../src/model/task/policy/policy.ts'
 import { MESSAGE, SCHEDULE_STATUS } from '../../../src/model/wire/frame.ts'
 
 let clock: VirtualClock

@@ -1,7 +1,7 @@
 /** Tests the simulation viewer's model: time spans, rows, drawing, search and event order. */
 
 import { describe, expect, test } from 'vitest'
-import { clampSpan, padSpan, panSpan, zoomSpan } from '../../../dashboard/span.ts'
+import { clampSpan, padSpan, panSpan, zoomSpan } from '../../../dashboard/parts/span.ts'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
 import {
   entriesIn,

@@ -8,7 +8,7 @@
  */
 
 import { CarillonError, InvariantError } from '../../../errors.ts'
-import { backoffMs, sleep, tryAgain } from '../../../lib/try-again.ts'
+import { backoffMs, sleep, tryAgain } from '../../../lib/time/try-again.ts'
 import type {
   DialFailure,
   DisconnectReason,

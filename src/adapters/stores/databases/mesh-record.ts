@@ -8,7 +8,7 @@
 
 import { randomUUID } from 'node:crypto'
 import { CarillonError } from '../../../errors.ts'
-import { sleep } from '../../../lib/try-again.ts'
+import { sleep } from '../../../lib/time/try-again.ts'
 import { DEFAULT_MESH_NAME, type MeshAccess, parseMeshAccess } from '../../network/mesh-secret.ts'
 import { REAL_TIME } from '../../system/real-time.ts'
 import { type DatabaseSlots, LEASE_MS, SLOTS_MAX } from './slots.ts'

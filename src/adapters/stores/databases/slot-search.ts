@@ -14,7 +14,7 @@
 
 import { randomUUID } from 'node:crypto'
 import { CarillonError } from '../../../errors.ts'
-import { sleep } from '../../../lib/try-again.ts'
+import { sleep } from '../../../lib/time/try-again.ts'
 import { hasProcessExited, holderText, thisProcess } from '../../system/process-identity.ts'
 import { REAL_TIME } from '../../system/real-time.ts'
 import { Lease } from './lease.ts'

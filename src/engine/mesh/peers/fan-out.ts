@@ -5,8 +5,8 @@
 
 import { CarillonError, isCarillonError } from '../../../errors.ts'
 import { CorruptBytes } from '../../../lib/bytes.ts'
-import { backoffMs, sleep } from '../../../lib/try-again.ts'
-import type { FreezeState } from '../../../model/task/freeze.ts'
+import { backoffMs, sleep } from '../../../lib/time/try-again.ts'
+import type { FreezeState } from '../../../model/task/controls/freeze.ts'
 import type { StatusView } from '../../../model/task/views.ts'
 import {
   type CallRequest,

@@ -4,8 +4,8 @@
  */
 
 import { CarillonError, isCarillonError } from '../../../errors.ts'
-import { EarliestTimer } from '../../../lib/earliest-timer.ts'
-import { LastLookupCachingMap } from '../../../lib/fast-maps.ts'
+import { LastLookupCachingMap } from '../../../lib/collections/fast-maps.ts'
+import { EarliestTimer } from '../../../lib/time/earliest-timer.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import { callDefinitionOf, type TaskRequest } from '../../../model/wire/calls.ts'
 import type { Clock } from '../../../ports/clock.ts'

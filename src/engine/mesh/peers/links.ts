@@ -8,7 +8,7 @@
 
 import type { CarillonError } from '../../../errors.ts'
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
-import { EarliestTimer } from '../../../lib/earliest-timer.ts'
+import { EarliestTimer } from '../../../lib/time/earliest-timer.ts'
 import { encodeCall } from '../../../model/task/compatibility-codec.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import { type CallRequest, callDefinitionOf } from '../../../model/wire/calls.ts'
@@ -17,7 +17,7 @@ import { typeText } from '../../../model/wire/shapes.ts'
 import type { Clock, Timer } from '../../../ports/clock.ts'
 import type { WorkerChannel } from '../../../ports/worker-channel.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
-import type { LinkWorker } from '../../dispatch/forwarding-link.ts'
+import type { LinkWorker } from '../../dispatch/remote/forwarding-link.ts'
 import type { ScheduleResults } from '../../requests/schedule.ts'
 
 /** Receives the outcome of a call exactly once, and never synchronously. */

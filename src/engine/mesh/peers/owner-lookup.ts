@@ -1,7 +1,7 @@
 /** Decides which node receives a request for a range, and when to retry. */
 
-import { EarliestTimer } from '../../../lib/earliest-timer.ts'
-import { type Backoff, backoffMs } from '../../../lib/try-again.ts'
+import { EarliestTimer } from '../../../lib/time/earliest-timer.ts'
+import { type Backoff, backoffMs } from '../../../lib/time/try-again.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { CallPart } from './forwarded-calls.ts'
 import type { PeerLink } from './links.ts'

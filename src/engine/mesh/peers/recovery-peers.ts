@@ -1,9 +1,9 @@
-/** Provides the state of other members to crash recovery (engine/runs/crash-recovery.ts). */
+/** Provides the state of other members to crash recovery (engine/runs/crashes/crash-recovery.ts). */
 
 import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
 import type { MeshCalls } from '../../../model/wire/calls.ts'
 import type { Membership } from '../../../protocols/membership/membership.ts'
-import type { RecoveryPeers } from '../../runs/crash-recovery.ts'
+import type { RecoveryPeers } from '../../runs/crashes/crash-recovery.ts'
 
 interface RecoveryPeersParts extends Pick<MeshCalls, 'others'> {
   readonly membership: Pick<Membership, 'view' | 'hasCrashed'>

@@ -8,7 +8,7 @@
 
 import { CarillonError, isCarillonError, isTransientError, TRANSIENT_REMOTE_CODES } from '../../../errors.ts'
 import { CorruptBytes } from '../../../lib/bytes.ts'
-import { backoffMs, sleep } from '../../../lib/try-again.ts'
+import { backoffMs, sleep } from '../../../lib/time/try-again.ts'
 import type { TaskView } from '../../../model/task/views.ts'
 import {
   type CallResponses,
@@ -17,8 +17,8 @@ import {
   type TaskFilter,
   type TasksRequest,
 } from '../../../model/wire/calls.ts'
-import { cursorOf, LAST_ID, parseTaskCursor } from '../../requests/queries.ts'
-import type { RecordKey } from '../../store/index-reader.ts'
+import { cursorOf, LAST_ID, parseTaskCursor } from '../../requests/queries/queries.ts'
+import type { RecordKey } from '../../store/indexes/index-reader.ts'
 import { askWithSize, type Peers } from './ask.ts'
 import { queryDeadlineMs } from './forwarded-calls.ts'
 import type { KnownOwners, RetryBackoffOptions } from './owner-lookup.ts'

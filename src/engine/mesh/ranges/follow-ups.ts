@@ -3,7 +3,7 @@
  * creation.
  */
 
-import { noticeTargetOf } from '../../../model/task/notices.ts'
+import { noticeTargetOf } from '../../../model/task/steps/notices.ts'
 import type { FollowUp, FollowUpHost } from '../../../protocols/replication/replica-host.ts'
 import type { FollowUps } from '../../requests/schedule/follow-ups.ts'
 import type { CommitLog, LogPosition } from '../../runs/commit-log.ts'

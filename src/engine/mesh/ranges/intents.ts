@@ -16,7 +16,12 @@ import { type ChangeBatch, changesOf } from '../../../protocols/replication/chan
 import type { RangeReplica } from '../../../protocols/replication/range/range-replica.ts'
 import { VersionVector } from '../../../protocols/replication/version-vector.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
-import { findStagedItems, loadStaged, removeStagedItem, writeStagedItem } from '../../store/staged-records.ts'
+import {
+  findStagedItems,
+  loadStaged,
+  removeStagedItem,
+  writeStagedItem,
+} from '../../store/strict/staged-records.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 
 export type ProposedChanges = Pick<ChangeBatch, 'actor' | 'n' | 'count' | 'bytes'>

@@ -4,7 +4,7 @@
  */
 
 import { CarillonError } from '../../../errors.ts'
-import { isStrict } from '../../../model/task/policy.ts'
+import { isStrict } from '../../../model/task/policy/policy.ts'
 import { TaskRecord } from '../../../model/task/record.ts'
 import { type Actors, epochOf, START_PREFIX_BYTES } from '../../../model/task/versions.ts'
 import { OWNED_RANGES_MAX, type OwnedRanges } from '../../../model/wire/frame.ts'

@@ -1,7 +1,7 @@
 /**
  * Commits changes to at-most-once and exactly-once tasks through Raft before they are applied (docs/internals/raft.md).
  *
- * 1. Propose. The engine changes working copies of the records (engine/store/drafts.ts). The changes are stored in a
+ * 1. Propose. The engine changes working copies of the records (engine/store/strict/drafts.ts). The changes are stored in a
  *    write-ahead record, called an intent, and replicated.
  * 2. Commit. Once a write quorum has the intent, one Raft entry marks the intent and its changes as committed.
  * 3. Publish. The owner applies the changes, and drops the intent.
@@ -12,7 +12,7 @@
  */
 
 import { InvariantError } from '../../../errors.ts'
-import { EarliestTimer } from '../../../lib/earliest-timer.ts'
+import { EarliestTimer } from '../../../lib/time/earliest-timer.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { EpochHolder, EpochLifecycle } from '../../../protocols/consensus/epoch-holder.ts'
 import { type CommitWatermarks, IMPLIED_MARK } from '../../../protocols/consensus/epochs.ts'
@@ -20,8 +20,8 @@ import type { Replication } from '../../../protocols/replication/replication.ts'
 import { VersionVector } from '../../../protocols/replication/version-vector.ts'
 import type { CommitLog } from '../../runs/commit-log.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
-import { Proposal, type RangeDrafts } from '../../store/drafts.ts'
-import { removeStagedItem } from '../../store/staged-records.ts'
+import { Proposal, type RangeDrafts } from '../../store/strict/drafts.ts'
+import { removeStagedItem } from '../../store/strict/staged-records.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import { IntentStore, type ProposedChanges } from './intents.ts'
 

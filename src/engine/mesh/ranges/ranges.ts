@@ -4,8 +4,8 @@
  * the Raft voters.
  */
 
-import { EarliestTimer, wholeSecondWithin } from '../../../lib/earliest-timer.ts'
-import { waitUntil } from '../../../lib/try-again.ts'
+import { EarliestTimer, wholeSecondWithin } from '../../../lib/time/earliest-timer.ts'
+import { waitUntil } from '../../../lib/time/try-again.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { Network } from '../../../ports/network.ts'
 import type { Random } from '../../../ports/random.ts'
@@ -27,7 +27,7 @@ import type { LiveRun } from '../../runs/live-run.ts'
 import type { OwnedTask } from '../../runs/ownership.ts'
 import type { StrictRuns } from '../../runs/strict/strict-runs.ts'
 import type { Takeover } from '../../runs/takeover.ts'
-import { pauseAging } from '../../store/request-log.ts'
+import { pauseAging } from '../../store/requests/request-log.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import type { OpenedStore } from '../../store/task-store-contract.ts'
 import { Absences } from './absences.ts'

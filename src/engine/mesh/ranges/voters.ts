@@ -1,7 +1,7 @@
 /** Connects the Raft group to the mesh's nodes. It reports the voters, hands over this node's vote and starts a recovery. */
 
 import { CarillonError } from '../../../errors.ts'
-import { waitUntil } from '../../../lib/try-again.ts'
+import { waitUntil } from '../../../lib/time/try-again.ts'
 import type { StrictView } from '../../../model/task/views.ts'
 import type { KnownVoters } from '../../../model/wire/calls.ts'
 import type { Clock } from '../../../ports/clock.ts'

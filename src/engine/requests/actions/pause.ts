@@ -1,11 +1,11 @@
 /** Pauses and resumes a task. */
 
 import { CarillonError } from '../../../errors.ts'
-import { isStrict } from '../../../model/task/policy.ts'
+import { isStrict } from '../../../model/task/policy/policy.ts'
 import { NEVER } from '../../../model/task/record.ts'
 import { setPaused } from '../../../model/task/transitions.ts'
 import { isPostponed, type LiveRecord } from '../../runs/live-run.ts'
-import { skipPausedOccurrences } from '../../runs/skips.ts'
+import { skipPausedOccurrences } from '../../runs/schedules/skips.ts'
 import { type CommandParts, journal } from './command-parts.ts'
 
 /** Stops new occurrences and the pausable runs until the task is resumed. Running attempts continue. */

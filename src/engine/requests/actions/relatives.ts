@@ -4,11 +4,11 @@
  */
 
 import { CarillonError, isCarillonError } from '../../../errors.ts'
-import { parentOf, parentStepOf } from '../../../model/task/family.ts'
-import { hostReportOf } from '../../../model/task/host-report.ts'
-import { runIdOf } from '../../../model/task/ids.ts'
-import { isKeyedId, movedIdPrefix } from '../../../model/task/moved-dead-letters.ts'
-import { type Disownment, disownmentOf, failedGroupOf } from '../../../model/task/relatives.ts'
+import { isKeyedId, movedIdPrefix } from '../../../model/task/failures/moved-dead-letters.ts'
+import { hostReportOf } from '../../../model/task/hosts/host-report.ts'
+import { runIdOf } from '../../../model/task/ids/ids.ts'
+import { parentOf, parentStepOf } from '../../../model/task/steps/family.ts'
+import { type Disownment, disownmentOf, failedGroupOf } from '../../../model/task/steps/relatives.ts'
 import type { RunView } from '../../../model/task/views.ts'
 import type { Selection } from '../../../model/wire/bulk.ts'
 import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'

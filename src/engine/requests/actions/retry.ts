@@ -1,8 +1,8 @@
 /** Decides what a manual retry does to a task, and does it. A dry run makes the same decision. */
 
 import { CarillonError } from '../../../errors.ts'
-import { withCorrectedPayload } from '../../../model/task/corrected-payload.ts'
-import { parseRunId, runIdOf } from '../../../model/task/ids.ts'
+import { withCorrectedPayload } from '../../../model/task/failures/corrected-payload.ts'
+import { parseRunId, runIdOf } from '../../../model/task/ids/ids.ts'
 import { isFailed, isRunEnd } from '../../../model/task/states.ts'
 import { mismatchBeingRechecked, replayMismatchOf } from '../../../model/task/steps/notes.ts'
 import {
@@ -14,7 +14,7 @@ import {
 } from '../../../model/task/steps/retry.ts'
 import { deadRunOf, retryManually, retryNow } from '../../../model/task/transitions.ts'
 import type { CallResponses } from '../../../model/wire/calls.ts'
-import { hasFailedInIsolation } from '../../runs/crash-marks.ts'
+import { hasFailedInIsolation } from '../../runs/crashes/crash-marks.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import { openRunView } from '../../runs/views.ts'
 import { type CommandParts, journal } from './command-parts.ts'

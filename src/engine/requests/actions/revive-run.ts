@@ -1,14 +1,14 @@
 /** A failed run of a recurring task may have left the task's record. A manual retry first restores the run from the run history. */
 
-import { lateCleanUpIdOf } from '../../../model/task/derived-ids.ts'
-import { parseRunId, runIdOf } from '../../../model/task/ids.ts'
-import { Steps } from '../../../model/task/steps.ts'
+import { lateCleanUpIdOf } from '../../../model/task/ids/derived-ids.ts'
+import { parseRunId, runIdOf } from '../../../model/task/ids/ids.ts'
+import { Steps } from '../../../model/task/steps/steps.ts'
 import { type LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import { failureEntry } from '../../runs/steps/late-rollbacks.ts'
 import { readStoredRuns } from '../../runs/steps/stored-run.ts'
 import type { EndedRun } from '../../store/history/ended-run.ts'
 import type { TaskStore } from '../../store/task-store.ts'
-import type { HistoryQueries } from '../history.ts'
+import type { HistoryQueries } from '../queries/history.ts'
 
 /** The maximum number of history entries to read. A run gains an entry with each manual retry. */
 const HISTORY_ENTRIES_MAX = 100

@@ -1,7 +1,7 @@
 /** Decides whether a task is still as a bulk operation selected it. Each action makes its own precondition false. */
 
 import type { BulkFilter } from '../../../model/task/bulk.ts'
-import { parseRunId } from '../../../model/task/ids.ts'
+import { parseRunId } from '../../../model/task/ids/ids.ts'
 import { isFailed } from '../../../model/task/states.ts'
 import { mismatchBeingRechecked, replayMismatchOf } from '../../../model/task/steps/notes.ts'
 import { deadRunOf, isTaskFinished } from '../../../model/task/transitions.ts'

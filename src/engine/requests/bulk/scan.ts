@@ -3,8 +3,8 @@
  * so a scan passes a task once, however the task changes. No state is retained between pages.
  */
 
-import { failureGroupOf } from '../../../model/task/failed-run.ts'
-import { FailureGroups } from '../../../model/task/failure-groups.ts'
+import { failureGroupOf } from '../../../model/task/failures/failed-run.ts'
+import { FailureGroups } from '../../../model/task/failures/failure-groups.ts'
 import { type ScanPage, type Target, weightOf } from '../../../model/wire/bulk.ts'
 import { type CallFields, decodeRangeSet } from '../../../model/wire/calls.ts'
 import type { Clock } from '../../../ports/clock.ts'

@@ -1,22 +1,22 @@
 /** Decides whether a bulk operation applies to a task. The count before an operation and the operation itself share this code. */
 
 import { isCarillonError } from '../../../errors.ts'
-import { isInFailureGroup } from '../../../model/task/failed-run.ts'
-import type { QueueState } from '../../../model/task/queues.ts'
+import type { QueueState } from '../../../model/task/controls/queues.ts'
+import { isInFailureGroup } from '../../../model/task/failures/failed-run.ts'
 import { isContentSearch } from '../../../model/task/search.ts'
 import { FINAL_TASK_STATES, isFailed } from '../../../model/task/states.ts'
 import { deadRunOf } from '../../../model/task/transitions.ts'
 import type { RunView } from '../../../model/task/views.ts'
 import type { Selection, Target } from '../../../model/wire/bulk.ts'
-import { fifoPositionOf } from '../../runs/fifo-sequence.ts'
+import { fifoPositionOf } from '../../runs/backlog/fifo-sequence.ts'
 import type { Lifecycle } from '../../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import { openRunView, stateOf } from '../../runs/views.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import { hasRun, isLeftToRelative } from '../actions/relatives.ts'
-import { type Queries, RUNS_MAX } from '../queries.ts'
+import { type Queries, RUNS_MAX } from '../queries/queries.ts'
+import { isListed } from '../queries/task-lists.ts'
 import { TaskMatcher } from '../search/task-matcher.ts'
-import { isListed } from '../task-lists.ts'
 import { failureRevisionOf, isInState, pauseRevisionOf } from './precondition.ts'
 
 export interface SelectorParts {

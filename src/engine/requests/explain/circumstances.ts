@@ -6,8 +6,8 @@ import {
   frozenText,
   wasDelayedByFreeze,
   wasFrozenText,
-} from '../../../model/task/freeze.ts'
-import { queuePauseText, resumeAdvice } from '../../../model/task/queue-controls.ts'
+} from '../../../model/task/controls/freeze.ts'
+import { queuePauseText, resumeAdvice } from '../../../model/task/controls/queue-controls.ts'
 import { formatExactDuration } from '../../../model/task/schedule/duration.ts'
 import type { Schedule } from '../../../model/task/schedule/schedule.ts'
 import { zoneOf } from '../../../model/task/schedule/zone.ts'

@@ -2,7 +2,7 @@
 
 import { iso, type NodeNamer } from '../../../lib/text.ts'
 import type { Definition } from '../../../model/task/definition.ts'
-import { PRECISION_MS } from '../../../model/task/policy.ts'
+import { PRECISION_MS } from '../../../model/task/policy/policy.ts'
 import { formatExactDuration } from '../../../model/task/schedule/duration.ts'
 import type { AttemptView, Reason } from '../../../model/task/views.ts'
 import type { HistoryRun } from '../../store/history/history-format.ts'

@@ -4,7 +4,7 @@ import { iso } from '../../../lib/text.ts'
 import { recurrenceOf } from '../../../model/task/schedule/recurrence.ts'
 import type { RecurringSchedule } from '../../../model/task/schedule/schedule.ts'
 import type { Reason, Verdict } from '../../../model/task/views.ts'
-import { lastProcessedAt } from '../../runs/schedule-exceptions.ts'
+import { lastProcessedAt } from '../../runs/schedules/schedule-exceptions.ts'
 import type { OccurrenceFacts } from './finding.ts'
 
 /** The maximum number of occurrences searched for the original time of a moved occurrence. */

@@ -5,31 +5,40 @@
 
 import { iso, meshNamer, type NodeNamer } from '../../../lib/text.ts'
 import type { Definition } from '../../../model/task/definition.ts'
-import { BACKFILLABLE_ID_LENGTH_MAX, backfillIdsOf } from '../../../model/task/derived-ids.ts'
-import { type HangingRun, hangingAdvice, hangingReason, hangingTitle } from '../../../model/task/hanging.ts'
-import { parseRunId, runIdOf } from '../../../model/task/ids.ts'
+import { BACKFILLABLE_ID_LENGTH_MAX, backfillIdsOf } from '../../../model/task/ids/derived-ids.ts'
+import { parseRunId, runIdOf } from '../../../model/task/ids/ids.ts'
+import {
+  type HangingRun,
+  hangingAdvice,
+  hangingReason,
+  hangingTitle,
+} from '../../../model/task/monitoring/hanging.ts'
 import { NEVER } from '../../../model/task/record.ts'
 import { Jitter } from '../../../model/task/schedule/jitter.ts'
 import { recurrenceOf } from '../../../model/task/schedule/recurrence.ts'
+import {
+  type DependencySchedule,
+  dependencyIdsOf,
+  isDependencySchedule,
+} from '../../../model/task/schedule/when.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
 import type { Explanation, Reason, StatusView } from '../../../model/task/views.ts'
-import { type DependencySchedule, dependencyIdsOf, isDependencySchedule } from '../../../model/task/when.ts'
 import type { FreezeCalls } from '../../../model/wire/calls.ts'
 import type { RecordedEvent } from '../../events/event-types.ts'
 import type { Events } from '../../events/events.ts'
 import type { QueuePauses } from '../../limits/queue-pauses.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
-import { quietHoursReason } from '../../runs/quiet-hours.ts'
-import type { TaskCalendarRules } from '../../runs/schedule-exceptions.ts'
+import { quietHoursReason } from '../../runs/schedules/quiet-hours.ts'
+import type { TaskCalendarRules } from '../../runs/schedules/schedule-exceptions.ts'
 import type { StartRules } from '../../runs/start-rules/start-rules.ts'
 import { pausedText } from '../../runs/task-pauses.ts'
 import { runView, stateOf } from '../../runs/views.ts'
 import { RECORDED_ATTEMPTS_MAX } from '../../store/history/attempt-notes.ts'
 import type { HistoryRun } from '../../store/history/history-format.ts'
 import type { TaskStore } from '../../store/task-store.ts'
-import { hasCalendars } from '../calendars.ts'
-import { type AttemptHistory, type HistoryQueries, isCounted } from '../history.ts'
-import { notFound } from '../queries.ts'
+import { hasCalendars } from '../controls/calendars.ts'
+import { type AttemptHistory, type HistoryQueries, isCounted } from '../queries/history.ts'
+import { notFound } from '../queries/queries.ts'
 import { additionalReasons, removedStepsReason, withFreeze, withQueuePause } from './circumstances.ts'
 import { explainEndedRun, requeuedReason, withError } from './ended-run.ts'
 import { exceptionReasons } from './exceptions.ts'

@@ -4,7 +4,7 @@ import type { NodeNamer } from '../../../lib/text.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import type { Reason, Verdict } from '../../../model/task/views.ts'
 import type { LiveRecord } from '../../runs/live-run.ts'
-import type { TaskCalendarRules } from '../../runs/schedule-exceptions.ts'
+import type { TaskCalendarRules } from '../../runs/schedules/schedule-exceptions.ts'
 import type { HistoryRun } from '../../store/history/history-format.ts'
 
 /** The data about a task that is needed to explain its occurrence at time `at`. */

@@ -1,7 +1,7 @@
 /** Explains how a blocked event loop or an out-of-memory crash affected a run. */
 
 import { iso } from '../../../lib/text.ts'
-import { incidentText } from '../../../model/task/process-incident.ts'
+import { incidentText } from '../../../model/task/monitoring/process-incident.ts'
 import type { Explanation, StatusView } from '../../../model/task/views.ts'
 
 const REASONS_MAX = 3

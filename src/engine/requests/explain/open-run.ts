@@ -1,8 +1,8 @@
 /** Explains a run that has not ended: where it is running, or what it is waiting for. */
 
 import { iso } from '../../../lib/text.ts'
-import { heldAdvice } from '../../../model/task/held.ts'
-import { runIdOf } from '../../../model/task/ids.ts'
+import { runIdOf } from '../../../model/task/ids/ids.ts'
+import { heldAdvice } from '../../../model/task/steps/held.ts'
 import { describeReplayMismatch, replayMismatchOf } from '../../../model/task/steps/notes.ts'
 import { isPostponed, type LiveRun } from '../../runs/live-run.ts'
 import type { StartRules } from '../../runs/start-rules/start-rules.ts'

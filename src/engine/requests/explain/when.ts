@@ -5,7 +5,6 @@
 
 import { isCarillonError } from '../../../errors.ts'
 import { iso } from '../../../lib/text.ts'
-import type { Reason, RunView, TaskView } from '../../../model/task/views.ts'
 import {
   awaitedIds,
   cycleText,
@@ -13,7 +12,8 @@ import {
   dependencyIdsOf,
   findDependencyCycle,
   formatIdList,
-} from '../../../model/task/when.ts'
+} from '../../../model/task/schedule/when.ts'
+import type { Reason, RunView, TaskView } from '../../../model/task/views.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { TaskDependencies } from '../../runs/when/when.ts'
 

@@ -1,14 +1,14 @@
 /** Summarizes this node's queued and running work for some handlers. */
 
-import { sequenceKeyOf } from '../../../model/task/ids.ts'
-import { handlerOf } from '../../../model/task/policy-text.ts'
+import { sequenceKeyOf } from '../../../model/task/ids/ids.ts'
+import { handlerOf } from '../../../model/task/policy/policy-text.ts'
 import type { QueueLane, QueueLoad } from '../../../model/wire/queue-load.ts'
 import type { Dispatcher } from '../../dispatch/dispatcher.ts'
-import type { ForwardedRun } from '../../dispatch/forwarded-run.ts'
+import type { ForwardedRun } from '../../dispatch/remote/forwarded-run.ts'
 import type { Limits } from '../../limits/limits.ts'
-import { Overflow } from '../../runs/backlog-overflow.ts'
+import { Overflow } from '../../runs/backlog/backlog-overflow.ts'
+import type { RecordCache } from '../../runs/backlog/record-cache.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
-import type { RecordCache } from '../../runs/record-cache.ts'
 
 export interface QueueParts {
   readonly dispatcher: Dispatcher<LiveRun | ForwardedRun>

@@ -5,13 +5,13 @@
  * Each node has its own queues, and gets an equal share of a contended concurrency limit (permit-pool.ts).
  */
 
-import { Heap } from '../../../lib/heap.ts'
-import { handlerOf } from '../../../model/task/policy-text.ts'
+import { Heap } from '../../../lib/collections/heap.ts'
+import { handlerOf } from '../../../model/task/policy/policy-text.ts'
 import type { QueueLane, QueueLoad } from '../../../model/wire/queue-load.ts'
 import type { DueRun } from '../../dispatch/due-run.ts'
 import { RunQueue } from '../../dispatch/run-queue.ts'
 import type { Admission, Limits } from '../../limits/limits.ts'
-import { remainingMs } from '../run-durations.ts'
+import { remainingMs } from '../queries/run-durations.ts'
 import type { LanePlace } from './local-queues.ts'
 
 /** Later starts are extrapolated, because the simulation blocks the engine's thread. */

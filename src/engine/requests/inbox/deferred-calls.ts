@@ -1,7 +1,7 @@
 /** An engine's passes over the deferred calls in the database's inbox (docs/internals/inbox.md). */
 
 import { isCarillonError } from '../../../errors.ts'
-import { tryAgain } from '../../../lib/try-again.ts'
+import { tryAgain } from '../../../lib/time/try-again.ts'
 import {
   DEFERRED_ROW_PREFIX,
   type DeferredRow,

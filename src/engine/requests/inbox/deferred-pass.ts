@@ -10,7 +10,7 @@
 import { CarillonError, isCarillonError } from '../../../errors.ts'
 import { printable } from '../../../lib/text.ts'
 import { CALLER_BYTES, Definition, withRequest } from '../../../model/task/definition.ts'
-import { hashText } from '../../../model/task/derived-ids.ts'
+import { hashText } from '../../../model/task/ids/derived-ids.ts'
 import { APP_PREFIX, type AuditChange } from '../../../model/wire/audit.ts'
 import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
 import {
@@ -20,8 +20,8 @@ import {
   isPlainTask,
 } from '../../../model/wire/inbox-row.ts'
 import type { Inbox } from '../../../ports/inbox.ts'
-import { isCoalesced } from '../../runs/coalescing.ts'
 import type { EngineContext } from '../../runs/context.ts'
+import { isCoalesced } from '../../runs/schedules/coalescing.ts'
 import { fifoQueueOf, isPermanentRejection } from '../call-order.ts'
 import { toTaskId } from '../change-tasks.ts'
 import type { ScheduleResults } from '../schedule.ts'

@@ -1,7 +1,7 @@
 /** Reads one kind of the inbox's rows in order, has them executed, and then deletes them (docs/internals/inbox.md). */
 
 import { CarillonError, type ErrorCode, isCarillonError } from '../../../errors.ts'
-import { backoffMs } from '../../../lib/try-again.ts'
+import { backoffMs } from '../../../lib/time/try-again.ts'
 import type { Timer } from '../../../ports/clock.ts'
 import type { Inbox, InboxRow } from '../../../ports/inbox.ts'
 import type { EngineContext } from '../../runs/context.ts'

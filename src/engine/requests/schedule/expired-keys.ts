@@ -1,19 +1,19 @@
 /** Lets a new task take a key whose `keyTtl` has passed, while the record of the earlier task still exists. */
 
 import { type Definition, withoutKey } from '../../../model/task/definition.ts'
-import { callerIdOfRun } from '../../../model/task/derived-ids.ts'
-import { childrenWithoutOutcome } from '../../../model/task/family.ts'
-import { runIdOf } from '../../../model/task/ids.ts'
-import { isKeyedId, movedIdOf } from '../../../model/task/moved-dead-letters.ts'
-import { deadChildrenOf } from '../../../model/task/relatives.ts'
+import { isKeyedId, movedIdOf } from '../../../model/task/failures/moved-dead-letters.ts'
+import { callerIdOfRun } from '../../../model/task/ids/derived-ids.ts'
+import { runIdOf } from '../../../model/task/ids/ids.ts'
+import { childrenWithoutOutcome } from '../../../model/task/steps/family.ts'
 import { noteEntry, substituteChildNoteKey } from '../../../model/task/steps/notes.ts'
-import type { Steps } from '../../../model/task/steps.ts'
+import { deadChildrenOf } from '../../../model/task/steps/relatives.ts'
+import type { Steps } from '../../../model/task/steps/steps.ts'
 import { deadRunOf, isTaskFinished } from '../../../model/task/transitions.ts'
 import type { EngineContext } from '../../runs/context.ts'
 import type { Lifecycle } from '../../runs/lifecycle.ts'
 import { type LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import { decodeExport, encodeExport } from '../../store/record-codec.ts'
-import { STORE_LOCAL_FIELDS } from '../restore.ts'
+import { STORE_LOCAL_FIELDS } from '../backup/restore.ts'
 
 /** `keyTtl: 0` is stored as this value, because 0 means that a task has no key. */
 const KEY_TTL_MS_MIN = 1

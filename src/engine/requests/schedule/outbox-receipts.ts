@@ -8,11 +8,11 @@
 
 import { ByteReader, ByteWriter } from '../../../lib/bytes.ts'
 import { CALLER_BYTES, Definition, writeDefinition } from '../../../model/task/definition.ts'
-import { decodeEmbeddedFields } from '../../../model/task/policy-text.ts'
+import { decodeEmbeddedFields } from '../../../model/task/policy/policy-text.ts'
 import { NEVER } from '../../../model/task/record.ts'
 import { idPrefixInRange } from '../../../model/task/staged.ts'
-import { isCoalesced } from '../../runs/coalescing.ts'
 import type { LiveRecord } from '../../runs/live-run.ts'
+import { isCoalesced } from '../../runs/schedules/coalescing.ts'
 import type { TaskUpsertParts } from './upsert.ts'
 
 const RETENTION_MS = 86_400_000

@@ -2,10 +2,10 @@
 
 import { type CarillonError, isCarillonError } from '../../../errors.ts'
 import type { Definition } from '../../../model/task/definition.ts'
-import { requestNumberOf } from '../../../model/task/derived-ids.ts'
+import { requestNumberOf } from '../../../model/task/ids/derived-ids.ts'
 import type { ScheduleStatus } from '../../../model/wire/frame.ts'
 import type { EngineContext } from '../../runs/context.ts'
-import type { KnownRequest } from '../../store/request-log.ts'
+import type { KnownRequest } from '../../store/requests/request-log.ts'
 
 export type ScheduleResult = Exclude<ScheduleStatus, 'error'> | CarillonError
 

@@ -2,9 +2,9 @@
 
 import { CarillonError } from '../../../errors.ts'
 import { type Definition, withTimes } from '../../../model/task/definition.ts'
-import { isFollowUpId } from '../../../model/task/derived-ids.ts'
+import { isFollowUpId } from '../../../model/task/ids/derived-ids.ts'
 import { haveSameRequestId } from '../../../model/task/inheritance.ts'
-import { isStrict } from '../../../model/task/policy.ts'
+import { isStrict } from '../../../model/task/policy/policy.ts'
 import { TaskRecord } from '../../../model/task/record.ts'
 import { hasScheduleEnded } from '../../../model/task/schedule/recurrence.ts'
 import type { Recurring } from '../../../model/task/schedule/schedule.ts'

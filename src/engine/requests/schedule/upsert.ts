@@ -2,25 +2,25 @@
 
 import { CarillonError } from '../../../errors.ts'
 import type { Definition } from '../../../model/task/definition.ts'
-import { fromStoredPolicy } from '../../../model/task/fan-out.ts'
-import { isSameExplicitMeta } from '../../../model/task/meta.ts'
-import { isStrict, type Policy } from '../../../model/task/policy.ts'
+import { fromStoredPolicy } from '../../../model/task/hosts/fan-out.ts'
+import { isSameExplicitMeta } from '../../../model/task/policy/meta.ts'
+import { isStrict, type Policy } from '../../../model/task/policy/policy.ts'
 import { NEVER } from '../../../model/task/record.ts'
 import { isBulkHandler } from '../../../model/task/record-kind.ts'
 import { carriedOccurrenceCount, maxOccurrencesOf } from '../../../model/task/transitions.ts'
-import { isCoalesced, withDebounce } from '../../runs/coalescing.ts'
 import type { LogPosition } from '../../runs/commit-log.ts'
 import type { EngineContext } from '../../runs/context.ts'
 import type { Lifecycle } from '../../runs/lifecycle.ts'
 import type { LiveRecord } from '../../runs/live-run.ts'
+import { isCoalesced, withDebounce } from '../../runs/schedules/coalescing.ts'
 import {
   isSameIgnoringSkips,
   replaceTask,
   runsEndedBy,
   withExistingJitter,
-} from '../../runs/replace-definition.ts'
+} from '../../runs/schedules/replace-definition.ts'
 import { operationIdError } from '../bulk/rejections.ts'
-import { checkNewSchedule } from '../calendars.ts'
+import { checkNewSchedule } from '../controls/calendars.ts'
 
 import { movedCopyOf, storeMovedCopy, takesExpiredKey } from './expired-keys.ts'
 import { EXISTS, REPLACED, type ScheduleResult } from './results.ts'

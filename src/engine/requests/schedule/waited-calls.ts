@@ -5,7 +5,7 @@
  * The times come from the callers' clocks. A call that has not waited therefore always takes effect.
  */
 
-import { RecentValues } from '../../../lib/recent-values.ts'
+import { RecentValues } from '../../../lib/collections/recent-values.ts'
 import { Definition, withRequest } from '../../../model/task/definition.ts'
 import type { CallRequest } from '../../../model/wire/calls.ts'
 import { isPlainTask } from '../../../model/wire/inbox-row.ts'

@@ -14,7 +14,7 @@ import {
   parseHistoryCursor,
   runPredicate,
   toKeyedTask,
-} from '../history.ts'
+} from '../queries/history.ts'
 import { SearchBudget } from './budget.ts'
 import { ContentMatcher } from './matcher.ts'
 import { SampleDetector } from './sampling.ts'

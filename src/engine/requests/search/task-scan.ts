@@ -7,13 +7,13 @@
  */
 
 import { CarillonError } from '../../../errors.ts'
-import { Heap } from '../../../lib/heap.ts'
+import { Heap } from '../../../lib/collections/heap.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import type { Ownership } from '../../runs/ownership.ts'
-import type { IndexFilter, IndexPage, RecordKey } from '../../store/index-reader.ts'
+import type { IndexFilter, IndexPage, RecordKey } from '../../store/indexes/index-reader.ts'
 import type { TaskStore } from '../../store/task-store.ts'
-import { LAST_ID } from '../queries.ts'
+import { LAST_ID } from '../queries/queries.ts'
 import type { SearchBudget } from './budget.ts'
 import { LOAD_BATCH_SIZE, type TaskMatcher } from './task-matcher.ts'
 import { latestPositionTime, newestFirst, positionOf, type SearchPosition } from './task-pages.ts'

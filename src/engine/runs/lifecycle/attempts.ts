@@ -4,7 +4,7 @@
  */
 
 import type { ByteWriter } from '../../../lib/bytes.ts'
-import { mayRetry } from '../../../model/task/retry.ts'
+import { mayRetry } from '../../../model/task/policy/retry.ts'
 import { startAttempt } from '../../../model/task/transitions.ts'
 import { fenceText } from '../../../model/task/versions.ts'
 import type { ClientAttemptState } from '../../../model/wire/attempt-reconciliation.ts'
@@ -13,7 +13,7 @@ import { encodeRecordedSteps } from '../../../model/wire/steps.ts'
 import { type OutcomeMessage, writeRun } from '../../../model/wire/worker-protocol.ts'
 import type { OwnRunsHost } from '../../dispatch/due-run.ts'
 import type { AttemptLog } from '../attempt-log.ts'
-import { isPoison } from '../crash-marks.ts'
+import { isPoison } from '../crashes/crash-marks.ts'
 import { HeldOutcomes } from '../held-outcomes.ts'
 import { awaitsFirstAttempt, continueRunning, isAtLeastOnceWorkflow, type LiveRun } from '../live-run.ts'
 import { setProgress } from '../progress-rate.ts'

@@ -1,8 +1,8 @@
 /** Decides which attempts tell a circuit breaker that the handler's service is healthy, or that it is failing. */
 
-import type { Policy } from '../../../model/task/policy.ts'
-import { handlerOf } from '../../../model/task/policy-text.ts'
-import { mayRetry } from '../../../model/task/retry.ts'
+import type { Policy } from '../../../model/task/policy/policy.ts'
+import { handlerOf } from '../../../model/task/policy/policy-text.ts'
+import { mayRetry } from '../../../model/task/policy/retry.ts'
 import { NOTE, noteOf } from '../../../model/task/steps/notes.ts'
 import type { OutcomeKind } from '../../../model/wire/worker-protocol.ts'
 import type { LiveRun } from '../live-run.ts'

@@ -1,10 +1,10 @@
 /** The lifecycle as features see it. They cannot import the class, because the class creates them. */
 
 import type { RunDispatcher } from '../../dispatch/dispatcher.ts'
-import type { ActionRecorder } from '../action-recorder.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
-import type { Occurrences } from '../occurrences.ts'
-import type { TaskCalendarRules } from '../schedule-exceptions.ts'
+import type { ActionRecorder } from '../repair/action-recorder.ts'
+import type { Occurrences } from '../schedules/occurrences.ts'
+import type { TaskCalendarRules } from '../schedules/schedule-exceptions.ts'
 import type { Attempts } from './attempts.ts'
 import type { Cancellation } from './cancellation.ts'
 import type { LifecycleCore } from './core.ts'

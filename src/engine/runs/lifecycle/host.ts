@@ -1,18 +1,18 @@
 /** The parts of the engine that the run lifecycle calls. engine/assembly/execution.ts provides them. */
 
 import type { CarillonError } from '../../../errors.ts'
+import type { FreezeView } from '../../../model/task/controls/freeze.ts'
 import type { Definition } from '../../../model/task/definition.ts'
-import type { FreezeView } from '../../../model/task/freeze.ts'
 import type { RunView } from '../../../model/task/views.ts'
 import type { CallRequest, CallResponses, TaskRequest } from '../../../model/wire/calls.ts'
 import type { RunDispatcher } from '../../dispatch/dispatcher.ts'
 import type { Limits } from '../../limits/limits.ts'
+import type { OrderedTasks } from '../backlog/in-order.ts'
 import type { EngineContext } from '../context.ts'
-import type { CrashMark, LostProcess } from '../crash-marks.ts'
-import type { Downtime } from '../downtime.ts'
-import type { OrderedTasks } from '../in-order.ts'
+import type { CrashMark, LostProcess } from '../crashes/crash-marks.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
-import type { NodeCalendars } from '../schedule-exceptions.ts'
+import type { Downtime } from '../schedules/downtime.ts'
+import type { NodeCalendars } from '../schedules/schedule-exceptions.ts'
 import type { AttemptEvent } from '../strict/report.ts'
 
 export interface RunContext extends EngineContext {

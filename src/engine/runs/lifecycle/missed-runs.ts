@@ -5,7 +5,7 @@ import { endRun, isTaskFinished } from '../../../model/task/transitions.ts'
 import { type AttemptLog, notRunError } from '../attempt-log.ts'
 import { onceCommitted } from '../commit-log.ts'
 import { type LiveRecord, LiveRun } from '../live-run.ts'
-import type { MissedOccurrences } from '../occurrences.ts'
+import type { MissedOccurrences } from '../schedules/occurrences.ts'
 import type { LifecycleCore } from './core.ts'
 
 export const PAUSED_REASON = 'the task was paused'

@@ -10,7 +10,7 @@ import { expiryOf, isTaskFinished } from '../../../model/task/transitions.ts'
 import type { PublishedChange } from '../../store/mesh-records.ts'
 import { AttemptLog } from '../attempt-log.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
-import { waitsForCalendar } from '../postponed-retries.ts'
+import { waitsForCalendar } from '../schedules/postponed-retries.ts'
 import type { FeatureLifecycle } from './feature-lifecycle.ts'
 
 export class RunReporter {

@@ -1,10 +1,10 @@
 /**
  * Decides whether a run is retried after an attempt that failed, timed out, was lost or never started.
- * model/task/retry.ts computes the backoff. Manual retries are in requests/change-tasks.ts.
+ * model/task/policy/retry.ts computes the backoff. Manual retries are in requests/change-tasks.ts.
  */
 
-import { handlerOf } from '../../../model/task/policy-text.ts'
-import { mayRetry, retryDelayMs } from '../../../model/task/retry.ts'
+import { handlerOf } from '../../../model/task/policy/policy-text.ts'
+import { mayRetry, retryDelayMs } from '../../../model/task/policy/retry.ts'
 import { NOTE, noteOf } from '../../../model/task/steps/notes.ts'
 import { requeueLost, retryLater, returnUnstarted } from '../../../model/task/transitions.ts'
 import type { WireError } from '../../../model/wire/frame.ts'
@@ -19,9 +19,9 @@ import {
   lostError,
   lostInIsolationError,
   markAfterLoss,
-} from '../crash-marks.ts'
+} from '../crashes/crash-marks.ts'
+import { isSlowLossAfterPoison } from '../crashes/poison-schedules.ts'
 import type { LiveRun } from '../live-run.ts'
-import { isSlowLossAfterPoison } from '../poison-schedules.ts'
 import { countForBreaker } from './breaker-counts.ts'
 import type { LifecycleCore } from './core.ts'
 

@@ -5,10 +5,10 @@
  * freezes, workers and limits, and crash recovery assigns the quarantine.
  */
 
-import { wasDelayedByFreeze, wasFrozenText } from '../../../model/task/freeze.ts'
+import { wasDelayedByFreeze, wasFrozenText } from '../../../model/task/controls/freeze.ts'
 import { NEVER } from '../../../model/task/record.ts'
 import { formatExactDuration } from '../../../model/task/schedule/duration.ts'
-import { waitsForEarlierCall } from '../coalescing.ts'
+import { isHeldByCrashes } from '../crashes/poison-schedules.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import { PAUSED_REASON } from '../lifecycle/missed-runs.ts'
@@ -19,9 +19,9 @@ import {
   type LiveRun,
   startDeadlineOf,
 } from '../live-run.ts'
-import { isBlockedByOverlap, isDroppedByMisfire, OUTAGE_CAUSE } from '../occurrences.ts'
-import { isHeldByCrashes } from '../poison-schedules.ts'
-import { calendarsOfRun, type QuietHours, quietHoursReason } from '../quiet-hours.ts'
+import { waitsForEarlierCall } from '../schedules/coalescing.ts'
+import { isBlockedByOverlap, isDroppedByMisfire, OUTAGE_CAUSE } from '../schedules/occurrences.ts'
+import { calendarsOfRun, type QuietHours, quietHoursReason } from '../schedules/quiet-hours.ts'
 import { pausedText, QUEUE_PAUSED_CAUSE } from '../task-pauses.ts'
 import type { StartRule } from './rule.ts'
 

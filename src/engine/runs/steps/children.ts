@@ -1,6 +1,6 @@
 /**
  * Connects parent runs and their child tasks, which may have different owners. They communicate through notices
- * (model/task/notices.ts). A notice is committed together with the event that it reports, so it cannot be lost.
+ * (model/task/steps/notices.ts). A notice is committed together with the event that it reports, so it cannot be lost.
  *
  * A permanently failed child remains the same task, whether a user or the parent's next attempt retries it. The parent
  * sends a retry request, which is a new child task in the same range. The request resumes the failed child after its
@@ -8,15 +8,12 @@
  */
 
 import { utf8Of } from '../../../lib/bytes.ts'
-import { requestedPayloadHashOf } from '../../../model/task/corrected-payload.ts'
 import type { Definition, ParentRun } from '../../../model/task/definition.ts'
-import { childIdPrefix } from '../../../model/task/derived-ids.ts'
-import { childrenWithoutOutcome, childTaskIdsOf, parentOf } from '../../../model/task/family.ts'
-import { runIdOf } from '../../../model/task/ids.ts'
-import { type ChildNotice, writeNotice } from '../../../model/task/notices.ts'
-import { isStrict } from '../../../model/task/policy.ts'
+import { requestedPayloadHashOf } from '../../../model/task/failures/corrected-payload.ts'
+import { childIdPrefix } from '../../../model/task/ids/derived-ids.ts'
+import { runIdOf } from '../../../model/task/ids/ids.ts'
+import { isStrict } from '../../../model/task/policy/policy.ts'
 import type { Run } from '../../../model/task/record.ts'
-import { deadChildrenOf, wasReplaced } from '../../../model/task/relatives.ts'
 import { isRunEnd, type RunEnd } from '../../../model/task/states.ts'
 import {
   awaitedChildrenOf,
@@ -26,6 +23,7 @@ import {
   STEP_ENTRY_DEFAULTS,
   type StepEntry,
 } from '../../../model/task/steps/entries.ts'
+import { childrenWithoutOutcome, childTaskIdsOf, parentOf } from '../../../model/task/steps/family.ts'
 import { groupOfChild } from '../../../model/task/steps/keys.ts'
 import {
   NOTE,
@@ -34,7 +32,9 @@ import {
   retriedChildNoteKey,
   substituteChildNoteKey,
 } from '../../../model/task/steps/notes.ts'
-import { Steps } from '../../../model/task/steps.ts'
+import { type ChildNotice, writeNotice } from '../../../model/task/steps/notices.ts'
+import { deadChildrenOf, wasReplaced } from '../../../model/task/steps/relatives.ts'
+import { Steps } from '../../../model/task/steps/steps.ts'
 import { isTaskFinished, retryManually, retryNow } from '../../../model/task/transitions.ts'
 import type { WireError } from '../../../model/wire/frame.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'

@@ -21,10 +21,10 @@ import {
   type CancelledRun as RunIdentity,
   writeDefinition,
 } from '../../../model/task/definition.ts'
-import { callerIdOfRun, cleanUpIdOf, rollbackIdOf } from '../../../model/task/derived-ids.ts'
-import { runIdOf } from '../../../model/task/ids.ts'
-import { policyText } from '../../../model/task/policy.ts'
-import { withTenant } from '../../../model/task/policy-text.ts'
+import { callerIdOfRun, cleanUpIdOf, rollbackIdOf } from '../../../model/task/ids/derived-ids.ts'
+import { runIdOf } from '../../../model/task/ids/ids.ts'
+import { policyText } from '../../../model/task/policy/policy.ts'
+import { withTenant } from '../../../model/task/policy/policy-text.ts'
 import { NEVER, NO_BYTES } from '../../../model/task/record.ts'
 import {
   CALL_KINDS,
@@ -41,8 +41,8 @@ import {
   isRetryableUndo,
   isUndoable,
 } from '../../../model/task/steps/rollback.ts'
+import { Steps } from '../../../model/task/steps/steps.ts'
 import { hasUnrepeatedTimedOutResult } from '../../../model/task/steps/timed-out.ts'
-import { Steps } from '../../../model/task/steps.ts'
 import { openRun } from '../../../model/task/transitions.ts'
 import { ABORT_TEXT, type AbortReason } from '../../../model/wire/worker-protocol.ts'
 import { onceCommitted } from '../commit-log.ts'

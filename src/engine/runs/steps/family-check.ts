@@ -9,8 +9,9 @@
  */
 
 import { isCarillonError, isTransientStoreError } from '../../../errors.ts'
-import { sleep } from '../../../lib/try-again.ts'
+import { sleep } from '../../../lib/time/try-again.ts'
 import type { ParentRun } from '../../../model/task/definition.ts'
+import { NEVER } from '../../../model/task/record.ts'
 import {
   type AwaitedChild,
   childrenWithoutOutcome,
@@ -18,12 +19,11 @@ import {
   type FamilyState,
   hasOpenFamily,
   parentStepOf,
-} from '../../../model/task/family.ts'
-import { encodeRepeatedInquiry } from '../../../model/task/notices.ts'
-import { NEVER } from '../../../model/task/record.ts'
+} from '../../../model/task/steps/family.ts'
+import { encodeRepeatedInquiry } from '../../../model/task/steps/notices.ts'
 import type { Timer } from '../../../ports/clock.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
-import type { RecordKey } from '../../store/index-reader.ts'
+import type { RecordKey } from '../../store/indexes/index-reader.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'

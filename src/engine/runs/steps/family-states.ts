@@ -1,13 +1,13 @@
 /** Responds to the questions of the family check (family-check.ts), at the owner of the parent or of the child. */
 
+import { parseRunId, runIdOf } from '../../../model/task/ids/ids.ts'
+import { isRunEnd } from '../../../model/task/states.ts'
 import {
   type FamilyState,
   hasAbandonedChild,
   listsAsAttached,
   wasRetriedFor,
-} from '../../../model/task/family.ts'
-import { parseRunId, runIdOf } from '../../../model/task/ids.ts'
-import { isRunEnd } from '../../../model/task/states.ts'
+} from '../../../model/task/steps/family.ts'
 import { isTaskFinished } from '../../../model/task/transitions.ts'
 import type { CallRequest } from '../../../model/wire/calls.ts'
 import type { RunContext } from '../lifecycle/host.ts'

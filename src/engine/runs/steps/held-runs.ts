@@ -6,8 +6,8 @@
  * The list is not persisted. A held run is always due within the due loader's lookahead, so a starting node loads it.
  */
 
-import { runIdOf } from '../../../model/task/ids.ts'
-import { handlerOf } from '../../../model/task/policy-text.ts'
+import { runIdOf } from '../../../model/task/ids/ids.ts'
+import { handlerOf } from '../../../model/task/policy/policy-text.ts'
 import {
   describeReplayMismatch,
   mismatchBeingRechecked,

@@ -8,8 +8,8 @@
 
 import { isCarillonError, isTransientStoreError } from '../../../errors.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
-import { EarliestTimer } from '../../../lib/earliest-timer.ts'
-import { waitUntil } from '../../../lib/try-again.ts'
+import { EarliestTimer } from '../../../lib/time/earliest-timer.ts'
+import { waitUntil } from '../../../lib/time/try-again.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import { LATE_REPORT_KEYS, lateReportKey } from '../../store/keys.ts'
 import type { RunContext } from '../lifecycle/host.ts'

@@ -11,9 +11,9 @@
  */
 
 import { POISON_FENCE } from '../../../model/task/compatibility-codec.ts'
-import { cleanUpIdOf, lateCleanUpIdOf, rollbackIdOf } from '../../../model/task/derived-ids.ts'
-import { runIdOf } from '../../../model/task/ids.ts'
-import { isStrict } from '../../../model/task/policy.ts'
+import { cleanUpIdOf, lateCleanUpIdOf, rollbackIdOf } from '../../../model/task/ids/derived-ids.ts'
+import { runIdOf } from '../../../model/task/ids/ids.ts'
+import { isStrict } from '../../../model/task/policy/policy.ts'
 import type { Run } from '../../../model/task/record.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
 import { haveDifferentResults } from '../../../model/task/steps/divergence.ts'
@@ -25,7 +25,7 @@ import {
   isUndoable,
   uncoveredSteps,
 } from '../../../model/task/steps/rollback.ts'
-import type { Steps } from '../../../model/task/steps.ts'
+import type { Steps } from '../../../model/task/steps/steps.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord } from '../live-run.ts'

@@ -16,7 +16,7 @@ import {
   hasUndoableStep,
   uncoveredSteps,
 } from '../../../model/task/steps/rollback.ts'
-import { Steps } from '../../../model/task/steps.ts'
+import { Steps } from '../../../model/task/steps/steps.ts'
 import { encodeSteps, type StepsMessage } from '../../../model/wire/steps.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'

@@ -4,9 +4,9 @@
  */
 
 import { isCarillonError } from '../../../errors.ts'
-import { cleanUpIdOf } from '../../../model/task/derived-ids.ts'
-import { parseRunId, runIdOf } from '../../../model/task/ids.ts'
-import { isStrict } from '../../../model/task/policy.ts'
+import { cleanUpIdOf } from '../../../model/task/ids/derived-ids.ts'
+import { parseRunId, runIdOf } from '../../../model/task/ids/ids.ts'
+import { isStrict } from '../../../model/task/policy/policy.ts'
 import { uncoveredSteps } from '../../../model/task/steps/rollback.ts'
 import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
 import type { LifecycleHost, RunContext } from '../lifecycle/host.ts'

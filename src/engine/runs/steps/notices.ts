@@ -1,5 +1,5 @@
 /**
- * Executes notices (model/task/notices.ts), which are internal messages between tasks, such as a child's result or a
+ * Executes notices (model/task/steps/notices.ts), which are internal messages between tasks, such as a child's result or a
  * cancellation. Also executes requests to retry a child. Each is deleted in the same commit as its effect.
  *
  * During a partition, the owner of a range may lack the target of a notice, or the step that waits for it. Such a
@@ -7,8 +7,11 @@
  */
 
 import { utf8Of } from '../../../lib/bytes.ts'
-import { wasRetriedFor } from '../../../model/task/family.ts'
 import { shouldInherit } from '../../../model/task/inheritance.ts'
+import { isStrict } from '../../../model/task/policy/policy.ts'
+import type { Run } from '../../../model/task/record.ts'
+import { wasRetriedFor } from '../../../model/task/steps/family.ts'
+import { NOTE, noteOf } from '../../../model/task/steps/notes.ts'
 import {
   type ChildNotice,
   type ChunkDeletionNotice,
@@ -19,16 +22,13 @@ import {
   isInheritanceNotice,
   isOutcomeInquiry,
   noticeTargetOf,
-} from '../../../model/task/notices.ts'
-import { isStrict } from '../../../model/task/policy.ts'
-import type { Run } from '../../../model/task/record.ts'
-import { NOTE, noteOf } from '../../../model/task/steps/notes.ts'
+} from '../../../model/task/steps/notices.ts'
 import { isTaskFinished } from '../../../model/task/transitions.ts'
 import { ENDED_RUNS_MAX } from '../../store/change-applier.ts'
-import { applyInheritedAction, type InheritanceParts, reopenFinishedTask } from '../inheritance.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { OwnedTask } from '../ownership.ts'
+import { applyInheritedAction, type InheritanceParts, reopenFinishedTask } from '../repair/inheritance.ts'
 import { type ChildTasks, isFailureNotReplicatedYet } from './children.ts'
 import type { ResultChunks } from './result-chunks.ts'
 

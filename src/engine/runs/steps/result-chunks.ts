@@ -9,11 +9,10 @@
 
 import { utf8Of } from '../../../lib/bytes.ts'
 import type { ParentRun } from '../../../model/task/definition.ts'
-import { cleanUpIdOf, cleanUpIdPrefix } from '../../../model/task/derived-ids.ts'
-import { runIdOf } from '../../../model/task/ids.ts'
-import { isKeyedId, movedIdPrefix, originalIdOf } from '../../../model/task/moved-dead-letters.ts'
-import { encodeChunkDeletionNotice } from '../../../model/task/notices.ts'
-import { isStrict } from '../../../model/task/policy.ts'
+import { isKeyedId, movedIdPrefix, originalIdOf } from '../../../model/task/failures/moved-dead-letters.ts'
+import { cleanUpIdOf, cleanUpIdPrefix } from '../../../model/task/ids/derived-ids.ts'
+import { runIdOf } from '../../../model/task/ids/ids.ts'
+import { isStrict } from '../../../model/task/policy/policy.ts'
 import { TaskRecord } from '../../../model/task/record.ts'
 import {
   type ChunkOwner,
@@ -26,8 +25,9 @@ import {
   toChunks,
 } from '../../../model/task/steps/chunks.ts'
 import type { StepEntry } from '../../../model/task/steps/entries.ts'
+import { encodeChunkDeletionNotice } from '../../../model/task/steps/notices.ts'
 import { hasUndoableStep } from '../../../model/task/steps/rollback.ts'
-import type { Steps } from '../../../model/task/steps.ts'
+import type { Steps } from '../../../model/task/steps/steps.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 

@@ -9,7 +9,7 @@
 import type { LogPosition } from '../commit-log.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRun } from '../live-run.ts'
-import type { StepBarrier } from '../step-barrier.ts'
+import type { StepBarrier } from './step-barrier.ts'
 
 interface StepCommitsParts extends Pick<RunContext, 'commitLog' | 'ownership' | 'requestTurnEnd'> {
   readonly barrier: StepBarrier

@@ -3,7 +3,7 @@
 import { CarillonError } from '../../../errors.ts'
 import { ByteReader, tryDecode } from '../../../lib/bytes.ts'
 import { type CancelledRun, Definition } from '../../../model/task/definition.ts'
-import type { Steps } from '../../../model/task/steps.ts'
+import type { Steps } from '../../../model/task/steps/steps.ts'
 import type { CallRequest } from '../../../model/wire/calls.ts'
 import { decodeSteps, shiftToClock } from '../../../model/wire/steps.ts'
 import { stepsOf } from './clean-ups.ts'

@@ -7,8 +7,8 @@
  */
 
 import { CarillonError } from '../../../errors.ts'
-import { cleanUpIdOf, lateCleanUpIdOf } from '../../../model/task/derived-ids.ts'
-import { runIdOf } from '../../../model/task/ids.ts'
+import { cleanUpIdOf, lateCleanUpIdOf } from '../../../model/task/ids/derived-ids.ts'
+import { runIdOf } from '../../../model/task/ids/ids.ts'
 import { NO_BYTES, type Run } from '../../../model/task/record.ts'
 import {
   jsonBody,
@@ -19,15 +19,15 @@ import {
 import { parseStepKey, stepKeyOf } from '../../../model/task/steps/keys.ts'
 import { droppedStepNoteKey, noteEntry } from '../../../model/task/steps/notes.ts'
 import { hasUndoableStep, isUndoable, uncoveredSteps } from '../../../model/task/steps/rollback.ts'
+import type { Steps } from '../../../model/task/steps/steps.ts'
 import {
   callKeyOf,
   isRepeatedInTime,
   isTimedOutResult,
   type TimedOutVerdict,
 } from '../../../model/task/steps/timed-out.ts'
-import type { Steps } from '../../../model/task/steps.ts'
 import type { CallRequest } from '../../../model/wire/calls.ts'
-import { isPoison } from '../crash-marks.ts'
+import { isPoison } from '../crashes/crash-marks.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'

@@ -12,14 +12,14 @@
  * - A handler continues after a step only when that step is committed.
  */
 
-import { EarliestTimer } from '../../../lib/earliest-timer.ts'
+import { EarliestTimer } from '../../../lib/time/earliest-timer.ts'
 import type { OwnershipPeriod } from '../../../model/task/record.ts'
 import { toSortableKeyPart } from '../../../model/task/staged.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
 import type { Dot } from '../../../model/task/versions.ts'
 import type { CallResponses } from '../../../model/wire/calls.ts'
 import { decodeSteps } from '../../../model/wire/steps.ts'
-import { findStagedItems, writeStagedItem } from '../../store/staged-records.ts'
+import { findStagedItems, writeStagedItem } from '../../store/strict/staged-records.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { StrictInbox } from './inbox.ts'
 import type { StrictParts } from './parts.ts'

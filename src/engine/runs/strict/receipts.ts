@@ -9,13 +9,13 @@
  */
 
 import { ByteReader, utf8Of } from '../../../lib/bytes.ts'
-import { EarliestTimer } from '../../../lib/earliest-timer.ts'
+import { EarliestTimer } from '../../../lib/time/earliest-timer.ts'
 import { Definition } from '../../../model/task/definition.ts'
-import { hashText } from '../../../model/task/derived-ids.ts'
-import { isStrict } from '../../../model/task/policy.ts'
+import { hashText } from '../../../model/task/ids/derived-ids.ts'
+import { isStrict } from '../../../model/task/policy/policy.ts'
 import { stagedId, stagedPrefix } from '../../../model/task/staged.ts'
 import { type CallRequest, type CallResponses, OUTBOX_IDS_MAX } from '../../../model/wire/calls.ts'
-import { removeStagedItem, writeStagedItem } from '../../store/staged-records.ts'
+import { removeStagedItem, writeStagedItem } from '../../store/strict/staged-records.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import { notCommittedError } from '../commit-log.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'

@@ -21,7 +21,7 @@ import {
 } from '../../../lib/layout.ts'
 import { copyOutcome, type OutcomeMessage, readOutcome } from '../../../model/wire/worker-protocol.ts'
 import { CHANGE_BYTES_MAX } from '../../../protocols/replication/change-batch.ts'
-import { cloneOutcome } from '../../dispatch/attempt-reports.ts'
+import { cloneOutcome } from '../../dispatch/remote/attempt-reports.ts'
 import { decodeNotes, encodeNotes } from '../../store/history/attempt-notes.ts'
 
 const text = utf8(CHANGE_BYTES_MAX)

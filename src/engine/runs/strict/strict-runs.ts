@@ -3,10 +3,10 @@
  * node's confirmed ownership of a range (its tenure) begins or ends.
  */
 
-import { isStrict } from '../../../model/task/policy.ts'
+import { isStrict } from '../../../model/task/policy/policy.ts'
 import type { PublishedChange } from '../../store/mesh-records.ts'
+import type { RecordCache } from '../backlog/record-cache.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
-import type { RecordCache } from '../record-cache.ts'
 import type { Takeover } from '../takeover.ts'
 import { AttemptHandover } from './attempt-handover.ts'
 import { StrictInbox } from './inbox.ts'

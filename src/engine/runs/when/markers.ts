@@ -10,10 +10,10 @@
 
 import { ByteReader, ByteWriter, utf8Of } from '../../../lib/bytes.ts'
 import { definitionIdOf, writeDefinition } from '../../../model/task/definition.ts'
-import { callerIdOfRun, hashText } from '../../../model/task/derived-ids.ts'
-import { findIdInSlot, hashSlotOfId } from '../../../model/task/ids.ts'
+import { callerIdOfRun, hashText } from '../../../model/task/ids/derived-ids.ts'
+import { findIdInSlot, hashSlotOfId } from '../../../model/task/ids/ids.ts'
 import { RESERVED_HANDLERS } from '../../../model/task/record-kind.ts'
-import type { Completion } from '../../../model/task/when-periods.ts'
+import type { Completion } from '../../../model/task/schedule/when-periods.ts'
 import { LOAD_FIRST_DUE_TIME } from '../../timers/due-loader.ts'
 import type { LiveRecord } from '../live-run.ts'
 

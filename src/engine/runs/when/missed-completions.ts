@@ -2,7 +2,7 @@
 
 import { isTransientStoreError } from '../../../errors.ts'
 import type { Definition } from '../../../model/task/definition.ts'
-import { backfillSourceOf } from '../../../model/task/ids.ts'
+import { backfillSourceOf } from '../../../model/task/ids/ids.ts'
 import { NEVER } from '../../../model/task/record.ts'
 import type { EndedRun } from '../../store/history/ended-run.ts'
 import type { TaskStore } from '../../store/task-store.ts'

@@ -1,8 +1,8 @@
 /**
- * Runs a task when the tasks that it depends on have completed (model/task/when.ts). Each awaited task has a
+ * Runs a task when the tasks that it depends on have completed (model/task/schedule/when.ts). Each awaited task has a
  * subscription marker (markers.ts), and sends a marker back for each completion. When the dependent task has one from
  * every awaited task, it consumes them and opens a run. With `any`, one completion is enough. With `per`, only
- * completions of the same period count together (model/task/when-periods.ts).
+ * completions of the same period count together (model/task/schedule/when-periods.ts).
  *
  * Invariants:
  * 1. No run opens before all awaited tasks have completed, and no completion counts twice. The commit that opens the
@@ -17,22 +17,22 @@
  */
 
 import { ByteReader } from '../../../lib/bytes.ts'
-import { EarliestTimer } from '../../../lib/earliest-timer.ts'
+import { EarliestTimer } from '../../../lib/time/earliest-timer.ts'
 import { type Definition, readDefinitionRequest } from '../../../model/task/definition.ts'
-import { backfillTimeOf, outboxRequestNumber } from '../../../model/task/derived-ids.ts'
-import { isStrict } from '../../../model/task/policy.ts'
+import { backfillTimeOf, outboxRequestNumber } from '../../../model/task/ids/derived-ids.ts'
+import { isStrict } from '../../../model/task/policy/policy.ts'
 import { NEVER } from '../../../model/task/record.ts'
 import { Jitter } from '../../../model/task/schedule/jitter.ts'
-import { zoneOf } from '../../../model/task/schedule/zone.ts'
-import type { RunEnd } from '../../../model/task/states.ts'
 import {
   awaitedIds,
   type DependencySchedule,
   dependencyIdsOf,
   isDependencySchedule,
   requiredCount,
-} from '../../../model/task/when.ts'
-import { PeriodPairing, REMEMBERED_PERIODS_MAX } from '../../../model/task/when-periods.ts'
+} from '../../../model/task/schedule/when.ts'
+import { PeriodPairing, REMEMBERED_PERIODS_MAX } from '../../../model/task/schedule/when-periods.ts'
+import { zoneOf } from '../../../model/task/schedule/zone.ts'
+import type { RunEnd } from '../../../model/task/states.ts'
 import type { CopyVectors } from '../../../protocols/replication/replica-host.ts'
 import { errorMessageOf } from '../attempt-log.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'

@@ -1,10 +1,10 @@
 /** Decides under which handler and state a record is counted. */
 
-import { hasOpenFamily } from '../../../model/task/family.ts'
+import type { QueueState } from '../../../model/task/controls/queues.ts'
 import { hasEnded } from '../../../model/task/merge.ts'
-import type { QueueState } from '../../../model/task/queues.ts'
 import { NEVER, type TaskRecord } from '../../../model/task/record.ts'
 import type { CountGroup } from '../../../model/task/states.ts'
+import { hasOpenFamily } from '../../../model/task/steps/family.ts'
 import { deadRunOf, isTaskFinished } from '../../../model/task/transitions.ts'
 import { isCreatedEarly, isPostponed } from '../../../model/task/unstarted-runs.ts'
 

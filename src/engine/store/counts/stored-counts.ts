@@ -7,7 +7,7 @@
 
 import { InvariantError } from '../../../errors.ts'
 import { toChecksummedJson, tryParseChecksummedJson } from '../../../lib/checksum.ts'
-import { QUEUE_STATES, type QueueState } from '../../../model/task/queues.ts'
+import { QUEUE_STATES, type QueueState } from '../../../model/task/controls/queues.ts'
 import { NO_BYTES } from '../../../model/task/record.ts'
 import type { CountGroup } from '../../../model/task/states.ts'
 import type { StoreOp } from '../../../ports/store.ts'

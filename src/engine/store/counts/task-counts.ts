@@ -7,15 +7,15 @@
  */
 
 import { InvariantError } from '../../../errors.ts'
-import { NO_TASKS, QUEUE_STATES, type QueueState } from '../../../model/task/queues.ts'
+import { NO_TASKS, QUEUE_STATES, type QueueState } from '../../../model/task/controls/queues.ts'
 import { NEVER, type Run, type TaskRecord } from '../../../model/task/record.ts'
 import type { CountGroup } from '../../../model/task/states.ts'
 import { deadRunOf } from '../../../model/task/transitions.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import { deadLetterOf, putDeadLetter } from '../dead-letters/entry.ts'
+import { laneEntryOf, moveLaneEntry, tryDecodeStored } from '../indexes/lane-index.ts'
+import { LaneIndexBuilder } from '../indexes/lane-index-builder.ts'
 import { deadLetterKey, keysWithPrefix, OLD_CHECKPOINT_KEY } from '../keys.ts'
-import { laneEntryOf, moveLaneEntry, tryDecodeStored } from '../lane-index.ts'
-import { LaneIndexBuilder } from '../lane-index-builder.ts'
 import type { Memtable, Tombstone } from '../memtable.ts'
 import type { StoreMeta } from '../meta.ts'
 import { pagesOf } from '../pages.ts'

@@ -7,7 +7,7 @@
 
 import { CorruptBytes, utf8Of } from '../../../lib/bytes.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
-import { NAME_PATTERN } from '../../../model/task/ids.ts'
+import { NAME_PATTERN } from '../../../model/task/ids/ids.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import { pagesOf } from '../pages.ts'

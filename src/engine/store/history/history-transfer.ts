@@ -240,7 +240,7 @@ export class HistoryTransfer {
   }
 
   /**
-   * Stores a page from a backup (engine/requests/history-backup.ts). The write is synced, because no replica could
+   * Stores a page from a backup (engine/requests/backup/history-backup.ts). The write is synced, because no replica could
    * resend it. `RunHistoryStore.restore` describes `generations` and the result.
    */
   async restore(

@@ -11,7 +11,7 @@
 
 import { hexOf, writeSortableF64 } from '../../../lib/bytes.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
-import { hashText } from '../../../model/task/derived-ids.ts'
+import { hashText } from '../../../model/task/ids/derived-ids.ts'
 import { type Actors, START_PREFIX_BYTES } from '../../../model/task/versions.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import type { RetryingStore, SharedStore } from '../retrying-store.ts'

@@ -16,9 +16,9 @@
  */
 
 import type { ByteWriter } from '../../../lib/bytes.ts'
-import { Deque } from '../../../lib/deque.ts'
-import { LastLookupCachingMap } from '../../../lib/fast-maps.ts'
-import { IdMap } from '../../../lib/id-map.ts'
+import { Deque } from '../../../lib/collections/deque.ts'
+import { LastLookupCachingMap } from '../../../lib/collections/fast-maps.ts'
+import { IdMap } from '../../../lib/collections/id-map.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import type { Run, TaskRecord } from '../../../model/task/record.ts'
 import type { RunState, TaskState } from '../../../model/task/states.ts'

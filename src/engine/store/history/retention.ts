@@ -6,9 +6,9 @@
  */
 
 import { tryDecode } from '../../../lib/bytes.ts'
-import { LastLookupCachingMap } from '../../../lib/fast-maps.ts'
+import { LastLookupCachingMap } from '../../../lib/collections/fast-maps.ts'
 import { hash32 } from '../../../lib/hash.ts'
-import type { Policy } from '../../../model/task/policy.ts'
+import type { Policy } from '../../../model/task/policy/policy.ts'
 import type { Run } from '../../../model/task/record.ts'
 import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
 import type { Clock } from '../../../ports/clock.ts'

@@ -5,7 +5,7 @@
  */
 
 import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
-import { LastLookupCachingMap } from '../../../lib/fast-maps.ts'
+import { LastLookupCachingMap } from '../../../lib/collections/fast-maps.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
 import type { KeyRange, StoreOp } from '../../../ports/store.ts'
 import type { SharedStore } from '../retrying-store.ts'

@@ -9,7 +9,7 @@
 
 import { hexOf, tryDecode } from '../../../lib/bytes.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
-import { hasEndedBeforeMove } from '../../../model/task/moved-dead-letters.ts'
+import { hasEndedBeforeMove } from '../../../model/task/failures/moved-dead-letters.ts'
 import type { Run, TaskRecord } from '../../../model/task/record.ts'
 import { isBulkHandler } from '../../../model/task/record-kind.ts'
 import type { RunEnd } from '../../../model/task/states.ts'

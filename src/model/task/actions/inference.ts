@@ -5,11 +5,11 @@
  * that they wrote, before a merge or another request overwrites those versions.
  */
 
-import { isAutomatic } from '../automatic-pause.ts'
 import type { Change } from '../change.ts'
 import type { Definition } from '../definition.ts'
+import { isAutomatic } from '../failures/automatic-pause.ts'
 import { hasEnded } from '../merge.ts'
-import { isStrict } from '../policy.ts'
+import { isStrict } from '../policy/policy.ts'
 import type { TaskRecord } from '../record.ts'
 import { Jitter } from '../schedule/jitter.ts'
 import type { Skip } from '../schedule/schedule.ts'

@@ -20,7 +20,7 @@
 
 import { isCarillonError } from '../../../errors.ts'
 import { firstInvalidByte } from '../../../lib/text.ts'
-import { hashText } from '../derived-ids.ts'
+import { hashText } from '../ids/derived-ids.ts'
 import { invalid, unknownOptionError } from '../options/invalid-input.ts'
 import { parseCron } from '../schedule/cron.ts'
 import { quartzInterpretation } from '../schedule/foreign/cron-fields.ts'

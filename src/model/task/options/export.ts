@@ -1,12 +1,12 @@
 /**
  * Converts a task back into the options that would schedule it, for `export`. Extra fields carry the state that options
  * cannot express: the occurrence count, the pause flag, and the stored record with its runs and steps. If a user edits
- * the exported options, a restore applies the edits and preserves the other state (engine/requests/restore.ts).
+ * the exported options, a restore applies the edits and preserves the other state (engine/requests/backup/restore.ts).
  */
 
-import { DEFAULT_POLICY, type Policy } from '../policy.ts'
+import { DEFAULT_POLICY, type Policy } from '../policy/policy.ts'
+import { isDependencySchedule } from '../schedule/when.ts'
 import type { TaskView } from '../views.ts'
-import { isDependencySchedule } from '../when.ts'
 import {
   type AnyTaskOptions,
   exportTimestamp,

@@ -5,7 +5,7 @@
  */
 
 import { isDate } from '../../../lib/is-date.ts'
-import { NAME_PATTERN } from '../ids.ts'
+import { NAME_PATTERN } from '../ids/ids.ts'
 import { foreignScheduleHint } from '../schedule/foreign/translate.ts'
 
 /** Returns the hint for an unknown task option such as 'retry.delay', or undefined if there is no hint. */

@@ -5,9 +5,9 @@
  */
 
 import { type Fields, Type } from '../../../lib/json-schema.ts'
-import { DONE_BY_HINT, parseDoneBy } from '../done-by.ts'
-import type { HandlerDefaults } from '../handler-defaults.ts'
-import { META_FORMAT_HINT, type MetaOptions } from '../meta.ts'
+import { DONE_BY_HINT, parseDoneBy } from '../policy/done-by.ts'
+import type { HandlerDefaults } from '../policy/handler-defaults.ts'
+import { META_FORMAT_HINT, type MetaOptions } from '../policy/meta.ts'
 import {
   DEFAULT_POLICY,
   type Guarantee,
@@ -16,15 +16,15 @@ import {
   type Overlap,
   type Policy,
   type Precision,
-} from '../policy.ts'
-import type { RetryPolicy } from '../retry.ts'
+} from '../policy/policy.ts'
+import type { RetryPolicy } from '../policy/retry.ts'
 import { CALENDAR_NAME_HINT, EXCLUDED_CALENDARS_MAX } from '../schedule/calendars/names.ts'
 import { type Duration, parseDuration } from '../schedule/duration.ts'
 import { type Instant, type InstantContext, readInclusiveEnd, readInstant } from '../schedule/instant.ts'
 import { PERIODS } from '../schedule/period.ts'
 import { RRULE_LENGTH_MAX } from '../schedule/rrule/rule-set.ts'
 import type { Recurring } from '../schedule/schedule.ts'
-import type { Dependencies, WhenOptions } from '../when.ts'
+import type { Dependencies, WhenOptions } from '../schedule/when.ts'
 import { optionHint } from './hints.ts'
 import {
   createValidator,

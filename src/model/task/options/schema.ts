@@ -1,7 +1,7 @@
 /**
  * Building blocks for the JSON Schemas of user input, and a validator for those schemas. Each property's description
  * states the allowed values and appears in error messages. The option schemas are next to their types, in options.ts
- * and api/options.ts.
+ * and api/options/options.ts.
  */
 
 import { CarillonError } from '../../../errors.ts'
@@ -13,17 +13,17 @@ import {
   type Schema,
   Type,
 } from '../../../lib/json-schema.ts'
-import { TASK_LABEL_PATTERN } from '../hosts.ts'
-import { NAME_PATTERN } from '../ids.ts'
-import type { Meta } from '../meta.ts'
+import { QUEUE_STATES } from '../controls/queues.ts'
+import { TASK_LABEL_PATTERN } from '../hosts/hosts.ts'
+import { NAME_PATTERN } from '../ids/ids.ts'
+import type { Meta } from '../policy/meta.ts'
 import {
   LABEL_FORMAT_HINT,
   LABEL_PATTERN,
   TENANT_FORMAT_HINT,
   TENANT_LENGTH_MAX,
   TENANT_PATTERN,
-} from '../policy-text.ts'
-import { QUEUE_STATES } from '../queues.ts'
+} from '../policy/policy-text.ts'
 import { RUN_ENDS, TASK_STATES } from '../states.ts'
 import { invalid, unknownOptionsError } from './invalid-input.ts'
 

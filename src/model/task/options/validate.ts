@@ -9,15 +9,15 @@
 
 import { CarillonError } from '../../../errors.ts'
 import type { DefinitionInput } from '../definition.ts'
-import { toStoredPolicy } from '../fan-out.ts'
-import { hostOfLabel } from '../hosts.ts'
-import { hashSlotOfSequence, inOrderKey, isInHashSlot, keyedIdInSlot, NAME_PATTERN } from '../ids.ts'
+import { isKeyedId } from '../failures/moved-dead-letters.ts'
+import { toStoredPolicy } from '../hosts/fan-out.ts'
+import { hostOfLabel } from '../hosts/hosts.ts'
+import { hashSlotOfSequence, inOrderKey, isInHashSlot, keyedIdInSlot, NAME_PATTERN } from '../ids/ids.ts'
 import { jsonText, PAYLOAD_BYTES_MAX } from '../json-value.ts'
-import { ambientMaskOf, type MetaOptions, OUTBOX_CALL_META_KEY, serializeMeta } from '../meta.ts'
-import { isKeyedId } from '../moved-dead-letters.ts'
 import { KEY_TTL_MS } from '../pending.ts'
-import { DEFAULT_POLICY, type Policy, policyText } from '../policy.ts'
-import { processLabelIn, queueNameOf, withTenant } from '../policy-text.ts'
+import { ambientMaskOf, type MetaOptions, OUTBOX_CALL_META_KEY, serializeMeta } from '../policy/meta.ts'
+import { DEFAULT_POLICY, type Policy, policyText } from '../policy/policy.ts'
+import { processLabelIn, queueNameOf, withTenant } from '../policy/policy-text.ts'
 import { withAutoJitter } from '../schedule/auto-jitter.ts'
 import { parseCalendarOptions } from '../schedule/calendars/names.ts'
 import { withShortNames } from '../schedule/cron.ts'
@@ -26,8 +26,8 @@ import { INSTANT_MAX, type InstantContext, readInstant } from '../schedule/insta
 import { checkIntervalTimeZone, hasScheduleEnded, recurrenceOf } from '../schedule/recurrence.ts'
 import { normalizeRrule } from '../schedule/rrule/rule-set.ts'
 import { type Recurring, type Schedule, storedDstPolicy } from '../schedule/schedule.ts'
+import { toDependencySchedule } from '../schedule/when.ts'
 import { checkZone } from '../schedule/zone.ts'
-import { toDependencySchedule } from '../when.ts'
 import {
   type AnyTaskOptions,
   type CommandOptions,
@@ -50,10 +50,10 @@ export interface TaskDefaults {
   readonly policyText: string
   /**
    * Generates a task id. `isSingle` is false within a batch. If `slot` is set, the id must hash to it
-   * (model/task/ids.ts).
+   * (model/task/ids/ids.ts).
    */
   readonly mintId: (isSingle: boolean, slot?: number) => string
-  /** The id of a task with a key (model/task/derived-ids.ts). */
+  /** The id of a task with a key (model/task/ids/derived-ids.ts). */
   readonly idOfKey: (name: string, key: string) => string
   readonly now: () => number
 }

@@ -4,10 +4,10 @@
  */
 
 import type { TaskView } from '../views.ts'
-import { isDependencySchedule } from '../when.ts'
 import type { CalendarsByName } from './calendars/calendar.ts'
 import { forecastRecurrence, stableJitter } from './recurrence.ts'
 import type { Schedule } from './schedule.ts'
+import { isDependencySchedule } from './when.ts'
 
 export const MINUTE_MS = 60_000
 export const FORECAST_MINUTES = 1440

@@ -12,8 +12,8 @@
 import { ByteReader, ByteWriter } from '../../../lib/bytes.ts'
 import { hash64, NOTICE_ID_SEPARATOR } from '../../../lib/hash.ts'
 import { Definition, writeDefinition } from '../definition.ts'
-import { callerIdOfRun } from '../derived-ids.ts'
-import { originalIdOf } from '../moved-dead-letters.ts'
+import { originalIdOf } from '../failures/moved-dead-letters.ts'
+import { callerIdOfRun } from '../ids/derived-ids.ts'
 import { RESERVED_HANDLERS } from '../record-kind.ts'
 import { STEP_BYTES_MAX, type StepEntry } from './entries.ts'
 

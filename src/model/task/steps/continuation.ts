@@ -1,8 +1,8 @@
 /** The start time and progress of an attempt that continues in another process. Both are stored as notes of the run's steps. */
 
-import type { Steps } from '../steps.ts'
 import type { StepEntry } from './entries.ts'
 import { NOTE, noteEntry, noteOf } from './notes.ts'
+import type { Steps } from './steps.ts'
 
 type AttemptStart = readonly [attempt: number, startedAt: number]
 

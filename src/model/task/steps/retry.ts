@@ -2,10 +2,8 @@
 
 import { CarillonError } from '../../../errors.ts'
 import type { Update } from '../change.ts'
-import { stepNotFoundError, stepsCompensatedError } from '../held.ts'
 import type { Run } from '../record.ts'
 import { isRunEnd } from '../states.ts'
-import { Steps } from '../steps.ts'
 import {
   awaitedChildrenOf,
   CALL_KINDS,
@@ -15,6 +13,7 @@ import {
   STEP_ENTRY_DEFAULTS,
   type StepEntry,
 } from './entries.ts'
+import { stepNotFoundError, stepsCompensatedError } from './held.ts'
 import { groupOfChild, isInLoop, nameOfKey, originalKeyOf, stepDisplayName } from './keys.ts'
 import {
   CALL_NOTE_PREFIX,
@@ -28,6 +27,7 @@ import {
   replayMismatchOf,
   waitStartNoteOf,
 } from './notes.ts'
+import { Steps } from './steps.ts'
 import { callKeyOf, isTimedOutResult } from './timed-out.ts'
 
 const GENERATIONS_MAX = 999_999_999_999

@@ -1,11 +1,11 @@
 /** Decides which compensations of a failed workflow are still pending, and how a cleanup task retries them. */
 
-import { hashText } from '../derived-ids.ts'
-import type { RetryPolicy } from '../retry.ts'
-import type { Steps } from '../steps.ts'
+import { hashText } from '../ids/derived-ids.ts'
+import type { RetryPolicy } from '../policy/retry.ts'
 import { jsonBody, parseEntryBody, STEP_ENTRY_DEFAULTS, type StepEntry } from './entries.ts'
 import { COVERAGE_NOTE_PREFIX, isCoverageNote } from './notes.ts'
 import { receiptOf } from './receipts.ts'
+import type { Steps } from './steps.ts'
 import { isRepeatedInTime } from './timed-out.ts'
 
 /** How often one attempt calls an `undo` function that throws a retryable error. */

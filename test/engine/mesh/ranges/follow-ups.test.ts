@@ -3,7 +3,7 @@ import { followUpsOf } from '../../../../src/engine/mesh/ranges/follow-ups.ts'
 import type { LiveRecord } from '../../../../src/engine/runs/live-run.ts'
 import { ByteReader } from '../../../../src/lib/bytes.ts'
 import { Definition } from '../../../../src/model/task/definition.ts'
-import { writeNotice } from '../../../../src/model/task/notices.ts'
+import { writeNotice } from '../../../../src/model/task/steps/notices.ts'
 import { definitionOf, recordOf } from '../../../support/tasks.ts'
 
 test('the cancel of a child task is not relayed before the task itself', () => {

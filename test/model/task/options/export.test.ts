@@ -3,11 +3,11 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { CarillonError } from '../../../../src/errors.ts'
-import { idOfKey } from '../../../../src/model/task/derived-ids.ts'
+import { idOfKey } from '../../../../src/model/task/ids/derived-ids.ts'
 import { toExportedTask } from '../../../../src/model/task/options/export.ts'
 import type { TaskOptions } from '../../../../src/model/task/options/options.ts'
 import { defineTask } from '../../../../src/model/task/options/validate.ts'
-import { DEFAULT_POLICY, PROFILES, policyText } from '../../../../src/model/task/policy.ts'
+import { DEFAULT_POLICY, PROFILES, policyText } from '../../../../src/model/task/policy/policy.ts'
 import type { TaskView } from '../../../../src/model/task/views.ts'
 
 const NOW = Date.UTC(2026, 10, 27, 12)

@@ -2,9 +2,9 @@
 
 import { expect, test } from 'vitest'
 import { isCarillonError } from '../../../../src/errors.ts'
-import { idOfKey } from '../../../../src/model/task/derived-ids.ts'
+import { idOfKey } from '../../../../src/model/task/ids/derived-ids.ts'
 import { defineTask } from '../../../../src/model/task/options/validate.ts'
-import { PROFILES, policyText } from '../../../../src/model/task/policy.ts'
+import { PROFILES, policyText } from '../../../../src/model/task/policy/policy.ts'
 
 const NOW = Date.UTC(2030, 0, 31, 9)
 const defaults = {

@@ -1,7 +1,7 @@
 /** Common mistakes in node options. */
 
 import { expect, test } from 'vitest'
-import { checkClientShape, checkNodeShape } from '../../../../src/api/options.ts'
+import { checkClientShape, checkNodeShape } from '../../../../src/api/options/options.ts'
 import { checkTaskShape } from '../../../../src/model/task/options/options.ts'
 import { cpuMsOf } from '../../../support/cpu-time.ts'
 

@@ -3,9 +3,14 @@ import { beforeEach, describe, expect, test } from 'vitest'
 import { CarillonError, isCarillonError } from '../../../../src/errors.ts'
 import { ByteReader, ByteWriter } from '../../../../src/lib/bytes.ts'
 import { Definition, type DefinitionInput, writeDefinition } from '../../../../src/model/task/definition.ts'
-import { idOfKey } from '../../../../src/model/task/derived-ids.ts'
+import { idOfKey } from '../../../../src/model/task/ids/derived-ids.ts'
 import { defineTask, type TaskDefaults } from '../../../../src/model/task/options/validate.ts'
-import { DEFAULT_POLICY, PROFILES, type Profile, policyText } from '../../../../src/model/task/policy.ts'
+import {
+  DEFAULT_POLICY,
+  PROFILES,
+  type Profile,
+  policyText,
+} from '../../../../src/model/task/policy/policy.ts'
 
 const NOW = Date.UTC(2030, 0, 31, 9)
 

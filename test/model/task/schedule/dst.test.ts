@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { idOfKey } from '../../../../src/model/task/derived-ids.ts'
+import { idOfKey } from '../../../../src/model/task/ids/derived-ids.ts'
 import { defineTask } from '../../../../src/model/task/options/validate.ts'
 import { recurrenceOf } from '../../../../src/model/task/schedule/recurrence.ts'
 import { type CronSchedule, storedDstPolicy } from '../../../../src/model/task/schedule/schedule.ts'

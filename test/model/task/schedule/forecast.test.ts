@@ -2,8 +2,8 @@
 
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { nextOccurrences } from '../../../../dashboard/timeline-rows.ts'
-import { DEFAULT_POLICY } from '../../../../src/model/task/policy.ts'
+import { nextOccurrences } from '../../../../dashboard/overview/timeline-rows.ts'
+import { DEFAULT_POLICY } from '../../../../src/model/task/policy/policy.ts'
 import {
   contributesToSpike,
   FORECAST_MINUTES,

@@ -7,7 +7,7 @@
 
 import type { auth, Client, ClientOptions, QueryOptions } from 'cassandra-driver'
 import { CarillonError } from '../../../../errors.ts'
-import { Deque } from '../../../../lib/deque.ts'
+import { Deque } from '../../../../lib/collections/deque.ts'
 import { DatabaseConfigError, DatabaseTimeoutError, installCommand } from '../database-server.ts'
 import { storageName } from '../namespace.ts'
 import { missingUserError, type PasswordSource } from '../password.ts'

@@ -11,7 +11,7 @@
 
 import type { EventEmitter } from 'node:events'
 import { CarillonError } from '../../../../errors.ts'
-import { backoffMs, sleep } from '../../../../lib/try-again.ts'
+import { backoffMs, sleep } from '../../../../lib/time/try-again.ts'
 import { REAL_TIME } from '../../../system/real-time.ts'
 import { DatabaseConfigError } from '../database-server.ts'
 import { serverError } from './errors.ts'

@@ -11,7 +11,7 @@
 
 import type { RedisClientOptions, RedisClientType } from 'redis'
 import { CarillonError } from '../../../../errors.ts'
-import { backoffMs, tryAgain, waitUntil } from '../../../../lib/try-again.ts'
+import { backoffMs, tryAgain, waitUntil } from '../../../../lib/time/try-again.ts'
 import { REAL_TIME } from '../../../system/real-time.ts'
 import { databaseName, installCommand, StallDetector } from '../database-server.ts'
 import { splitNamespace } from '../namespace.ts'

@@ -4,7 +4,7 @@
  */
 
 import { CarillonError } from '../../../../errors.ts'
-import { sleep } from '../../../../lib/try-again.ts'
+import { sleep } from '../../../../lib/time/try-again.ts'
 import { REAL_TIME } from '../../../system/real-time.ts'
 import { DatabaseConfigError, DatabaseTimeoutError, GrowingTimeout } from '../database-server.ts'
 import { missingUserError, type PasswordSource } from '../password.ts'

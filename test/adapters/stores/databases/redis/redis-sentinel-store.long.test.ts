@@ -14,7 +14,7 @@ import {
 import { redisDatabase } from '../../../../../src/adapters/stores/databases/redis/entries.ts'
 import { thisProcess } from '../../../../../src/adapters/system/process-identity.ts'
 import { REAL_TIME } from '../../../../../src/adapters/system/real-time.ts'
-import { tryAgain } from '../../../../../src/lib/try-again.ts'
+import { tryAgain } from '../../../../../src/lib/time/try-again.ts'
 import { NEVER_MS, put, textAt } from '../../../../conformance/database.ts'
 import { eventually } from '../../../../support/loopback-nodes.ts'
 import {

@@ -1,0 +1,52 @@
+/**
+ * The lane cursors that wait for a read (lane-cursors.ts). Handlers and priorities are served round-robin, so that a
+ * handler with many tenants cannot delay another handler.
+ */
+
+import { firstOf } from '../../../lib/first-of.ts'
+import { isSequencePrefix, LEVEL_LENGTH } from '../../store/indexes/lane-index.ts'
+import type { ByteString } from '../../store/sorted-lists.ts'
+
+export class CursorRequests<C extends { readonly prefix: ByteString }> {
+  readonly #byLevel = new Map<ByteString, Set<C>>()
+  size = 0
+  /** The number of cursors that belong to FIFO sequences. */
+  sequenceCount = 0
+
+  /** Returns true if a cursor of the same handler and priority is waiting. */
+  hasLevelOf(prefix: ByteString): boolean {
+    return this.#byLevel.has(levelOf(prefix))
+  }
+
+  add(cursor: C): void {
+    const level = levelOf(cursor.prefix)
+    const cursors = this.#byLevel.get(level) ?? new Set<C>()
+    if (!cursors.has(cursor)) this.#count(cursor, 1)
+    this.#byLevel.set(level, cursors.add(cursor))
+  }
+
+  /** Moves the cursor's level behind the other levels. */
+  delete(cursor: C): void {
+    const level = levelOf(cursor.prefix)
+    const cursors = this.#byLevel.get(level)
+    if (cursors?.delete(cursor) !== true) return
+    this.#count(cursor, -1)
+    this.#byLevel.delete(level)
+    if (cursors.size > 0) this.#byLevel.set(level, cursors)
+  }
+
+  /** Returns the next `max` cursors without removing them. */
+  next(max: number): C[] {
+    const levels = firstOf(this.#byLevel.values(), max)
+    return levels.flatMap(cursors => firstOf(cursors, Math.floor(max / levels.length)))
+  }
+
+  #count({ prefix }: C, by: number): void {
+    this.size += by
+    if (isSequencePrefix(prefix)) this.sequenceCount += by
+  }
+}
+
+function levelOf(prefix: ByteString): ByteString {
+  return prefix.slice(0, LEVEL_LENGTH)
+}
