@@ -17,7 +17,7 @@ export interface InjectedBugs {
   /** Lets a disk that was restored from an old image keep its member ID. */
   keepsRolledBack?: boolean
   /** Never delivers follow-up tasks from their parent's range to their own range. */
-  relaysNothing?: boolean
+  deliversNothing?: boolean
   /** Computes the write quorum from the live members only. */
   countsLive?: boolean
   /** Loses the increment of the boot counter in a crash. */

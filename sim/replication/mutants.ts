@@ -227,7 +227,7 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
   {
     name: 'follow-up not relayed',
     breaks: 'follow-ups stay in the range of their run',
-    flaws: { relaysNothing: true },
+    flaws: { deliversNothing: true },
   },
   {
     name: 'requestId forgotten',

@@ -404,7 +404,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
   }
 
   outbox(range: number): readonly FollowUp[] {
-    if (this.world.flaws.relaysNothing === true) return []
+    if (this.world.flaws.deliversNothing === true) return []
     const list: FollowUp[] = []
     for (const { id, definition } of this.made.of(range).values()) {
       const record = this.made.get(range, id) as TaskRecord

@@ -46,7 +46,12 @@ import type {
   TaskView,
 } from '../model/task/views.ts'
 import type { AuditChange, AuditPage } from '../model/wire/audit.ts'
-import type { BackupPage, BackupReadRequest, BackupSnapshotSet, Inbox } from '../model/wire/backup.ts'
+import type {
+  BackupPage,
+  BackupReadRequest,
+  BackupSnapshotSet,
+  PendingNotices,
+} from '../model/wire/backup.ts'
 import type { CallFields, CallResponses, ForgottenStore, TaskFilter } from '../model/wire/calls.ts'
 import type { CopiedRuns, RunFilter } from '../model/wire/history.ts'
 import { type RunsPerMinute, runsPerMinute } from '../model/wire/runs-per-minute.ts'
@@ -337,7 +342,7 @@ export class ClientCalls {
     await this.#sender.query('backup-close', { backup }, options)
   }
 
-  async restoreInbox(id: string, inbox: Inbox, options?: CallOptions): Promise<void> {
+  async restoreInbox(id: string, inbox: PendingNotices, options?: CallOptions): Promise<void> {
     await this.#sender.change('restore-inbox', { id, inbox }, options)
   }
 

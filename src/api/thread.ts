@@ -159,7 +159,7 @@ export function abortError(signal: AbortSignal): CarillonError {
   return new CarillonError('ABORTED', 'Startup was cancelled by its AbortSignal.', { cause: signal.reason })
 }
 
-/** A client's thread only relays messages, so it has the smallest young generation. */
+/** A client's thread only forwards messages, so it has the smallest young generation. */
 const CLIENT_YOUNG_GENERATION_MB = 3
 
 function youngGenerationMbOf(data: ThreadData[keyof ThreadData]): number {

@@ -310,7 +310,7 @@ export class Engine {
   }
 
   /** Sends this engine's clients an event from another engine, which has no clients of its own. */
-  relayEvent(event: RecordedEvent): void {
+  forwardEvent(event: RecordedEvent): void {
     this.requests.subscribers.read(event)
     this.turns.requestTurnEnd()
   }

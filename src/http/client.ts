@@ -65,7 +65,12 @@ import {
 } from '../model/task/search.ts'
 import type * as views from '../model/task/views.ts'
 import type { AuditPage } from '../model/wire/audit.ts'
-import type { BackupPage, BackupReadRequest, BackupSnapshotSet, Inbox } from '../model/wire/backup.ts'
+import type {
+  BackupPage,
+  BackupReadRequest,
+  BackupSnapshotSet,
+  PendingNotices,
+} from '../model/wire/backup.ts'
 import type { ForgottenStore } from '../model/wire/calls.ts'
 import type { MeshEvent } from '../model/wire/events.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
@@ -221,7 +226,7 @@ export class HttpClient implements CommonCalls {
     await this.#call('DELETE /v1/backups/{id}', { id })
   }
 
-  async restoreInbox(id: string, inbox: Inbox): Promise<void> {
+  async restoreInbox(id: string, inbox: PendingNotices): Promise<void> {
     await this.#call('POST /v1/tasks/{id}/inbox', { id, body: JSON.stringify(inbox) })
   }
 

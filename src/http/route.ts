@@ -24,7 +24,12 @@ import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import type { DrainView, RunView } from '../model/task/views.ts'
 import { AWAITING_ADMISSION } from '../model/wire/admission.ts'
 import type { AuditChange, AuditPage } from '../model/wire/audit.ts'
-import type { BackupPage, BackupReadRequest, BackupSnapshotSet, Inbox } from '../model/wire/backup.ts'
+import type {
+  BackupPage,
+  BackupReadRequest,
+  BackupSnapshotSet,
+  PendingNotices,
+} from '../model/wire/backup.ts'
 import type { CallFields, CallResponses, EngineEvent, TaskFilter } from '../model/wire/calls.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
 import type { RunsPerMinute } from '../model/wire/runs-per-minute.ts'
@@ -70,7 +75,7 @@ export interface NodeCalls extends CommonCalls {
   openBackup(options?: CallOptions): Promise<BackupSnapshotSet>
   readBackup(id: string, read: BackupReadRequest, options?: CallOptions): Promise<BackupPage>
   closeBackup(id: string, options?: CallOptions): Promise<void>
-  restoreInbox(id: string, inbox: Inbox, options?: CallOptions): Promise<void>
+  restoreInbox(id: string, inbox: PendingNotices, options?: CallOptions): Promise<void>
   copyHistory(after: string | undefined, options?: CallOptions): Promise<CopiedRuns>
   restoreHistory(copy: CopiedRuns, options?: CallOptions): Promise<void>
   /** Returns the finished run for a task or run ID. Without `wait`, returns null if the run has not finished. */

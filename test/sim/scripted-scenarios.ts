@@ -58,9 +58,9 @@ function deleteRangeDuringCopy(): void {
   bed.crash(c)
   for (let i = 0; i < 300 && late.length === 0; i++) bed.pass(20)
   const replica = replicaOf(bed, spare)
-  expect([replica.activeCopies.incoming?.chunk, replica.inbox.isBusy]).toEqual([0, true])
+  expect([replica.activeCopies.incoming?.chunk, replica.messageQueue.isBusy]).toEqual([0, true])
   replica.deleteRange()
-  expect(replica.inbox.isBusy).toBe(false)
+  expect(replica.messageQueue.isBusy).toBe(false)
   // The read ends after the deletion, which would otherwise remove the chunk's records too.
   const reads = late.splice(0)
   bed.pass(100)

@@ -150,7 +150,7 @@ export class ClientFixture {
   readonly carriedOut = new Map<string, string>()
   /** The number of responses that the application thread received for each call number. */
   readonly answers = new Map<number, number>()
-  relay!: ClientProxy
+  proxy!: ClientProxy
   client!: Client
   network!: SimulatedNetwork
 
@@ -176,7 +176,7 @@ export class ClientFixture {
 
   /** The stub that the client is connected to. */
   get gateway(): StubNode {
-    const node = this.nodes.find(({ host }) => host.name === this.relay.gateway)
+    const node = this.nodes.find(({ host }) => host.name === this.proxy.gateway)
     if (node === undefined) throw new Error('there is no gateway')
     return node
   }
@@ -193,17 +193,17 @@ export class ClientFixture {
       listens: false,
       ...(secret === undefined ? {} : { secret }),
     })
-    this.relay = new ClientProxy(
+    this.proxy = new ClientProxy(
       { clock: this.process.clock, random: this.random, network: this.network },
       { ...DEFAULT_CLIENT_OPTIONS, ...options },
       join ?? this.nodes.map(({ address }) => address),
     )
     // A real network reports the rejection before the failed dial.
-    if (secret !== undefined) this.relay.refused('SECRET_DIFFERS', 'the secrets differ')
-    await this.done(this.relay.start(waitMs), waitMs + 1000)
+    if (secret !== undefined) this.proxy.refused('SECRET_DIFFERS', 'the secrets differ')
+    await this.done(this.proxy.start(waitMs), waitMs + 1000)
     const frames = { clock: this.clock, random: { float: () => 0, bytes: (n: number) => new Uint8Array(n) } }
     const [theirs, ours] = channelPair(frames, this.process, this.process)
-    this.relay.attach(this.#counted(theirs))
+    this.proxy.attach(this.#counted(theirs))
     this.client = new LocalClient(
       {
         channel: ours,

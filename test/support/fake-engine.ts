@@ -164,7 +164,7 @@ export class FakeEngine {
         this.heard.push({ type: 'call', call, request })
         return this.onCall(call, request)
       }
-      // Only a relay acts on this prefix.
+      // Only a gateway client acts on this prefix.
       case MESSAGE.deferrable:
         return
       case MESSAGE.hello:

@@ -41,7 +41,7 @@ const DRAIN_RETRY_MS = 60_000
 interface FailoverHost {
   readonly data: EngineThreadData
   readonly open: OpenDatabase
-  readonly engine: Pick<Engine, 'relayEvent' | 'wantsRuns' | 'standIns' | 'slotHandover'>
+  readonly engine: Pick<Engine, 'forwardEvent' | 'wantsRuns' | 'standIns' | 'slotHandover'>
   readonly clock: SystemClock
   readonly log: (line: string) => void
   /** The earliest start of a scheduler that this process has seen alive, in epoch ms. */
@@ -66,7 +66,7 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
     opened.engine.events.subscribe({
       read: event => {
         const needsBuiltInHandler = event.type === 'no-worker' && isBuiltInQueue(event.name)
-        if (concernsRuns(event) || needsBuiltInHandler) host.engine.relayEvent(event)
+        if (concernsRuns(event) || needsBuiltInHandler) host.engine.forwardEvent(event)
       },
       get wantsRuns() {
         return host.engine.wantsRuns

@@ -1,5 +1,5 @@
 /**
- * Spreads the preparation of a successor over time. Its thread also relays the application's calls, and each call needs
+ * Spreads the preparation of a successor over time. Its thread also forwards the application's calls, and each call needs
  * several turns of the event loop. With a small CPU quota, a call would otherwise wait for a long step in each turn.
  */
 

@@ -37,7 +37,7 @@ const NO_PEERS: Network = {
   stop: async () => undefined,
 }
 
-/** Keeps its data for the next engine. Its writes yield, because this thread also relays the application's calls. */
+/** Keeps its data for the next engine. Its writes yield, because this thread also forwards the application's calls. */
 class ReusableStore extends MemoryStore {
   override async write(...write: Parameters<MemoryStore['write']>): Promise<void> {
     await super.write(...write)

@@ -1,7 +1,7 @@
 /**
  * The admission handshake. After Noise has authenticated both node IDs, each node proves that it knows the mesh secret.
  * No other traffic is served until then. Each proof covers the version, the mesh, both IDs in their roles and both
- * nonces. It therefore cannot be replayed on another connection, reflected, or relayed by a man in the middle.
+ * nonces. It therefore cannot be replayed on another connection, reflected, or forwarded by a man in the middle.
  *
  *     dialler                          listener
  *     open: version, mesh, nonce  ->                     (or the ID of a join token)

@@ -6,16 +6,16 @@ import type { MessagePort } from 'node:worker_threads'
 import type { WorkerChannel, WorkerChannelEvents } from '../../ports/worker-channel.ts'
 
 /** The receiver confirms its progress after this many bytes. A lower value costs more messages. */
-const RECEIPT_BYTES = 1024 * 1024
+const CONFIRMATION_BYTES = 1024 * 1024
 
 /** A channel between threads that transfers buffers instead of copying them. It closes when either port closes. */
 export class MessagePortChannel implements WorkerChannel {
   readonly #port: MessagePort
   #events: WorkerChannelEvents | undefined
   #closed = false
-  /** The sent bytes that the other end has not confirmed. Up to `RECEIPT_BYTES` of them may have been read. */
+  /** The sent bytes that the other end has not confirmed. Up to `CONFIRMATION_BYTES` of them may have been read. */
   protected unreadBytes = 0
-  #bytesSinceReceipt = 0
+  #bytesSinceConfirmation = 0
 
   constructor(port: MessagePort) {
     this.#port = port
@@ -49,10 +49,10 @@ export class MessagePortChannel implements WorkerChannel {
   }
 
   #confirm(bytes: number): void {
-    this.#bytesSinceReceipt += bytes
-    if (this.#bytesSinceReceipt < RECEIPT_BYTES) return
-    this.#port.postMessage(this.#bytesSinceReceipt)
-    this.#bytesSinceReceipt = 0
+    this.#bytesSinceConfirmation += bytes
+    if (this.#bytesSinceConfirmation < CONFIRMATION_BYTES) return
+    this.#port.postMessage(this.#bytesSinceConfirmation)
+    this.#bytesSinceConfirmation = 0
   }
 
   #end(): void {

@@ -35,14 +35,14 @@ export interface ClientThreadData {
 async function run({ port, mesh, waitMs, secretDir }: ClientThreadData): Promise<void> {
   const credentials = secretDir === undefined ? undefined : new ClientCredentials(secretDir)
   const log = (line: string): void => parentPort?.postMessage({ line } satisfies LogLine)
-  let relay: ClientProxy | undefined
+  let proxy: ClientProxy | undefined
   let network: OpenedNetwork | undefined
   let hasStarted = false
   try {
     const onRejected = (code: string, line: string): void => {
       // During startup, a rejected handshake becomes the startup error.
       if (hasStarted || code === 'STORE_FAILED') log(line)
-      relay?.refused(code, line)
+      proxy?.refused(code, line)
     }
     network = await openNetwork(
       { listen: undefined, advertise: undefined, movesPort: false, expect: undefined, ...mesh },
@@ -50,8 +50,8 @@ async function run({ port, mesh, waitMs, secretDir }: ClientThreadData): Promise
       onRejected,
     )
     const ports = { clock: new SystemClock(), random: new SystemRandom(), network: network.network, log }
-    relay = new ClientProxy(ports, DEFAULT_CLIENT_OPTIONS, network.join)
-    await relay.start(waitMs)
+    proxy = new ClientProxy(ports, DEFAULT_CLIENT_OPTIONS, network.join)
+    await proxy.start(waitMs)
     await credentials?.saved
     hasStarted = true
   } catch (error) {
@@ -62,7 +62,7 @@ async function run({ port, mesh, waitMs, secretDir }: ClientThreadData): Promise
   }
   port.postMessage({ ready: true, isClockShifted } satisfies EngineThreadReady)
   const warn = (line: string): void => parentPort?.postMessage(line)
-  relay.attach(new AppChannel(port, memoryBudget().unreadEventBytesMax, warn))
+  proxy.attach(new AppChannel(port, memoryBudget().unreadEventBytesMax, warn))
   parentPort?.once('message', (request: WatchdogRequest) =>
     new Watchdog(request, {
       blocked: (incident, isOver) => {
@@ -70,7 +70,7 @@ async function run({ port, mesh, waitMs, secretDir }: ClientThreadData): Promise
       },
     }).start(),
   )
-  await relay.stopped
+  await proxy.stopped
   // Exit explicitly, because leftover libp2p timers would keep the thread alive for another second.
   process.exit()
 }

@@ -20,7 +20,7 @@ export interface PoolRequest {
   readonly spec?: WorkerSpec | undefined
 }
 
-/** A request from the application thread to attach a worker whose frames that thread relays. */
+/** A request from the application thread to attach a worker whose frames that thread forwards. */
 export interface AttachRequest {
   readonly attach: MessagePort
 }

@@ -66,7 +66,7 @@ interface CallerOptions {
 
 export interface SendOptions {
   readonly signal?: AbortSignal | undefined
-  /** Whether the relay may store the request in the inbox (docs/internals/inbox.md). */
+  /** Whether the gateway client may store the request in the inbox (docs/internals/inbox.md). */
   readonly mayDefer?: boolean | undefined
 }
 
@@ -117,7 +117,7 @@ const BATCH_BYTES_MAX = 512 * 1024
  */
 const EARLY_FLUSH_TASK_COUNT = 500
 
-/** As many calls as a relay accepts. */
+/** As many calls as a gateway client accepts. */
 const WAITING_CALLS_MAX = 1_000_000
 /** A running attempt makes these queries. They do not depend on a waiting call about its task. */
 const ATTEMPT_QUERIES: ReadonlySet<Method> = new Set(['owned', 'news', 'timed-out-step'])

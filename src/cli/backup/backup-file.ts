@@ -15,7 +15,7 @@ import { syncFile } from '../../adapters/system/sync-file.ts'
 import type { ExportedTask } from '../../model/task/options/export.ts'
 import type { CalendarOptions } from '../../model/task/schedule/calendars/options.ts'
 import type { TaskState } from '../../model/task/states.ts'
-import type { Inbox } from '../../model/wire/backup.ts'
+import type { PendingNotices } from '../../model/wire/backup.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
 import { CliError, EXIT, usageError } from '../arguments.ts'
 import { type CommandContext, unreadableFileError } from '../context.ts'
@@ -56,7 +56,7 @@ export type BackupLine =
   | { readonly piece: ExportedTask; readonly of: string }
   | TaskLine
   /** Pending messages for the task `of`. These lines follow all tasks. Earlier versions ignore them. */
-  | { readonly inbox: Inbox; readonly of: string }
+  | { readonly inbox: PendingNotices; readonly of: string }
   | { readonly history: CopiedRuns }
 
 /** The content of a backup's last line. */

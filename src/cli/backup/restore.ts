@@ -16,7 +16,7 @@ import { requiredCount } from '../../model/task/schedule/when.ts'
 import { PeriodPairing } from '../../model/task/schedule/when-periods.ts'
 import { zoneOf } from '../../model/task/schedule/zone.ts'
 import { FINAL_TASK_STATES, type TaskState } from '../../model/task/states.ts'
-import type { Inbox } from '../../model/wire/backup.ts'
+import type { PendingNotices } from '../../model/wire/backup.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
 import { EXIT, pluralize } from '../arguments.ts'
 import { warnIfFrozen } from '../commands/freeze.ts'
@@ -40,7 +40,7 @@ interface RestorePlan {
   /** The skipped tasks that are paused in the backup but active here, because they were rescheduled or resumed. */
   readonly unpaused: readonly string[]
   /** Pending messages, each with the id of its task. */
-  readonly inboxes: ReadonlyArray<{ readonly inbox: Inbox; readonly of: string }>
+  readonly pendingNotices: ReadonlyArray<{ readonly inbox: PendingNotices; readonly of: string }>
   readonly hasHistory: boolean
   /** The number of tasks to restore, by state. */
   readonly states: Partial<Record<TaskState, number>>
@@ -141,13 +141,13 @@ async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: nu
   const unpaused: string[] = []
   const states: RestorePlan['states'] = {}
   const atOnce: Array<RestorePlan['atOnce'][number]> = []
-  const inboxes: Array<RestorePlan['inboxes'][number]> = []
+  const pendingNotices: Array<RestorePlan['pendingNotices'][number]> = []
   const waiting = new Map<string, WaitingTask>()
   let hasHistory = false
   for await (const line of lines()) {
     if ('history' in line && !isEmpty(line.history)) hasHistory = true
     if ('calendar' in line) calendars.push(line)
-    if ('inbox' in line) inboxes.push(line)
+    if ('inbox' in line) pendingNotices.push(line)
     if (!('task' in line)) continue
     const { id, name } = line.task
     if (existing.has(id) || ran.has(`${id} ${line.instant}`)) {
@@ -165,7 +165,7 @@ async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: nu
     else if (line.state === 'waiting' || (line.task.when !== undefined && line.state !== 'paused'))
       waiting.set(id, { name, when: line.task.when, tz: line.task.tz })
   }
-  for (const { inbox, of: id } of inboxes) {
+  for (const { inbox, of: id } of pendingNotices) {
     const task = waiting.get(id)
     if (task === undefined || !wouldWake(inbox, task)) continue
     atOnce.push({ id, name: task.name, why: 'wakes', at: summary.at })
@@ -173,7 +173,7 @@ async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: nu
   }
   return {
     hasHistory,
-    inboxes,
+    pendingNotices,
     calendars,
     known,
     unpaused,
@@ -185,7 +185,7 @@ async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: nu
 type WaitingTask = Pick<AnyTaskOptions, 'name' | 'when' | 'tz'>
 
 /** Returns true if the pending messages would wake the task. */
-function wouldWake(inbox: Inbox, { when, tz = 'UTC' }: WaitingTask): boolean {
+function wouldWake(inbox: PendingNotices, { when, tz = 'UTC' }: WaitingTask): boolean {
   if (inbox.notices?.some(({ kind }) => kind !== 'sweep')) return true
   if (when === undefined || inbox.when === undefined) return false
   const { completions } = inbox.when
@@ -226,9 +226,9 @@ async function restoreTasks(
   context: CommandContext,
   node: RemoteNode,
   { summary, lines }: Backup,
-  { known, inboxes }: RestorePlan,
+  { known, pendingNotices }: RestorePlan,
 ): Promise<ReadonlyArray<{ readonly id: string; readonly message: string }>> {
-  if (summary.tasks === known.size && inboxes.length === 0) return []
+  if (summary.tasks === known.size && pendingNotices.length === 0) return []
   const freeze = await createRestoreFreeze(context, node)
   const bar = new ProgressBar(context, 'restoring', summary.tasks - known.size)
   const refused: Array<{ id: string; message: string }> = []
@@ -275,7 +275,7 @@ async function restoreTasks(
     for (const task of dependents) await addTask(task)
     if (chunk.length > 0) await send()
     // Existing tasks get their messages too, because an earlier restore may have failed before this point.
-    for (const { inbox, of: id } of inboxes) {
+    for (const { inbox, of: id } of pendingNotices) {
       await freeze.renew()
       await restoreInbox(node, id, inbox)
     }
@@ -290,7 +290,7 @@ async function restoreTasks(
   return refused
 }
 
-async function restoreInbox(node: RemoteNode, id: string, inbox: Inbox): Promise<void> {
+async function restoreInbox(node: RemoteNode, id: string, inbox: PendingNotices): Promise<void> {
   try {
     await node.restoreInbox(id, inbox)
   } catch (error) {

@@ -421,7 +421,7 @@ export class Execution implements LifecycleHost {
         nameOf: (run: LiveRun) => this.takeover.attemptNameOf(run),
         hasPassedOn: (run: LiveRun) => this.hasPassedOn(run),
         onAttemptsReported: () => this.takeover.restartLost(),
-        relayAttemptList: (question, attempts) => forwardedRuns.relayAttemptList(question, attempts),
+        forwardAttemptList: (question, attempts) => forwardedRuns.forwardAttemptList(question, attempts),
         onRegistrationsChanged: registrations => {
           // This node's own attempts end with its process, so its next engine must not wait for them.
           const others = registrations.filter(

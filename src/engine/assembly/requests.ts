@@ -15,7 +15,7 @@ import { Calls } from '../requests/calls.ts'
 import { Settings } from '../requests/controls/settings.ts'
 import { InboxGate } from '../requests/inbox/gate.ts'
 import { InboxReader } from '../requests/inbox/reader.ts'
-import { OutcomeReceipts } from '../requests/outcome-receipts.ts'
+import { OutcomeCheck } from '../requests/outcome-check.ts'
 import { RejectedRequests } from '../requests/rejected-requests.ts'
 import { RequestRouter, Subscribers } from '../requests/request-router.ts'
 import { FollowUps } from '../requests/schedule/follow-ups.ts'
@@ -228,7 +228,7 @@ export class Requests {
       rearm: record => recordCache.rearm(record),
       before: record => recordCache.orderedTasks.blockedBy(record),
       quarantine: engine.execution.recovery.quarantine,
-      outcomeReceipts: new OutcomeReceipts({
+      outcomeCheck: new OutcomeCheck({
         mesh: () => engine.mesh,
         isReceiving: () =>
           (engine.state === 'running' || engine.state === 'leaving') && recordCache.hasLoaded,

@@ -1,7 +1,7 @@
 /**
- * Stores a relay's calls in the database's inbox if no scheduler answers them promptly (docs/internals/inbox.md).
+ * Stores a gateway client's calls in the database's inbox if no scheduler answers them promptly (docs/internals/inbox.md).
  *
- * A call stays among the relay's pending requests until its row is stored. Meanwhile, it also goes to the session ahead
+ * A call stays among the gateway client's pending requests until its row is stored. Meanwhile, it also goes to the session ahead
  * of any later request, which therefore cannot overtake it. Schedulers deduplicate the two copies.
  */
 
@@ -14,7 +14,7 @@ import type { GatewaySession } from './gateway-session.ts'
 import type { PendingRequest } from './pending-requests.ts'
 
 /** Stores requests without a gateway. */
-export interface RelayInbox {
+export interface ClientInbox {
   /** Whether tasks should go to the inbox instead of waiting for a gateway. */
   readonly isPreferred: boolean
   /** Whether no gateway is expected, so that even the tasks that were sent to one should stop waiting. */
@@ -48,7 +48,7 @@ const AGE_MS_MAX = 30_000
 
 export class Deferral {
   readonly #clock: Clock
-  readonly #inbox: RelayInbox
+  readonly #inbox: ClientInbox
   readonly #host: DeferralHost
   /** The requests that a scheduler may still answer, oldest first. */
   readonly #waiting = new ChurnMap<number, WaitingRequest>()
@@ -63,7 +63,7 @@ export class Deferral {
   #probedSession: GatewaySession | undefined
   #timer: Timer | undefined
 
-  constructor(clock: Clock, inbox: RelayInbox, host: DeferralHost) {
+  constructor(clock: Clock, inbox: ClientInbox, host: DeferralHost) {
     this.#clock = clock
     this.#inbox = inbox
     this.#host = host
@@ -73,7 +73,7 @@ export class Deferral {
     return this.#storing.size > 0
   }
 
-  /** Whether a new request is stored without waiting. The relay does not send such a request. */
+  /** Whether a new request is stored without waiting. The gateway client does not send such a request. */
   get isImmediate(): boolean {
     return (this.#isLate || this.#inbox.isPreferred) && this.#canDefer
   }
@@ -87,7 +87,7 @@ export class Deferral {
     )
   }
 
-  /** Returns the requests that the relay must send before any other request. */
+  /** Returns the requests that the gateway client must send before any other request. */
   takeUnsent(): readonly PendingRequest[] {
     const unsent = [...this.#unsent]
     if (unsent.length > 0) this.#unsent.clear()
@@ -98,7 +98,7 @@ export class Deferral {
     return this.#storing.has(call) || (this.#waiting.has(call) && this.#canDefer)
   }
 
-  /** `isSent` is false if the relay has withheld the request because of `isImmediate`. */
+  /** `isSent` is false if the gateway client has withheld the request because of `isImmediate`. */
   add(request: PendingRequest, decoded: CallRequest | undefined, isSent: boolean): void {
     if (this.#waiting.size === 0) this.#firstSince = this.#clock.monotonic()
     this.#waiting.set(request.call, { request, decoded })
@@ -109,7 +109,7 @@ export class Deferral {
   }
 
   /**
-   * Returns true if the relay may answer the call. Once a row is being written, even a scheduler's rejection is not the
+   * Returns true if the gateway client may answer the call. Once a row is being written, even a scheduler's rejection is not the
    * call's outcome.
    */
   release(call: number): boolean {

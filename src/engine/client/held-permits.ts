@@ -1,6 +1,6 @@
 /**
- * Remembers the concurrency slots that a relay's limited steps and `withLimit()` calls occupy. An engine counts permits
- * per session, so the relay claims them again in each new session.
+ * Remembers the concurrency slots that a gateway client's limited steps and `withLimit()` calls occupy. An engine counts permits
+ * per session, so the gateway client claims them again in each new session.
  */
 
 import type { CallRequest } from '../../model/wire/calls.ts'
@@ -9,7 +9,7 @@ import type { GatewaySession } from './gateway-session.ts'
 type PermitRequest = CallRequest<'take-permit'>
 
 export class HeldPermits {
-  /** The limits that the process has used. The next engine waits for the relay before it grants their slots. */
+  /** The limits that the process has used. The next engine waits for the gateway client before it grants their slots. */
   readonly limits = new Set<string>()
   /** The unanswered requests, by call number. */
   readonly #requested = new Map<number, PermitRequest>()

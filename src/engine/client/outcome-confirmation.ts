@@ -1,5 +1,5 @@
 /**
- * Lets a relay that takes no more runs learn that the owners have received its outcomes (requests/outcome-receipts.ts).
+ * Lets a gateway client that takes no more runs learn that the owners have received its outcomes (requests/outcome-check.ts).
  * A single outcome is never acknowledged, and the retained outcomes end with the process.
  */
 
@@ -13,9 +13,9 @@ const RETRY_MS = 50
 
 interface ConfirmationHost {
   readonly runs: Pick<ProxiedRuns, 'sentOutcomeCount'>
-  /** How long the gateway may take to respond, in ms. The relay does not wait for a silent gateway. */
+  /** How long the gateway may take to respond, in ms. The gateway client does not wait for a silent gateway. */
   readonly responseMs: number
-  /** Identifies the relay's current registration. */
+  /** Identifies the gateway client's current registration. */
   registration(): { readonly worker: string; readonly session: number }
   changed(): void
 }

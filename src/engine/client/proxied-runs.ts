@@ -1,5 +1,5 @@
 /**
- * Tracks the attempts that run on a client and relays their worker protocol messages. Two gateways may use the same
+ * Tracks the attempts that run on a client and forwards their worker protocol messages. Two gateways may use the same
  * handle for different attempts, so the proxy gives each attempt a unique local number.
  *
  * An attempt becomes detached (`left` on the wire) when its gateway or its task's owner is lost. It keeps running, and
@@ -117,7 +117,7 @@ export class ProxiedRuns {
   /** Handles a worker protocol message from the gateway. Returns false for any other message type. */
   fromGateway(type: number, reader: ByteReader, toGateway: ByteWriter): boolean {
     if (this.#annotations.read(type, reader)) return true
-    if (type === MESSAGE.runs) this.#relayRuns(reader, toGateway)
+    if (type === MESSAGE.runs) this.#forwardRuns(reader, toGateway)
     else if (type === MESSAGE.trace) this.#traces.set(reader.varuint(), reader.ascii())
     else if (type === MESSAGE.resume) this.#resumes.set(...readResume(reader))
     else if (type === MESSAGE.rollCall) {
@@ -137,7 +137,7 @@ export class ProxiedRuns {
       const attempt = this.#attemptsByRemoteHandle.get(reader.varuint())
       const bytes = reader.lenBytes(STEPS_MESSAGE_BYTES_MAX)
       attempt?.reports?.acknowledgeSteps(bytes)
-      if (attempt !== undefined) this.#relayWorkflowUpdate(attempt, bytes)
+      if (attempt !== undefined) this.#forwardWorkflowUpdate(attempt, bytes)
     } else return false
     return true
   }
@@ -170,7 +170,7 @@ export class ProxiedRuns {
     this.#onOutcomeSent(attempt, this.#clock.monotonic())
   }
 
-  #relayRuns(reader: ByteReader, toGateway: ByteWriter): void {
+  #forwardRuns(reader: ByteReader, toGateway: ByteWriter): void {
     const count = reader.varuint()
     if (count > ITEMS_PER_MESSAGE_MAX)
       throw new CorruptBytes(`a message has ${count} runs (the limit is ${ITEMS_PER_MESSAGE_MAX})`)
@@ -273,19 +273,19 @@ export class ProxiedRuns {
     this.#attemptsByRemoteHandle.set(handle, attempt)
     // Workflow messages may have arrived while the attempt was detached.
     const news = steps === undefined ? undefined : extractStepUpdate(steps)
-    if (news !== undefined) this.#relayWorkflowUpdate(attempt, news)
+    if (news !== undefined) this.#forwardWorkflowUpdate(attempt, news)
   }
 
-  #relayWorkflowUpdate({ number, withheld }: ClientAttempt, bytes: Uint8Array): void {
+  #forwardWorkflowUpdate({ number, withheld }: ClientAttempt, bytes: Uint8Array): void {
     writeHead(withheld ?? this.#toWorker, MESSAGE.news, number).lenBytes(bytes)
   }
 
   // --- from the worker
 
-  /** Records a worker's report or outcomes and relays them to the gateway. Returns false for any other message type. */
+  /** Records a worker's report or outcomes and forwards them to the gateway. Returns false for any other message type. */
   fromWorker(type: number, reader: ByteReader, toGateway: ByteWriter): boolean {
     if (type === MESSAGE.outcomes) {
-      this.#relayOutcomes(reader, toGateway)
+      this.#forwardOutcomes(reader, toGateway)
       return true
     }
     if (type === MESSAGE.costAnswer) {
@@ -311,7 +311,7 @@ export class ProxiedRuns {
     return true
   }
 
-  #relayOutcomes(reader: ByteReader, toGateway: ByteWriter): void {
+  #forwardOutcomes(reader: ByteReader, toGateway: ByteWriter): void {
     const count = reader.varuint()
     if (count > ITEMS_PER_MESSAGE_MAX)
       throw new CorruptBytes(`a message has ${count} outcomes (the limit is ${ITEMS_PER_MESSAGE_MAX})`)
@@ -370,7 +370,7 @@ export class ProxiedRuns {
         mayHaveBegun ? workerDeathOutcome(0, death ?? '') : outcomeWithoutResult(0, 'unstarted'),
       )
     }
-    this.#relayOutcomes(new ByteReader(outcomes.take()), toGateway)
+    this.#forwardOutcomes(new ByteReader(outcomes.take()), toGateway)
   }
 
   /** Tells the worker to start no further workflow steps. */

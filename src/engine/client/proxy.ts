@@ -1,4 +1,4 @@
-/** Connects a client to a mesh over the network. It finds and probes the gateways for the client's relay (relay.ts). */
+/** Connects a client to a mesh over the network. It finds and probes the gateways for gateway-client.ts. */
 
 import { CarillonError, type ErrorCode } from '../../errors.ts'
 import type { CallResponses } from '../../model/wire/calls.ts'
@@ -9,11 +9,11 @@ import type { Random } from '../../ports/random.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
 import { PeerChannels } from '../mesh/peers/channels.ts'
 import { queryVersion } from '../mesh/peers/version-query.ts'
+import { type Gateway, GatewayClient, type GatewayClientOptions } from './gateway-client.ts'
 import type { GatewaySession } from './gateway-session.ts'
 import { Gateways, type GatewaysOptions } from './gateways.ts'
-import { type Gateway, Relay, type RelayOptions } from './relay.ts'
 
-export interface ClientOptions extends GatewaysOptions, RelayOptions {
+export interface ClientOptions extends GatewaysOptions, GatewayClientOptions {
   /**
    * The interval between liveness probes, in ms. A lower value detects half-open connections sooner but adds idle
    * traffic.
@@ -41,7 +41,7 @@ export class ClientProxy {
   readonly #options: ClientOptions
   readonly #channels: PeerChannels
   readonly #gateways: Gateways
-  readonly #relay: Relay
+  readonly #client: GatewayClient
   /** The addresses of the connected nodes whose version query has failed, by node. Each probe repeats the query. */
   readonly #uncheckedNodes = new Map<string, string | undefined>()
   #peersRefreshedAt = Number.NEGATIVE_INFINITY
@@ -68,7 +68,7 @@ export class ClientProxy {
     this.#log = ports.log
     this.#options = options
     this.#gateways = new Gateways(ports, options, join)
-    this.#relay = new Relay(ports.clock, options, {
+    this.#client = new GatewayClient(ports.clock, options, {
       open: () => this.#openGateway(),
       greet: session => this.#refreshPeers(session),
       failed: (node, why, isBroken) =>
@@ -113,23 +113,23 @@ export class ClientProxy {
 
   /** Connects the application thread. */
   attach(channel: WorkerChannel): void {
-    this.#relay.attach(channel)
+    this.#client.attach(channel)
   }
 
   /** Records and reports why a node rejected the handshake. */
   refused(code: string, line: string): void {
     this.#rejection = new CarillonError(code as ErrorCode, line)
-    this.#relay.emit({ type: 'refused', code, line })
+    this.#client.emit({ type: 'refused', code, line })
   }
 
   /** The current gateway, once it has responded. */
   get gateway(): string | undefined {
-    return this.#relay.gateway
+    return this.#client.gateway
   }
 
   /** Stops immediately, without responding to pending calls. Safe to call twice. */
   stop(): Promise<void> {
-    this.#relay.stop()
+    this.#client.stop()
     return this.stopped
   }
 
@@ -141,7 +141,7 @@ export class ClientProxy {
   }
 
   #reportOutage(): void {
-    if (this.#hasReportedOutage || this.#relay.session !== undefined) return
+    if (this.#hasReportedOutage || this.#client.session !== undefined) return
     this.#hasReportedOutage = true
     this.#log?.(`Cannot reach the mesh, and will keep trying. Tried ${this.#gateways.text}.`)
   }
@@ -173,7 +173,7 @@ export class ClientProxy {
     frame: (node, channel, frame) => {
       if (channel !== 'calls') return
       // A fragment of a long frame also proves that the gateway is alive.
-      if (this.#relay.session?.node === node) this.#onGatewayFrame(this.#relay.session)
+      if (this.#client.session?.node === node) this.#onGatewayFrame(this.#client.session)
       this.#channels.frame(node, frame)
     },
     drained: (node, channel) => {
@@ -215,8 +215,8 @@ export class ClientProxy {
       if (support === 'unknown') this.#uncheckedNodes.set(node, address)
       else if (support === 'unsupported') this.#rejectVersion(address)
       else if (this.#gateways.connected(node, address)) {
-        this.#relay.chooseGateway()
-        this.#relay.flush()
+        this.#client.chooseGateway()
+        this.#client.flush()
       } else this.#channels.disconnected(node)
     })
   }
@@ -247,17 +247,17 @@ export class ClientProxy {
     this.#checkedAt = now
     this.#gateways.dial()
     for (const [node, address] of [...this.#uncheckedNodes]) this.#checkVersion(node, address)
-    const session = this.#relay.session
-    if (session === undefined) this.#relay.chooseGateway()
+    const session = this.#client.session
+    if (session === undefined) this.#client.chooseGateway()
     else if (wasSuspended) session.lastReceivedAt = now
     else if (session.silentSince === undefined) {
       if (now - this.#peersRefreshedAt >= peersMs) this.#refreshPeers(session)
       else session.ping(now)
     } else if (now - session.silentSince >= silenceMs)
-      this.#relay.failOver(session, 'the node stopped responding', true)
+      this.#client.failOver(session, 'the node stopped responding', true)
     this.#reportOutage()
-    this.#relay.checkDetachedAttempts(now)
-    this.#relay.flush()
+    this.#client.checkDetachedAttempts(now)
+    this.#client.flush()
     this.#scheduleCheck()
   }
 

@@ -125,7 +125,7 @@ function readMessage(reader: ByteReader): AppMessage {
   const type = reader.u8()
   if (type === MESSAGE.schedule) {
     const call = reader.varuint()
-    reader.varuint() // Skip the deduplication mark, which is relayed unchanged.
+    reader.varuint() // Skip the deduplication mark, which is forwarded unchanged.
     const count = reader.varuint()
     if (count === 0 || count > ITEMS_PER_MESSAGE_MAX)
       throw new CorruptBytes(`a batch has ${count} tasks (expected 1 to ${ITEMS_PER_MESSAGE_MAX})`)

@@ -3,13 +3,13 @@
 import { waitUntil } from '../../lib/time/try-again.ts'
 import type { CallResponses } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { Relay } from '../client/relay.ts'
+import type { GatewayClient } from '../client/gateway-client.ts'
 import type { Engine } from '../engine.ts'
 
 interface DrainHost {
   engine(): Engine | undefined
   hasSuccessor(): boolean
-  relays(): readonly Relay[]
+  clients(): readonly GatewayClient[]
   drained(): void
 }
 
@@ -61,28 +61,28 @@ export class InstanceDrain {
     if (this.#stage === 'tasks') this.#finishRuns()
   }
 
-  /** Returns the number of runs. Another scheduler could otherwise keep a relay busy forever. */
+  /** Returns the number of runs. Another scheduler could otherwise keep a gateway client busy forever. */
   #refuseRunsIfBusy(): number {
     const { runningCount } = this
-    if (runningCount > 0) for (const relay of this.#host.relays()) relay.refuseRuns()
+    if (runningCount > 0) for (const client of this.#host.clients()) client.refuseRuns()
     return runningCount
   }
 
   get runningCount(): number {
-    return this.#host.relays().reduce((sum, relay) => sum + relay.runningCount, 0)
+    return this.#host.clients().reduce((sum, client) => sum + client.runningCount, 0)
   }
 
   /** A drained instance closes without a grace period, so its outcomes must be confirmed first. */
   #areOutcomesConfirmed(): boolean {
     if (this.runningCount > 0) return false
-    const unconfirmed = this.#host.relays().filter(relay => relay.awaitsConfirmation())
-    for (const relay of unconfirmed) relay.flush()
+    const unconfirmed = this.#host.clients().filter(client => client.awaitsConfirmation())
+    for (const client of unconfirmed) client.flush()
     return unconfirmed.length === 0
   }
 
   #finishRuns(): void {
     this.#stage = 'runs'
-    for (const relay of this.#host.relays()) relay.refuseRuns()
+    for (const client of this.#host.clients()) client.refuseRuns()
     const wasIdle = this.runningCount === 0
     // The response arrives during the pause.
     this.#areOutcomesConfirmed()

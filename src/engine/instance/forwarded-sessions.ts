@@ -1,6 +1,6 @@
 /**
  * Passes the sessions of a standby's TCP clients on to a scheduler, frame by frame. When either side ends a session, the
- * other side ends too, and the client's own relay resends its calls. That relay also bounds the frames that wait here.
+ * other side ends too, and the gateway client there resends its calls. That gateway client also bounds the frames that wait here.
  */
 
 import type { WorkerChannel } from '../../ports/worker-channel.ts'

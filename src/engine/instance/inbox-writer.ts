@@ -19,7 +19,7 @@ import {
 import type { Clock } from '../../ports/clock.ts'
 import type { Inbox, InboxRow } from '../../ports/inbox.ts'
 import type { Random } from '../../ports/random.ts'
-import type { RelayInbox } from '../client/deferral.ts'
+import type { ClientInbox } from '../client/deferral.ts'
 import type { GatewaySession } from '../client/gateway-session.ts'
 import { DeferralMarker } from './deferral-marker.ts'
 
@@ -63,7 +63,7 @@ const INSERT_TRIES = {
   isTransient: (error: unknown) => isCarillonError(error, 'STORE_UNREACHABLE'),
 }
 
-export class InboxWriter implements RelayInbox {
+export class InboxWriter implements ClientInbox {
   readonly #clock: Clock
   readonly #inbox: Inbox
   readonly #host: InboxWriterHost

@@ -1,6 +1,6 @@
 /**
  * One process on a shared database. Its application thread and its handlers' workers each reach an engine through a
- * relay, so they do not notice whether that engine runs in this process. docs/internals/instances.md has the invariants.
+ * gateway client, so they do not notice whether that engine runs in this process. docs/internals/instances.md has the invariants.
  */
 
 import { CarillonError, invariant, SHUTTING_DOWN_TEXT } from '../../errors.ts'
@@ -14,7 +14,12 @@ import type { InboxTable } from '../../ports/inbox.ts'
 import type { Network } from '../../ports/network.ts'
 import type { Random } from '../../ports/random.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
-import { type Gateway, Relay, type RelayHost, type RelayOptions } from '../client/relay.ts'
+import {
+  type Gateway,
+  GatewayClient,
+  type GatewayClientHost,
+  type GatewayClientOptions,
+} from '../client/gateway-client.ts'
 import type { AttachOptions, Engine } from '../engine.ts'
 import { CostQueries } from '../limits/cost-queries.ts'
 import { ownershipModeOf } from '../mesh/ownership-mode.ts'
@@ -50,7 +55,7 @@ export interface InstancePorts {
   readonly defers?: boolean | undefined
 }
 
-const RELAY_OPTIONS: RelayOptions = {
+const CLIENT_OPTIONS: GatewayClientOptions = {
   // A takeover can need the lease's expiry and an engine's startup on a throttled machine.
   callDeadlineMs: 30_000,
   // The application thread has lower limits.
@@ -103,8 +108,8 @@ export class Instance {
   readonly #inbox: InboxWriter
   readonly #drain: InstanceDrain
   readonly #workerWatch: WorkerWatch
-  readonly #appRelay: Relay
-  readonly #workerRelays = new Set<Relay>()
+  readonly #appClient: GatewayClient
+  readonly #workerClients = new Set<GatewayClient>()
   readonly #costQueries = new CostQueries()
   readonly #started = Promise.withResolvers<void>()
   readonly #closeBegan = Promise.withResolvers<void>()
@@ -119,7 +124,7 @@ export class Instance {
   #grace: GracePeriod = { from: 0, until: 0 }
   #heartbeatTimer: Timer | undefined
 
-  constructor(ports: InstancePorts, name: string, callDeadlineMs = RELAY_OPTIONS.callDeadlineMs) {
+  constructor(ports: InstancePorts, name: string, callDeadlineMs = CLIENT_OPTIONS.callDeadlineMs) {
     this.#ports = ports
     this.#name = name
     this.#startedAt = ports.clock.now()
@@ -131,7 +136,7 @@ export class Instance {
       recovered: () => this.engine?.turns.requestTurnEnd(),
       changed: () => this.#update(),
       disconnected: ({ role }) => {
-        if (role !== 'client' && this.#appRelay.session === undefined) ports.slots.refresh()
+        if (role !== 'client' && this.#appClient.session === undefined) ports.slots.refresh()
       },
     })
     this.#roster = new Roster(ports.clock, ports.network.self, this.peers)
@@ -139,7 +144,7 @@ export class Instance {
     this.#drain = new InstanceDrain(ports.clock, {
       engine: () => this.engine,
       hasSuccessor: () => this.#successor !== undefined,
-      relays: () => (this.isStopped ? [] : this.#relays),
+      clients: () => (this.isStopped ? [] : this.#clients),
       drained: () => this.emit({ type: 'drained' }),
     })
     this.#candidacy =
@@ -155,7 +160,7 @@ export class Instance {
       ports.clock,
       { table: ports.inbox, log: ports.log },
       {
-        session: () => this.#appRelay.session,
+        session: () => this.#appClient.session,
         isAlone: () => ports.launcher === undefined && this.#survey.holders.length === 0,
         isCompatible: () => ports.incompatibility?.() === undefined,
         readsDeferredCalls: () =>
@@ -170,9 +175,9 @@ export class Instance {
         random: ports.random,
       },
     )
-    const relayOptions = { ...RELAY_OPTIONS, callDeadlineMs }
-    this.#appRelay = new Relay(ports.clock, relayOptions, {
-      ...this.#relayHost(ports.launcher === undefined ? 'client' : 'instance'),
+    const clientOptions = { ...CLIENT_OPTIONS, callDeadlineMs }
+    this.#appClient = new GatewayClient(ports.clock, clientOptions, {
+      ...this.#clientHost(ports.launcher === undefined ? 'client' : 'instance'),
       inbox: this.#inbox,
       connected: () => ports.clock.defer(() => this.#update()),
       ...(ports.launcher && {
@@ -204,38 +209,38 @@ export class Instance {
 
   /** Connects the application thread. */
   attach(channel: WorkerChannel): void {
-    this.#appRelay.attach(channel)
+    this.#appClient.attach(channel)
   }
 
   /** Connects a handler's thread or process, or an HTTP worker. */
   attachWorker(channel: WorkerChannel): void {
     const stopped = (): void => {
-      this.#workerRelays.delete(relay)
-      this.#appRelay.flush()
+      this.#workerClients.delete(client)
+      this.#appClient.flush()
     }
-    const relay = new Relay(
+    const client = new GatewayClient(
       this.#ports.clock,
-      RELAY_OPTIONS,
-      { ...this.#relayHost('worker'), stopped },
+      CLIENT_OPTIONS,
+      { ...this.#clientHost('worker'), stopped },
       `#${++this.#workerCount}`,
     )
-    this.#workerRelays.add(relay)
-    if (this.#drain.isRequested) relay.refuseRuns()
-    relay.chooseGateway()
-    relay.attachWorker(channel)
-    if (this.#isClosing) relay.close(0)
+    this.#workerClients.add(client)
+    if (this.#drain.isRequested) client.refuseRuns()
+    client.chooseGateway()
+    client.attachWorker(channel)
+    if (this.#isClosing) client.close(0)
   }
 
   /** Sends an event to the application thread. */
   emit(event: EngineEvent): void {
-    this.#appRelay.emit(event)
+    this.#appClient.emit(event)
   }
 
   /** Stops the instance after a permanent failure. */
   fail(error: CarillonError): void {
     this.#started.reject(error)
     this.emit({ type: 'stopped', error: wireError(error) })
-    this.#appRelay.stop()
+    this.#appClient.stop()
   }
 
   /** The engine in this process, if one is running. */
@@ -263,7 +268,7 @@ export class Instance {
       isIneligible: this.#drain.isRequested || this.#candidacy?.cannotLoad === true,
       isPrepared: this.#candidacy?.isPrepared === true,
       successor: this.#successor,
-      gateway: this.#appRelay.gateway,
+      gateway: this.#appClient.gateway,
       standbyCount: this.#roster.standbyCount,
       isLoading: engine?.isLoading,
       notReadyReason: this.#isServing ? engine?.notReadyReason : undefined,
@@ -278,12 +283,12 @@ export class Instance {
     if (this.#phase === 'starting' && this.#candidacy !== undefined) return 'the node is starting'
     if (this.#isClosing) return SHUTTING_DOWN_TEXT
     if (this.#isServing) return this.engine?.notReadyReason
-    const failure = this.#appRelay.gateway === undefined ? this.#candidacy?.failure : undefined
+    const failure = this.#appClient.gateway === undefined ? this.#candidacy?.failure : undefined
     return (this.#survey.outage ?? failure)?.message ?? this.#gatewayNotReadyReason
   }
 
   get #gatewayNotReadyReason(): string | undefined {
-    return this.peers.states.get(this.#appRelay.gateway ?? '')?.notReadyReason
+    return this.peers.states.get(this.#appClient.gateway ?? '')?.notReadyReason
   }
 
   metrics(): readonly Metric[] {
@@ -312,8 +317,8 @@ export class Instance {
     this.#phase = phase
   }
 
-  get #relays(): Relay[] {
-    return [this.#appRelay, ...this.#workerRelays]
+  get #clients(): GatewayClient[] {
+    return [this.#appClient, ...this.#workerClients]
   }
 
   // --- Roles
@@ -343,15 +348,15 @@ export class Instance {
     this.#updateCandidacy(states)
     this.peers.dial(this.#isServing || !this.#needsScheduler ? [] : this.#survey.holders)
     this.peers.announce(this.state)
-    for (const relay of this.#relays) this.#updateRelay(relay)
+    for (const client of this.#clients) this.#updateClient(client)
     this.#roster.update(this.#isServing ? this.engine : undefined)
     this.forwardedSessions.connectWaiting()
     const isLaunching = this.#candidacy?.launching !== undefined
-    const isWaiting = this.#appRelay.session === undefined && !isLaunching && this.#needsScheduler
+    const isWaiting = this.#appClient.session === undefined && !isLaunching && this.#needsScheduler
     slots.setPace(isWaiting ? 'urgent' : this.#isSuccessor ? 'successor' : 'normal')
     if (
       this.#phase === 'starting' &&
-      this.#appRelay.gateway !== undefined &&
+      this.#appClient.gateway !== undefined &&
       !isLaunching &&
       this.engine?.hasStarted !== false &&
       (this.#isServing || !this.#survey.hasVacancy)
@@ -376,7 +381,7 @@ export class Instance {
     // A closing or draining instance starts an engine only to store the results of its last runs and calls.
     const isLeaving = isClosing || this.#drain.isRequested
     const needsEngine =
-      this.#appRelay.session === undefined && (!this.#drain.isRequested || this.#drain.runningCount > 0)
+      this.#appClient.session === undefined && (!this.#drain.isRequested || this.#drain.runningCount > 0)
     const isWilling = this.#needsScheduler && (!isLeaving || needsEngine)
     candidacy.consider(
       this.#survey.hasVacancy && isWilling,
@@ -384,15 +389,15 @@ export class Instance {
     )
   }
 
-  #updateRelay(relay: Relay): void {
-    const node = relay.session?.node
+  #updateClient(client: GatewayClient): void {
+    const node = client.session?.node
     const outage = this.#outage
-    if (outage !== undefined) relay.rejectPending(outage)
-    if (node === undefined) relay.chooseGateway()
-    else if (this.#hasBetterGateway(node)) relay.switchGateway()
-    if (relay === this.#appRelay) this.#inbox.update()
-    relay.useInbox()
-    relay.flush()
+    if (outage !== undefined) client.rejectPending(outage)
+    if (node === undefined) client.chooseGateway()
+    else if (this.#hasBetterGateway(node)) client.switchGateway()
+    if (client === this.#appClient) this.#inbox.update()
+    client.useInbox()
+    client.flush()
   }
 
   #hasBetterGateway(node: string): boolean {
@@ -427,14 +432,14 @@ export class Instance {
     if (this.isStopped) return
     const { clock } = this.#ports
     if (this.#survey.outage === undefined) this.peers.heartbeat(this.#survey.isSteady, this.#successor)
-    for (const relay of this.#relays) relay.checkDetachedAttempts(clock.monotonic())
+    for (const client of this.#clients) client.checkDetachedAttempts(clock.monotonic())
     this.#heartbeatTimer = clock.setTimer(HEARTBEAT_MS, () => this.#heartbeat())
     this.#update()
   }
 
   // --- Sessions
 
-  #relayHost(kind: SessionKind): Omit<RelayHost, 'stopped'> {
+  #clientHost(kind: SessionKind): Omit<GatewayClientHost, 'stopped'> {
     return {
       open: () => this.#openGateway(kind),
       processIdentity: () => this.#ports.probe.self,
@@ -449,7 +454,7 @@ export class Instance {
       hasOther: node => this.#hasBetterGateway(node),
       unavailableError: waitedMs => this.#ports.incompatibility?.() ?? this.#unavailableError(waitedMs),
       outage: () => this.#outage,
-      relayCount: () => 1 + this.#workerRelays.size,
+      clientCount: () => 1 + this.#workerClients.size,
       answer: request => (kind === 'client' ? undefined : this.#answer(request)),
     }
   }
@@ -539,9 +544,9 @@ export class Instance {
     this.#enter('closing')
     this.#closeBegan.resolve()
     this.#grace = { from, until: from + graceMs }
-    for (const relay of this.#workerRelays) relay.close(graceMs)
+    for (const client of this.#workerClients) client.close(graceMs)
     clock.defer(() => this.#update())
-    return () => this.#workerRelays.size === 0
+    return () => this.#workerClients.size === 0
   }
 
   #finishClose(): Promise<void> {
@@ -551,7 +556,8 @@ export class Instance {
 
   async #releaseSlot(): Promise<void> {
     const { clock } = this.#ports
-    const isSettled = (): boolean => this.#workerRelays.size === 0 && this.#candidacy?.launching === undefined
+    const isSettled = (): boolean =>
+      this.#workerClients.size === 0 && this.#candidacy?.launching === undefined
     await waitUntil(clock, isSettled, { pauseMs: 20, forMs: SETTLE_MS })
     const scheduler = this.#candidacy?.scheduler
     if (scheduler === undefined) return
@@ -574,7 +580,7 @@ export class Instance {
     this.#enter('stopped')
     this.#closeBegan.resolve()
     this.#heartbeatTimer?.cancel()
-    for (const relay of this.#workerRelays) relay.stop()
+    for (const client of this.#workerClients) client.stop()
     this.engine?.failed(new CarillonError('CLOSED', 'The node was closed.'))
     void Promise.allSettled([this.#ports.network.stop(), this.#candidacy?.scheduler?.ended]).then(() =>
       this.#ended.resolve(),

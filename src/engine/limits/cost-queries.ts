@@ -1,5 +1,5 @@
 /**
- * Relays queries from handler threads and processes to the application thread. A `cost` or `backoff` function is a closure, so
+ * Forwards queries from handler threads and processes to the application thread. A `cost` or `backoff` function is a closure, so
  * only the thread that registered the handler can call it.
  */
 

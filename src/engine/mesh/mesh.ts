@@ -503,7 +503,7 @@ export class Mesh implements MeshCalls {
         return { forgotten: stores.map(({ store, node }) => ({ store, node })) }
       }
       case 'attempt':
-        return this.strictRuns.inbox.stateOf(request)
+        return this.strictRuns.stagedInput.stateOf(request)
       case 'outbox':
         return this.strictRuns.receipts.undelivered(request)
       case 'await-replica':

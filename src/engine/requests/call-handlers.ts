@@ -88,8 +88,8 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
 
     // Attempts
     owned: async request => ({ owned: await services.attempts.owned(request) }),
-    'confirm-outcomes': async request => ({ isConfirmed: await parts.outcomeReceipts.confirm(request) }),
-    'confirmed-ranges': request => ({ count: parts.outcomeReceipts.countConfirmedRanges(request) }),
+    'confirm-outcomes': async request => ({ isConfirmed: await parts.outcomeCheck.confirm(request) }),
+    'confirmed-ranges': request => ({ count: parts.outcomeCheck.countConfirmedRanges(request) }),
     news: async request => ({ news: await services.attempts.news(request) }),
     'step-report': async request => ({ isDone: await parts.lifecycle.steps.receiveReport(request) }),
     'timed-out-step': async request => ({ verdict: await parts.lifecycle.steps.timedOut.receive(request) }),

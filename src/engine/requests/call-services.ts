@@ -26,7 +26,7 @@ import type { OtherTasks } from './explain/when.ts'
 import type { Forecaster } from './forecast/forecaster.ts'
 import type { QueueParts } from './forecast/local-queues.ts'
 import type { InboxReader } from './inbox/reader.ts'
-import type { OutcomeReceipts } from './outcome-receipts.ts'
+import type { OutcomeCheck } from './outcome-check.ts'
 import type { ProcessIncidents } from './process-incidents.ts'
 import type { AlertHistory } from './queries/alert-history.ts'
 import type { AttemptHistory, HistoryQueries } from './queries/history.ts'
@@ -68,7 +68,7 @@ export interface CallsParts extends CommandsParts {
   /** Handles another node's message about rate and concurrency limits. */
   readonly permits: (request: PermitsRequest) => PermitsResponse | Promise<PermitsResponse>
   readonly quarantine: { conflictsWith(isRemote: boolean, isolationMs?: number): boolean }
-  readonly outcomeReceipts: OutcomeReceipts
+  readonly outcomeCheck: OutcomeCheck
   readonly callPermits: CallPermits
   readonly pauses: Pauses
   readonly queueControls: QueueControls

@@ -15,7 +15,7 @@ import { type CommandParts, journal } from './actions/command-parts.ts'
 import { pause, resume } from './actions/pause.ts'
 import type { ParentRole } from './actions/relatives.ts'
 import { retry } from './actions/retry.ts'
-import { restoreInbox } from './backup/restore-inbox.ts'
+import { restoreNotices } from './backup/restore-notices.ts'
 import { skip } from './skip.ts'
 
 export type Command = Exclude<MethodOf<'change'>, 'change-setting' | 'backfill'>
@@ -47,7 +47,7 @@ export function applyCommand(
     case 'retry':
       return retry(parts, request, record, role)
     case 'restore-inbox':
-      return restoreInbox(parts, request, record)
+      return restoreNotices(parts, request, record)
     case 'send':
       return send(parts, request, record)
   }

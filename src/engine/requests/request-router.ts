@@ -35,7 +35,7 @@ import type { Session, SessionHost } from './session.ts'
 
 /** Receives the responses to its calls. Usually a session. */
 export interface Client {
-  /** Set if the client resends calls after a failover, and sends a receipt for each rejection. */
+  /** Set if the client resends calls after a failover, and sends an acknowledgement for each rejection. */
   readonly resendsUpTo?: number | undefined
   scheduled(call: number, results: ScheduleResults, count: number, copies: number): void
   answerText(call: number, json: string): void

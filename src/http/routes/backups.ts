@@ -1,7 +1,7 @@
 /** The routes with which `carillon backup` reads consistent snapshots, and the route that restores pending messages. */
 
 import { Type } from '../../lib/json-schema.ts'
-import type { Inbox } from '../../model/wire/backup.ts'
+import type { PendingNotices } from '../../model/wire/backup.ts'
 import { route } from '../route.ts'
 import { CURSOR, cursorParam, text } from '../schemas/shared.ts'
 
@@ -51,6 +51,7 @@ export const BACKUP_ROUTES = [
       ),
     }),
     answer: Type.Object({}),
-    handle: (node, { id, body, signal }) => node.restoreInbox(id, body as Inbox, { signal }).then(() => ({})),
+    handle: (node, { id, body, signal }) =>
+      node.restoreInbox(id, body as PendingNotices, { signal }).then(() => ({})),
   }),
 ]

@@ -144,7 +144,7 @@ function unfinishedTriggersOf(loser: TaskRecord, after = Number.NEGATIVE_INFINIT
 /**
  * Returns the workflow messages of a run that a merge discarded, for delivery to the surviving task. If that task
  * repeats the run from the start (`isRepeated`), consumed messages are included. Large messages from before a workflow
- * restart are omitted, because their bodies are no longer stored (steps/receipts.ts).
+ * restart are omitted, because their bodies are no longer stored (steps/consumed-messages.ts).
  */
 function messagesOf({ steps, endedAt }: Run, isRepeated: boolean): LostUserAction[] {
   if (steps === undefined || endedAt > 0) return []

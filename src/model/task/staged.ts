@@ -4,7 +4,7 @@
  *
  *   intent     a batch of proposed strict changes (engine/mesh/ranges/proposals.ts)
  *   report     a step or an outcome of an attempt whose node has lost the epoch (engine/runs/strict/attempt-handover.ts)
- *   follow-up  a strict task that an at-least-once run has scheduled in its own range (engine/runs/strict/inbox.ts)
+ *   follow-up  a strict task that an at-least-once run has scheduled in its own range (engine/runs/strict/staged-input.ts)
  *   receipt    proof that a strict follow-up from another range was created (engine/runs/strict/receipts.ts)
  *
  * An item that is larger than one payload is split into parts. The id of a part is `<anchor>/><kind>.<key>.<part>.<parts>`.

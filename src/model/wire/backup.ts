@@ -69,7 +69,7 @@ export interface BackupTask {
 }
 
 /** Messages that a task had been sent, and had not consumed, at the time of a backup. */
-export interface Inbox {
+export interface PendingNotices {
   readonly notices?: readonly Notice[]
   /** `createdAt` and `lastAt` are the task's values in the backup. */
   readonly when?: {

@@ -47,8 +47,8 @@ import {
   type BackupPage,
   type BackupSnapshotSet,
   type BackupStep,
-  type Inbox,
   type NodeSnapshot,
+  type PendingNotices,
 } from './backup.ts'
 import { type Precondition, SCAN_OUTPUTS, type ScanOutput, type ScanPage, type Selection } from './bulk.ts'
 import { WATCHED_TOPICS_MAX } from './events.ts'
@@ -173,7 +173,7 @@ export const CALLS = {
     answer<ChangeResponse & { status: 'created' | 'replaced' | 'known' }>(),
   ),
   /** Gives a restored task its pending messages from a backup. */
-  'restore-inbox': change({ inbox: isObject<Inbox> }, answer<ChangeResponse>()),
+  'restore-inbox': change({ inbox: isObject<PendingNotices> }, answer<ChangeResponse>()),
   /**
    * Runs past occurrences of a recurring task (engine/requests/backfill.ts). Strings are parsed in the task's time
    * zone.
@@ -486,7 +486,7 @@ export const CALLS = {
    * Cancels a waiting call. No call has the number 0, so that call carries notices that version 0.5.0 can ignore.
    *
    * - `sessionAt` is the time at which the session began, by the caller's clock.
-   * - `resendsUpTo` marks the following calls up to that number as resent. A relay that sends it also sends receipts.
+   * - `resendsUpTo` marks the following calls up to that number as resent. A gateway client that sends it also acknowledges rejections.
    * - `receipt` confirms the call's rejection. If the call was deferred, it is the number of the last call that was made
    *   before the row was stored. Otherwise, it is 0.
    */

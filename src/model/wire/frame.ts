@@ -42,7 +42,7 @@ export const MESSAGE = {
   kept: 11,
   /** The response to `costQuery`: varuint query number, utf8 JSON of the costs, or null (run-costs.ts). */
   costAnswer: 12,
-  /** Precedes a `schedule` or `call` message that may be deferred. The relay removes it, so no engine receives it. */
+  /** Precedes a `schedule` or `call` message that may be deferred. The gateway client removes it, so no engine receives it. */
   deferrable: 13,
   // engine -> client
   /**
@@ -91,7 +91,7 @@ export const MESSAGE = {
   costQuery: 51,
   /** The rate tokens that the owner has taken for a run in the next `runs` message: varuint attempt handle, utf8 JSON. */
   paidCosts: 52,
-  /** The relay's response to a request that it has stored in the inbox: varuint call. */
+  /** The gateway client's response to a request that it has stored in the inbox: varuint call. */
   deferred: 53,
   /**
    * How many attempts of a run in the next `runs` message do not count towards its backoff, if the hello requested it:

@@ -1,7 +1,7 @@
 /**
  * The shapes of the responses that an engine reads from other nodes. An engine can only make the calls that are listed here.
  *
- * Each shape covers the fields that the receiving engine reads. Other fields, such as payloads, are relayed to the client
+ * Each shape covers the fields that the receiving engine reads. Other fields, such as payloads, are forwarded to the client
  * unchanged. A field must be optional if any supported version omits it. test/model/wire/responses.test.ts checks the
  * shapes against responses recorded from each supported release.
  */

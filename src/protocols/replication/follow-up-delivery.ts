@@ -94,7 +94,7 @@ export class FollowUpDelivery {
         this.#host.followUps.followUpDelivered(followUp.source, id),
       )
     else if (to !== undefined) {
-      this.#host.transport.send(to, { type: 'relay', ...followUp, origin: this.#self, hops: HOPS_MAX })
+      this.#host.transport.send(to, { type: 'deliver', ...followUp, origin: this.#self, hops: HOPS_MAX })
     }
   }
 
@@ -107,12 +107,12 @@ export class FollowUpDelivery {
 
   receive(message: DeliverFollowUp | FollowUpDelivered): void {
     const { range, source, id } = message
-    if (message.type === 'relayed') return this.#host.followUps.followUpDelivered(source, id)
+    if (message.type === 'delivered') return this.#host.followUps.followUpDelivered(source, id)
     const replica = this.#replicaOf(range)
     const { origin, hops } = message
     if (replica?.isOpen === true) {
       return this.#host.followUps.deliverFollowUp(message, () =>
-        this.#host.transport.send(origin, { type: 'relayed', range, source, id }),
+        this.#host.transport.send(origin, { type: 'delivered', range, source, id }),
       )
     }
     // Forward the follow-up to the owner. A sender outside the replica set does not know which replicas are ready.

@@ -130,19 +130,19 @@ const layoutOf = memoizeByActorTable((vector, names) =>
     /** The response to `overdue` if the sender does not own the range in its view. */
     disown: { range, viewId },
     /** Delivers a follow-up task, which the receiver creates unless it already exists. */
-    relay: {
+    deliver: {
       /** The target range, determined by the follow-up's ID. */
       range,
       source: range,
       id: ascii,
-      /** The member that awaits the `relayed` response. */
+      /** The member that awaits the `delivered` response. */
       origin: store,
       /** Remaining number of times that a non-owner may forward the message. */
       hops: upTo(HOPS_MAX, u8),
       definition: lenBytes(DEFINITION_BYTES_MAX),
     },
     /** Confirms that the follow-up was created, now or earlier. */
-    relayed: { range, source: range, id: ascii },
+    delivered: { range, source: range, id: ascii },
     /**
      * Announces that every replica has synced all changes in `vector`, so the records that they finished can be
      * dropped. The receiver must first reach `upTo`, the sender's own vector, which includes everything that the
@@ -181,8 +181,8 @@ export type CopyEnd = Message<'copy-end'>
 export type BucketHashes = Message<'tree'>
 export type RecordsQuery = Message<'records-query'>
 export type RecordsResponse = Message<'records-response'>
-export type DeliverFollowUp = Message<'relay'>
-export type FollowUpDelivered = Message<'relayed'>
+export type DeliverFollowUp = Message<'deliver'>
+export type FollowUpDelivered = Message<'delivered'>
 
 export function writeMessage(out: ByteWriter, message: ReplicationMessage, names: ActorNames): void {
   layoutOf(names).write(out, message)

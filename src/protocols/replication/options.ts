@@ -1,7 +1,7 @@
 /** Replication options and their defaults (see also engine/config.ts). All durations are in ms. */
 
 import type { ChangeLogOptions } from './range/change-log.ts'
-import type { InboxOptions } from './range/inbox.ts'
+import type { MessageQueueOptions } from './range/message-queue.ts'
 import type { CopyOptions } from './range/range-copy.ts'
 
 export interface ReplicationOptions {
@@ -12,7 +12,7 @@ export interface ReplicationOptions {
   readonly tickMs: number
   readonly log: ChangeLogOptions
   readonly copy: CopyOptions
-  readonly inbox: InboxOptions
+  readonly messageQueue: MessageQueueOptions
   /**
    * How long a new owner waits for a quorum of responses before it takes over unconfirmed. A longer wait is safer but
    * delays runs.
@@ -88,7 +88,7 @@ export const REPLICATION_DEFAULTS: ReplicationOptions = {
   tickMs: 50,
   log: { changesMax: 4096, bytesMax: 4 * 1024 * 1024, burstBytesMax: 96 * 1024 * 1024 },
   copy: { chunkRecordsMax: 1000, chunkBytesMax: 128 * 1024, retryMs: 500, patienceMs: 10_000 },
-  inbox: { messagesMax: 64, bytesMax: 1024 * 1024 },
+  messageQueue: { messagesMax: 64, bytesMax: 1024 * 1024 },
   unsureAfterMs: 1000,
   unsureWhenActsMs: 30_000,
   unsureWhenNewMs: 300_000,

@@ -188,7 +188,8 @@ export class Replication {
     if (this.#view === undefined) return
     const { range } = message
     if (!(range < this.#initialState.ranges)) return
-    if (message.type === 'relay' || message.type === 'relayed') return this.#followUpDelivery.receive(message)
+    if (message.type === 'deliver' || message.type === 'delivered')
+      return this.#followUpDelivery.receive(message)
     if (message.type === 'sync-summary') return this.#syncSummaries.receive(from, message)
     // A quorum need not include this member, so nothing else slows the sender down. The sender retransmits the changes.
     if (message.type === 'append' && this.#host.records.isOverloaded()) return

@@ -3,7 +3,7 @@ import { describe, expect, onTestFinished, test } from 'vitest'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 import { AppChannel } from '../../../src/adapters/threads/app-channel.ts'
 import { MessagePortChannel } from '../../../src/adapters/threads/channels.ts'
-import { Relay } from '../../../src/engine/client/relay.ts'
+import { GatewayClient } from '../../../src/engine/client/gateway-client.ts'
 import { AppOutbox } from '../../../src/engine/client/user-channel.ts'
 import { Session } from '../../../src/engine/requests/session.ts'
 import { ByteReader } from '../../../src/lib/bytes.ts'
@@ -28,7 +28,7 @@ function throughSession(channel: WorkerChannel): Emit {
   }
 }
 
-function throughRelay(channel: WorkerChannel): Emit {
+function throughGatewayClient(channel: WorkerChannel): Emit {
   let gateway!: WorkerChannelEvents
   const start = (events: WorkerChannelEvents): void => {
     gateway = events
@@ -36,9 +36,9 @@ function throughRelay(channel: WorkerChannel): Emit {
   const open = () => ({ node: 'a', isHosted: true, channel: { start, send: nothing, close: nothing } })
   const options = { callDeadlineMs: 1000, unansweredMax: 1, unansweredBytesMax: 1, farewellMs: 1000 }
   const host = { open, greet: nothing, stopped: nothing }
-  const relay = new Relay(new VirtualClock({ wallMs: 0 }), options, host as never)
-  relay.chooseGateway()
-  relay.attach(channel)
+  const client = new GatewayClient(new VirtualClock({ wallMs: 0 }), options, host as never)
+  client.chooseGateway()
+  client.attach(channel)
   return event => {
     const outbox = new AppOutbox()
     outbox.event(event)
@@ -80,7 +80,7 @@ function connect(through: (channel: WorkerChannel) => Emit) {
 
 describe.each([
   ['an engine', throughSession],
-  ['a relay', throughRelay],
+  ['a gateway client', throughGatewayClient],
 ])('%s', (_, through) => {
   test('drops the run events that exceed the limit, warns once, and resumes later', async () => {
     const { channel, warnings, finishRuns, readAll } = connect(through)

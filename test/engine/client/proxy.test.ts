@@ -322,7 +322,7 @@ describe('runs', () => {
     runs.get('a')?.end('done')
     await bed.done(closed)
     expect(engine.outcomes.map(({ kind }) => kind)).toEqual(['completed'])
-    await bed.done(bed.relay.stopped)
+    await bed.done(bed.proxy.stopped)
     await bed.advance(10)
     expect(engine.isClosed).toBe(true)
     expect(await refusal(bed.client.schedule({ name: 'x' }))).toMatchObject({

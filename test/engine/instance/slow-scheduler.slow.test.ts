@@ -2,7 +2,7 @@
 
 import { beforeAll, describe, expect, test, vi } from 'vitest'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
-import { Relay } from '../../../src/engine/client/relay.ts'
+import { GatewayClient } from '../../../src/engine/client/gateway-client.ts'
 import { OrderHorizon } from '../../../src/engine/runs/backlog/order-horizon.ts'
 import { RetryingStore } from '../../../src/engine/store/retrying-store.ts'
 import { loadModules, type Member, onSharedDatabase, type SharedDatabase } from './shared-database.ts'
@@ -300,16 +300,18 @@ test.each([0, 1])('a list that waits for scheduler %i survives the crash of its 
 test('a waiting call fails once its sessions have kept ending for a minute', () =>
   onSharedDatabase(async db => {
     await db.node()
-    using attach = vi.spyOn(Relay.prototype, 'attach')
+    using attach = vi.spyOn(GatewayClient.prototype, 'attach')
     const web = await db.client()
     await web.schedule({ id: 'a', name: 'work', after: '1d' })
-    const relay = attach.mock.contexts[0] as Relay
+    const client = attach.mock.contexts[0] as GatewayClient
     using _ = delayWrites(db, 300_000)
     const outcome = web.cancel('a').catch(error => error.code)
     await db.sleep(70_000)
     const outcomes: unknown[] = []
     for (let i = 0; i < 4; i++) {
-      await web.call(async () => relay.session && relay.failOver(relay.session, 'the test ended the session'))
+      await web.call(
+        async () => client.session && client.failOver(client.session, 'the test ended the session'),
+      )
       outcomes.push(await Promise.race([outcome, db.sleep(25_000)]))
     }
     expect(outcomes).toEqual([undefined, undefined, undefined, 'NOT_CONNECTED'])

@@ -31,7 +31,7 @@ async function loseSecondCommit() {
   const [survivor, other] = bed.othersThan(owner)
   const replica = survivor.engine.mesh?.ranges.replica(RANGE) as RangeReplica
   const { commit } = EpochHolder.prototype
-  using deaf = vi.spyOn(replica.inbox, 'receive')
+  using deaf = vi.spyOn(replica.messageQueue, 'receive')
   using _ = vi.spyOn(EpochHolder.prototype, 'commit').mockImplementationOnce(function (
     this: EpochHolder,
     request,

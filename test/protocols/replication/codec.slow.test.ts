@@ -109,10 +109,10 @@ const message: fc.Arbitrary<ReplicationMessage> = fc.oneof(
   fc.record({ type: of('overdue'), range, id: name(), viewId: hex(8) }),
   fc.record({ type: of('disown'), range, viewId: hex(8) }),
   fc.record({
-    ...{ type: of('relay'), range, source: range, id: name(), definition: bytes },
+    ...{ type: of('deliver'), range, source: range, id: name(), definition: bytes },
     ...{ origin: store, hops: fc.nat(2) },
   }),
-  fc.record({ type: of('relayed'), range, source: range, id: name() }),
+  fc.record({ type: of('delivered'), range, source: range, id: name() }),
 )
 
 function encoded(each: ReplicationMessage): Uint8Array {

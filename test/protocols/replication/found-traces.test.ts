@@ -56,24 +56,24 @@ test('trace 34: a sync that completes after range deletion does not restore the 
 
 // Trace 35 (rule 11). The first replica has handed the range over but stays in the mesh. A member outside the replica
 // set keeps sending follow-ups to it, so it must forward them.
-test('trace 35: a previous owner forwards a relay to the new owner', () => {
+test('trace 35: a previous owner forwards a follow-up to the new owner', () => {
   const bed = new ReplicationFixture({ stores: 4 })
   const [a, b] = [...bed.list()] as [string, string]
   const spare = spareOf(bed)
   bed.site(a).process?.replication.handOver()
   bed.pass(500)
   expect(bed.armed()).toEqual([b])
-  const relays: string[] = []
+  const deliveries: string[] = []
   const send = bed.world.network.send.bind(bed.world.network)
   bed.world.network.send = (from, to, message: ReplicationMessage) => {
-    if (message.type === 'relay') relays.push(`${from} ${to} ${message.hops}`)
+    if (message.type === 'deliver') deliveries.push(`${from} ${to} ${message.hops}`)
     else send(from, to, message)
   }
-  const relay = { source: 1, id: 'task', definition: new Uint8Array(0), origin: spare, hops: 2 }
-  bed.site(a).process?.receive(spare, { type: 'relay', range: 0, ...relay })
-  expect(relays).toEqual([`${a} ${b} 1`])
-  bed.site(a).process?.receive(spare, { type: 'relay', range: 0, ...relay, hops: 0 })
-  expect(relays).toHaveLength(1)
+  const followUp = { source: 1, id: 'task', definition: new Uint8Array(0), origin: spare, hops: 2 }
+  bed.site(a).process?.receive(spare, { type: 'deliver', range: 0, ...followUp })
+  expect(deliveries).toEqual([`${a} ${b} 1`])
+  bed.site(a).process?.receive(spare, { type: 'deliver', range: 0, ...followUp, hops: 0 })
+  expect(deliveries).toHaveLength(1)
 })
 
 // Trace 36. Three replicas act as owners, and all stay unconfirmed because a member was wiped. Unconfirmed owners must
@@ -367,7 +367,7 @@ test('messages that arrive during a read are queued or resent, and none is lost'
   // Wait for the maximum duration of a read.
   bed.pass(400)
   expect(bed.holders('t0')).toContain(b)
-  // Changes that overflowed the inbox are resent or copied.
+  // Changes that overflowed the message queue are resent or copied.
   bed.pass(10_000)
   for (const id of ['t1', 't199']) expect(bed.holders(id)).toContain(b)
   expect(bed.world.history.violations).toEqual([])

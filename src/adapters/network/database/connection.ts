@@ -1,5 +1,5 @@
 /**
- * The state of one peer connection that is relayed through the database. Frames are queued for the next message and
+ * The state of one peer connection that runs through the database. Frames are queued for the next message and
  * consume their channel's credit until the peer acknowledges them. Messages have sequence numbers, because retries can
  * duplicate them and a server crash can lose them.
  */

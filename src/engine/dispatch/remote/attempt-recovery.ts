@@ -17,8 +17,8 @@ export interface RecoveryHost<R extends DueRun> {
   hasPassedOn(run: R): boolean
   /** Called after workers have reported attempts that they still hold. */
   onAttemptsReported(): void
-  /** Relays a client's list of attempts to the engine that requested it. */
-  relayAttemptList(query: AttemptQuery, attempts: string): void
+  /** Forwards a client's list of attempts to the engine that requested it. */
+  forwardAttemptList(query: AttemptQuery, attempts: string): void
   onRegistrationsChanged(registrations: readonly StoredRegistration[]): void
 }
 
@@ -48,7 +48,7 @@ export class AttemptRecovery<R extends DueRun> {
   /** Handles a client's list of the attempts that it still holds. */
   onAttemptList(via: WorkerConnection<R>, query: AttemptQuery, attempts: string): void {
     const { host } = this.#parts
-    if (query.asker !== '') return host?.relayAttemptList(query, attempts)
+    if (query.asker !== '') return host?.forwardAttemptList(query, attempts)
     if (!this.#parts.reconciler.recordResponse(via, query, parseReportedAttempts(attempts))) return
     for (const holder of [...this.#parts.workers])
       if (holder.registrations.some(({ worker }) => worker === query.worker))

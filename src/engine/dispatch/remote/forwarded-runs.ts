@@ -1,6 +1,6 @@
 /**
  * Executes forwarded runs, which other engines own and send to this engine's local workers. Forwarded runs share
- * queues, workers and flow-control credit with this engine's own runs. A worker's reports are relayed to the owner
+ * queues, workers and flow-control credit with this engine's own runs. A worker's reports are forwarded to the owner
  * unchanged.
  *
  * A run is never forwarded twice, because this engine announces only the handlers of local workers and dispatches only
@@ -254,17 +254,17 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     return ++this.#runCount
   }
 
-  relayQuery(query: AttemptQuery): void {
-    if (query.worker === this.detached.worker) this.relayAttemptList(query, this.detached.report())
+  forwardQuery(query: AttemptQuery): void {
+    if (query.worker === this.detached.worker) this.forwardAttemptList(query, this.detached.report())
     else this.#parts.dispatcher().workers.sessionOf(query.worker)?.queryAttempts(query)
   }
 
-  relayCostQuery(query: RunCostQuery, answer: (costs: RunCostAnswer) => void): void {
+  forwardCostQuery(query: RunCostQuery, answer: (costs: RunCostAnswer) => void): void {
     this.#parts.dispatcher().workers.askCosts(query, 'local', answer)
   }
 
   /** Sends a list of attempts to the engine that requested it. */
-  relayAttemptList(query: AttemptQuery, attempts: string): void {
+  forwardAttemptList(query: AttemptQuery, attempts: string): void {
     for (const link of this.#links) if (link.node === query.asker) link.sendAttemptList(query, attempts)
   }
 
@@ -285,7 +285,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     else this.#end(run, outcomeWithoutResult(0, 'unstarted'))
   }
 
-  relayStepUpdate(run: ForwardedRun, bytes: Uint8Array): void {
+  forwardStepUpdate(run: ForwardedRun, bytes: Uint8Array): void {
     this.#parts.dispatcher().sendStepUpdate(run, bytes)
   }
 

@@ -78,14 +78,14 @@ export interface ForwardingLinkHost {
   onRunResumed(link: ForwardingLink, run: ForwardedRun, resume: AttemptReattachment): void
   /** Called when the link to the run's owner is lost. */
   onOwnerLost(run: ForwardedRun): void
-  /** Answers the peer's attempt query, or relays it to a local client. */
-  relayQuery(query: AttemptQuery): void
-  /** Relays the peer's cost query to a local worker. */
-  relayCostQuery(query: RunCostQuery, answer: (costs: RunCostAnswer) => void): void
+  /** Answers the peer's attempt query, or forwards it to a local client. */
+  forwardQuery(query: AttemptQuery): void
+  /** Forwards the peer's cost query to a local worker. */
+  forwardCostQuery(query: RunCostQuery, answer: (costs: RunCostAnswer) => void): void
   /** Dequeues or aborts a run that its owner no longer needs. */
   abortRun(run: ForwardedRun, reason: AbortReason): void
-  /** Relays a workflow step update from the run's owner to its handler. */
-  relayStepUpdate(run: ForwardedRun, bytes: Uint8Array): void
+  /** Forwards a workflow step update from the run's owner to its handler. */
+  forwardStepUpdate(run: ForwardedRun, bytes: Uint8Array): void
   requestTurnEnd(): void
 }
 
@@ -176,8 +176,8 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
         )
       this.#resumes.set(...readResume(reader))
     } else if (type === MESSAGE.rollCall)
-      this.#host.relayQuery({ ...readAttemptQuery(reader), asker: this.node })
-    else if (type === MESSAGE.costQuery) this.#relayCostQuery(...readCostQuery(reader))
+      this.#host.forwardQuery({ ...readAttemptQuery(reader), asker: this.node })
+    else if (type === MESSAGE.costQuery) this.#forwardCostQuery(...readCostQuery(reader))
     else if (type === MESSAGE.abort) {
       const run = this.#forwardedRuns.get(reader.varuint())
       const reason = ABORT_REASONS[reader.u8()] ?? 'cancelled'
@@ -186,7 +186,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
       const run = this.#forwardedRuns.get(reader.varuint())
       const bytes = reader.lenBytes(STEPS_MESSAGE_BYTES_MAX)
       run?.reports.acknowledgeSteps(bytes)
-      if (run !== undefined) this.#host.relayStepUpdate(run, bytes)
+      if (run !== undefined) this.#host.forwardStepUpdate(run, bytes)
     } else return false
     this.#host.requestTurnEnd()
     return true
@@ -316,9 +316,9 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     this.#host.requestTurnEnd()
   }
 
-  #relayCostQuery(id: number, query: RunCostQuery): void {
+  #forwardCostQuery(id: number, query: RunCostQuery): void {
     const closeCount = this.#closeCount
-    this.#host.relayCostQuery(query, costs => {
+    this.#host.forwardCostQuery(query, costs => {
       if (!this.#open || closeCount !== this.#closeCount) return
       writeCostAnswer(this.#outgoing, id, costs)
       this.#host.requestTurnEnd()
@@ -503,7 +503,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     run.reportWorker()
     // Workflow messages may have arrived for the run while it was detached.
     const news = placeholder.stepUpdate
-    if (news !== undefined) this.#host.relayStepUpdate(run, news)
+    if (news !== undefined) this.#host.forwardStepUpdate(run, news)
   }
 }
 

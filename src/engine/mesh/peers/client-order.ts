@@ -11,7 +11,7 @@ import { type CallPart, EMPTY_LIST, type ForwardedCall, type OrderPosition } fro
 
 export class ClientCalls {
   readonly byNumber = new Map<number, ForwardedCall>()
-  /** The calls with a rejection for which the client has sent no receipt, by number. */
+  /** The calls with a rejection for which the client has sent no acknowledgement, by number. */
   readonly unconfirmed = new Map<number, ForwardedCall>()
   /** The latest pending change, by task ID or FIFO queue. */
   readonly #lastChangeByTask = new Map<string, OrderPosition>()
@@ -51,7 +51,7 @@ export class ClientCalls {
         yield at.part
   }
 
-  /** Stops tracking a settled part, unless its rejection still needs a receipt. */
+  /** Stops tracking a settled part, unless its rejection still needs an acknowledgement. */
   settled(part: CallPart): void {
     const { call } = part
     if (call.pendingParts === 0 && this.byNumber.get(call.number) === call) this.byNumber.delete(call.number)

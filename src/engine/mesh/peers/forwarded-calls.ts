@@ -370,7 +370,7 @@ export class CallLimits {
       !isSettled && now - (this.#busyAt.get(range) ?? Number.NEGATIVE_INFINITY) < this.#options.callDeadlineMs
     const followsSlowCall = (part: CallPart): boolean => {
       const { isSettled, blocker } = part
-      // After the blocker's response, one more extension leaves time for a receipt.
+      // After the blocker's response, one more extension leaves time for an acknowledgement.
       if (blocker?.pendingParts === 0) part.blocker = undefined
       return !isSettled && blocker?.hasExpired === false
     }

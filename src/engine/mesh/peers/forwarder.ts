@@ -70,7 +70,7 @@ interface ForwarderParts extends OwnerLookupParts {
 }
 
 /**
- * Each round has this many numbers on the wire, and each relay's session uses its own. An owner thus tells their calls
+ * Each round has this many numbers on the wire, and each gateway client's session uses its own. An owner thus tells their calls
  * apart, and one process's call never overtakes another's rejection.
  */
 const CLIENT_SLOTS = 2 ** 16
@@ -91,7 +91,7 @@ export class Forwarder {
    * calls from overtaking the rejected call (engine/requests/call-order.ts).
    */
   #round = 0
-  #relayCount = 0
+  #clientCount = 0
   /** The queue of parts that no longer wait for an earlier change and need routing. */
   readonly #unblocked: CallPart[] = []
   /** A task ID in each range that `checkOwner` has come across. */
@@ -226,7 +226,7 @@ export class Forwarder {
   }
 
   #slotFor({ resendsUpTo }: Client): number {
-    return resendsUpTo === undefined ? 0 : 1 + (this.#relayCount++ % (CLIENT_SLOTS - 1))
+    return resendsUpTo === undefined ? 0 : 1 + (this.#clientCount++ % (CLIENT_SLOTS - 1))
   }
 
   /** Sends parts of one call to their owners, and queues the parts that cannot be sent yet. */

@@ -285,7 +285,7 @@ export class PeerLink {
 
 const ALL_CREATED: ScheduleResults = Object.freeze([])
 
-/** Validates a response, because it is relayed unchanged and must not break the client's parser. */
+/** Validates a response, because it is forwarded unchanged and must not break the client's parser. */
 function validateResponse(text: string): void {
   const answer = parseJson(text)
   if (typeof answer !== 'object' || answer === null)

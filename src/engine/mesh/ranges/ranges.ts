@@ -441,7 +441,8 @@ export class Ranges {
    * are offered again, because this node starts no more runs.
    */
   async awaitReplication(limitMs: number): Promise<void> {
-    const isDecided = (): boolean => this.#proposals?.isBusy !== true && !this.#parts.strictRuns.inbox.isBusy
+    const isDecided = (): boolean =>
+      this.#proposals?.isBusy !== true && !this.#parts.strictRuns.stagedInput.isBusy
     await this.#waitUntil(
       SHUTDOWN_COMMIT_TIMEOUT_MS,
       () => isDecided() && this.#strict?.isCommitting !== true,

@@ -67,7 +67,7 @@ export class BackupCoordinator {
     }
   }
 
-  /** Any node can relay a read, so a backup also works through a load balancer. */
+  /** Any node can forward a read, so a backup also works through a load balancer. */
   read(request: CallRequest<'backup-read'>): Promise<BackupPage> {
     return request.node === this.#self
       ? this.participant.read(request.backup, request)

@@ -131,7 +131,7 @@ export class InboxGate implements SessionHost {
 
   #needsPass(request: CallRequest): boolean {
     if (request.method === 'forget' && request.receipt === 0) return false
-    // These two must follow the held calls. The relay's pings forget call 0.
+    // These two must follow the held calls. The gateway client's pings forget call 0.
     if (request.method === 'close' || (request.method === 'forget' && request.call > 0))
       return this.#held.length > 0
     if (!TASK_QUERIES.has(request.method)) return false

@@ -21,7 +21,7 @@ interface LatestCall {
   readonly calledAt: number
 }
 
-/** A relay resends no older call. */
+/** A gateway client resends no older call. */
 const WINDOW_MS = 60_000
 /** Further tasks are ordered by the arrival of their calls. */
 const TASKS_MAX = 100_000

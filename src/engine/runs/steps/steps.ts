@@ -13,6 +13,7 @@ import { NEVER } from '../../../model/task/record.ts'
 import { dependencyIdsOf } from '../../../model/task/schedule/when.ts'
 import { isRunEnd, type RunEnd } from '../../../model/task/states.ts'
 import { isChunked, RECORD_BYTES_MAX } from '../../../model/task/steps/chunks.ts'
+import { keyHashOf, PARTITION_MESSAGES_BYTES_MAX } from '../../../model/task/steps/consumed-messages.ts'
 import { progressNote, storeAttemptStart } from '../../../model/task/steps/continuation.ts'
 import { STEP_ENTRY_DEFAULTS, type StepEntry } from '../../../model/task/steps/entries.ts'
 import {
@@ -22,7 +23,6 @@ import {
   type ReplayMismatch,
   replayMismatchOf,
 } from '../../../model/task/steps/notes.ts'
-import { PARTITION_MESSAGES_BYTES_MAX, receiptOf } from '../../../model/task/steps/receipts.ts'
 import { coverageNote, hasUndoableStep } from '../../../model/task/steps/rollback.ts'
 import { Steps, SUMMARY_ENTRIES_MAX } from '../../../model/task/steps/steps.ts'
 import { deadRunOf, requeue, suspend, wakeRun } from '../../../model/task/transitions.ts'
@@ -605,7 +605,7 @@ function linkMessagesToWaits(entries: readonly StepEntry[], steps: Steps): reado
     const message = kind === 'message' ? steps.get(kind, key) : undefined
     const wait = entries[i + 1]
     if (message === undefined || wait?.kind !== 'wait') continue
-    const ms = receiptOf(message)
+    const ms = keyHashOf(message)
     linked[i] = { ...wait, ms }
     linked[i + 1] = { ...message, state, ms }
   }

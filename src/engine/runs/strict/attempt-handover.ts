@@ -3,7 +3,7 @@
  * restart.
  *
  * Such an attempt is called detached. Its node may no longer change the run, so it stores each step and the outcome as
- * a report. The new owner accepts a report if the run still has the attempt's fencing token (inbox.ts). Reports are
+ * a report. The new owner accepts a report if the run still has the attempt's fencing token (staged-input.ts). Reports are
  * replicated records, so an outcome survives even if all nodes stop together.
  *
  * Invariants:
@@ -21,9 +21,9 @@ import type { CallResponses } from '../../../model/wire/calls.ts'
 import { decodeSteps } from '../../../model/wire/steps.ts'
 import { findStagedItems, writeStagedItem } from '../../store/strict/staged-records.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
-import type { StrictInbox } from './inbox.ts'
 import type { StrictParts } from './parts.ts'
 import { type AttemptEvent, cloneEvent, encodeReport } from './report.ts'
+import type { StagedInput } from './staged-input.ts'
 
 interface DetachedAttempt {
   readonly run: LiveRun
@@ -50,7 +50,7 @@ const POLLS_MAX = 100
 
 export class AttemptHandover {
   readonly #parts: StrictParts
-  readonly #inbox: StrictInbox
+  readonly #stagedInput: StagedInput
   /** The detached attempts by task ID and then by fencing token. */
   readonly #detached = new Map<string, Map<number, DetachedAttempt>>()
   /** The ranges in which this node has written attempt reports that the owner may not have processed yet. */
@@ -59,9 +59,9 @@ export class AttemptHandover {
   #pollsInFlight = 0
   #reportCount = 0
 
-  constructor(parts: StrictParts, inbox: StrictInbox) {
+  constructor(parts: StrictParts, stagedInput: StagedInput) {
     this.#parts = parts
-    this.#inbox = inbox
+    this.#stagedInput = stagedInput
     this.#timer = new EarliestTimer(parts.clock, () => this.#tick())
   }
 
@@ -74,7 +74,7 @@ export class AttemptHandover {
    * caller must not apply the event, because this node has lost ownership or the run is being cancelled.
    */
   diverts(run: LiveRun, given: AttemptEvent, fence = run.dispatchedFence): boolean {
-    if (this.#inbox.isAccepting) return false
+    if (this.#stagedInput.isAccepting) return false
     const tenure = run.record.tenure as OwnershipPeriod
     const event = cloneEvent(given)
     const { attempt } = run
@@ -131,7 +131,9 @@ export class AttemptHandover {
 
   /** True if the run's attempt is detached at this node, or has a report that is not accepted yet. Such an attempt is not lost. */
   isAlive({ record, fence }: LiveRun): boolean {
-    return this.#detached.get(record.id)?.has(fence) === true || this.#inbox.hasReport(record.range, fence)
+    return (
+      this.#detached.get(record.id)?.has(fence) === true || this.#stagedInput.hasReport(record.range, fence)
+    )
   }
 
   /**
@@ -185,7 +187,7 @@ export class AttemptHandover {
     store.journal.syncNext()
     this.#rangesWithReports.add(range)
     this.#timer.fireBy(clock.monotonic() + POLL_MS_MAX)
-    this.#inbox.scheduleProcessing(range)
+    this.#stagedInput.scheduleProcessing(range)
     if (message === undefined || run.place !== 'sent' || run.dispatchedFence !== fence) return
     const entry = this.#trackDetachedAttempt(run)
     entry.dot = { actor: last.dotActor, n: last.dotN }
@@ -205,7 +207,7 @@ export class AttemptHandover {
     // Recheck unprocessed reports, because this node may have become the owner again.
     for (const range of this.#rangesWithReports)
       if (findStagedItems(store, range, 'report').length === 0) this.#rangesWithReports.delete(range)
-      else this.#inbox.scheduleProcessing(range)
+      else this.#stagedInput.scheduleProcessing(range)
     const due: DetachedAttempt[] = []
     for (const [id, ofTask] of this.#detached) {
       for (const [fence, entry] of ofTask) {

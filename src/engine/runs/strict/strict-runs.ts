@@ -9,9 +9,9 @@ import type { RecordCache } from '../backlog/record-cache.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { Takeover } from '../takeover.ts'
 import { AttemptHandover } from './attempt-handover.ts'
-import { StrictInbox } from './inbox.ts'
 import type { StrictParts } from './parts.ts'
 import { DeliveryReceipts } from './receipts.ts'
+import { StagedInput } from './staged-input.ts'
 
 export interface StrictRunsParts extends StrictParts {
   readonly recordCache: RecordCache
@@ -21,7 +21,7 @@ export interface StrictRunsParts extends StrictParts {
 
 export class StrictRuns {
   readonly #parts: StrictRunsParts
-  readonly inbox: StrictInbox
+  readonly stagedInput: StagedInput
   readonly handover: AttemptHandover
   readonly receipts: DeliveryReceipts
   /** The ranges whose Raft-confirmed ownership this node gained or lost in this turn. */
@@ -29,14 +29,14 @@ export class StrictRuns {
 
   constructor(parts: StrictRunsParts) {
     this.#parts = parts
-    this.inbox = new StrictInbox(parts)
-    this.handover = new AttemptHandover(parts, this.inbox)
+    this.stagedInput = new StagedInput(parts)
+    this.handover = new AttemptHandover(parts, this.stagedInput)
     this.receipts = new DeliveryReceipts(parts)
   }
 
   stop(): void {
     this.handover.stop()
-    this.inbox.stop()
+    this.stagedInput.stop()
     this.receipts.stop()
   }
 
@@ -66,7 +66,7 @@ export class StrictRuns {
   /** Called when a staged record or a receipt is loaded into memory. */
   staged(record: LiveRecord): void {
     if (record.definition.kind === 'receipt') this.receipts.track(record)
-    else if (!record.gone) this.inbox.scheduleProcessing(record.range)
+    else if (!record.gone) this.stagedInput.scheduleProcessing(record.range)
   }
 
   /** Emits the events of a change that this node has published, and starts the tasks that had to wait for it. */

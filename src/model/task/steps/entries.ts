@@ -64,7 +64,7 @@ export interface StepEntry {
   /**
    * A number whose meaning depends on the entry. For a finished step, it is the duration in ms. For an unfinished step,
    * it is the number of earlier tries that no longer count. For a wait or message, it is the hash that links the wait
-   * to the message that it consumed (receipts.ts). For a list of children that a run's summary has dropped, it is the
+   * to the message that it consumed (consumed-messages.ts). For a list of children that a run's summary has dropped, it is the
    * number of children.
    */
   readonly ms: number

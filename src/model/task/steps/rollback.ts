@@ -2,9 +2,9 @@
 
 import { hashText } from '../ids/derived-ids.ts'
 import type { RetryPolicy } from '../policy/retry.ts'
+import { keyHashOf } from './consumed-messages.ts'
 import { jsonBody, parseEntryBody, STEP_ENTRY_DEFAULTS, type StepEntry } from './entries.ts'
 import { COVERAGE_NOTE_PREFIX, isCoverageNote } from './notes.ts'
-import { receiptOf } from './receipts.ts'
 import type { Steps } from './steps.ts'
 import { isRepeatedInTime } from './timed-out.ts'
 
@@ -48,7 +48,7 @@ export function isUndoable({ kind, state, undo }: StepEntry): boolean {
  * the list, so a merge keeps the notes of both sides.
  */
 export function coverageNote(steps: Steps): StepEntry {
-  const hashes = [...steps.values()].filter(isUndoable).map(receiptOf)
+  const hashes = [...steps.values()].filter(isUndoable).map(keyHashOf)
   const key = COVERAGE_NOTE_PREFIX + hashText(hashes.join()).slice(0, 12)
   return { ...STEP_ENTRY_DEFAULTS, kind: 'begin', key, state: 'done', body: jsonBody(hashes) }
 }
@@ -62,9 +62,9 @@ export function uncoveredSteps(steps: Steps, ...cleanUps: ReadonlyArray<Steps | 
   const covered = new Set<number>()
   for (const each of [steps, ...cleanUps])
     for (const entry of each?.values() ?? []) {
-      if (entry.kind === 'undo') covered.add(receiptOf(entry))
+      if (entry.kind === 'undo') covered.add(keyHashOf(entry))
       if (isCoverageNote(entry))
         for (const hash of (parseEntryBody(entry.body) ?? []) as number[]) covered.add(hash)
     }
-  return [...steps.values()].filter(entry => isUndoable(entry) && !covered.has(receiptOf(entry)))
+  return [...steps.values()].filter(entry => isUndoable(entry) && !covered.has(keyHashOf(entry)))
 }

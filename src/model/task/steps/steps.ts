@@ -13,6 +13,13 @@
 
 import type { ByteReader, ByteWriter } from '../../../lib/bytes.ts'
 import { bytesOfBody, isChunked } from './chunks.ts'
+import {
+  ConsumedMessages,
+  consumedMessagesNoteKey,
+  hasKeyHash,
+  keyHashOf,
+  RETAINED_MESSAGE_BYTES_MAX,
+} from './consumed-messages.ts'
 import { Divergence, haveDifferentResults } from './divergence.ts'
 import {
   awaitedChildrenOf,
@@ -39,13 +46,6 @@ import {
   noteOf,
   waitStartNoteOf,
 } from './notes.ts'
-import {
-  consumedMessagesNoteKey,
-  hasReceipt,
-  RETAINED_MESSAGE_BYTES_MAX,
-  Receipts,
-  receiptOf,
-} from './receipts.ts'
 
 const NEVER = Number.POSITIVE_INFINITY
 /** The approximate encoded size of an entry, excluding its key and body. */
@@ -69,7 +69,7 @@ interface ChildCounts {
 }
 
 /** The queue of messages with one name. Consumed messages are skipped lazily when they reach the front. */
-interface Inbox {
+interface MessageList {
   messages: StepEntry[]
   next: number
   isSorted: boolean
@@ -98,11 +98,11 @@ export class Steps {
   #highestOrder = 0
   // These indexes avoid scanning all entries for each step or message. They are created lazily, as most runs need none.
   #openEntries: Map<string, StepEntry> | undefined
-  #inboxes: Map<string, Inbox> | undefined
+  #messageLists: Map<string, MessageList> | undefined
   #childCounts: Map<string, ChildCounts> | undefined
-  #receipts: Receipts | undefined
+  #consumed: ConsumedMessages | undefined
   /**
-   * The key hashes (receipts) of the messages that the workflow consumed before its last restart. If two nodes
+   * The key hashes of the messages that the workflow consumed before its last restart. If two nodes
    * restarted it concurrently, this is the list of the restart that won the merge. Undefined if that restart stored no
    * list.
    */
@@ -200,7 +200,7 @@ export class Steps {
     const { kind, key, state, order } = entry
     if (order > this.#highestOrder) this.#highestOrder = order
     this.#readyAt = undefined
-    if (kind === 'wait') this.#trackReceipt(entry, known)
+    if (kind === 'wait') this.#trackConsumption(entry, known)
     if (kind === 'begin' && this.generation > 0) this.#trackRestart()
     if (this.#isUnreadMessage(entry)) this.#enqueueMessage(nameOfKey(key), entry)
     else if (state !== 'open') this.#openEntries?.delete(id)
@@ -241,12 +241,12 @@ export class Steps {
 
   // --- messages
 
-  #trackReceipt(wait: StepEntry, replaced: StepEntry | undefined): void {
-    const isReplacement = replaced !== undefined && hasReceipt(replaced)
-    if (isReplacement) this.#receipts?.remove(replaced)
-    if (hasReceipt(wait)) {
-      this.#receipts ??= new Receipts()
-      this.#receipts.add(wait)
+  #trackConsumption(wait: StepEntry, replaced: StepEntry | undefined): void {
+    const isReplacement = replaced !== undefined && hasKeyHash(replaced)
+    if (isReplacement) this.#consumed?.remove(replaced)
+    if (hasKeyHash(wait)) {
+      this.#consumed ??= new ConsumedMessages()
+      this.#consumed.add(wait)
     }
     if (!isReplacement || replaced.ms === wait.ms) return
     for (const entry of this.values())
@@ -256,9 +256,9 @@ export class Steps {
 
   #trackRestart(): void {
     const begin = this.get('begin', '')
-    const receipts = begin && noteOf<number[]>(this, consumedMessagesNoteKey(begin))
-    this.#consumedBeforeRestart = receipts && new Set(receipts)
-    if (receipts === undefined) return
+    const keyHashes = begin && noteOf<number[]>(this, consumedMessagesNoteKey(begin))
+    this.#consumedBeforeRestart = keyHashes && new Set(keyHashes)
+    if (keyHashes === undefined) return
     for (const entry of this.values())
       if (wasConsumedBeforeRestart(entry) && this.#isUnreadMessage(entry))
         this.#enqueueMessage(nameOfKey(entry.key), entry)
@@ -270,51 +270,49 @@ export class Steps {
    */
   #needsRedelivery(message: StepEntry): boolean {
     if (this.#consumedBeforeRestart === undefined || message.body.length === 0) return false
-    const ms = receiptOf(message)
-    return !this.#consumedBeforeRestart.has(ms) && this.#receipts?.isConsumed({ ...message, ms }) !== true
+    const ms = keyHashOf(message)
+    return !this.#consumedBeforeRestart.has(ms) && this.#consumed?.isConsumed({ ...message, ms }) !== true
   }
 
   /** Returns true if the entry is a message that no wait has consumed. */
   #isUnreadMessage(entry: StepEntry): boolean {
     if (entry.kind !== 'message') return false
     if (wasConsumedBeforeRestart(entry)) return this.#needsRedelivery(entry)
-    return entry.state === 'open' || (hasReceipt(entry) && this.#receipts?.isConsumed(entry) !== true)
+    return entry.state === 'open' || (hasKeyHash(entry) && this.#consumed?.isConsumed(entry) !== true)
   }
 
   /**
-   * Returns the entry as the handler should see it after concurrent attempts were merged (steps/receipts.ts). A message
+   * Returns the entry as the handler should see it after concurrent attempts were merged (steps/consumed-messages.ts). A message
    * whose consumer was lost appears unread. A wait that received the same message as an earlier wait appears abandoned,
    * so it starts again.
    */
   resolved(entry: StepEntry): StepEntry {
     if (wasConsumedBeforeRestart(entry))
       return this.#needsRedelivery(entry) ? { ...entry, state: 'open', tries: 0, ms: 0 } : entry
-    if (!hasReceipt(entry)) return entry
+    if (!hasKeyHash(entry)) return entry
     if (this.#isUnreadMessage(entry)) return { ...entry, state: 'open', ms: 0 }
-    const isDuplicate = entry.kind === 'wait' && this.#receipts?.isDuplicate(entry) === true
+    const isDuplicate = entry.kind === 'wait' && this.#consumed?.isDuplicate(entry) === true
     return isDuplicate ? { ...entry, state: 'failed', ms: 0, body: NO_BODY } : { ...entry, ms: 0 }
   }
 
   #enqueueMessage(name: string, message: StepEntry): void {
-    this.#inboxes ??= new Map()
-    const inbox = this.#inboxes.get(name) ?? { messages: [], next: 0, isSorted: true }
-    this.#inboxes.set(name, inbox)
-    if ((inbox.messages.at(-1)?.order ?? -1) >= message.order) inbox.isSorted = false
-    inbox.messages.push(message)
+    this.#messageLists ??= new Map()
+    const list = this.#messageLists.get(name) ?? { messages: [], next: 0, isSorted: true }
+    this.#messageLists.set(name, list)
+    if ((list.messages.at(-1)?.order ?? -1) >= message.order) list.isSorted = false
+    list.messages.push(message)
   }
 
   /** Returns the oldest unconsumed message with this name. */
   firstMessage(name: string): StepEntry | undefined {
-    const inbox = this.#inboxes?.get(name)
-    if (inbox === undefined) return undefined
-    if (!inbox.isSorted) {
-      const messages = inbox.messages
-        .slice(inbox.next)
-        .sort((a, b) => a.order - b.order || compareByKey(a, b))
-      Object.assign(inbox, { messages, next: 0, isSorted: true })
+    const list = this.#messageLists?.get(name)
+    if (list === undefined) return undefined
+    if (!list.isSorted) {
+      const messages = list.messages.slice(list.next).sort((a, b) => a.order - b.order || compareByKey(a, b))
+      Object.assign(list, { messages, next: 0, isSorted: true })
     }
-    for (; inbox.next < inbox.messages.length; inbox.next++) {
-      const message = inbox.messages[inbox.next] as StepEntry
+    for (; list.next < list.messages.length; list.next++) {
+      const message = list.messages[list.next] as StepEntry
       if (this.get('message', message.key) === message && this.#isUnreadMessage(message)) return message
     }
     return undefined
@@ -413,7 +411,7 @@ export class Steps {
       else this.add({ ...message, tries: generation, body: retainedBodyOf(message) })
     }
     if (begin !== undefined)
-      this.add(noteEntry(this, consumedMessagesNoteKey(begin), consumed.map(receiptOf)))
+      this.add(noteEntry(this, consumedMessagesNoteKey(begin), consumed.map(keyHashOf)))
     // Record that this restart tracked which messages were consumed. This is needed even without local messages,
     // because another replica may have one.
     this.add(noteEntry(this, NOTE.received, true))
@@ -480,7 +478,7 @@ export class Steps {
     this.#highestOrder = 0
     this.#divergence = undefined
     this.#consumedBeforeRestart = undefined
-    this.#openEntries = this.#inboxes = this.#childCounts = this.#receipts = this.#readyAt = undefined
+    this.#openEntries = this.#messageLists = this.#childCounts = this.#consumed = this.#readyAt = undefined
   }
 
   /** The payload that overrides the task's payload for this run, if any. */

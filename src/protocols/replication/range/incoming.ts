@@ -6,12 +6,12 @@ import { type ChangeBatch, changesOf, lastSequenceOf, singleChangeBatch } from '
 import type { FormerReplicaSets } from '../former-replica-sets.ts'
 import type { AppendMessage, Digest, ReplicaStateMessage } from '../messages.ts'
 import { retiredSetsExpiry } from './activation.ts'
-import type { InboxHandler, ReceivedMessage } from './inbox.ts'
+import type { MessageHandler, ReceivedMessage } from './message-queue.ts'
 import type { Replica, ReplicaParts } from './replica.ts'
 
 const NO_DOTS: readonly Dot[] = []
 
-export class IncomingMessages implements InboxHandler {
+export class IncomingMessages implements MessageHandler {
   readonly #replica: Replica
   readonly #parts: ReplicaParts
 

@@ -29,8 +29,8 @@ import { ChangeLog } from './change-log.ts'
 import { ContentCheck } from './content-check.ts'
 import { DigestExchange } from './digests.ts'
 import { Handover } from './handover.ts'
-import { Inbox } from './inbox.ts'
 import { IncomingMessages } from './incoming.ts'
+import { MessageQueue } from './message-queue.ts'
 import { OrphanedChanges } from './orphans.ts'
 import { OutgoingMessages } from './outgoing.ts'
 import { PeerProgress } from './peer-progress.ts'
@@ -57,7 +57,7 @@ export class RangeReplica implements Replica {
   readonly acks = new Acknowledgements()
   readonly peers = new Map<string, PeerProgress>()
   readonly activeCopies: ActiveCopies
-  readonly inbox: Inbox
+  readonly messageQueue: MessageQueue
   readonly incoming: IncomingMessages
   readonly outgoing: OutgoingMessages
   readonly digestExchange: DigestExchange
@@ -105,7 +105,7 @@ export class RangeReplica implements Replica {
     this.log = new ChangeLog(parts.options.log, parts.batches)
     this.activeCopies = new ActiveCopies(this)
     this.incoming = new IncomingMessages(this)
-    this.inbox = new Inbox(parts.options.inbox, this.incoming)
+    this.messageQueue = new MessageQueue(parts.options.messageQueue, this.incoming)
     this.outgoing = new OutgoingMessages(this)
     this.digestExchange = new DigestExchange(this)
     this.handover = new Handover(this)
@@ -168,7 +168,7 @@ export class RangeReplica implements Replica {
   }
 
   get isReceiving(): boolean {
-    return this.inbox.isBusy || this.activeCopies.isBusy
+    return this.messageQueue.isBusy || this.activeCopies.isBusy
   }
 
   /** True if this owner is confirmed, is not catching up, and has every change that a live replica has reported. */
@@ -392,7 +392,7 @@ export class RangeReplica implements Replica {
 
   // --- Messages
 
-  /** Handles confirmations and control messages immediately. Other messages are queued in order (inbox.ts). */
+  /** Handles confirmations and control messages immediately. Other messages are queued in order (message-queue.ts). */
   receive(from: string, message: ReplicationMessage, now: number): void {
     if (this.role === 'deleting') return
     switch (message.type) {
@@ -425,11 +425,11 @@ export class RangeReplica implements Replica {
       case 'records-response':
         this.contentCheck.onResponse(from, message)
         break
-      case 'relay':
-      case 'relayed':
+      case 'deliver':
+      case 'delivered':
         return
       default:
-        return this.inbox.receive({ from, message })
+        return this.messageQueue.receive({ from, message })
     }
     this.afterMessage()
   }
@@ -539,7 +539,7 @@ export class RangeReplica implements Replica {
     this.role = 'deleting'
     // The former sets can be discarded. The next view change records the current set again.
     this.lists = FormerReplicaSets.NONE
-    this.inbox.clear()
+    this.messageQueue.clear()
     this.contentCheck.reset()
     this.#cancelSyncCallbacks()
     this.parts.touch(this)

@@ -59,7 +59,7 @@ test('a link follows a stall until a later ping is answered, and reads the clock
   expect(followsStallAfter(1)).toBe(false)
 })
 
-test('a client relays the trace of a run in a later message', () => {
+test('a client forwards the trace of a run in a later message', () => {
   const toWorker = new ByteWriter()
   const proxy = new ProxiedRuns({ monotonic: () => 0 }, toWorker)
   proxy.fromGateway(MESSAGE.trace, traceMessage(), new ByteWriter())

@@ -6,14 +6,14 @@ import { Definition } from '../../../../src/model/task/definition.ts'
 import { writeNotice } from '../../../../src/model/task/steps/notices.ts'
 import { definitionOf, recordOf } from '../../../support/tasks.ts'
 
-test('the cancel of a child task is not relayed before the task itself', () => {
+test('the cancel of a child task is not delivered before the task itself', () => {
   const bytes = writeNotice('cancel', 'run/c0.1.1', 'run/c0.1.1', 1000)
   const notice = recordOf(new Definition(new ByteReader(bytes), bytes.length)) as LiveRecord
   const child = recordOf(definitionOf({ id: 'run/c0.1.1' })) as LiveRecord
   let waiting = [child, notice]
   const store = { rangeOf: () => 5, outboxOf: () => waiting }
-  const relayed = (): string[] => followUpsOf(waiting, store, () => true).map(({ id }) => id)
-  expect(relayed()).toEqual([child.id])
+  const delivered = (): string[] => followUpsOf(waiting, store, () => true).map(({ id }) => id)
+  expect(delivered()).toEqual([child.id])
   waiting = [notice]
-  expect(relayed()).toEqual([notice.id])
+  expect(delivered()).toEqual([notice.id])
 })

@@ -3,6 +3,7 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { ByteReader, ByteWriter, tryDecode } from '../../../../src/lib/bytes.ts'
+import { keyHashOf } from '../../../../src/model/task/steps/consumed-messages.ts'
 import {
   STEP_ENTRY_DEFAULTS,
   STEP_KINDS,
@@ -10,7 +11,6 @@ import {
   type StepEntry,
 } from '../../../../src/model/task/steps/entries.ts'
 import { nameOfKey, parseStepKey, stepKeyOf } from '../../../../src/model/task/steps/keys.ts'
-import { receiptOf } from '../../../../src/model/task/steps/receipts.ts'
 import { readSteps, Steps } from '../../../../src/model/task/steps/steps.ts'
 import {
   decodeRecordedSteps,
@@ -232,7 +232,7 @@ test('each message is pending or consumed by one wait, however concurrent attemp
             state: 'done',
             body: Buffer.from(key),
           }
-          const linked = { ...message, ms: receiptOf(message) }
+          const linked = { ...message, ms: keyHashOf(message) }
           return [{ ...linked, kind: 'wait', key: `x#${i + 1}`, order: i + 1, at: times[i] ?? 0 }, linked]
         })
         all.merge(stepsOf({ generation: 0, entries }))

@@ -32,7 +32,7 @@ interface PendingInput {
 /** An aborted attempt starts no further step, so its steps end within a limited time. */
 const ADOPTED_STEPS_RETENTION_MS = 3_600_000
 
-export class StrictInbox {
+export class StagedInput {
   readonly #parts: StrictParts
   /** Ranges that are being processed. The value is true if further input has arrived meanwhile. */
   readonly #rangesInProgress = new Map<number, boolean>()

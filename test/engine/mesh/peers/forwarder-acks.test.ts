@@ -1,4 +1,4 @@
-/** A client may resend a rejected call until it has sent the receipt, so later calls must not overtake that call. */
+/** A client may resend a rejected call until it has sent the acknowledgement, so later calls must not overtake that call. */
 
 import { beforeEach, expect, test, vi } from 'vitest'
 import { fromWireError } from '../../../../src/model/wire/frame.ts'
@@ -49,20 +49,23 @@ async function rejectAtOwner() {
   bed.full.clear()
 }
 
-test.each(Object.keys(REJECTIONS))('a change waits for the receipt of a rejection by %s', async cause => {
-  await REJECTIONS[cause]()
-  expect(codeOf(1)).toBeDefined()
-  schedule(2)
-  schedule(3, '0-b')
-  await advance(200)
-  expect(bed.done).toEqual(['0-b/3'])
-  bed.forwarder.confirmRejection(client, 1, 0)
-  await advance(200)
-  expect(bed.done).toEqual(['0-b/3', '0-a/2'])
-})
+test.each(Object.keys(REJECTIONS))(
+  'a change waits for the acknowledgement of a rejection by %s',
+  async cause => {
+    await REJECTIONS[cause]()
+    expect(codeOf(1)).toBeDefined()
+    schedule(2)
+    schedule(3, '0-b')
+    await advance(200)
+    expect(bed.done).toEqual(['0-b/3'])
+    bed.forwarder.confirmRejection(client, 1, 0)
+    await advance(200)
+    expect(bed.done).toEqual(['0-b/3', '0-a/2'])
+  },
+)
 
 test.each(Object.keys(REJECTIONS))(
-  'a client without receipts does not wait after a rejection by %s',
+  'a client without acknowledgements does not wait after a rejection by %s',
   async cause => {
     client = new StubClient()
     await REJECTIONS[cause]()
@@ -72,7 +75,7 @@ test.each(Object.keys(REJECTIONS))(
   },
 )
 
-test('a change needs no receipt to reach the owner that remembers the rejection', async () => {
+test('a change needs no acknowledgement to reach the owner that remembers the rejection', async () => {
   await rejectAtOwner()
   schedule(2)
   await advance(50)
@@ -142,7 +145,7 @@ test('a change does not expire while the rejected call before it waits for a slo
   expect(bed.done).toEqual(['1-a/1', '0-a/2'])
 })
 
-test("a change that was in flight at a deferred call's receipt is not sent to the next owner", async () => {
+test("a change that was in flight at a deferred call's acknowledgement is not sent to the next owner", async () => {
   await rejectAtOwner()
   bed.mute.add('a')
   schedule(2)

@@ -1,10 +1,10 @@
 /**
- * Connects an application thread or a handler's worker to one engine at a time, called the gateway. The relay passes
+ * Connects an application thread or a handler's worker to one engine at a time, called the gateway. The gateway client passes
  * messages on unchanged and retains each request until the response arrives. After a failover, it resends the pending
  * requests in order. This is safe because engines deduplicate changes by request ID. Every call gets exactly one response.
  *
  * Running attempts survive the loss of their gateway or owner (proxied-runs.ts). While an attempt is detached, the
- * relay polls the task's owner to learn whether the run was cancelled or retried elsewhere.
+ * gateway client polls the task's owner to learn whether the run was cancelled or retried elsewhere.
  */
 
 import { CarillonError, InvariantError, invariant } from '../../errors.ts'
@@ -23,19 +23,24 @@ import { ABORT_REASONS, type Hello, SHUTDOWN_HANDLE } from '../../model/wire/wor
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
 import { DETACHED_RETENTION_MS } from '../dispatch/remote/kept-attempts.ts'
-import { Deferral, type RelayInbox } from './deferral.ts'
+import { type ClientInbox, Deferral } from './deferral.ts'
 import { GatewayCheck } from './gateway-check.ts'
+import {
+  CLIENT_TRANSITIONS,
+  GATEWAY_TRANSITIONS,
+  type GatewayClientState,
+  type GatewayState,
+} from './gateway-client-states.ts'
 import { type GatewayResponse, GatewaySession } from './gateway-session.ts'
 import { HeldPermits } from './held-permits.ts'
 import { OutcomeConfirmation } from './outcome-confirmation.ts'
 import { type PendingRequest, PendingRequests } from './pending-requests.ts'
 import { type ClientAttempt, ProxiedRuns } from './proxied-runs.ts'
-import { RejectionReceipts } from './rejection-receipts.ts'
-import { GATEWAY_TRANSITIONS, type GatewayState, RELAY_TRANSITIONS, type RelayState } from './relay-states.ts'
+import { RejectionAcks } from './rejection-acks.ts'
 import { SilenceWatch } from './silence-watch.ts'
 import { type AppMessage, AppOutbox, readAppMessage, statusOf } from './user-channel.ts'
 
-export interface RelayOptions {
+export interface GatewayClientOptions {
   /** How long a call waits without a gateway, in ms. A higher value hides longer outages but delays errors. */
   readonly callDeadlineMs: number
   /** Limits on the number and size of pending requests. Further requests are rejected with TOO_MANY. */
@@ -59,8 +64,8 @@ export interface Gateway {
   readonly stallEndedAt?: () => number
 }
 
-export interface RelayHost {
-  readonly inbox?: RelayInbox | undefined
+export interface GatewayClientHost {
+  readonly inbox?: ClientInbox | undefined
   /** Opens a session with the next gateway, if one is available. */
   open(): Gateway | undefined
   /** Sends the session's first call, whose response proves that the gateway works. */
@@ -85,12 +90,12 @@ export interface RelayHost {
   ownStatus?(status: StatusView): StatusView
   /** Called when a gateway has responded for the first time. */
   connected?(): void
-  /** Called when the application closes the relay. The relay keeps working until the returned function returns true. */
+  /** Called when the application closes the gateway client. The gateway client keeps working until the returned function returns true. */
   closing?(graceMs: number): () => boolean
   /** Called before the `close` call is answered. The answer waits for the returned promise. */
   closed?(): Promise<void>
-  /** The number of relays in this process, which share the memory for retained outcomes. */
-  relayCount?(): number
+  /** The number of gateway clients in this process, which share the memory for retained outcomes. */
+  clientCount?(): number
   stopped(): void
 }
 
@@ -100,29 +105,29 @@ const FRAME_BYTES = 1024 * 1024
 const GATEWAY_GONE_CODES: ReadonlySet<string> = new Set(['CLOSED', 'ENGINE_STOPPED', 'STORE_LOCKED'])
 /** An outcome that was sent this shortly before its session ended may not have been stored. */
 const OUTCOME_AT_RISK_MS = 2000
-/** How long a closing relay gives a new gateway to ask for those outcomes. */
+/** How long a closing gateway client gives a new gateway to ask for those outcomes. */
 const RECONCILIATION_MS = 1000
 /** A call that has seen this many working sessions end is rejected too, because it may end each of them late. */
 const LONG_SESSIONS_MAX = 3
 
-export class Relay {
+export class GatewayClient {
   readonly #clock: Clock
-  readonly #options: RelayOptions
-  readonly #host: RelayHost
+  readonly #options: GatewayClientOptions
+  readonly #host: GatewayClientHost
   /** Distinguishes the registrations of one process's workers. */
   readonly #registrationSuffix: string
   readonly #pendingRequests: PendingRequests
   readonly #runs: ProxiedRuns
   readonly #confirmation: OutcomeConfirmation
   readonly #permits = new HeldPermits()
-  readonly #receipts = new RejectionReceipts()
+  readonly #rejectionAcks = new RejectionAcks()
   /** The pending `schedule` requests that neither a gateway nor the inbox has seen. */
   readonly #unsentRequests = new Set<number>()
   #inboxWriteCount = 0
   readonly #deferral: Deferral | undefined
   readonly #silence: SilenceWatch | undefined
   #sessionCount = 0
-  #state: RelayState = 'open'
+  #state: GatewayClientState = 'open'
   #gatewayState: GatewayState = 'none'
   #appChannel: WorkerChannel | undefined
   readonly #outbox = new AppOutbox()
@@ -134,7 +139,7 @@ export class Relay {
   #longSessionEnds: number[] = []
   #isHosted = false
   #acceptsRuns = true
-  /** The session that may still deliver runs that were dispatched before the relay began to close. */
+  /** The session that may still deliver runs that were dispatched before the gateway client began to close. */
   #sessionWithRunsInTransit: GatewaySession | undefined
   #hasOutcomesAtRisk = false
   #respondedAt = 0
@@ -146,7 +151,7 @@ export class Relay {
   #closeTimer: Timer | undefined
   #farewellTimer: Timer | undefined
 
-  constructor(clock: Clock, options: RelayOptions, host: RelayHost, registrationSuffix = '') {
+  constructor(clock: Clock, options: GatewayClientOptions, host: GatewayClientHost, registrationSuffix = '') {
     this.#clock = clock
     this.#options = options
     this.#host = host
@@ -176,7 +181,7 @@ export class Relay {
     this.flush()
   }
 
-  /** Connects a handler's worker. If the worker dies, the relay outlives it until an engine has learned of that. */
+  /** Connects a handler's worker. If the worker dies, the gateway client outlives it until an engine has learned of that. */
   attachWorker(channel: WorkerChannel): void {
     this.#appChannel = channel
     channel.start({ frame: bytes => this.#onAppFrame(bytes), closed: death => this.#onWorkerEnded(death) })
@@ -194,7 +199,7 @@ export class Relay {
     return this.#runs.size
   }
 
-  /** Returns true while an owner may lack one of the relay's outcomes. Call `flush` afterwards. */
+  /** Returns true while an owner may lack one of the gateway client's outcomes. Call `flush` afterwards. */
   awaitsConfirmation(): boolean {
     if (!this.#runs.hasSentOutcomeWithin(DETACHED_RETENTION_MS)) return false
     if (this.#awaitsReconciliation) return true
@@ -232,10 +237,10 @@ export class Relay {
     this.#host.stopped()
   }
 
-  #enter(state: RelayState): void {
+  #enter(state: GatewayClientState): void {
     invariant(
-      RELAY_TRANSITIONS[this.#state].includes(state),
-      `a relay went from "${this.#state}" to "${state}"`,
+      CLIENT_TRANSITIONS[this.#state].includes(state),
+      `a gateway client went from "${this.#state}" to "${state}"`,
     )
     this.#state = state
   }
@@ -243,14 +248,14 @@ export class Relay {
   #enterGateway(state: GatewayState): void {
     invariant(
       GATEWAY_TRANSITIONS[this.#gatewayState].includes(state),
-      `a relay's gateway went from "${this.#gatewayState}" to "${state}"`,
+      `a gateway client's gateway went from "${this.#gatewayState}" to "${state}"`,
     )
     this.#gatewayState = state
   }
 
   // --- the gateway
 
-  /** Opens a session, unless the relay has one. Call `flush` afterwards. */
+  /** Opens a session, unless the gateway client has one. Call `flush` afterwards. */
   chooseGateway(): void {
     while (this.#session === undefined && !this.#isDone) {
       const gateway = this.#host.open()
@@ -305,7 +310,7 @@ export class Relay {
       ? undefined
       : new GatewayCheck(this.#clock, session, stallEndedAt)
     this.#host.greet(session)
-    this.#receipts.begin(session)
+    this.#rejectionAcks.begin(session)
     this.#sendHello()
     this.#permits.claimIn(session)
     this.#silence?.watch()
@@ -388,10 +393,10 @@ export class Relay {
     // An engine that is still loading would deny an attempt whose start was not journaled.
     if (this.#host.isEngineLoading?.() === true) kept.engineLoadingAt = now
     kept.expire(Math.max(session?.openedAt ?? now, this.#outageSeenAt))
-    kept.retentionShare = 1 / (this.#host.relayCount?.() ?? 1)
+    kept.retentionShare = 1 / (this.#host.clientCount?.() ?? 1)
     if (session !== undefined && kept.engineLoadingAt < now)
       kept.queryOwners((request, then) => {
-        this.#receipts.sendTo(session)
+        this.#rejectionAcks.sendTo(session)
         session.sendInternalCall(request, undefined, then)
       })
   }
@@ -403,14 +408,14 @@ export class Relay {
     const isRejected = codes.length > 0
     // The call has already been settled.
     if (message === undefined)
-      return this.#receipts.answered(call, isRejected, this.#deferral?.release(call) === false)
+      return this.#rejectionAcks.answered(call, isRejected, this.#deferral?.release(call) === false)
     if (message.kind !== kind || message.count !== count)
       throw new CorruptBytes(`the response to call ${call} does not match the request`)
     // The gateway did not execute the call, so keep it for the next gateway.
     if (codes.some(code => GATEWAY_GONE_CODES.has(code))) return this.#leaveGateway()
     // Until its row is stored, a call still precedes the later requests at the next gateway.
     const isStoring = this.#deferral?.release(call) === false
-    this.#receipts.answered(call, isRejected, isStoring)
+    this.#rejectionAcks.answered(call, isRejected, isStoring)
     if (isStoring) return
     this.#pendingRequests.settle(call)
     if (message.hasNoDeadline) this.#permits.settled(call, codes[0])
@@ -502,7 +507,7 @@ export class Relay {
     const since = this.#clock.monotonic()
     const pending = { call, kind, count, hasNoDeadline, isLongPoll, bytes, isStatus, since }
     if (this.#pendingRequests.add(pending)) {
-      this.#receipts.requested(call)
+      this.#rejectionAcks.requested(call)
       if (!isWithheld) this.#write(pending, decoded)
       if (kind === 'schedule') this.#silence?.watch()
       if (isDeferrable) this.#deferral?.add(pending, decoded, !isWithheld)
@@ -517,7 +522,7 @@ export class Relay {
 
   #write({ call, bytes }: PendingRequest, decoded: CallRequest | undefined): void {
     const session = this.#session
-    this.#receipts.sendTo(session)
+    this.#rejectionAcks.sendTo(session)
     for (const earlier of this.#deferral?.takeUnsent() ?? []) session?.out.bytes(earlier.bytes)
     // The gateway knows the run under its own handle.
     if (decoded?.method === 'take-permit' && decoded.startsRun !== undefined)
@@ -596,8 +601,8 @@ export class Relay {
     if (this.#state === 'stopped') return
     this.#closeIfDone()
     if (this.#runs.isHelloDue) this.#sendHello()
-    // If no request waits, the receipts travel with the next one.
-    if (this.#pendingRequests.size > 0) this.#receipts.sendTo(this.#session)
+    // If no request waits, the acknowledgements travel with the next one.
+    if (this.#pendingRequests.size > 0) this.#rejectionAcks.sendTo(this.#session)
     this.#session?.flush()
     this.#armDeadline()
     if (this.#appChannel !== undefined) this.#outbox.flush(this.#appChannel)
@@ -650,14 +655,14 @@ export class Relay {
 
   // --- the inbox
 
-  #createDeferral(inbox: RelayInbox): Deferral {
+  #createDeferral(inbox: ClientInbox): Deferral {
     return new Deferral(this.#clock, inbox, {
       session: () => this.#session,
       processName: () => this.#hello?.worker ?? '',
       unavailableError: waitedMs => this.#host.unavailableError(waitedMs),
       settle: (request, wasSent, error) => {
         this.#pendingRequests.settle(request.call)
-        if (wasSent && this.#session !== undefined) this.#receipts.deferred(request.call)
+        if (wasSent && this.#session !== undefined) this.#rejectionAcks.deferred(request.call)
         if (error === undefined) this.#outbox.deferred(request.call)
         else this.#outbox.reject(request, error)
         this.flush()
@@ -723,7 +728,7 @@ export class Relay {
 
   // --- a handler's worker
 
-  /** Only this process can kill the worker, so the relay enforces the worker's grace period instead of the engine. */
+  /** Only this process can kill the worker, so the gateway client enforces the worker's grace period instead of the engine. */
   #killIfStuck(attempt: ClientAttempt): void {
     const graceMs = this.#hello?.graceMs
     if (graceMs === undefined) return
@@ -815,7 +820,7 @@ export class Relay {
     if (session === undefined || !session.hasResponded) return this.#finishClose()
     this.#farewellTimer = this.#clock.setTimer(this.#options.farewellMs, () => this.#finishClose())
     session.ping(this.#clock.monotonic(), () => {
-      // The failover keeps the relay open if the successor may need its outcomes.
+      // The failover keeps the gateway client open if the successor may need its outcomes.
       if (this.#host.isHandingOver?.(session.node) === true) this.#leaveGateway()
       else this.#finishClose()
     })

@@ -1,12 +1,12 @@
 /**
- * Tells the gateway which rejections have arrived. Until then, the relay could still resend a rejected call to another
+ * Tells the gateway which rejections have arrived. Until then, the gateway client could still resend a rejected call to another
  * gateway, so later calls about its tasks must not overtake it (docs/internals/mesh.md#lost-rejections).
  */
 
 import type { GatewaySession } from './gateway-session.ts'
 
-export class RejectionReceipts {
-  /** The receipts that the current session has not sent yet, by call. */
+export class RejectionAcks {
+  /** The acknowledgements that the current session has not sent yet, by call. */
   readonly #unsent = new Map<number, number>()
   /** For each call that was answered during the write of its row, whether it was rejected. */
   readonly #answeredEarly = new Map<number, boolean>()
@@ -14,7 +14,7 @@ export class RejectionReceipts {
   readonly #deferredAfter = new Map<number, number>()
   #lastCall = 0
 
-  /** Announces the receipts, and the calls that an earlier gateway may have received. */
+  /** Announces the acknowledgements, and the calls that an earlier gateway may have received. */
   begin(session: GatewaySession): void {
     for (const map of [this.#unsent, this.#answeredEarly, this.#deferredAfter]) map.clear()
     session.sendInternalCall({ method: 'forget', call: 0, resendsUpTo: this.#lastCall }, undefined)
@@ -24,7 +24,7 @@ export class RejectionReceipts {
     this.#lastCall = Math.max(this.#lastCall, call)
   }
 
-  /** With `isStoring`, the call's row is being written, so the receipt must wait. */
+  /** With `isStoring`, the call's row is being written, so the acknowledgement must wait. */
   answered(call: number, isRejected: boolean, isStoring = false): void {
     if (isStoring) return void this.#answeredEarly.set(call, isRejected)
     if (isRejected) this.#unsent.set(call, this.#deferredAfter.get(call) ?? 0)

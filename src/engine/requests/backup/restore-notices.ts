@@ -22,8 +22,8 @@ const MESSAGES_MAX = 1000
 const RETRY_ROUND_MAX = 2 ** 30
 const TIMESTAMP_MAX = 8.64e15
 
-/** Throws INVALID for a malformed inbox, before anything is written. */
-export function restoreInbox(
+/** Throws INVALID for malformed notices, before anything is written. */
+export function restoreNotices(
   { lifecycle, now }: { readonly lifecycle: Lifecycle; readonly now: () => number },
   { inbox: { notices = [], when }, caller, n }: CallRequest<'restore-inbox'>,
   record: LiveRecord,
@@ -32,7 +32,7 @@ export function restoreInbox(
   const isValid =
     isListOf(notices, notice => isNoticeFor(id, notice)) &&
     (when === undefined || isListOf(when?.completions, isCompletion, PENDING_COMPLETIONS_MAX + 1))
-  if (isHidden(id) || !isValid) throw invalidInbox(id)
+  if (isHidden(id) || !isValid) throw invalidNotices(id)
   const messages = notices.map((notice, i) => encodeNotice(notice, id, `${caller} ${n} ${i}`, now()))
   if (when?.createdAt === definition.madeAt && (when.lastAt ?? BEFORE_ALL_TIMES) === lastAt)
     for (const [i, { from, at, scheduledAt, periods }] of when.completions.entries())
@@ -60,7 +60,7 @@ function encodeNotice(notice: Notice, target: string, name: string, now: number)
   const { content, at } = notice.kind === 'cancel' ? { content: undefined, at: now } : notice
   const bytes = writeNotice(notice.kind, target, name, now, content, at)
   if (tryDecode(() => new Definition(new ByteReader(bytes), bytes.length)) === undefined)
-    throw invalidInbox(target)
+    throw invalidNotices(target)
   return bytes
 }
 
@@ -104,7 +104,7 @@ function isTimestamp(value: unknown): boolean {
   return typeof value === 'number' && value >= 0 && value <= TIMESTAMP_MAX
 }
 
-function invalidInbox(id: string): CarillonError {
+function invalidNotices(id: string): CarillonError {
   return new CarillonError(
     'INVALID',
     `The pending notifications for task "${id}" are malformed. Use an unmodified backup.`,

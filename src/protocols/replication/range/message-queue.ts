@@ -2,14 +2,14 @@
  * Processes a range's messages sequentially. Applying a change or a copied record usually requires reading the local
  * record from disk, and later messages wait for that read. Consecutive appends share one read.
  *
- * The inbox is bounded. It drops excess messages, which senders retransmit. It always has room for one chunk of a copy,
+ * The queue is bounded. It drops excess messages, which senders retransmit. It always has room for one chunk of a copy,
  * because a chunk is sent only once per connection. Deleting the range discards both the queued messages and those that
  * wait for a read.
  */
 
 import type { AppendMessage, ReplicationMessage } from '../messages.ts'
 
-export interface InboxOptions {
+export interface MessageQueueOptions {
   /** Maximum queued messages per range. A higher value uses more memory but causes fewer retransmissions. */
   readonly messagesMax: number
   readonly bytesMax: number
@@ -20,7 +20,7 @@ export interface ReceivedMessage<M extends ReplicationMessage = ReplicationMessa
   readonly message: M
 }
 
-export interface InboxHandler {
+export interface MessageHandler {
   /** Handles the appends in order, then calls `done`, possibly synchronously. */
   handleAppends(appends: readonly ReceivedMessage<AppendMessage>[], done: () => void): void
   handle(received: ReceivedMessage, done: () => void): void
@@ -28,15 +28,15 @@ export interface InboxHandler {
   endTurn(): void
 }
 
-export class Inbox {
-  readonly #options: InboxOptions
-  readonly #handler: InboxHandler
+export class MessageQueue {
+  readonly #options: MessageQueueOptions
+  readonly #handler: MessageHandler
   #queuedMessages: ReceivedMessage[] = []
   #bytes = 0
   #isBusy = false
   #generation = 0
 
-  constructor(options: InboxOptions, handler: InboxHandler) {
+  constructor(options: MessageQueueOptions, handler: MessageHandler) {
     this.#options = options
     this.#handler = handler
   }

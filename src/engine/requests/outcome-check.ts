@@ -16,14 +16,14 @@ const RESPONSE_TIMEOUT_MS = 1000
 
 type ClientSession = Omit<CallRequest<'confirm-outcomes'>, 'method'>
 
-interface ReceiptsMesh extends Pick<MeshCalls, 'others'> {
+interface CheckedMesh extends Pick<MeshCalls, 'others'> {
   readonly membership: { readonly view: MemberView }
   readonly ranges: { readonly owners: { readonly count: number; readonly isAcquiringEpochs: boolean } }
 }
 
-interface OutcomeReceiptsParts {
+interface OutcomeCheckParts {
   /** Returns undefined on a standalone node. */
-  readonly mesh: () => ReceiptsMesh | undefined
+  readonly mesh: () => CheckedMesh | undefined
   /** Returns true if the engine has loaded its tasks, and still stores the outcomes that arrive. */
   readonly isReceiving: () => boolean
   readonly reconciler: Pick<AttemptReconciler<DueRun>, 'hasRuledOut'>
@@ -31,10 +31,10 @@ interface OutcomeReceiptsParts {
   readonly orphanedAttempts: () => readonly string[]
 }
 
-export class OutcomeReceipts {
-  readonly #parts: OutcomeReceiptsParts
+export class OutcomeCheck {
+  readonly #parts: OutcomeCheckParts
 
-  constructor(parts: OutcomeReceiptsParts) {
+  constructor(parts: OutcomeCheckParts) {
     this.#parts = parts
   }
 
