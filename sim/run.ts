@@ -118,7 +118,11 @@ export async function runWorld(
     })
   const { hash, latest, events } = trace
   return {
-    ...{ seed, hash, faults, latest, events },
+    seed,
+    hash,
+    faults,
+    latest,
+    events,
     failures: distinctFailures(violations),
     counters: history.counters,
     virtualMs: history.now - startedAt,

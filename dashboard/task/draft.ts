@@ -110,7 +110,10 @@ export function draftOf(task: TaskView): Draft {
       : {}),
     ...(schedule.kind === 'cron' ? { [when]: schedule.pattern } : {}),
     ...(schedule.kind === 'cron' ? { gap: schedule.dst.gap, twice: schedule.dst.overlap } : {}),
-    ...{ first, except: except.join(', '), only, otherwise },
+    first,
+    except: except.join(', '),
+    only,
+    otherwise,
     ...(isDependencySchedule(schedule)
       ? {
           awaited: awaitedIds(schedule.when).join(', '),
@@ -223,13 +226,11 @@ function scheduleOptionsOf(draft: Draft, anchor: AnyTaskOptions['anchor']): obje
   if (when === 'after') return { after: after.trim(), ...quietHours }
   if (when === 'at') return { at, tz, ...quietHours }
   const limits = {
-    ...{
-      start: trimmedOrUndefined(start),
-      end: trimmedOrUndefined(end),
-      max: parseNumberField(max),
-      jitter: trimmedOrUndefined(jitter),
-      first: trimmedOrUndefined(draft.first),
-    },
+    start: trimmedOrUndefined(start),
+    end: trimmedOrUndefined(end),
+    max: parseNumberField(max),
+    jitter: trimmedOrUndefined(jitter),
+    first: trimmedOrUndefined(draft.first),
     ...(hasCalendars && { except, only, otherwise: draft.otherwise }),
   }
   if (when === 'rrule') return { rrule: draft.rrule.trim(), tz, dst: { gap, overlap: twice }, ...limits }

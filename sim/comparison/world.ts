@@ -151,7 +151,10 @@ class ComparisonWorld implements World {
     const random = new SeededRandom(`comparison ${this.#seed} ${tag}`)
     await history.sleep(random.float() * this.#deployment.programMs)
     await story({
-      ...{ tag, random, guarantee: pickOf(random, GUARANTEES), hasDowntime: this.#deployment.hasDowntime },
+      tag,
+      random,
+      guarantee: pickOf(random, GUARANTEES),
+      hasDowntime: this.#deployment.hasDowntime,
       sleep: ms => history.sleep(ms),
       now: () => history.clock.now(),
       call: async (act, options) => {

@@ -62,7 +62,10 @@ export function withMemoryBudget(options: EngineOptions, bytes: number): EngineO
     dueLoader: { ...dueLoader, loadedMax: 60, readBytesMax: share(12) },
     dispatcher: { ...dispatcher, queueMax: 18, inFlightBytesMax: share(8) },
     store: {
-      ...{ ...store, segmentMemoryMax: share(12), replayBytesMax: share(6), endedBytesMax: share(8) },
+      ...store,
+      segmentMemoryMax: share(12),
+      replayBytesMax: share(6),
+      endedBytesMax: share(8),
       journal: { ...store.journal, segmentBytesMax: share(16), blobBytesMax: share(128) },
     },
     mesh: {

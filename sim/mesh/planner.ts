@@ -148,7 +148,12 @@ export function planMesh(options: PlanOptions): MeshPlan {
   const pace = 0.6 + 1.4 * random.float()
   const nodes = planNodes(random, size, founding)
   const { strikes, promisedFaults, lastsMs } = scheduleFaults(faults, {
-    ...{ random, size, mix, profile, pace, reserves },
+    random,
+    size,
+    mix,
+    profile,
+    pace,
+    reserves,
     lastsMs: requestedMs,
     startTimes: mix.isEarly === true ? nodes.map(({ startAtMs }) => startAtMs) : [],
   })
@@ -224,7 +229,9 @@ function planDecisions(options: PlanOptions): MeshPlan {
   const count = 1 + below(random, Math.floor(size / 2))
   // Random partitions are mostly too short for either side to take over the other side's ranges.
   const split: PlannedFault = {
-    ...{ fault: 'halves', nodes: order.slice(0, count), others: order.slice(count) },
+    fault: 'halves',
+    nodes: order.slice(0, count),
+    others: order.slice(count),
     atMs: (0.2 + 0.1 * random.float()) * minutes * 60_000,
     lastsMs: (0.3 + 0.5 * random.float()) * minutes * 60_000,
   }
@@ -235,7 +242,11 @@ function planDecisions(options: PlanOptions): MeshPlan {
     isRush: false,
     tasks: {
       ...planTasks(random, DECISION_CALL_GAPS_MS, undefined),
-      ...{ calls: [], hasSteps: true, hasSagas: true, hasStrict: true, hasDecisions: true },
+      calls: [],
+      hasSteps: true,
+      hasSagas: true,
+      hasStrict: true,
+      hasDecisions: true,
     },
   }
 }
@@ -250,11 +261,9 @@ function planMissingLink(options: PlanOptions): MeshPlan {
   const order = randomPermutation(random, size).slice(1)
   const count = 1 + below(random, Math.max(1, order.length - 1))
   const strike: PlannedFault = {
-    ...{
-      fault: seed % 2 === 0 ? 'one-way' : 'bridge',
-      nodes: order.slice(0, count),
-      others: order.slice(count),
-    },
+    fault: seed % 2 === 0 ? 'one-way' : 'bridge',
+    nodes: order.slice(0, count),
+    others: order.slice(count),
     atMs: 0.1 * random.float() * minutes * 60_000,
     lastsMs: 0.8 * minutes * 60_000,
   }

@@ -172,7 +172,11 @@ export class Incidents {
     const drawGuarantee = () => pickOf(random, ['at-least-once', 'exactly-once'] as const)
     const ofQueue = drawGuarantee()
     const tasks = Array.from({ length: TASK_COUNT }, (_, n) => ({
-      ...{ name: 'job', tenant, key: `${tenant}-${n}`, payload: n, ...options },
+      name: 'job',
+      tenant,
+      key: `${tenant}-${n}`,
+      payload: n,
+      ...options,
       ...(n < FIFO_COUNT ? { inOrder: true, guarantee: ofQueue } : { guarantee: drawGuarantee() }),
     }))
     // A list that a fault interrupts can be stored in part, and its repetition would then change the order.

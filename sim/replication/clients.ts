@@ -79,7 +79,12 @@ export class Clients {
     isGenerated: boolean,
   ): Op {
     const op: Op = {
-      ...{ kind, id, instants, followUps, isGenerated, request: `${this.#nextRequestNumber}` },
+      kind,
+      id,
+      instants,
+      followUps,
+      isGenerated,
+      request: `${this.#nextRequestNumber}`,
       invokedAt: this.#world.agenda.now,
       answeredAt: Number.NaN,
       outcome: undefined,
@@ -116,16 +121,14 @@ export class Clients {
     writeDefinition(
       scratchWriter,
       {
-        ...{
-          id,
-          isGenerated: isGenerated,
-          ifAbsent: false,
-          keyTtlMs: 0,
-          name: 'x',
-          madeAt,
-          policyText: '',
-          payload,
-        },
+        id,
+        isGenerated: isGenerated,
+        ifAbsent: false,
+        keyTtlMs: 0,
+        name: 'x',
+        madeAt,
+        policyText: '',
+        payload,
         schedule:
           everyMs > 0
             ? { kind: 'every', everyMs, from: 'phase', anchor: at, max: count }

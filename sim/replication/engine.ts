@@ -156,7 +156,15 @@ export class Engine {
     const { since: actingSince, unsure, lists } = acting ?? NOT_OWNED
     const at = this.#process.monotonic()
     world.history.starts.push({
-      ...{ id, life, instant, manual, store, at, actingSince, unsure, lists },
+      id,
+      life,
+      instant,
+      manual,
+      store,
+      at,
+      actingSince,
+      unsure,
+      lists,
       fenced: acting !== undefined,
     })
     const key = runKey(range, draft, instant, manual)
@@ -184,7 +192,12 @@ export class Engine {
     for (let k = 0; k < payloadOf(record.definition).followUps; k++)
       followUps.push(this.#writeFollowUp(range, runId, instant, k))
     const completion: Completion = {
-      ...{ id, life, instant, manual, store, followUps },
+      id,
+      life,
+      instant,
+      manual,
+      store,
+      followUps,
       at: this.#process.monotonic(),
       ackedAt: Number.NaN,
       list: '',
@@ -212,7 +225,13 @@ export class Engine {
     const { made: records } = this.#process
     const caller = callerOf(runId)
     const input = {
-      ...{ id, isGenerated: false, ifAbsent: true, keyTtlMs: 0, name: 'x', madeAt: instant, policyText: '' },
+      id,
+      isGenerated: false,
+      ifAbsent: true,
+      keyTtlMs: 0,
+      name: 'x',
+      madeAt: instant,
+      policyText: '',
       schedule: { kind: 'at' as const, at: instant + 50 },
       payload: JSON.stringify({ everyMs: 0, count: 1, runMs: 10, followUps: 0 }),
     }

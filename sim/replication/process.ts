@@ -89,7 +89,11 @@ export class Process implements ReplicaRecords, FollowUpHost {
     this.engine = new Engine(this)
     this.reads = new Reads(world, disk.store, () => this.isUp)
     const host: ReplicaHost = {
-      ...{ clock: this, records: this, transport: this, runs: this, followUps: this },
+      clock: this,
+      records: this,
+      transport: this,
+      runs: this,
+      followUps: this,
       mayBegin: () => true,
       retainedRanges: Object.assign(new Set<number>(), { archive: () => undefined }),
       acquire: (range, unsure) => this.acquire(range, unsure),

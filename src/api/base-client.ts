@@ -282,15 +282,23 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     }
     const when = new DependencyScheduler({ clock, task, order })
     this.#broadcasts = new RecurringBroadcasts({
-      ...{ clock, worker: this.#worker, label: processLabel(worker) },
+      clock,
+      worker: this.#worker,
+      label: processLabel(worker),
       status: signal => this.status({ signal }),
       tasksOf: name => this.tasks({ name }),
       warn: line => this.warn(line),
     })
     this.#scheduling = new Scheduling({
       broadcasts: this.#broadcasts,
-      ...{ engineCalls, readinessGate: readyWait, clock },
-      ...{ defaults: this.#defaults, handlers: this.#handlers, when, order, meta: options.meta },
+      engineCalls,
+      readinessGate: readyWait,
+      clock,
+      defaults: this.#defaults,
+      handlers: this.#handlers,
+      when,
+      order,
+      meta: options.meta,
       quietMinutes: new AutoJitterPlanner({
         now,
         task,
@@ -302,8 +310,13 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       status: call => this.status(call),
     })
     this.bulk = new BulkCalls({
-      ...{ client: this, sender, engineCalls, clock },
-      ...{ settings: this.settings, handlers: this.#handlers, worker: this.#worker },
+      client: this,
+      sender,
+      engineCalls,
+      clock,
+      settings: this.settings,
+      handlers: this.#handlers,
+      worker: this.#worker,
     })
     this.#auditBuffer = new AuditBuffer({
       by: APP_PREFIX + worker,

@@ -56,14 +56,18 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
     this.monitor = own.monitor
     this.keys = new AccessKeys(this.settings, () => parts.clock.now())
     this.members = new HttpAddresses({
-      ...{ settings: this.settings, isStandalone: isAlone, now: () => parts.clock.now() },
+      settings: this.settings,
+      isStandalone: isAlone,
+      now: () => parts.clock.now(),
       ready: options => this.ready(options),
       status: options => this.status(options),
       ring: options => this.ring(undefined, options),
     })
     const { clock, random, handlerWorkers } = parts
     this.workers = new LeasedRuns({
-      ...{ clock, random, tasks: this.childDefinitions },
+      clock,
+      random,
+      tasks: this.childDefinitions,
       connect: () => {
         if (handlerWorkers !== undefined) return handlerWorkers.connect()
         throw new CarillonError(

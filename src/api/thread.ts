@@ -89,7 +89,8 @@ export function startThread<File extends keyof ThreadData>(
     throw error
   }
   return tryAgain(NATIVE_TIME, start, {
-    ...{ pauseMs: STARTUP_RETRY_DELAY_MS, forMs: RETRY_MS_MAX },
+    pauseMs: STARTUP_RETRY_DELAY_MS,
+    forMs: RETRY_MS_MAX,
     isTransient: error => error === transientError,
     onFirstRetry: ({ message }) => log?.(`Startup is delayed and will be retried: ${message}`),
   })

@@ -177,7 +177,11 @@ export function route<
   const check =
     spec.body === undefined || spec.isCheckedByCall ? undefined : createValidator(spec.body, spec.advice)
   return {
-    ...{ ...spec, at, method, path, call },
+    ...spec,
+    at,
+    method,
+    path,
+    call,
     query: Type.Closed(spec.query ?? ({} as Query)),
     async handle(node, request) {
       if (isAboutTasks) await whenReady(node, request.signal)

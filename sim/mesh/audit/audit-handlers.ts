@@ -68,8 +68,19 @@ class AuditedRun {
     this.#ports = ports
     this.#task = history.tasks.get(root) as AuditedTask
     this.#invocation = {
-      ...{ ticket: history.ticket(), at: history.now(), node, runId, taskId, scheduledAt, attempt, fence },
-      ...{ guarantee, origin, steps: new Map(), followUps: [], returnedAt: undefined },
+      ticket: history.ticket(),
+      at: history.now(),
+      node,
+      runId,
+      taskId,
+      scheduledAt,
+      attempt,
+      fence,
+      guarantee,
+      origin,
+      steps: new Map(),
+      followUps: [],
+      returnedAt: undefined,
     }
     this.#task.invocations.push(this.#invocation)
   }

@@ -71,7 +71,10 @@ export class TimingUser {
     const { promise: died, reject: die } = Promise.withResolvers<never>()
     const client = new BaseClient(
       {
-        ...{ channel, died, random: random.fork(`call ${++this.#callCount}`), thread: undefined as never },
+        channel,
+        died,
+        random: random.fork(`call ${++this.#callCount}`),
+        thread: undefined as never,
         clock: {
           now: () => node.wallNow(),
           monotonic: () => clock.monotonic(),

@@ -80,7 +80,8 @@ export class TimingWorkload {
     const user = this.#createUser('freezes')
     const busy = ['tick', 'strict', 'steps'].map((id, i) => ({
       ...user.task(id, i === 1 ? 'exactly-once' : 'at-least-once'),
-      ...{ every: 1000 + 700 * i, payload: { ms: 300 * i, sleepMs: id === 'steps' ? 1500 : undefined } },
+      every: 1000 + 700 * i,
+      payload: { ms: 300 * i, sleepMs: id === 'steps' ? 1500 : undefined },
     }))
     await user.callUntilSuccess(client => client.schedule(busy))
     const thaw = (): Promise<unknown> => user.callUntilSuccess(client => client.thaw())

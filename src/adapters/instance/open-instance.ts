@@ -64,7 +64,10 @@ export async function openInstance(
   const clock = new SystemClock()
   let instance: Instance | undefined
   const guard = new RollbackGuard({
-    ...{ clock, self, record: new MeshRecord(database.slots), table: database.inbox },
+    clock,
+    self,
+    record: new MeshRecord(database.slots),
+    table: database.inbox,
     readsDeferredCalls: () => instance?.engine?.requests.inbox?.deferredCalls.isInUse,
   })
   const close = (): Promise<void> => {

@@ -21,7 +21,10 @@ export function auditQueryOf(filter: AuditFilter | undefined, now: number): Audi
   if (after !== undefined && !isAuditPosition(after))
     throw invalid('after', after, 'the `after` value of the previous page')
   return {
-    ...{ by, call, limit, after },
+    by,
+    call,
+    limit,
+    after,
     task: task === undefined ? undefined : (parseRunId(checkId(task))?.taskId ?? task),
     since: since === undefined ? undefined : readPastInstant(since, 'since', { now }),
     until: until === undefined ? undefined : readPastInstant(until, 'until', { now }),

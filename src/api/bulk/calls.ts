@@ -112,16 +112,18 @@ export class BulkCalls implements Bulk {
         `Cannot start a bulk operation, because ${OPERATIONS_MAX} are in progress. Wait for an operation, or stop one.`,
       )
     const operation: BulkView = {
-      ...{
-        id,
-        action,
-        filter: selection.filter,
-        rate,
-        state: 'running',
-        startedAt: cutoff.at,
-        endedAt: null,
-      },
-      ...{ total: null, changed: 0, skipped: 0, rejected: 0, rejections: [] },
+      id,
+      action,
+      filter: selection.filter,
+      rate,
+      state: 'running',
+      startedAt: cutoff.at,
+      endedAt: null,
+      total: null,
+      changed: 0,
+      skipped: 0,
+      rejected: 0,
+      rejections: [],
     }
     try {
       // The task comes first, so that a listed operation always has one. If this process dies, the loop lists the operation.
@@ -167,13 +169,11 @@ export class BulkCalls implements Bulk {
     const { engineCalls, clock } = this.#parts
     const madeAt = clock.now()
     const task = {
-      ...{
-        id: plan.operation.id,
-        name: RESERVED_HANDLERS.bulk,
-        isGenerated: false,
-        ifAbsent: true,
-        keyTtlMs: 0,
-      },
+      id: plan.operation.id,
+      name: RESERVED_HANDLERS.bulk,
+      isGenerated: false,
+      ifAbsent: true,
+      keyTtlMs: 0,
       madeAt,
       schedule: { kind: 'at', at: Math.min(madeAt, plan.cutoff.at) },
       policyText: policyText({ retry: RETRY_POLICY }),

@@ -90,7 +90,10 @@ export class FanOutWorkflow {
       ({ host: key, label }): TaskOptions => ({
         ...plan.options,
         name: plan.selector.name,
-        ...{ payload, at, key, label },
+        payload,
+        at,
+        key,
+        label,
       }),
     )
     const ended = run.all<unknown>(tasks, { until: 'settled' })
@@ -136,7 +139,9 @@ export class FanOutWorkflow {
     }
     const { code, message } = outcome.reason as Error & { readonly code?: string }
     const failure = (error: string): HostResult => ({
-      ...{ host, state: 'failed', task },
+      host,
+      state: 'failed',
+      task,
       error: error.slice(0, ERROR_LENGTH_MAX).toWellFormed(),
     })
     if (code === 'RUN_LOST') return failure('The host was lost during the run, so the outcome is unknown.')

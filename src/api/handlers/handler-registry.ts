@@ -226,16 +226,14 @@ export class HandlerRegistry {
       defaults: parseHandlerDefaults(options),
       ...(hasBackoff && { hasBackoff }),
       ...(options.circuitBreaker === true && { hasBreaker: true }),
-      ...{
-        name,
-        count: concurrency,
-        version,
-        capture,
-        profile,
-        worker: of,
-        labels,
-        broadcast,
-      },
+      name,
+      count: concurrency,
+      version,
+      capture,
+      profile,
+      worker: of,
+      labels,
+      broadcast,
     })
     worker.release(name)
   }

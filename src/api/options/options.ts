@@ -532,13 +532,16 @@ const PEM_FILE = Type.String({ minLength: 1, description: 'the path of a PEM fil
 const JOIN_ENTRY = text(4096, `${MESH_ADDRESS_TEXT}, or local, mdns or a join token`)
 
 const HTTP_FIELD_SCHEMAS = {
-  ...{ listen: LISTEN, token: TOKEN, cert: PEM_FILE, key: PEM_FILE },
+  listen: LISTEN,
+  token: TOKEN,
+  cert: PEM_FILE,
+  key: PEM_FILE,
   url: text(200, API_URL_TEXT),
   ownTokenOnly: FLAG,
 } satisfies Fields<Exclude<CreateNodeOptions<Handlers>['http'], string | undefined>>
 
 const METRICS_TOKEN = Type.Union(
-  [TOKEN, { ...Type.Boolean(), ...{ const: false } }],
+  [TOKEN, { ...Type.Boolean(), const: false }],
   `${TOKEN_TEXT}, or false to make the metrics public`,
 )
 

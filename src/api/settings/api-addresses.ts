@@ -140,7 +140,11 @@ export class HttpAddresses implements MemberApis {
     try {
       const status = await this.#readStatus(signal)
       const self: CachedMember = {
-        ...{ node: status.store, store: status.store, state: 'live', self: true, urls: own.urls },
+        node: status.store,
+        store: status.store,
+        state: 'live',
+        self: true,
+        urls: own.urls,
         token: tokenHash(own.token),
       }
       if (this.#members.length === 0) {

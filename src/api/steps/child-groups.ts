@@ -207,7 +207,9 @@ export class ChildGroups {
       })
     })
     const wanted: AwaitedChildren = {
-      ...{ count: at.length, prefix, mode },
+      count: at.length,
+      prefix,
+      mode,
       ...(detached ? { detached } : {}),
       ...(notes.length > 0 ? { again: firstIds } : {}),
     }

@@ -104,14 +104,18 @@ async function writeBackupContent(
     namesIfPermitted(node.keys.list()),
   ])
   return {
-    ...{ began: before.now, at, tasks, calendars: calendars.length, runs, alerts, keys },
-    ...{
-      isConsistent: true,
-      inDoubt: unacknowledgedFollowUpHandlers(cut),
-      isUnsure,
-      torn: [],
-      chains: [],
-    },
+    began: before.now,
+    at,
+    tasks,
+    calendars: calendars.length,
+    runs,
+    alerts,
+    keys,
+    isConsistent: true,
+    inDoubt: unacknowledgedFollowUpHandlers(cut),
+    isUnsure,
+    torn: [],
+    chains: [],
   }
 }
 

@@ -100,7 +100,8 @@ function toTaskLine({ state, schedule, nextAt, open, policy }: TaskView, task: T
   const next: TaskLine['starts'] =
     nextAt === null ? [] : [{ why, at: nextAt, until: kind === 'skip' ? nextAt + afterMs : undefined }]
   return {
-    ...{ task, state },
+    task,
+    state,
     instant: schedule.kind === 'at' ? (nextAt ?? open[0]?.scheduledAt) : undefined,
     starts: state === 'paused' ? [] : [...open.flatMap(pendingStartsOf), ...next],
   }

@@ -16,7 +16,10 @@ export async function setAlert(context: CommandContext, [name = '']: readonly st
       `An alert needs one destination. Pass ${to === undefined ? 'either --to or --command' : 'only one of --to and --command'}.`,
     )
   const alert: AlertOptions = {
-    ...{ url: to, command, on: flags.list<AlertKind>('--on'), handlers: flags.list('--name') },
+    url: to,
+    command,
+    on: flags.list<AlertKind>('--on'),
+    handlers: flags.list('--name'),
     late: flags.duration('--late'),
     neverRan: flags.duration('--never-ran'),
     dead: flags.number('--dead', 1, 1e9),

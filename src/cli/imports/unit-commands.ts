@@ -59,7 +59,12 @@ export function expandNameSpecifiers(text: string, unit: string): string {
   const unescaped = (name: string): string =>
     name.replaceAll('-', '/').replace(/(?:\\x[\da-fA-F]{2})+/g, decodedBytes)
   const values: Readonly<Record<string, string>> = {
-    ...{ n: unit, N: whole, p: prefix, P: unescaped(prefix), i: instance, I: unescaped(instance) },
+    n: unit,
+    N: whole,
+    p: prefix,
+    P: unescaped(prefix),
+    i: instance,
+    I: unescaped(instance),
     f: `/${unescaped(instance || prefix)}`,
   }
   return text.replace(/%(.)/g, (specifier, letter: string) => values[letter] ?? specifier)

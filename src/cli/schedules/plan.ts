@@ -118,11 +118,19 @@ function viewOf({ definition, options }: DeclaredTask): TaskView {
   const { id, name, schedule, payload, madeAt }: DefinitionInput = definition
   const { tenant: _, ...policy } = JSON.parse(definition.policyText) as Policy & { tenant?: string }
   return {
-    ...{ id, name, state: 'scheduled', schedule, tenant: options.tenant },
+    id,
+    name,
+    state: 'scheduled',
+    schedule,
+    tenant: options.tenant,
     ...metaField(definition.meta),
     policy: fromStoredPolicy({ ...DEFAULT_POLICY, ...policy }),
     payload: payload === undefined ? undefined : JSON.parse(payload),
-    ...{ createdAt: madeAt, nextAt: null, lastAt: null, occurrences: 0, open: [] },
+    createdAt: madeAt,
+    nextAt: null,
+    lastAt: null,
+    occurrences: 0,
+    open: [],
   }
 }
 

@@ -117,7 +117,10 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
     ? common
     : withEnvironment(
         omitUndefined({
-          ...{ ...common, dataDir, store, monitor },
+          ...common,
+          dataDir,
+          store,
+          monitor,
           encryption: await encryptionOf(context),
           http: listen && omitUndefined({ listen, ...(options.http as object) }),
           ...meshOptions(flags, context.world.env),

@@ -41,7 +41,15 @@ export class WorkerDaemon implements Daemon {
     this.#onUnreachable = onUnreachable
     this.#attempts = new OwnAttempts(attempt => settings.report.attempt(attempt))
     this.#options = omitUndefined({
-      ...{ join, mesh, nodeName, labels, limits, concurrency, profile, log, handlers },
+      join,
+      mesh,
+      nodeName,
+      labels,
+      limits,
+      concurrency,
+      profile,
+      log,
+      handlers,
       middleware: [this.#attempts.middleware, ...middleware],
       waitMs: CONNECT_WAIT_MS,
       signal: this.#closing.signal,

@@ -42,10 +42,15 @@ export function buildAlertMessage(
   const shown = more > 1 ? [...texts.slice(0, INCIDENTS_SHOWN_MAX), `and ${more} more`] : texts
   const isOver = sorted.every(each => each.isOver === true)
   return {
-    ...{ alert, kind: first.kind, subject: first.subject, at },
+    alert,
+    kind: first.kind,
+    subject: first.subject,
+    at,
     text: `${isOver ? 'Resolved: ' : ''}${shown.join('; ')}${link === undefined ? '' : ` ${link}`}`,
     incidents: sorted.map(({ kind, subject, text, isOver: hasPassed }) => ({
-      ...{ kind, subject, text },
+      kind,
+      subject,
+      text,
       ...(hasPassed === true ? { isOver: hasPassed } : {}),
     })),
     ...(link === undefined ? {} : { link }),

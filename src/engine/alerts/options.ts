@@ -117,7 +117,9 @@ export function parseAlertOptions(options: AlertOptions): Alert {
   const againMs = parseDurationOrDefault(again, 'again', DEFAULT_ALERT.againMs)
   if (againMs < REPEAT_INTERVAL_MS_MIN) throw invalid('again', again, 'a duration of 1 min or more')
   return {
-    ...{ url, command, handlers },
+    url,
+    command,
+    handlers,
     on: on ?? DEFAULT_ALERT.on,
     lateMs: parseDurationOrDefault(late, 'late', DEFAULT_ALERT.lateMs),
     neverRanMs: parseDurationOrDefault(neverRan, 'neverRan', DEFAULT_ALERT.neverRanMs),

@@ -111,7 +111,11 @@ export function withIncidents(
           : againMs
     if (known === undefined || (known.telling === undefined && at > known.at && now - known.at >= pauseMs)) {
       next[key] = {
-        ...{ at: now, telling, label, from: isOpen ? (known.from ?? known.at) : since, last: at },
+        at: now,
+        telling,
+        label,
+        from: isOpen ? (known.from ?? known.at) : since,
+        last: at,
         ...(task === undefined ? {} : { task }),
         ...(handler === undefined ? {} : { handler }),
         ...(isOpen ? { sent: known.sent ?? known.at } : {}),
@@ -186,7 +190,9 @@ export function pendingNoticeOf([key, { telling, label = '', from = 0, last = 0 
 /** Returns the entries marked as sent. */
 export function markSent(waiting: AlertQueue, now: number): AlertQueue {
   const asSent = ({ telling, passed: _, ...rest }: AlertQueueEntry): AlertQueueEntry => ({
-    ...{ ...rest, at: now, sent: now },
+    ...rest,
+    at: now,
+    sent: now,
     ...(telling === undefined ? { isOver: true } : {}),
   })
   return Object.fromEntries(Object.entries(waiting).map(([key, entry]) => [key, asSent(entry)]))

@@ -165,7 +165,10 @@ export class AlertRules implements FailureReader {
     let problem = problems.get(subject)
     if (problem === undefined && problems.size < INCIDENTS_PER_KIND_MAX) {
       problem = {
-        ...{ handler, count: 0, task: id, text: '' },
+        handler,
+        count: 0,
+        task: id,
+        text: '',
         label: recurring ? (task.label?.() ?? id) : handler,
         dueAt: Number.POSITIVE_INFINITY,
         seenAt: this.#now(),
@@ -252,7 +255,8 @@ export class AlertRules implements FailureReader {
         kind: 'failed',
         subject,
         label,
-        ...{ handler, at },
+        handler,
+        at,
         text: `${label} failed permanently${times} ${text}`,
       } as const
       return subject === handler ? incident : { ...incident, task: subject }

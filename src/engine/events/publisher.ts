@@ -218,7 +218,10 @@ export class EventPublisher {
     const ms = durationOf(entry)
     const isOpen = state === 'open'
     const event: OutgoingEvent = {
-      ...{ type: 'step', ...runOf(record, run), step: stepDisplayName(entry), kind },
+      type: 'step',
+      ...runOf(record, run),
+      step: stepDisplayName(entry),
+      kind,
       ...(isOpen
         ? { state: 'retrying', nextAt: Math.ceil(at) }
         : { state: visibleStateOf(entry, true) as 'completed', at: Math.floor(at) }),

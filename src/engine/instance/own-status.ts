@@ -22,14 +22,12 @@ export function ownStatus(
   const refusal = isClosing ? SHUTTING_DOWN_TEXT : reported === SHUTTING_DOWN_TEXT ? undefined : reported
   const own: StatusView = {
     ...rest,
-    ...{
-      name,
-      version,
-      startedAt,
-      runningHere,
-      ready: refusal === undefined,
-      takesWork: refusal === undefined,
-    },
+    name,
+    version,
+    startedAt,
+    runningHere,
+    ready: refusal === undefined,
+    takesWork: refusal === undefined,
     ...(refusal !== undefined && { refusal }),
     ...(upSince < startedAt && { upSince }),
   }
@@ -37,7 +35,12 @@ export function ownStatus(
   if (status.instance === id || mesh === null) return own
   return {
     ...own,
-    ...{ role: 'standby', instance: id, store: id, boot: 1, wakeUps: 0, journalBytes: 0 },
+    role: 'standby',
+    instance: id,
+    store: id,
+    boot: 1,
+    wakeUps: 0,
+    journalBytes: 0,
     ...NO_COUNTS,
     schedulerCounts: { tasks, runs, counters },
     mesh: { ...mesh, ranges: { ...mesh.ranges, owned: 0, unsure: 0, kept: 0, copying: 0 }, draining: null },

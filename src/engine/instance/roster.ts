@@ -161,8 +161,18 @@ function standbyMember(
   skewMs: number | null,
 ): Member {
   return {
-    ...{ store: id, node: id, instance: id, name, role: 'standby', boot: 1, state: 'live', suspect: false },
-    ...{ zone: '', weight: 0, addresses, skewMs },
+    store: id,
+    node: id,
+    instance: id,
+    name,
+    role: 'standby',
+    boot: 1,
+    state: 'live',
+    suspect: false,
+    zone: '',
+    weight: 0,
+    addresses,
+    skewMs,
     told: { version, startedAt, queued: 0, running: 0, copying: 0 },
   }
 }

@@ -161,28 +161,24 @@ export class PermitPool {
     if (known !== undefined && known.incarnation !== request.life) this.#countUnusedTokensAsUsed(known, now)
     const unusedBefore = known === undefined ? 0 : unusedRateTokensOf(known)
     const holder: PermitHolder = known ?? {
-      ...{
-        node,
-        bound: request.bound,
-        granted: 0,
-        quota: request.held,
-        unacknowledged: [],
-        permitsWanted: 0,
-        startsWanted: 0,
-      },
-      ...{
-        starts: 0,
-        unrecorded: 0,
-        recording: 0,
-        pending: request.pending,
-        incarnation: request.life,
-        lastRequestAt: now,
-        at: request.at,
-        servedAt: 0,
-        tokenTurn: this.#newcomerTurn(),
-        needsGrant: true,
-        hasRestarted: false,
-      },
+      node,
+      bound: request.bound,
+      granted: 0,
+      quota: request.held,
+      unacknowledged: [],
+      permitsWanted: 0,
+      startsWanted: 0,
+      starts: 0,
+      unrecorded: 0,
+      recording: 0,
+      pending: request.pending,
+      incarnation: request.life,
+      lastRequestAt: now,
+      at: request.at,
+      servedAt: 0,
+      tokenTurn: this.#newcomerTurn(),
+      needsGrant: true,
+      hasRestarted: false,
     }
     this.#holders.set(node, holder)
     // Unacknowledged grants count too, because the node may be using any of them.

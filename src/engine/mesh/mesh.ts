@@ -272,7 +272,11 @@ export class Mesh implements MeshCalls {
       catchUp: ranges => this.#replicaCatchUp.catchUp(ranges),
     })
     const peers = {
-      ...{ clock, self: network.self, ranges: meta.ranges, requestTurnEnd, failed },
+      clock,
+      self: network.self,
+      ranges: meta.ranges,
+      requestTurnEnd,
+      failed,
       view: () => this.membership.view,
       rangeOf: (id: string) => store.rangeOf(id),
       isOpen: (range: number) => owners.owns(range),
@@ -388,7 +392,10 @@ export class Mesh implements MeshCalls {
     if (options.forgetAfterMs !== undefined)
       this.#autoForget = new AutoForget(
         {
-          ...{ clock, failed, view: peers.view, store: () => store.shared },
+          clock,
+          failed,
+          view: peers.view,
+          store: () => store.shared,
           voterSets: () => this.ranges.voters.nodeSets,
           healthReports: async () => [
             ...(await this.others.statuses()).flatMap(({ mesh }) => mesh ?? []),
@@ -645,7 +652,10 @@ export class Mesh implements MeshCalls {
       ? [{ code: FREEZE_UNKNOWN_CODE, line: freezeUnknownText(`node ${this.names.displayNameOf()}`) }]
       : []
     return meshView(this.#ringParts, {
-      ...{ membership, ranges, readiness: this.#readiness, network: this.#ports.network },
+      membership,
+      ranges,
+      readiness: this.#readiness,
+      network: this.#ports.network,
       self: this.#store.identity.meta.store,
       skewOf: node => this.clockSkews.of(node),
       draining: this.departure.drain?.view ?? null,

@@ -261,8 +261,14 @@ function createTask(
   writeDefinition(
     out,
     {
-      ...{ id, isGenerated: false, ifAbsent: true, keyTtlMs: DEDUPLICATION_MS, name: task.name },
-      ...{ madeAt: Math.floor(now()), schedule: { kind: 'at', at }, policyText: policyOf(task, request) },
+      id,
+      isGenerated: false,
+      ifAbsent: true,
+      keyTtlMs: DEDUPLICATION_MS,
+      name: task.name,
+      madeAt: Math.floor(now()),
+      schedule: { kind: 'at', at },
+      policyText: policyOf(task, request),
       meta: task.meta,
       payload: task.hasPayload ? utf8Of(task.payload) : undefined,
     },

@@ -137,7 +137,10 @@ function memberSummary({ version, startedAt, runs, mesh, isStandIn }: StatusView
   return {
     ...(version === undefined ? {} : { version }),
     ...(isStandIn === true ? { isStandIn } : {}),
-    ...{ startedAt, queued, running, copying: mesh?.ranges.copying ?? 0 },
+    startedAt,
+    queued,
+    running,
+    copying: mesh?.ranges.copying ?? 0,
   }
 }
 

@@ -198,8 +198,17 @@ export class TaskStore<R extends Run> {
     this.#prepareFlushes(identity)
     const now = clock.now()
     const input = {
-      ...{ store, identity, memory, requests, history, makeRun, now },
-      ...{ repair, toleratesGaps, isInDatabase, bytesMax: this.options.replayBytesMax },
+      store,
+      identity,
+      memory,
+      requests,
+      history,
+      makeRun,
+      now,
+      repair,
+      toleratesGaps,
+      isInDatabase,
+      bytesMax: this.options.replayBytesMax,
       writeToIndex: (records: readonly TaskRecord<R>[]) => this.#writeReplayed(records),
     }
     const replayed = await this.#restartData.replay(input, this.#unflushed)
@@ -263,16 +272,30 @@ export class TaskStore<R extends Run> {
       this.#changes = changes
       this.#mesh = new MeshRecords<R>(this.options, {
         generations: this.copiedGenerations,
-        ...{ journal, memory, identity, changes, requests: this.requests },
-        ...{ history: this.history, unflushed: this.#unflushed, clearing: this.#rangeDeletions },
-        ...{ reader: this.#reader, host: this.#host, clock: this.#ports.clock },
+        journal,
+        memory,
+        identity,
+        changes,
+        requests: this.requests,
+        history: this.history,
+        unflushed: this.#unflushed,
+        clearing: this.#rangeDeletions,
+        reader: this.#reader,
+        host: this.#host,
+        clock: this.#ports.clock,
         isOverloaded: () => this.isOverloaded,
         release: record => this.release(record),
       })
     } else this.#changes = new StandaloneChanges(journal, identity)
     this.#writer = new RecordWriter<R>({
-      ...{ journal, memory, changes: this.#changes, mesh: this.#mesh, unflushed: this.#unflushed },
-      ...{ history: this.history, requests: this.requests, clock: this.#ports.clock },
+      journal,
+      memory,
+      changes: this.#changes,
+      mesh: this.#mesh,
+      unflushed: this.#unflushed,
+      history: this.history,
+      requests: this.requests,
+      clock: this.#ports.clock,
     })
   }
 

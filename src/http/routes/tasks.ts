@@ -83,11 +83,8 @@ export const TASK_ROUTES = [
     isCheckedByCall: true,
     answer: BATCH_RESULT_SCHEMA,
     async handle(node, { body, signal, requestId }) {
-      const tasks = await node.broadcast(body as TaskOptions, {
-        signal,
-        requestId,
-        ...{ [FOR_REMOTE_CALLER]: true },
-      })
+      const options = { signal, requestId, [FOR_REMOTE_CALLER]: true }
+      const tasks = await node.broadcast(body as TaskOptions, options)
       return { tasks: tasks.map(({ id, name, status, copies }) => ({ id, name, status, copies })) }
     },
   }),
@@ -134,10 +131,10 @@ export const TASK_ROUTES = [
     description: 'Pass a task id to cancel the task, or a run id to cancel only that run.',
     isRepeatable: true,
     answer: Type.Object({ id: Type.String(), cancelled: Type.Boolean() }),
-    handle: async (node, { id, signal, requestId }) => ({
-      id,
-      cancelled: await node.cancel(id, { signal, requestId, ...{ [NEVER_DEFERRED]: true } }),
-    }),
+    handle: async (node, { id, signal, requestId }) => {
+      const options = { signal, requestId, [NEVER_DEFERRED]: true }
+      return { id, cancelled: await node.cancel(id, options) }
+    },
   }),
   route('POST /v1/tasks/{id}/pause', 'pause', {
     role: 'operator',

@@ -234,7 +234,12 @@ const count = Type.Integer({ minimum: 0 })
 export const RUN_COUNT = Type.Object({
   hour: timestampSchema('beginning of the hour'),
   name: HANDLER_NAME_SCHEMA,
-  ...{ completed: count, failed: count, cancelled: count, missed: count, skipped: count, unknown: count },
+  completed: count,
+  failed: count,
+  cancelled: count,
+  missed: count,
+  skipped: count,
+  unknown: count,
 } satisfies Fields<views.RunCount>)
 
 const ATTEMPT = Type.Object({
@@ -370,7 +375,10 @@ const MESH = Type.Object({
   ),
   quorum: orNull(Type.Integer()),
   ranges: Type.Object({
-    ...{ owned: Type.Integer(), unsure: Type.Integer(), kept: Type.Integer(), of: Type.Integer() },
+    owned: Type.Integer(),
+    unsure: Type.Integer(),
+    kept: Type.Integer(),
+    of: Type.Integer(),
     belowReplicas: Type.Integer('number of under-replicated ranges'),
     belowQuorum: Type.Integer(
       'number of hash ranges (groups of tasks) with too few live replicas to accept writes',

@@ -166,7 +166,12 @@ async function startClient(options: CreateNodeOptions<Handlers>): Promise<Client
   const client = await createClient({
     ...(store === undefined ? { join } : { store, storePassword, encryption }),
     mesh: { name: mesh.name, ...('secret' in mesh && { secret: mesh.secret }) },
-    ...{ profile, meta, limits, watchdog, log, defer },
+    profile,
+    meta,
+    limits,
+    watchdog,
+    log,
+    defer,
   })
   clients.add(client)
   return client

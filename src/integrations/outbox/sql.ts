@@ -114,7 +114,8 @@ const STARTUP_RETRY_DELAY_MS = 100
  */
 export function retryAtStart<T>(work: () => Promise<T>, onWait: (why: string) => void): Promise<T> {
   return tryAgain(REAL_TIME, work, {
-    ...{ pauseMs: STARTUP_RETRY_DELAY_MS, forMs: STARTUP_RETRY_WINDOW_MS },
+    pauseMs: STARTUP_RETRY_DELAY_MS,
+    forMs: STARTUP_RETRY_WINDOW_MS,
     isTransient: error => !isConfigError(error),
     onFirstRetry: ({ message }) => onWait(message),
   })

@@ -249,7 +249,10 @@ export const CALLS = {
    */
   'step-report': defineTaskQuery(
     {
-      ...{ steps: isString, cleanUp: isString, retryRound: isCount, isRolledBack: isBoolean },
+      steps: isString,
+      cleanUp: isString,
+      retryRound: isCount,
+      isRolledBack: isBoolean,
       formerOwner: optional(isReportedStep),
       endedAttempt: optional(isCount),
       successor: optional(isRunOfGeneration),
@@ -263,8 +266,14 @@ export const CALLS = {
    */
   'timed-out-step': defineTaskQuery(
     {
-      ...{ life: isNumber, firstLife: isBoolean, instant: isNumber, name: isString, strict: isBoolean },
-      ...{ steps: isString, token: isCount, isOnce: isBoolean },
+      life: isNumber,
+      firstLife: isBoolean,
+      instant: isNumber,
+      name: isString,
+      strict: isBoolean,
+      steps: isString,
+      token: isCount,
+      isOnce: isBoolean,
     },
     answer<{ verdict: TimedOutVerdict }>(),
   ),
@@ -298,7 +307,10 @@ export const CALLS = {
    */
   'parent-role': defineTaskQuery(
     {
-      ...{ life: isNumber, instant: isNumber, child: isString, key: isString },
+      life: isNumber,
+      instant: isNumber,
+      child: isString,
+      key: isString,
       selection: optional(isSelection),
     },
     answer<{ disownment: { why: Disownment; run: string } | null; isLatest: boolean; isCovered: boolean }>(),

@@ -342,13 +342,11 @@ export function readBatch(text: string): EventBatch {
   if (!isWellFormed || !events.every(isEvent))
     throw new CorruptBytes('the event batch has an unexpected structure')
   return {
-    ...{
-      node: node as string,
-      start: start as string,
-      topic: topic as string,
-      at: at as number,
-      first: first as number,
-    },
+    node: node as string,
+    start: start as string,
+    topic: topic as string,
+    at: at as number,
+    first: first as number,
     ...(typeof uptimeMs === 'number' ? { uptimeMs } : {}),
     // Event types are not validated, because newer versions may add types.
     events: events.map(({ at, ...event }) => ({ ...event, at, node }) as MeshEvent),

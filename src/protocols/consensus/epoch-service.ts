@@ -118,7 +118,14 @@ export class EpochService {
     const { clock, random, store, self, copies, firstVoters, hasHealthyDatabase, forked, failed } = parts
     this.group = new Group(
       {
-        ...{ clock, random, self, copies, firstVoters, forked, failed, disk: new RaftStorage(store, self) },
+        clock,
+        random,
+        self,
+        copies,
+        firstVoters,
+        forked,
+        failed,
+        disk: new RaftStorage(store, self),
         hasHealthyDatabase,
         stores: () => this.#members(),
         votersChanged: () => this.#announceVoters(),

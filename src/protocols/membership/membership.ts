@@ -549,7 +549,8 @@ export class Membership {
 
   #makeView(): MemberView {
     const { meshId, ranges, replicas, isKeptOnce } = this.#mesh ?? {
-      ...{ meshId: undefined, isKeptOnce: undefined },
+      meshId: undefined,
+      isKeptOnce: undefined,
       ...this.#options,
     }
     const stores = meshId === undefined ? [] : (this.#members?.roster.stores() ?? [])

@@ -84,7 +84,11 @@ export class RelayNetwork implements Network {
     this.#neighbours = neighbours
     this.#forwarder = new CircuitForwarder(neighbours, limits)
     this.#circuits = new Circuits({
-      ...{ clock, random, network, neighbours, topics: this.topics },
+      clock,
+      random,
+      network,
+      neighbours,
+      topics: this.topics,
       events: {
         connected: (peer, address) => this.#reportConnected(peer, address),
         disconnected: (peer, why) => this.#reportDisconnected(peer, why, 0),

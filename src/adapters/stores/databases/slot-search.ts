@@ -168,7 +168,9 @@ async function takeChosenSlot(
   const epoch = isBack
     ? undefined
     : await databaseSlots.take(slot, {
-        ...{ token, dead, asMesh: true },
+        token,
+        dead,
+        asMesh: true,
         holder: { ...thisProcess(), instance, name, startedAt, isStandIn: deadSlot && true },
       })
   if (epoch === undefined)

@@ -137,12 +137,18 @@ export class Ranges {
     const { goneRetireMs } = options.replication
     this.contact = new QuorumContact(clock, { probeMs: parts.probeMs, goneRetireMs })
     this.absences = new Absences({
-      ...{ clock, store: store.shared, identity: store.identity, failed: parts.failed },
+      clock,
+      store: store.shared,
+      identity: store.identity,
+      failed: parts.failed,
       isConnected: id => this.transport.isConnected(id),
     })
     this.rebalancing = new Rebalancing(clock)
     this.primacy = new Primacy({
-      ...{ clock, self: network.self, probeMs: parts.probeMs, ping: parts.ping },
+      clock,
+      self: network.self,
+      probeMs: parts.probeMs,
+      ping: parts.ping,
       voterSets: () => this.voters.nodeSets,
       isExempt: () => this.#mayBothSidesDecide,
       gained: () => {
@@ -192,7 +198,11 @@ export class Ranges {
     })
     this.voters = new Voters(
       {
-        ...{ clock, nodeOf, requestTurnEnd, self: network.self, transport: this.transport },
+        clock,
+        nodeOf,
+        requestTurnEnd,
+        self: network.self,
+        transport: this.transport,
         epochs: () => this.#epochs,
         strict: () => this.#strict,
         askForVoters: parts.askForVoters,
@@ -251,7 +261,12 @@ export class Ranges {
     const { owners, transport } = this
     const ownsTask = (task: OwnedTask): boolean => owners.ownsTask(task)
     const host: ReplicaHost = {
-      ...{ clock, transport, records: store.mesh, runs: takeover, mayBegin, exchangeViews },
+      clock,
+      transport,
+      records: store.mesh,
+      runs: takeover,
+      mayBegin,
+      exchangeViews,
       followUps: followUpHost(
         store,
         followUps,
@@ -284,7 +299,11 @@ export class Ranges {
     })
     const epochs = new EpochService(
       {
-        ...{ clock, random, failed, store: store.shared, self: store.identity.meta.store },
+        clock,
+        random,
+        failed,
+        store: store.shared,
+        self: store.identity.meta.store,
         stores: () => this.voters.candidates(),
         copies: () => this.#view?.replicas ?? 0,
         firstVoters: () => firstVotersOf(founders()),

@@ -111,7 +111,9 @@ export class HistoryBackup {
       }
     }
     return {
-      ...{ runs, starts: copy.starts, after: null },
+      runs,
+      starts: copy.starts,
+      after: null,
       counts: [...sums.values()].map(([hour, range, all]) => [hour, range, Object.fromEntries(all)]),
       successes: successes
         .map(([, id, success]) => [store.rangeOf(id), id, success] as const)

@@ -199,8 +199,15 @@ function definitionOf({ id, caller, n, madeAt }: ChangeRequest, text: string): D
   writeDefinition(
     out,
     {
-      ...{ id, isGenerated: false, ifAbsent: false, keyTtlMs: 0, name: 'setting', madeAt },
-      ...{ schedule: { kind: 'at', at: INSTANT_MAX }, policyText: '', payload: text },
+      id,
+      isGenerated: false,
+      ifAbsent: false,
+      keyTtlMs: 0,
+      name: 'setting',
+      madeAt,
+      schedule: { kind: 'at', at: INSTANT_MAX },
+      policyText: '',
+      payload: text,
     },
     Buffer.from(caller, 'hex'),
     n,

@@ -148,14 +148,14 @@ export class Settings {
     if (cached === undefined) {
       this.#receivesNotifications = this.#parts.listen()
       cached = {
-        ...{
-          name,
-          setting: NO_SETTING,
-          hash: undefined,
-          listeners: new Set(),
-          polls: new LongPolls(this.#parts.clock),
-        },
-        ...{ isAsking: false, isStale: false, timer: undefined },
+        name,
+        setting: NO_SETTING,
+        hash: undefined,
+        listeners: new Set(),
+        polls: new LongPolls(this.#parts.clock),
+        isAsking: false,
+        isStale: false,
+        timer: undefined,
       }
       this.#cache.set(name, cached)
     }

@@ -118,7 +118,13 @@ export class HangingRunFinder {
     const { name, recurring } = definition
     const node = by === undefined || by.node === '' ? this.#parts.store.node : by.node
     return {
-      ...{ run: this.#parts.runId(run), task: id, name, recurring, count: 1, startedAt, behind },
+      run: this.#parts.runId(run),
+      task: id,
+      name,
+      recurring,
+      count: 1,
+      startedAt,
+      behind,
       label: taskLabel({ id, name, payload: parsedPayload(definition.payload) }),
       ...(usualMs === undefined ? {} : { usualMs }),
       ...(succeededAt === undefined ? {} : { succeededAt }),

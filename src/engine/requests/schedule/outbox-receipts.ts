@@ -33,7 +33,12 @@ export function writeOutboxReceipt(
 ): LiveRecord {
   const [range, madeAt] = [store.rangeOf(id), Math.floor(now())]
   const input = {
-    ...{ id, name: 'outbox-receipt', isGenerated: false, ifAbsent: true, keyTtlMs: RETENTION_MS, madeAt },
+    id,
+    name: 'outbox-receipt',
+    isGenerated: false,
+    ifAbsent: true,
+    keyTtlMs: RETENTION_MS,
+    madeAt,
     schedule: { kind: 'at', at: madeAt + RETENTION_MS },
     // Only a strict record can be changed within a proposal.
     policyText:

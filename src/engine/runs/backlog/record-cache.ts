@@ -93,7 +93,9 @@ export class RecordCache {
     const now = (): number => parts.recordTimers.wall.now()
     const isRead = (range: number, due: number): boolean => this.#dueLoader.isRead(range, due)
     const lists: SortedLists = new SortedLists(options.backlogMax * ENTRIES_PER_UNIT, {
-      ...{ store: store.shared, requestTurnEnd, failed },
+      store: store.shared,
+      requestTurnEnd,
+      failed,
       processId: () => hash64Hex(store.identity.actor.startId).slice(0, 10),
       companion: () => this.orderedTasks.pager,
       mayBeDetached: entry => this.orderedTasks.pager.pages.hasRange(store.rangeOf(idOfEntry(entry))),

@@ -196,7 +196,11 @@ export class ChildTasks {
     const lack = steps.exceededLimit(0, Buffer.byteLength(body ?? ''))
     const storedBody = lack === undefined ? body : resultTooLargeError(`already stores ${lack}`)
     this.#deliver(run, {
-      ...{ ...STEP_ENTRY_DEFAULTS, kind: 'child', key, order: steps.nextOrder, at: this.#parts.now() },
+      ...STEP_ENTRY_DEFAULTS,
+      kind: 'child',
+      key,
+      order: steps.nextOrder,
+      at: this.#parts.now(),
       state: ok && lack === undefined ? 'done' : 'failed',
       tries: isDead === true ? round + 1 : 0,
       body: storedBody === undefined ? NO_BODY : Buffer.from(storedBody),

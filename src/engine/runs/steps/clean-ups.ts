@@ -356,7 +356,12 @@ export function encodeCleanUp(
   const now = Math.floor(at)
   const out = new ByteWriter(512)
   const input = {
-    ...{ id, name: definition.name, isGenerated: false, ifAbsent: true, keyTtlMs: 0, madeAt: now },
+    id,
+    name: definition.name,
+    isGenerated: false,
+    ifAbsent: true,
+    keyTtlMs: 0,
+    madeAt: now,
     schedule: { kind: 'at', at: now },
     policyText: definition.tenant === undefined ? policy : withTenant(policy, definition.tenant),
     meta: definition.meta,

@@ -33,7 +33,10 @@ export async function deliverToLegacyOwner(host: LifecycleHost, report: StepRepo
     const { state } = await host.askOwner<'remote-steps'>({
       method: 'remote-steps',
       id: runIdOf(id, of.life, of.firstLife, of.instant),
-      ...{ life: of.life, strict, steps, cleanUp: isFirst ? cleanUp : undefined },
+      life: of.life,
+      strict,
+      steps,
+      cleanUp: isFirst ? cleanUp : undefined,
       // The owner would undo all the steps, including those that a rollback has covered.
       isCancelled: strict && isRolledBack,
     })

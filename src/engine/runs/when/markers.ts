@@ -80,15 +80,14 @@ export function encodeMarker(mark: EncodedMarker, eventKey: string, now: number)
   const out = new ByteWriter(512)
   const input = {
     id: findIdInSlot(hashSlotOfId(mark.to), n => `~when/${name}.${n}`),
-    ...{
-      isGenerated: false,
-      ifAbsent: true,
-      keyTtlMs: 0,
-      name: RESERVED_HANDLERS.marker,
-      madeAt: Math.floor(now),
-    },
+    isGenerated: false,
+    ifAbsent: true,
+    keyTtlMs: 0,
+    name: RESERVED_HANDLERS.marker,
+    madeAt: Math.floor(now),
     schedule: { kind: 'at', at: LOAD_FIRST_DUE_TIME },
-    ...{ policyText: '', payload: JSON.stringify(mark) },
+    policyText: '',
+    payload: JSON.stringify(mark),
   } as const
   writeDefinition(out, input, callerIdOfRun(name), 1)
   return out.take()

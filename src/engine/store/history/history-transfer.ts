@@ -185,7 +185,12 @@ export class HistoryTransfer {
       return { runs: [], starts: {}, counts: hours, successes, after: next }
     }
     const page = await this.#reader.page({
-      ...{ since, until: Number.MAX_VALUE, state: undefined, ranges, after, limit: PAGE_SIZE },
+      since,
+      until: Number.MAX_VALUE,
+      state: undefined,
+      ranges,
+      after,
+      limit: PAGE_SIZE,
       fits: () => true,
     })
     return { ...(await this.#copyOf(page.runs)), counts: hours, successes, after: page.after }
@@ -310,7 +315,10 @@ export function decodeHistoryPage(response: unknown): DecodedHistoryPage {
   )
     throw new CorruptBytes('a copied page of run history has an invalid process ID or node ID')
   return {
-    ...{ runs: found, notes, starts: named, after },
+    runs: found,
+    notes,
+    starts: named,
+    after,
     counts: (counts as unknown[]).map(parseHourCounts),
     successes: successes.map(parseCopiedSuccess),
   }

@@ -130,7 +130,11 @@ export class RunHistoryStore {
     this.successes = new LastSuccesses(store)
     const { counts, owners, successes } = this
     this.#retention = new Retention(options, {
-      ...{ clock, store, counts, owners, successes },
+      clock,
+      store,
+      counts,
+      owners,
+      successes,
       size: this.#size,
       filterUnflushed: isRetained => this.#filterUnflushed(isRetained),
       metaOp: () => this.#metaOp(),

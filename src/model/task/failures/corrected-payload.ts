@@ -17,7 +17,13 @@ export function withCorrectedPayload(
   const out = new ByteWriter(definition.payloadStart - definition.start + 3 * payload.length + 64)
   const input = {
     // The task has had an earlier generation, which a generated ID rules out.
-    ...{ id, name, isGenerated: false, ifAbsent, keyTtlMs, payload, madeAt: now },
+    id,
+    name,
+    isGenerated: false,
+    ifAbsent,
+    keyTtlMs,
+    payload,
+    madeAt: now,
     schedule: { kind: 'at', at: mayBeLate ? Math.min(definition.at, now) : now },
     policyText: storedPolicyText,
     extras: extras?.parent && {

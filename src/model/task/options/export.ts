@@ -100,7 +100,9 @@ function policyOptions(policy: Policy, schedule: TaskView['schedule']): Partial<
   const { guarantee, precision } = policy
   const { overlap, ...others } = optionsOf(POLICY_OPTIONS, policy, DEFAULT_POLICY)
   return {
-    ...{ guarantee, precision, ...others },
+    guarantee,
+    precision,
+    ...others,
     ...(policy.ownRetry === true && { retry: DEFAULT_POLICY.retry.max }),
     // An at-most-once task accepts only `retry: false`.
     ...(others.retry !== undefined && guarantee === 'at-most-once' && { retry: false }),

@@ -101,7 +101,11 @@ export const checkFilterShape = createValidator(
 
 export const checkRunsFilterShape = createValidator(
   object({
-    ...{ since: INSTANT, until: INSTANT, state: oneOf(RUN_ENDS), name: NAME, tag: TAG },
+    since: INSTANT,
+    until: INSTANT,
+    state: oneOf(RUN_ENDS),
+    name: NAME,
+    tag: TAG,
     task: text(256, 'a task id or part of a task id'),
     key: KEY,
     node: Type.String({

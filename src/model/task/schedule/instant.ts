@@ -201,7 +201,9 @@ function parseFields(text: string): DateTimeFields | undefined {
   if (iso === null) return parseEnglishDate(text)
   const [, year, month, day, hour, minute, second, fraction, offset, zone] = iso
   return validateFields({
-    ...{ year: Number(year), month: Number(month), day: Number(day) },
+    year: Number(year),
+    month: Number(month),
+    day: Number(day),
     ...timeOf(hour, minute, second, fraction),
     offsetMs: offset === undefined ? undefined : offsetOf(offset),
     zone,

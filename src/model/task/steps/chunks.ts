@@ -59,15 +59,13 @@ export function bytesOfBody(entry: Pick<StepEntry, 'body'>): number {
 export function chunkDefinition(id: string, payload: string, now: number): Definition {
   const out = new ByteWriter(payload.length + 512)
   const input = {
-    ...{
-      id,
-      name: RESERVED_HANDLERS.chunk,
-      isGenerated: false,
-      ifAbsent: true,
-      keyTtlMs: 0,
-      policyText: '',
-      payload,
-    },
+    id,
+    name: RESERVED_HANDLERS.chunk,
+    isGenerated: false,
+    ifAbsent: true,
+    keyTtlMs: 0,
+    policyText: '',
+    payload,
     madeAt: Math.floor(now),
     schedule: { kind: 'at', at: CHUNK_DUE_AT },
   } as const

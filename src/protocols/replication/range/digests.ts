@@ -69,8 +69,14 @@ export class DigestExchange {
     const wantsAnswer = !this.isInSync(to)
     peer.digestAt = this.#parts.host.clock.monotonic()
     this.#parts.host.transport.send(to, {
-      ...{ type: 'digest', range: this.#replica.range, hash: this.#hash() },
-      ...{ ready, active, durable: this.#parts.durable, receivedState: peer.stateNumber, wantsAnswer },
+      type: 'digest',
+      range: this.#replica.range,
+      hash: this.#hash(),
+      ready,
+      active,
+      durable: this.#parts.durable,
+      receivedState: peer.stateNumber,
+      wantsAnswer,
     })
   }
 

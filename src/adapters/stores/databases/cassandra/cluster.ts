@@ -235,11 +235,17 @@ export class Cluster {
   }
 }
 
+/** The options that the driver's type definitions omit. */
+interface UntypedOptions {
+  readonly applicationName: string
+  readonly monitorReporting: { readonly enabled: boolean }
+}
+
 function buildClientOptions(
   { policies, errors }: Driver,
   url: CassandraUrl,
   datacenter: string | undefined,
-): ClientOptions {
+): ClientOptions & UntypedOptions {
   const { DCAwareRoundRobinPolicy, RoundRobinPolicy, TokenAwarePolicy } = policies.loadBalancing
   const retry = new policies.retry.RetryPolicy()
   retry.onRequestError = (_info, _consistency, error) =>
@@ -250,8 +256,8 @@ function buildClientOptions(
   return {
     contactPoints: [...url.hosts],
     protocolOptions: { port: url.port, maxVersion: PROTOCOL_VERSION },
-    // The driver's type definitions omit these options.
-    ...{ applicationName: 'carillon', monitorReporting: { enabled: false } },
+    applicationName: 'carillon',
+    monitorReporting: { enabled: false },
     ...(url.credentials && { credentials: url.credentials }),
     ...(url.tls && { sslOptions: url.tls }),
     ...(!isDiscovery && { keyspace: url.keyspace }),

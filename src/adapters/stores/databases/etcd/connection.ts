@@ -67,8 +67,10 @@ export class Connection {
   call(method: string, request: Buffer, token: string | undefined, timeoutMs: number): Promise<Uint8Array> {
     return new Promise((resolve, reject) => {
       const stream = this.#session.request({
-        ...{ ':method': 'POST', ':path': `/etcdserverpb.${method}` },
-        ...{ 'content-type': 'application/grpc', te: 'trailers' },
+        ':method': 'POST',
+        ':path': `/etcdserverpb.${method}`,
+        'content-type': 'application/grpc',
+        te: 'trailers',
         // Makes a member without a leader fail the call immediately.
         hasleader: 'true',
         ...(token === undefined ? {} : { token }),

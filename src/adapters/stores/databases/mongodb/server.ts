@@ -227,12 +227,10 @@ function withPassword(url: string, password: string): string {
  */
 async function hasSlowCommand(client: MongoClient): Promise<boolean> {
   const slow = {
-    ...{
-      currentOp: 1,
-      $ownOps: true,
-      appName: client.options.appName,
-      microsecs_running: { $gt: SLOW_COMMAND_MS * 1000 },
-    },
+    currentOp: 1,
+    $ownOps: true,
+    appName: client.options.appName,
+    microsecs_running: { $gt: SLOW_COMMAND_MS * 1000 },
     // Exclude the long polls that clients use to monitor the topology.
     'command.topologyVersion': { $exists: false },
   }

@@ -150,7 +150,9 @@ export class PrimaryWatch {
       pingInterval: SILENCE_MS / 2,
       socket: {
         ...(url.usesTls && { tls: true as const }),
-        ...{ connectTimeout: SILENCE_MS, socketTimeout: SILENCE_MS, reconnectStrategy: false as const },
+        connectTimeout: SILENCE_MS,
+        socketTimeout: SILENCE_MS,
+        reconnectStrategy: false as const,
       },
     }
     const options = {
