@@ -23,6 +23,8 @@ const SIZE = 3
 const FIRST_PORT = 7401
 const FIRST_HTTP_PORT = 7410
 const RESTART_MS = 10_000
+const PARENT_CHECK_MS = 250
+const PARENT_PID = process.ppid
 const IS_WINDOWS = process.platform === 'win32'
 const KILL_COMMAND = IS_WINDOWS ? 'taskkill /f /pid' : 'kill -9'
 /** A crontab needs a POSIX shell. */
@@ -245,3 +247,7 @@ if (http && !existsSync(new URL('../dist/page/index.html', import.meta.url))) {
   await buildPage()
 }
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => void stop())
+// npm passes a signal only to the script's shell, which may exit without passing it on.
+setInterval(() => {
+  if (process.ppid !== PARENT_PID && !isStopping) void stop()
+}, PARENT_CHECK_MS)

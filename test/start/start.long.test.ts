@@ -9,7 +9,7 @@ import { createNode } from '../../src/index.ts'
 import { checkLatencyInSoak } from '../support/latency.ts'
 import { eventually } from '../support/loopback-nodes.ts'
 
-/** Tests the npm start scripts with real processes. The tests use real time, so they run concurrently. */
+/** Tests `carillon up` and `npm start` with real processes. The tests use real time, so they run concurrently. */
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 const running = new Set<Started>()
@@ -25,9 +25,8 @@ afterAll(async () => {
 })
 
 const ONE = [
-  'run',
-  'carillon',
-  '--',
+  process.execPath,
+  'src/cli/main.ts',
   'up',
   '--http',
   'off',
@@ -38,26 +37,26 @@ const ONE = [
   '--crontab',
   'examples/crontab',
 ]
-const MESH = ['start', '--', '--http', 'off']
+const MESH = ['npm', 'start', '--', '--http', 'off']
 
 /**
- * Runs an npm script in its own process group, as a shell does. It uses no fixed port because the tests run
+ * Runs a command in its own process group, as a shell does. It uses no fixed port because the tests run
  * concurrently.
  */
 class Started {
   output = ''
-  readonly #npm: ChildProcess
+  readonly #child: ChildProcess
   readonly #closed: Promise<unknown>
 
-  constructor(script: readonly string[], ...args: string[]) {
-    this.#npm = spawn('npm', [...script, ...args], {
+  constructor([command = '', ...first]: readonly string[], ...args: string[]) {
+    this.#child = spawn(command, [...first, ...args], {
       cwd: root,
       detached: true,
       stdio: ['ignore', 'pipe', 'pipe'],
     })
     running.add(this)
-    this.#closed = once(this.#npm, 'close').finally(() => running.delete(this))
-    for (const stream of [this.#npm.stdout, this.#npm.stderr]) {
+    this.#closed = once(this.#child, 'close').finally(() => running.delete(this))
+    for (const stream of [this.#child.stdout, this.#child.stderr]) {
       stream?.setEncoding('utf8').on('data', (text: string) => {
         this.output += text
       })
@@ -73,24 +72,24 @@ class Started {
 
   /** Signals the whole process group, as Ctrl-C does. */
   signalGroup(signal: NodeJS.Signals): void {
-    process.kill(-(this.#npm.pid as number), signal)
+    process.kill(-(this.#child.pid as number), signal)
   }
 
-  /** Signals only npm, as a process manager does. */
-  signalNpm(signal: NodeJS.Signals): void {
-    this.#npm.kill(signal)
+  /** Signals only the first process, as a process manager does. */
+  signalProcess(signal: NodeJS.Signals): void {
+    this.#child.kill(signal)
   }
 
   /** Waits until the whole group has closed its output. Returns the exit code and the time waited. */
   async ended(): Promise<{ code: number | null; ms: number }> {
     const from = performance.now()
     await this.#closed
-    return { code: this.#npm.exitCode, ms: performance.now() - from }
+    return { code: this.#child.exitCode, ms: performance.now() - from }
   }
 
   get groupIsGone(): boolean {
     try {
-      process.kill(-(this.#npm.pid as number), 0)
+      process.kill(-(this.#child.pid as number), 0)
       return false
     } catch {
       return true
@@ -98,7 +97,7 @@ class Started {
   }
 }
 
-describe.concurrent('the single-node start script', () => {
+describe.concurrent('a single node', () => {
   test('runs its crontab and handlers, reports invalid lines and stops after --for', async () => {
     const data = join(parent, 'for')
     const crontab = join(parent, 'two-lines')
@@ -123,7 +122,7 @@ describe.concurrent('the single-node start script', () => {
 
   test.each([
     ['Ctrl-C', 'signalGroup', 'SIGINT'],
-    ["SIGTERM to npm's own process", 'signalNpm', 'SIGTERM'],
+    ['SIGTERM', 'signalProcess', 'SIGTERM'],
   ] as const)('shuts down gracefully on %s', async (_, send, signal) => {
     const data = join(parent, signal)
     const started = new Started(ONE, '--data', data)
@@ -137,7 +136,7 @@ describe.concurrent('the single-node start script', () => {
 
     const again = new Started(ONE, '--data', data)
     await again.says(/kept from the last start: \d+ tasks/)
-    again.signalNpm('SIGTERM')
+    again.signalProcess('SIGTERM')
     expect((await again.ended()).code).toBe(0)
   })
 
@@ -150,7 +149,7 @@ describe.concurrent('the single-node start script', () => {
     await new Promise(resolve => setTimeout(resolve, 1500))
     const started = new Started(ONE, '--data', data)
     await started.says('caught up: often')
-    started.signalNpm('SIGTERM')
+    started.signalProcess('SIGTERM')
     expect((await started.ended()).code).toBe(0)
     expect(started.output).toMatch(
       /caught up: often missed \d+ occurrences? from [\d-]+ \d\d:\d\d:\d\d to (?:[\d-]+ )?\d\d:\d\d:\d\d: no node could run it in time/,
@@ -192,10 +191,22 @@ describe('npm start', () => {
       .toBeGreaterThan(12)
     await started.says(/node 2 is back: process \d+/)
     started.signalGroup('SIGINT')
-    const { code } = await started.ended()
-    expect(code).toBe(0)
+    // The exit code is that of npm's shell, which may report the signal.
+    await started.ended()
     expect(started.output).toContain('scheduled tasks are saved and resume at the next start')
     for (const pid of pids) expect(() => process.kill(pid, 0)).toThrow()
+  })
+
+  test('leaves no process behind when only npm is terminated', async () => {
+    const started = new Started(MESH, '--data', join(parent, 'mesh-terminated'))
+    await started.says(/Each task is replicated to all three/)
+    const pids = [...started.output.matchAll(/node \d {2}process (\d+)/g)].map(([, pid]) => Number(pid))
+    expect(pids).toHaveLength(3)
+    started.signalProcess('SIGTERM')
+    await started.ended()
+    expect(started.output).toContain('scheduled tasks are saved and resume at the next start')
+    for (const pid of pids) expect(() => process.kill(pid, 0)).toThrow()
+    await expect.poll(() => started.groupIsGone).toBe(true)
   })
 
   test('stops its nodes after --for and keeps scheduled tasks', async () => {
