@@ -6,7 +6,6 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { type OutputChunk, rolldown } from 'rolldown'
-import { cronFieldsOnly } from './cron-parser-plugin.ts'
 import { failOnWarning } from './package/layout.ts'
 
 const root = join(import.meta.dirname, '..')
@@ -34,7 +33,6 @@ export async function bundleScript(): Promise<OutputChunk> {
   const bundle = await rolldown({
     input: join(root, 'dashboard', 'main.tsx'),
     platform: 'browser',
-    plugins: [cronFieldsOnly()],
     // Lets the bundler drop the validator's Node.js-only code generation.
     transform: { define: { 'typeof process': '"undefined"' } },
     // An unresolved Node.js import would leave the dashboard blank.

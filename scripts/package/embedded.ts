@@ -7,22 +7,13 @@ import { readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { brotliCompressSync, constants } from 'node:zlib'
 import { type OutputChunk, type Plugin, rolldown } from 'rolldown'
-import { cronFieldsOnly } from '../cron-parser-plugin.ts'
 import { createLoader } from './embedded-loader.ts'
-import {
-  dependencies,
-  failOnWarning,
-  packageOf,
-  root,
-  SHORT_LOCAL_NAMES,
-  THREADS,
-  writeToDist,
-} from './layout.ts'
+import { failOnWarning, packageOf, root, SHORT_LOCAL_NAMES, THREADS, writeToDist } from './layout.ts'
 import { importAsRequire, replaceModule } from './plugins.ts'
 
 const DRIVERS = /^(?:pg|redis|mongodb|cassandra-driver)$/
 /** The packages that a bundled application must install beside its bundle. */
-const EXTERNAL = [...Object.keys(dependencies), 'node-zookeeper-client']
+const EXTERNAL = ['classic-level', 'fs-native-extensions', 'node-zookeeper-client']
 
 export async function writeEmbedded(dashboardFile: Promise<string>): Promise<OutputChunk[]> {
   const bundle = await rolldown({
@@ -37,7 +28,6 @@ export async function writeEmbedded(dashboardFile: Promise<string>): Promise<Out
       ),
       preferInstalledDrivers(),
       importAsRequire(EXTERNAL),
-      cronFieldsOnly(),
     ],
     onLog(level, log) {
       // The drivers have optional dependencies, which they load only on request.

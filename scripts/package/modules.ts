@@ -1,4 +1,4 @@
-/** Bundles the ES modules and the CommonJS entry points. Native packages and peer dependencies stay external. */
+/** Bundles the ES modules and the CommonJS entry points. Dependencies and peer dependencies stay external. */
 
 import { globSync } from 'node:fs'
 import { basename, join } from 'node:path'
@@ -10,7 +10,6 @@ import {
   rolldown,
 } from 'rolldown'
 import { minifySync } from 'rolldown/utils'
-import { cronFieldsOnly } from '../cron-parser-plugin.ts'
 import { withConstantBindings } from './constant-bindings.ts'
 import {
   COMMANDS,
@@ -85,7 +84,7 @@ async function writeModules(
     external: (id, importer) =>
       packageOf(id) in dependencies ||
       (packageOf(id) in peerDependencies && !importer?.includes('node_modules')),
-    plugins: [...plugins, cronFieldsOnly()],
+    plugins,
     onLog: failOnWarning,
   })
   const { output } = await bundle.generate({

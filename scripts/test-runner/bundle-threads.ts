@@ -8,7 +8,6 @@ import { readFileSync, renameSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { build, type Plugin } from 'rolldown'
-import { cronFieldsOnly } from '../cron-parser-plugin.ts'
 import { ordinaryMembers } from '../package/ordinary-members.ts'
 import { ROOT } from './step.ts'
 
@@ -31,7 +30,7 @@ await build({
   input: ['engine', 'client', 'instance'].map(name => join(ROOT, `src/adapters/threads/${name}-thread.ts`)),
   platform: 'node',
   external: Object.keys({ ...dependencies, ...peerDependencies }).map(name => new RegExp(`^${name}(/|$)`)),
-  plugins: [sourceUrls, ordinaryMembers(), cronFieldsOnly()],
+  plugins: [sourceUrls, ordinaryMembers()],
   output: {
     dir: partial,
     entryFileNames: '[name].mjs',

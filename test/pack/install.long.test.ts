@@ -15,15 +15,15 @@ beforeAll(async () => {
 })
 
 describe('an installation', () => {
-  test('with npm stays within 20 packages and 25 MB on disk', async () => {
+  test('with npm stays within 26 packages and 31 MB on disk', async () => {
     const folder = await installProject('app')
     const packages = (await outputOf(folder, ['npm', 'ls', '--all', '--parseable'])).split('\n').slice(1)
-    expect(packages.length).toBeLessThanOrEqual(20)
+    expect(packages.length).toBeLessThanOrEqual(26)
     // Count whole 4 KiB blocks, as `du` does on common file systems.
     const sizes = globSync('node_modules/**', { cwd: folder }).map(
       file => Math.ceil(lstatSync(join(folder, file)).size / 4096) * 4096,
     )
-    expect(sizes.reduce((sum, size) => sum + size)).toBeLessThanOrEqual(25_000_000)
+    expect(sizes.reduce((sum, size) => sum + size)).toBeLessThanOrEqual(31_000_000)
   })
 
   test('with pnpm runs tasks', async () => {

@@ -10,6 +10,9 @@ test('the package has one licence notice for each bundled package', async () => 
     expect(noticeOf(name), name).toContain('Permission is hereby granted')
   expect(noticeOf('cassandra-driver')).toContain('The Apache Software Foundation')
   expect(noticeOf('node-zookeeper-client'), 'the ZooKeeper client is not bundled').toBeUndefined()
+  // Users can update these packages only if no copy of them is bundled.
+  for (const name of ['hono', '@hono/node-server', 'commander', 'yaml'])
+    expect(noticeOf(name), name).toBeUndefined()
   const terms =
     /Permission (?:is hereby granted|to use)|Redistribution and use|END OF TERMS|at the end of this file/
   expect(notices.filter(notice => !terms.test(notice))).toEqual([])

@@ -1,6 +1,6 @@
 /**
  * Loads `cron-parser` on first use. This file is CommonJS because `require` is the only synchronous, lazy import that both Node.js and bundlers
- * understand. The package and the dashboard contain a smaller replacement, which scripts/cron-parser-plugin.ts generates.
+ * understand.
  */
 
 exports.loadCronParser = () => require('cron-parser/dist/CronExpressionParser.js').CronExpressionParser

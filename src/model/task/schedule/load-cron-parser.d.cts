@@ -1,6 +1,3 @@
-import type { CronExpression, CronExpressionOptions } from 'cron-parser'
+import type { CronExpressionParser } from 'cron-parser'
 
-/** Only `fields` is available, because scripts/cron-parser-plugin.ts removes the rest of `CronExpression` from the bundles. */
-export function loadCronParser(): {
-  parse(pattern: string, options: CronExpressionOptions): Pick<CronExpression, 'fields'>
-}
+export function loadCronParser(): typeof CronExpressionParser
