@@ -3,6 +3,7 @@
 import type { Endpoint } from '../adapters/network/addresses.ts'
 import { DATABASE } from '../adapters/network/addresses.ts'
 import { shellHandler } from '../adapters/shell/shell.ts'
+import { pinLevelAddon } from '../adapters/stores/level-addon.ts'
 import { portOfSlot, slotPath } from '../adapters/stores/slots.ts'
 import {
   announceApi,
@@ -108,6 +109,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
   const watchdog = watchdogSettings(options)
   const maxMemory = parseMaxMemory(options)
   startThreadPool()
+  if (options.dataDir !== undefined) pinLevelAddon()
   const canTrace = tracingLoaded()
   const { nodeName = instanceName() } = options
   const data = {
