@@ -31,18 +31,18 @@ export async function fill(bed, tasks) {
 }
 
 /** Returns the duration of the startup. */
-export async function restart(bed, how, downtimeMs = 0, whileDown = _ => undefined) {
+export async function restart(bed, how, downtimeMs = 0, whileDown = _ => undefined, startupMsMax = 1000) {
   if (how === 'crash') bed.crash()
   else await bed.stop()
   await bed.clock.advanceBy(downtimeMs)
   bed.disk.latencyMs = call => (call === 'read' ? READ_MS : 0.2)
   await whileDown(bed)
   const from = bed.now
-  await bed.start()
+  await bed.start(startupMsMax)
   return bed.now - from
 }
 
-/** Leaves the stopped node's store as version 0.6.0 does. Large writes become slow, so that the rebuild takes seconds. */
+/** Leaves the stopped node's store as version 0.6.0 does. Large writes become slow, so that the migration takes seconds. */
 export async function removeLaneIndex(bed) {
   const store = new SimulatedStore(bed.disk)
   await bed.done(store.open())
@@ -51,7 +51,7 @@ export async function removeLaneIndex(bed) {
   await bed.done(store.clear(keysWithPrefix('l')))
   await bed.done(store.write([{ type: 'put', key: META_KEY, value }], { sync: true }))
   await bed.done(store.close())
-  bed.disk.latencyMs = (call, bytes) => (call === 'read' ? READ_MS : 0.2 + bytes / 300)
+  bed.disk.latencyMs = (call, bytes) => (call === 'read' ? READ_MS : 0.2 + bytes / 100)
 }
 
 export function record(bed, name = 'work') {

@@ -1,8 +1,10 @@
 /** A restarted node starts tasks in the right order while it is still scanning its backlog. */
 
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { below, pickOf, SeededRandom } from '../../sim/seeded-random.ts'
+import { DueScans } from '../../src/engine/runs/backlog/due-scans.ts'
 import { fill, record, removeLaneIndex, restart, started, times } from './backlog-fixture.ts'
+import { NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 describe.each(['shutdown', 'crash'])('after a %s', how => {
   test('startup takes equally long with ten times the backlog', async () => {
@@ -39,35 +41,26 @@ describe.each(['shutdown', 'crash'])('after a %s', how => {
     await bed.stop()
   })
 
-  describe('on the data of version 0.6.0', () => {
-    test('startup takes equally long with ten times the backlog', async () => {
-      const durations = []
-      for (const count of [1000, 10_000]) {
-        const bed = await started()
-        await fill(bed, times(count))
-        durations.push(await restart(bed, how, 0, removeLaneIndex))
-        await bed.stop()
-      }
-      expect(durations[1]).toBeLessThan(1.2 * durations[0])
-    })
-
-    test('tasks start while the lane index is built, and an urgent task starts once it is complete', async () => {
-      const bed = await started()
-      const ordered = times(20, i => ({ name: 'other', inOrder: true, tenant: 'a', payload: i }))
-      await fill(bed, [...ordered.slice(0, 10), ...times(8000), ...ordered.slice(10)])
-      await fill(bed, [{ payload: 'urgent', priority: 5 }, ...times(2000)])
-      await restart(bed, how, 0, removeLaneIndex)
-      const [work, other] = [record(bed), record(bed, 'other')]
-      await bed.clock.advanceBy(50)
-      expect([work.length > 0, bed.engine.storage.store.counts.hasLaneIndex]).toEqual([true, false])
-      while (!bed.engine.storage.store.counts.hasLaneIndex) await bed.clock.advanceBy(50)
-      bed.disk.latencyMs = call => (call === 'read' ? 10 : 0.2)
-      await bed.clock.advanceBy(2000)
-      expect([work.includes('urgent'), other, bed.engine.isLoading]).toEqual([true, times(20, i => i), true])
-      await bed.clock.advanceBy(120_000)
-      expect(work).toHaveLength(10_001)
-      await bed.stop()
-    })
+  test('the first start on the data of version 0.6.0 logs its migration, and keeps the start order', async () => {
+    const bed = await started()
+    const ordered = times(20, i => ({ name: 'other', inOrder: true, tenant: 'a', payload: i }))
+    const plain = times(8000, payload => ({ payload }))
+    await fill(bed, [
+      ...ordered.slice(0, 10),
+      ...plain,
+      ...ordered.slice(10),
+      { payload: 'urgent', priority: 5 },
+    ])
+    await restart(bed, how, 0, removeLaneIndex, 60_000)
+    expect(bed.logged[0]).toMatch(/^Indexing the stored tasks before the node starts: \d+ so far/)
+    expect(bed.logged.at(-1)).toMatch(/^Indexed \d+ stored tasks in \d+ s/)
+    bed.disk.latencyMs = call => (call === 'read' ? 10 : 0.2)
+    const [work, other] = [record(bed), record(bed, 'other')]
+    await bed.clock.advanceBy(2000)
+    expect([other, bed.engine.isLoading]).toEqual([times(20, i => i), true])
+    await bed.clock.advanceBy(120_000)
+    expect(work).toEqual(['urgent', ...times(8000, i => i)])
+    await bed.stop()
   })
 
   describe('a lower priority does not overtake', () => {
@@ -355,6 +348,26 @@ test('a FIFO backlog starts in order during the scan', async () => {
   await bed.clock.advanceBy(60_000)
   expect(payloads).toEqual(times(1501, i => i))
   await bed.stop()
+})
+
+test.each([1, 50])('the checks per FIFO queue do not grow with the queues of %i handlers', async handlers => {
+  const checksPerQueue = []
+  for (const queues of [1000, 5000]) {
+    const bed = new NodeFixture(SHORT_SEGMENTS)
+    await bed.start()
+    const queueOf = i => ({ name: `work-${i % handlers}`, tenant: `t${i % queues}` })
+    const tasks = times(3 * queues, i => ({ ...queueOf(i), inOrder: true, payload: i }))
+    await fill(bed, tasks)
+    using checks = vi.spyOn(DueScans.prototype, 'cursorHasMore')
+    await restart(bed, 'shutdown', 0, undefined, 60_000)
+    const payloads = times(handlers, i => record(bed, `work-${i}`))
+    await bed.clock.advanceBy(30_000)
+    const byQueue = Map.groupBy(payloads.flat(), payload => payload % queues)
+    expect(byQueue).toEqual(new Map(times(queues, i => [i, [i, i + queues, i + 2 * queues]])))
+    checksPerQueue.push(checks.mock.calls.length / queues)
+    await bed.stop()
+  }
+  expect(checksPerQueue[1]).toBeLessThan(2 * checksPerQueue[0])
 })
 
 test('a waiting limit counts the tasks that the scan has yet to find', async () => {

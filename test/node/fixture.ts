@@ -58,6 +58,7 @@ export class NodeFixture {
   readonly disk: SimulatedDisk
   readonly entered: HandlerInvocation[] = []
   readonly events: EngineEvent[] = []
+  readonly logged: string[] = []
   node!: Node
   engine!: Engine
   isUp = false
@@ -116,14 +117,18 @@ export class NodeFixture {
   }
 
   /** Starts a simulated process with an engine and a node. */
-  async start(): Promise<void> {
+  async start(limitMs?: number): Promise<void> {
     expect(this.isUp).toBe(false)
     this.#process = new SimulatedProcess(this.clock, new Trace(this.clock, {}))
     const store = new ProcessStore(new SimulatedStore(this.disk), this.#process)
     const { clock } = this.#process
     const random = new SeededRandom(this.#random.float().toString())
-    this.engine = new Engine({ clock, random, store, inbox: this.inbox }, this.#options)
-    await this.done(store.open().then(() => this.engine.start()))
+    const log = (line: string): void => void this.logged.push(line)
+    this.engine = new Engine({ clock, random, store, log, inbox: this.inbox }, this.#options)
+    await this.done(
+      store.open().then(() => this.engine.start()),
+      limitMs,
+    )
     this.isUp = true
     this.node = this.attach(Object.fromEntries(this.#handlers)).node
     for (const type of EVENTS) this.node.on(type, (event: EngineEvent) => this.events.push(event))

@@ -82,6 +82,7 @@ function storeHost(engine: StorageHost, space: DiskSpaceMonitor): TaskStoreHost<
       engine.turns.requestTurnEnd()
     },
     failed: error => engine.failed(error),
+    log: line => engine.ports.log?.(line),
     requestTurnEnd: engine.turns.requestTurnEnd,
 
     // Eviction

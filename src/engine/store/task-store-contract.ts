@@ -63,6 +63,8 @@ export interface TaskStoreHost<R extends Run> extends MeshRecordsHost<R> {
   whenUsable?(ids: readonly string[]): Promise<void> | undefined
   /** Called with the error when writes become blocked, and with undefined when they resume. */
   full(why: CarillonError | undefined): void
+  /** Writes a line to the node's log. */
+  log?(line: string): void
   /** In a mesh: the present state of every saved range. Called when a journal segment is closed. */
   rangeStates?(): Iterable<readonly [range: number, state: RangeState]>
 }

@@ -25,6 +25,7 @@ import type { Actors, Dot } from '../../model/task/versions.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { Store, StoreCursor, StoreOp } from '../../ports/store.ts'
+import { RecountProgress } from './counts/recount-progress.ts'
 import { TaskCounts } from './counts/task-counts.ts'
 import { DeadLetters } from './dead-letters/dead-letters.ts'
 import type { DeadLetter } from './dead-letters/entry.ts'
@@ -188,7 +189,8 @@ export class TaskStore<R extends Run> {
     this.#counts = new TaskCounts(memory, identity.meta)
     this.#deadLetters = new DeadLetters(this.#retryingStore, memory, this.#counts)
     memory.observer = this.#counts
-    await this.#counts.open(this.#retryingStore, repair || toleratesGaps)
+    const progress = new RecountProgress(clock, line => this.#host.log?.(line))
+    await this.#counts.open(this.#retryingStore, repair || toleratesGaps, progress)
     this.#journal = new Journal({ store: this.#retryingStore, clock }, this.options.journal, this.#host, {
       actor: identity.actor,
       seq: identity.meta.journalFrom,
@@ -623,7 +625,7 @@ export class TaskStore<R extends Run> {
     return this.#apiReads.withTimeout(() => this.#reader.page(after, limit, range))
   }
 
-  get counts(): Pick<TaskCounts<R>, 'byHandler' | 'overdue' | 'hasStoredFamilies' | 'hasLaneIndex'> {
+  get counts(): Pick<TaskCounts<R>, 'byHandler' | 'overdue' | 'hasStoredFamilies'> {
     return this.#counts
   }
 

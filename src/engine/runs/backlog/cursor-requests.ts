@@ -4,14 +4,12 @@
  */
 
 import { firstOf } from '../../../lib/first-of.ts'
-import { isSequencePrefix, LEVEL_LENGTH } from '../../store/indexes/lane-index.ts'
+import { LEVEL_LENGTH } from '../../store/indexes/lane-index.ts'
 import type { ByteString } from '../../store/sorted-lists.ts'
 
 export class CursorRequests<C extends { readonly prefix: ByteString }> {
   readonly #byLevel = new Map<ByteString, Set<C>>()
   size = 0
-  /** The number of cursors that belong to FIFO sequences. */
-  sequenceCount = 0
 
   /** Returns true if a cursor of the same handler and priority is waiting. */
   hasLevelOf(prefix: ByteString): boolean {
@@ -21,7 +19,7 @@ export class CursorRequests<C extends { readonly prefix: ByteString }> {
   add(cursor: C): void {
     const level = levelOf(cursor.prefix)
     const cursors = this.#byLevel.get(level) ?? new Set<C>()
-    if (!cursors.has(cursor)) this.#count(cursor, 1)
+    if (!cursors.has(cursor)) this.size++
     this.#byLevel.set(level, cursors.add(cursor))
   }
 
@@ -30,7 +28,7 @@ export class CursorRequests<C extends { readonly prefix: ByteString }> {
     const level = levelOf(cursor.prefix)
     const cursors = this.#byLevel.get(level)
     if (cursors?.delete(cursor) !== true) return
-    this.#count(cursor, -1)
+    this.size--
     this.#byLevel.delete(level)
     if (cursors.size > 0) this.#byLevel.set(level, cursors)
   }
@@ -39,11 +37,6 @@ export class CursorRequests<C extends { readonly prefix: ByteString }> {
   next(max: number): C[] {
     const levels = firstOf(this.#byLevel.values(), max)
     return levels.flatMap(cursors => firstOf(cursors, Math.floor(max / levels.length)))
-  }
-
-  #count({ prefix }: C, by: number): void {
-    this.size += by
-    if (isSequencePrefix(prefix)) this.sequenceCount += by
   }
 }
 

@@ -76,7 +76,6 @@ export class DueScans implements SequenceScans {
         // A task that has changed can get another entry, which the scan may still pass.
         if (due === record.dueAt) backlog.scanned(record)
       },
-      backpressure: () => backpressure() ?? this.cursors?.backpressure(),
       tryQueue: (key, value, isFirstPage) => this.#tryQueueStored(key, value, isFirstPage),
       watchIndex: () => {
         const mayHaveChanged = store.watchFlushes()
@@ -96,11 +95,6 @@ export class DueScans implements SequenceScans {
   /** True while the main loader is behind because of a restart or a takeover. */
   get isCatchingUp(): boolean {
     return this.#recent !== undefined && this.main.loadedUntil < this.#parts.clock.now()
-  }
-
-  /** Without the lane index, the lanes offer their tasks as the scan finds them. */
-  get cursorsOfLanes(): LaneCursors | undefined {
-    return this.cursors?.hasIndex === true ? this.cursors : undefined
   }
 
   get hasUnreadTasks(): boolean {
@@ -126,10 +120,12 @@ export class DueScans implements SequenceScans {
     )
   }
 
-  requestSequence(sequence: FifoSequence): boolean {
-    const cursors = this.#cursorsFor(sequence.range)
-    cursors?.request(indexPrefixOf(sequence))
-    return cursors?.hasIndex === true && !cursors.isExhausted(indexPrefixOf(sequence))
+  cursorHasMore(sequence: FifoSequence): boolean {
+    return this.#cursorsFor(sequence.range)?.isExhausted(indexPrefixOf(sequence)) === false
+  }
+
+  requestSequence(sequence: FifoSequence): void {
+    this.cursors?.request(indexPrefixOf(sequence))
   }
 
   /** Returns the cursors unless the main loader has caught up in this range. */
@@ -180,14 +176,13 @@ export class DueScans implements SequenceScans {
     this.#firstRound.resolve()
   }
 
-  /** Tells the cursors how far the main loader has come, and stops them once it has caught up. Restarts them if they lacked the lane index. */
+  /** Tells the cursors how far the main loader has come, and stops them once it has caught up. */
   #updateCursors(): void {
     const { cursors } = this
     if (cursors === undefined) return
-    const { store, ownership, backlog, requestTurnEnd } = this.#parts
+    const { ownership, backlog, requestTurnEnd } = this.#parts
     cursors.scannedUntil = this.main.readUntilIn(range => ownership().owns(range))
     if (cursors.scannedUntil > cursors.beganAt) this.#stopCursors()
-    else if (!cursors.hasIndex && store.counts.hasLaneIndex) return this.#catchUp()
     backlog.removeExhaustedLanes()
     requestTurnEnd()
   }

@@ -61,8 +61,10 @@ export interface SequenceScans {
   isWithinReach(range: number, at: number): boolean
   /** Returns true if the sequence's tasks with open runs, and its other tasks up to this time, have been adopted. */
   isSequenceRead(sequence: FifoSequence, at: number): boolean
-  /** Requests the sequence's next tasks from the lane index. Returns false if there is no further task to request. */
-  requestSequence(sequence: FifoSequence): boolean
+  /** Returns true if the lane index may have further due tasks of the sequence that the scan has not read. */
+  cursorHasMore(sequence: FifoSequence): boolean
+  /** Requests the sequence's next tasks from the lane index. */
+  requestSequence(sequence: FifoSequence): void
 }
 
 /** Returns true if the task belongs in its sequence, as either a waiting or an active task. */

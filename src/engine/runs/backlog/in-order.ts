@@ -50,6 +50,7 @@ import { idOfEntry, stampOfEntry, timeOfEntry } from './queue-entry.ts'
 import { QueuedList, requeueTagOf } from './queued-list.ts'
 import { SequencePager } from './sequence-pager.ts'
 import type { SequenceName } from './sequence-pages.ts'
+import { SequenceReads } from './sequence-reads.ts'
 import { TimedReloads } from './timed-reloads.ts'
 
 interface OrderedTasksParts {
@@ -99,6 +100,7 @@ export class OrderedTasks {
   readonly #earliestTimer: EarliestTimer
   /** The sequences whose next task is being read after a restart or a takeover. */
   readonly #catchingUp = new Set<FifoSequence>()
+  readonly #reads: SequenceReads
   #hasFloors = false
   readonly pager: SequencePager
   /** The number of active tasks whose records are being read. */
@@ -111,12 +113,19 @@ export class OrderedTasks {
     this.#parts = parts
     this.#earliestTimer = new EarliestTimer(parts.clock, parts.requestTurnEnd)
     this.#sleepers = new TimedReloads(parts)
+    this.#reads = new SequenceReads(sequence => {
+      this.#sequencesToAdvance.add(sequence)
+      parts.requestTurnEnd()
+    })
     this.pager = new SequencePager(Math.floor(inMemoryMax / 2), {
       ...parts,
       sequences: this.#sequences,
-      toAdvance: () => this.#sequencesToAdvance,
+      advance: sequence => this.#sequencesToAdvance.add(sequence),
+      mustAdvance: sequence => this.#sequencesToAdvance.has(sequence) || this.#reads.isWaiting(sequence),
       isComplete: (range, at) =>
-        !parts.horizon.isScanning(range) && parts.scans.isWithinReach(range, this.#dueBound(at)),
+        this.#reads.waitingCount === 0 &&
+        !parts.horizon.isScanning(range) &&
+        parts.scans.isWithinReach(range, this.#dueBound(at)),
       count: (queue, by) => this.#count(queue, by),
       create: name => this.#create(name),
       forget: sequence => this.#forget(sequence),
@@ -375,15 +384,21 @@ export class OrderedTasks {
     return Math.min(at, this.#parts.horizon.reach)
   }
 
-  /** Returns true if an unread task may precede the sequence's first task, or may be its only task. Requests that task. */
-  #awaitsStoredTask(sequence: FifoSequence, first: SequenceEntry | undefined): boolean {
+  /** Returns the reader to wait for, if an unread task may precede the sequence's first task or may be its only task. */
+  #awaitedReader(sequence: FifoSequence, first: SequenceEntry | undefined): 'cursor' | 'scan' | undefined {
     const { scans, horizon } = this.#parts
     if (first !== undefined && scans.isSequenceRead(sequence, this.#dueBound(first.at)))
-      return !horizon.isScanned(sequence.range)
-    const isRequested = scans.requestSequence(sequence)
-    if (isRequested) this.#catchingUp.add(sequence)
-    else this.#catchingUp.delete(sequence)
-    return isRequested || first !== undefined
+      return horizon.isScanned(sequence.range) ? undefined : 'scan'
+    if (scans.cursorHasMore(sequence)) return 'cursor'
+    return first === undefined ? undefined : 'scan'
+  }
+
+  /** Requests the sequence's next tasks from its cursor. Returns false if the sequence must wait for admission. */
+  #request(sequence: FifoSequence): boolean {
+    if (!this.#reads.admit(sequence)) return false
+    this.#parts.scans.requestSequence(sequence)
+    this.#catchingUp.add(sequence)
+    return true
   }
 
   #activate(): void {
@@ -399,7 +414,14 @@ export class OrderedTasks {
       }
       const first = firstWaitingEntry(sequence)
       const hasRoom = sequence.active.length < ((first ?? sequence.level)?.width ?? 1)
-      if (hasRoom && this.#awaitsStoredTask(sequence, first)) {
+      const awaited = hasRoom ? this.#awaitedReader(sequence, first) : undefined
+      if (awaited === 'cursor') {
+        if (this.#request(sequence)) notRead.add(sequence)
+        continue
+      }
+      this.#reads.release(sequence)
+      if (awaited === 'scan') {
+        this.#catchingUp.delete(sequence)
         notRead.add(sequence)
         continue
       }
@@ -511,6 +533,7 @@ export class OrderedTasks {
 
   #forget(sequence: FifoSequence): void {
     this.#sequencesToAdvance.delete(sequence)
+    this.#reads.release(sequence)
     this.pager.forgotten(sequence)
     if (this.#sequences.get(sequence.key) === sequence) this.#sequences.delete(sequence.key)
     const ofRange = this.#sequencesByRange.get(sequence.range)

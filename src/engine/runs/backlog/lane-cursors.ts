@@ -38,7 +38,7 @@ import { timeOfEntry } from './queue-entry.ts'
 export interface LaneCursorsParts {
   readonly store: Pick<
     TaskStore<LiveRun>,
-    'shared' | 'counts' | 'rangeOf' | 'peek' | 'inMemory' | 'loadForEngine' | 'release' | 'memoryFreed'
+    'shared' | 'rangeOf' | 'peek' | 'inMemory' | 'loadForEngine' | 'release' | 'memoryFreed'
   >
   readonly clock: Pick<Clock, 'defer'>
   readonly owns: (range: number) => boolean
@@ -85,7 +85,7 @@ const KEYS_MAX = 512
 const OPENING_ROUNDS_MAX = 16
 /** Runs start earlier if all handlers and priorities are known, and this many lanes have been found. */
 const OPENING_LANES_MAX = 128
-/** Both scans slow down beyond this number of requests, because the queues that they find make further requests. */
+/** The skip scan slows down beyond this number of requests, because the queues that it finds make further requests. */
 const SCAN_REQUESTS_MAX = 2 * CONCURRENCY
 /** A slowed skip scan looks for further tenants in one of this many rounds. */
 const SLOW_SCAN_INTERVAL = 16
@@ -97,8 +97,6 @@ const CURSORS_MIN = 1024
 export class LaneCursors {
   /** When the catch-up began, in epoch ms. */
   readonly beganAt: number
-  /** False if the lane index was being rebuilt at that time. The cursors then read nothing. */
-  readonly hasIndex: boolean
   readonly #max: number
   readonly #pageMax: number
   readonly #parts: LaneCursorsParts
@@ -112,7 +110,6 @@ export class LaneCursors {
   #loadsMax: number
   #rounds: number
   #loop: Promise<void> | undefined
-  #round: Promise<void> | undefined
   #isStopped = false
   /** The scan has read all owned tasks that are due before this time. */
   scannedUntil = BEFORE_ALL_TIMES
@@ -128,15 +125,13 @@ export class LaneCursors {
     replaced: LaneCursors | undefined,
   ) {
     this.beganAt = beganAt
-    this.hasIndex = parts.store.counts.hasLaneIndex
     this.#max = Math.max(CURSORS_MIN, 2 * lanesMax)
     this.#pageMax = pageMax
     this.#loadsMax = Math.min(pageMax, CONCURRENCY)
     this.#parts = parts
     this.#rounds = replaced === undefined ? 0 : replaced.#rounds + 1
     this.#opened.promise.catch(() => undefined)
-    if (this.hasIndex) this.request(RUNNING_PREFIX, Number.POSITIVE_INFINITY)
-    else this.#opened.resolve()
+    this.request(RUNNING_PREFIX, Number.POSITIVE_INFINITY)
   }
 
   /** Resolves when runs may start. */
@@ -144,14 +139,9 @@ export class LaneCursors {
     return this.#opened.promise
   }
 
-  /** Returns a promise if the scan must wait, because each FIFO sequence that it finds stays in memory until its read. */
-  backpressure(): Promise<void> | undefined {
-    return this.#requested.sequenceCount > SCAN_REQUESTS_MAX ? this.#round : undefined
-  }
-
   /** True if further requests are ignored for the handlers and priorities that already have one. */
   get isOverloaded(): boolean {
-    return !this.hasIndex || this.#requested.size >= this.#max / 2
+    return this.#requested.size >= this.#max / 2
   }
 
   /** Returns true if all due tasks with this prefix have been adopted. */
@@ -191,7 +181,7 @@ export class LaneCursors {
 
   /** Requests the next tasks with this prefix. */
   request(prefix: ByteString, pages = 1): void {
-    if (!this.hasIndex || this.isExhausted(prefix)) return
+    if (this.isExhausted(prefix)) return
     if (this.isOverloaded && this.#requested.hasLevelOf(prefix)) return
     const cursor = this.#cursors.get(prefix) ?? this.#add(prefix, false)
     cursor.pagesLeft = Math.max(cursor.pagesLeft, pages)
@@ -249,8 +239,7 @@ export class LaneCursors {
       await new Promise<void>(resolve => clock.defer(resolve))
       if (this.isOpen) await (store.memoryFreed() ?? backpressure())
       if (this.#isStopped) return
-      this.#round = this.#runRound()
-      await this.#round
+      await this.#runRound()
       if (this.#isStopped) return
       this.#rounds++
       if (this.isOpen) this.#opened.resolve()

@@ -118,7 +118,7 @@ export class RecordCache {
       ...shared,
       weigh: parts.weigh,
       adopt: adoptNow,
-      cursors: () => this.#scans.cursorsOfLanes,
+      cursors: () => this.#scans.cursors,
     })
     this.#startDeadlines = new TimedReloads({ ...shared, adopt: adoptNow })
     this.#occurrenceChecks = new TimedReloads({ ...shared, adopt: record => this.#checkOccurrence(record) })

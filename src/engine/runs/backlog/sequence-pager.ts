@@ -20,8 +20,9 @@ import { type Page, type SequenceName, SequencePages, type SequencePagesParts } 
 interface SequencePagerParts extends SequencePagesParts {
   readonly store: Pick<TaskStore<LiveRun>, 'inMemory' | 'release' | 'writesBlockedBy'>
   readonly sequences: ReadonlyMap<string, FifoSequence>
-  /** Returns the sequences that may be able to activate a task. */
-  readonly toAdvance: () => Set<FifoSequence>
+  readonly advance: (sequence: FifoSequence) => void
+  /** Returns true if the sequence may be able to activate a task. */
+  readonly mustAdvance: (sequence: FifoSequence) => boolean
   readonly create: (name: SequenceName) => FifoSequence
   readonly forget: (sequence: FifoSequence) => void
   readonly admits: (record: LiveRecord, now: number) => boolean
@@ -254,11 +255,11 @@ export class SequencePager implements ListCompanion {
   }
 
   #finish(lookup: Lookup, page: Page | undefined): void {
-    const { store, create, forget, toAdvance, admits, adopt } = this.#parts
+    const { store, create, forget, advance, admits, adopt } = this.#parts
     this.#lookups.delete(lookup.key)
     const sequence = create(lookup)
     if (page !== undefined) this.pages.restore(sequence, page)
-    if (page?.mustAdvance === true) toAdvance().add(sequence)
+    if (page?.mustAdvance === true) advance(sequence)
     for (const change of [...lookup.loads.values(), ...lookup.changes]) change(sequence)
     for (const [id, now] of lookup.admissions) {
       const record = store.inMemory(id)
@@ -272,17 +273,17 @@ export class SequencePager implements ListCompanion {
 
   /** An empty sequence stays until it has advanced, because it may then request its next task from the lane index. */
   #isSpent(sequence: FifoSequence): boolean {
-    return isEmpty(sequence) && !this.#parts.toAdvance().has(sequence)
+    return isEmpty(sequence) && !this.#parts.mustAdvance(sequence)
   }
 
   #pageOut(): void {
-    const { lists, toAdvance, isComplete, forget } = this.#parts
+    const { lists, mustAdvance, isComplete, forget } = this.#parts
     const busyLists = lists.listsWithDeletions()
     for (const sequence of this.#candidates) {
       if (!this.#isOverLimit()) return
       const { key, range, active, waiting, tails, loading } = sequence
       if (tails.some(({ list }) => busyLists.has(list))) continue
-      const advanceAt = toAdvance().has(sequence) ? firstTimeOf(sequence) : undefined
+      const advanceAt = mustAdvance(sequence) ? firstTimeOf(sequence) : undefined
       // A sequence that can advance does so first. Otherwise it could move in and out forever.
       const isIdle =
         loading === 0 && !this.#pins.has(key) && (advanceAt === undefined || !isComplete(range, advanceAt))

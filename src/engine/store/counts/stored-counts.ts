@@ -18,7 +18,7 @@ import type { RetryingStore } from '../retrying-store.ts'
 interface Validity {
   /** From the store's metadata. It changes after a version before 0.5.0 has opened the store. */
   readonly summariesFrom: number | undefined
-  /** From the store's metadata. A mismatch invalidates only the lane index. */
+  /** From the store's metadata. It changes after a version up to 0.6.0 has opened the store. */
   readonly lanesFrom: number | undefined
   /** Joining a mesh changes the partitions. */
   readonly replicated: boolean
@@ -50,8 +50,6 @@ export class StoredCounts {
   readonly #rows = new Map<string, Row>()
   readonly #changedRows = new Set<Row>()
   readonly #freeNumbers: number[] = []
-  /** Whether the header states that the lane index is complete. */
-  coversLaneIndex = true
 
   constructor(validity: Validity) {
     this.#validity = validity
@@ -61,13 +59,10 @@ export class StoredCounts {
   async load(store: Pick<RetryingStore, 'getMany'>): Promise<boolean> {
     const { summariesFrom, lanesFrom, replicated } = this.#validity
     const [value, ...prefetched] = await store.getMany([COUNTS_HEADER_KEY, ...rowKeys(PREFETCHED_ROWS)])
-    if (value === undefined) {
-      this.coversLaneIndex = lanesFrom === 1
-      return summariesFrom === 1
-    }
+    if (value === undefined) return summariesFrom === 1 && lanesFrom === 1
     const header = tryParseChecksummedJson<Header>(value)
     if (header?.replicated !== replicated || header.summariesFrom !== summariesFrom) return false
-    if (header.states !== QUEUE_STATES.length) return false
+    if (header.lanesFrom !== lanesFrom || header.states !== QUEUE_STATES.length) return false
     const values =
       header.rows > PREFETCHED_ROWS
         ? await store.getMany(rowKeys(header.rows))
@@ -78,7 +73,6 @@ export class StoredCounts {
       if (row === undefined) this.#freeNumbers.push(number)
       else this.#rows.set(row[0], { number, name: row[0], cells: new Map(row[1]) })
     }
-    this.coversLaneIndex = header.lanesFrom === lanesFrom
     return true
   }
 
@@ -141,8 +135,7 @@ export class StoredCounts {
       this.#freeNumbers.push(number)
     }
     this.#changedRows.clear()
-    const lanesFrom = this.coversLaneIndex ? this.#validity.lanesFrom : undefined
-    const header: Header = { ...this.#validity, lanesFrom, states: QUEUE_STATES.length, rows }
+    const header: Header = { ...this.#validity, states: QUEUE_STATES.length, rows }
     ops.push({ type: 'put', key: COUNTS_HEADER_KEY, value: toChecksummedJson(header) })
   }
 }

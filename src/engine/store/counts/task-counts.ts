@@ -14,7 +14,6 @@ import { deadRunOf } from '../../../model/task/transitions.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import { deadLetterOf, putDeadLetter } from '../dead-letters/entry.ts'
 import { laneEntryOf, moveLaneEntry, tryDecodeStored } from '../indexes/lane-index.ts'
-import { LaneIndexBuilder } from '../indexes/lane-index-builder.ts'
 import { deadLetterKey, keysWithPrefix, OLD_CHECKPOINT_KEY } from '../keys.ts'
 import type { Memtable, Tombstone } from '../memtable.ts'
 import type { StoreMeta } from '../meta.ts'
@@ -30,6 +29,7 @@ import {
   queueStateOf,
 } from './group.ts'
 import { OverdueCounts } from './overdue-counts.ts'
+import type { RecountProgress } from './recount-progress.ts'
 import { INVALIDATE_COUNTS, StoredCounts } from './stored-counts.ts'
 
 interface HandlerCounts extends Record<QueueState, number> {
@@ -49,7 +49,6 @@ export class TaskCounts<R extends Run> {
   readonly #stored: StoredCounts
   /** The further queued runs of the recurring tasks that a backlog has evicted, by task ID. Startup loads all such tasks. */
   readonly #evictedRuns = new Map<string, { range: number; name: string; count: number }>()
-  #laneIndexBuilder: LaneIndexBuilder | undefined
 
   constructor(memory: Memtable<R>, { lanesFrom, summariesFrom }: StoreMeta) {
     this.#memory = memory
@@ -57,36 +56,15 @@ export class TaskCounts<R extends Run> {
   }
 
   /** Call this before the journal is replayed. `isDamaged` means that the store may have lost data. */
-  async open(store: RetryingStore, isDamaged: boolean): Promise<void> {
-    if (isDamaged || !(await this.#stored.load(store))) await this.#recount(store)
-    else if (!this.#stored.coversLaneIndex) this.#laneIndexBuilder = new LaneIndexBuilder(this.#memory)
-  }
-
-  /** False while the lane index is being rebuilt. It must not be read during that time. */
-  get hasLaneIndex(): boolean {
-    return this.#laneIndexBuilder === undefined
+  async open(store: RetryingStore, isDamaged: boolean, progress: RecountProgress): Promise<void> {
+    if (isDamaged || !(await this.#stored.load(store))) await this.#recount(store, progress)
   }
 
   /**
-   * Builds one page of the lane index. No flush may overlap this call. Only the last step marks the index as complete, so
-   * the next startup repeats an interrupted build.
+   * Rebuilds the counts and both indexes from the records. The counts are invalid from the first write to the last, so the
+   * next startup repeats an interrupted recount.
    */
-  async buildLaneIndexStep(
-    store: Pick<RetryingStore, 'cursor' | 'write'>,
-    syncJournal: () => Promise<void>,
-  ): Promise<void> {
-    if ((await this.#laneIndexBuilder?.step(store)) !== true) return
-    const ops: StoreOp[] = [{ type: 'del', key: OLD_CHECKPOINT_KEY }]
-    this.#stored.coversLaneIndex = true
-    this.#stored.takeOps(ops)
-    // The counts may include the deletion of a range, which replay must repeat.
-    await syncJournal()
-    await store.write(ops, false)
-    this.#laneIndexBuilder = undefined
-  }
-
-  /** The counts are invalid from the first write to the last, so the next startup repeats an interrupted recount. */
-  async #recount(store: RetryingStore): Promise<void> {
+  async #recount(store: RetryingStore, progress: RecountProgress): Promise<void> {
     await store.write([INVALIDATE_COUNTS, { type: 'del', key: OLD_CHECKPOINT_KEY }], true)
     await store.clear(keysWithPrefix('b'))
     await store.clear(keysWithPrefix('f'))
@@ -99,10 +77,11 @@ export class TaskCounts<R extends Run> {
         if (record !== undefined) this.put(record, ops)
       }
       if (ops.length > 0) await store.write(ops.splice(0), false)
+      progress.add(page.length)
     }
-    this.#stored.coversLaneIndex = true
     this.#stored.takeOps(ops)
     await store.write(ops, false)
+    progress.finish()
   }
 
   // --- reading

@@ -67,8 +67,6 @@ export class IndexFlusher<R extends Run> {
   readonly #parts: IndexFlusherParts<R>
   readonly #out = new ByteWriter(4096)
   #flushInFlight: Promise<void> | undefined
-  /** True if the latest flush only builds the lane index. */
-  #isOnlyBuilding = false
   #stopped = false
   #isReplaying = false
   #recordsBeingWritten: Set<TaskRecord<R>> = new Set()
@@ -115,11 +113,9 @@ export class IndexFlusher<R extends Run> {
 
   /** Starts a flush if one is due and none is running. */
   start(): void {
-    const { clearing, history, journal, counts } = this.#parts
+    const { clearing, history, journal } = this.#parts
     if (this.#flushInFlight !== undefined || this.#stopped || journal.hasFailed) return
-    const isDue = clearing.isDue || history.needsFlush || this.#nextSegment() !== undefined
-    if (!isDue && counts.hasLaneIndex) return
-    this.#isOnlyBuilding = !isDue
+    if (!clearing.isDue && !history.needsFlush && this.#nextSegment() === undefined) return
     this.#flushInFlight = this.#run()
       .catch((error: unknown) => {
         if (this.#stopped && isTransientStoreError(error)) return
@@ -147,10 +143,9 @@ export class IndexFlusher<R extends Run> {
     return segment !== undefined && isSegmentApplied(segment.number) ? segment : undefined
   }
 
-  /** Resolves when no flush is running. It waits for at most one further step of the lane index, which changes no record. */
+  /** Resolves when no flush is running. */
   async idle(): Promise<void> {
-    if (this.#isOnlyBuilding) await this.#flushInFlight
-    while (this.#flushInFlight !== undefined && !this.#isOnlyBuilding) await this.#flushInFlight
+    while (this.#flushInFlight !== undefined) await this.#flushInFlight
   }
 
   /** Prevents further chunks from being written. */
@@ -160,9 +155,7 @@ export class IndexFlusher<R extends Run> {
 
   /** Flushes a single segment. */
   async #run(): Promise<void> {
-    const { unflushed, counts, store } = this.#parts
-    if (!counts.hasLaneIndex) await counts.buildLaneIndexStep(store, () => this.#drainJournal())
-    if (this.#isOnlyBuilding) return
+    const { unflushed } = this.#parts
     if (this.#parts.history.needsFlush && !this.#parts.clearing.isDue) await this.#writeHistoryEarly()
     await this.#clearDeletedRanges()
     const segment = this.#nextSegment()

@@ -1,12 +1,10 @@
 import { expect, test } from 'vitest'
 import { findWrongLaneEntries } from '../../../../sim/count-scan.ts'
-import { below, pickOf, SeededRandom } from '../../../../sim/seeded-random.ts'
 import { groupOf } from '../../../../src/engine/store/counts/group.ts'
 import { INVALIDATE_COUNTS } from '../../../../src/engine/store/counts/stored-counts.ts'
 import { countsRowKey, META_KEY, taskKey } from '../../../../src/engine/store/keys.ts'
 import { encodeMeta, readJournalStart } from '../../../../src/engine/store/meta.ts'
 import { NO_TASKS, type QueueCounts } from '../../../../src/model/task/controls/queues.ts'
-import { fill, removeLaneIndex, restart, started } from '../../../node/backlog-fixture.ts'
 import { listed, NodeFixture } from '../../../node/fixture.ts'
 import { Crashed, OPTIONS, StoreFixture } from '../fixture.ts'
 import { IDS, MeshWorld } from '../mesh-model.ts'
@@ -81,13 +79,6 @@ async function openWithKill(bed: StoreFixture, n: number, repair = false): Promi
   if (bed.isAlive) return false
   await bed.open()
   return true
-}
-
-async function buildLaneIndex(bed: StoreFixture): Promise<void> {
-  while (bed.isAlive && !bed.tasks.counts.hasLaneIndex) {
-    bed.tasks.flush()
-    await bed.clock.advanceBy(10)
-  }
 }
 
 async function flushAll(bed: StoreFixture): Promise<void> {
@@ -221,62 +212,14 @@ test('the lane index is rebuilt after version 0.6.0 has changed the store, despi
     await closeAsEarlierRelease(bed, { lanesFrom: undefined })
     await bed.overwrite(missing, undefined)
     await bed.overwrite(Uint8Array.of(...missing, 120), Uint8Array.of(0))
-    await bed.open()
-    expect(bed.tasks.counts.hasLaneIndex).toBe(false)
-    n++
-    let writes = 0
-    bed.onWrite = () => {
-      if (++writes === n) queueMicrotask(() => bed.crash({ powerCut: n % 2 === 0 }))
-    }
-    await buildLaneIndex(bed)
-    bed.onWrite = () => undefined
-    wasKilled = !bed.isAlive
-    if (wasKilled) await bed.open()
-    await buildLaneIndex(bed)
+    wasKilled = await openWithKill(bed, ++n)
     await expectExact(bed, `write ${n}`)
     expect(await bed.dump('l')).toHaveLength(1500)
     await bed.close()
+    bed.onWrite = (_, __, ops) => expect(ops).not.toContain(INVALIDATE_COUNTS)
     await bed.open()
-    expect(bed.tasks.counts.hasLaneIndex).toBe(true)
   }
   expect(n).toBeGreaterThan(5)
-})
-
-test('a reader that waits for the flushes does not wait for the whole lane index', async () => {
-  const bed = await started()
-  await fill(bed, Array(10_000).fill({ after: '1d' }))
-  await bed.clock.advanceBy(15_000)
-  await restart(bed, 'shutdown', 0, removeLaneIndex)
-  const { store } = bed.engine.storage
-  await bed.done(store.flushesIdle())
-  expect(store.counts.hasLaneIndex).toBe(false)
-  await bed.clock.advanceBy(5000)
-  expect([store.counts.hasLaneIndex, findWrongLaneEntries(store, bed.disk)]).toEqual([true, []])
-  await bed.stop()
-})
-
-test.each([1, 2, 3])('tasks can change while the lane index is rebuilt (seed %i)', async seed => {
-  const [bed, random] = [new StoreFixture(), new SeededRandom(seed)]
-  await bed.open()
-  const driver = new TaskDriver(bed)
-  for (let i = 0; i < 4000; i++) driver.carryOut('create', `t${i}`, false, 0)
-  await flushAll(bed)
-  await closeAsEarlierRelease(bed, { lanesFrom: undefined })
-  await bed.open()
-  bed.disk.latencyMs = () => 1 + 4 * random.float()
-  let rounds = 0
-  for (; !bed.tasks.counts.hasLaneIndex; rounds++) {
-    const ids = Array.from({ length: 50 }, () => `t${below(random, 5000)}`)
-    await bed.run(bed.tasks.load(ids))
-    for (const id of ids)
-      for (const verb of pickOf(random, SCRIPTS)) new TaskDriver(bed).carryOut(verb, id, false, 0)
-    bed.tasks.journal.closeSegment()
-    bed.tasks.flush()
-    await bed.clock.advanceBy(1)
-  }
-  expect(rounds).toBeGreaterThan(3)
-  await flushAll(bed)
-  await expectExact(bed)
 })
 
 test('the counts of many handlers survive a restart, a corrupt row and joining a mesh', async () => {
