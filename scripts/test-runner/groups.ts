@@ -14,7 +14,7 @@ export interface Group {
 export const GROUPS: readonly Group[] = [
   { name: 'mongodb', short: ['test/conformance/mongodb*'], rest: ['test/**/mongodb*', 'crash:mongodb*'] },
   { name: 'etcd', short: ['test/conformance/etcd*'], rest: ['test/**/etcd*', 'crash:etcd*'] },
-  { name: 'cassandra', short: ['test/released/databases.*'], rest: ['test/**/cassandra*'] },
+  { name: 'cassandra', short: ['test/released/0.3.0/databases.*'], rest: ['test/**/cassandra*'] },
   {
     name: 'zookeeper',
     short: ['test/**/zookeeper-format.*'],
@@ -63,7 +63,11 @@ export const GROUPS: readonly Group[] = [
     rest: ['test/model/task/schedule/**/*.long.test.ts'],
   },
   { name: 'browser', short: ['browser:{nodes,queues}'], rest: ['browser:*'] },
-  { name: 'older-apis', short: ['released:core'], rest: ['released:*', 'test/soak/backlog-upgrade.*'] },
+  {
+    name: 'older-releases',
+    short: ['released:core'],
+    rest: ['released:*', 'test/released/0.[1-4].*/*', 'test/soak/backlog-upgrade.*'],
+  },
   {
     name: 'workflow-deploys',
     short: ['test/testing/steps-deploys.*'],

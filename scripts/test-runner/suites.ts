@@ -42,8 +42,8 @@ const TEST_FILES = globSync('{test,examples}/**/*.test.ts', { cwd: ROOT, exclude
   .map(file => file.replaceAll(sep, '/'))
   .map(file => ({ file, step: stepOf(file), parts: stepOf(file) === 'unit' ? ['quick'] : partsOf(file) }))
 
-/** The data of every release, all checks of the latest release, and the short checks of the older APIs. */
-const CORE_RELEASED_CHECKS = 'data released-5 rejection http types testing'
+/** All checks of the latest release, and the data of the release before it. */
+const CORE_RELEASED_CHECKS = '0.6.1 0.5.0'
 
 const WINE_TOOLS = ['wine', 'ld', 'unshare', 'ip']
 const ZOOKEEPER_JAR = '/usr/share/java/zookeeper.jar'
@@ -76,7 +76,7 @@ export function stepsOf(parts: readonly string[]): Step[] {
     ...testFiles('pack', '--maxWorkers=2'),
     ...long(
       released('released:core', CORE_RELEASED_CHECKS),
-      released('released:older-apis', `--except ${CORE_RELEASED_CHECKS}`),
+      released('released:older', `--except ${CORE_RELEASED_CHECKS}`),
       script('windows:checks', 'test/windows/main.ts', WINE_TOOLS),
       script('windows:unit', 'test/windows/main.ts --unit', WINE_TOOLS),
       script('terminal', 'test/terminal/main.ts', ['tmux']),

@@ -1,10 +1,10 @@
 /**
- * Data directories in earlier formats must open without loss. test/released covers format 1.
+ * Data directories in earlier formats must open without loss. The archives are in test/released.
  *
- * formats/format-2.tgz comes from a killed process of the first version with that format. It contains an early message,
+ * format-2.tgz comes from a killed process of the first version with that format. It contains an early message,
  * and runs that wait for a message, for an unhandled child task and for the year 2050.
  *
- * formats/lane-index.tgz comes from a closed node of the first version with a lane index. Its 24 tasks differ in handler,
+ * lane-index.tgz comes from a closed node of the first version with a lane index. Its 24 tasks differ in handler,
  * tenant, priority, due time and `inOrder`. Never regenerate these archives.
  */
 
@@ -26,7 +26,12 @@ beforeEach(() => {
 afterEach(() => rmSync(scratch, { recursive: true, force: true }))
 
 test.runIf(isPosix)('workflow runs stored in format 2 resume without repeating steps', async () => {
-  execFileSync('tar', ['-xzf', join(import.meta.dirname, 'formats', 'format-2.tgz'), '-C', scratch])
+  execFileSync('tar', [
+    '-xzf',
+    join(import.meta.dirname, '../released/0.2.0/data/format-2.tgz'),
+    '-C',
+    scratch,
+  ])
   const again: string[] = []
   const once = (name: string) => (): void => void again.push(name)
   await using node = await createNode({
@@ -62,7 +67,12 @@ test.runIf(isPosix)('workflow runs stored in format 2 resume without repeating s
 })
 
 test.runIf(isPosix)('a stored lane index has the keys that this version computes for its tasks', async () => {
-  execFileSync('tar', ['-xzf', join(import.meta.dirname, 'formats', 'lane-index.tgz'), '-C', scratch])
+  execFileSync('tar', [
+    '-xzf',
+    join(import.meta.dirname, '../released/0.6.1/data/lane-index.tgz'),
+    '-C',
+    scratch,
+  ])
   const dataDir = join(scratch, 'lane-index')
   const db = new ClassicLevel<Buffer, Buffer>(join(dataDir, 'db'), {
     keyEncoding: 'buffer',

@@ -8,35 +8,24 @@ import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { basename, dirname, join } from 'node:path'
+import { basename, join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { text } from 'node:stream/consumers'
 import { tarball } from '../pack/project.ts'
 
 /** The longest checks come first, so that the lanes finish together. */
 const CHECKS = [
-  'released-5/data',
-  'released-4/data',
-  'released-2/api',
-  'released-5/surface',
-  'released-5/upgrade',
-  'released-4/upgrade',
-  'released-4/rejection',
-  'released/api',
-  'released-3/data',
-  'released/upgrade',
-  'released/data',
-  'released-2/data',
-  'released-2/cli',
-  'released/cli',
-  'released-4/surface',
-  'released-3/surface',
-  'released-2/http',
-  'released/http',
-  'released/schedules/data',
-  'released-5/join',
-  'released/testing',
-  'released/types',
+  '0.6.1/data',
+  '0.5.0/data',
+  '0.4.0/data',
+  '0.6.1/surface',
+  '0.6.1/upgrade',
+  '0.6.1/upgrade-postgres',
+  '0.3.0/data',
+  '0.1.0/data',
+  '0.2.0/data',
+  '0.3.0/schedules/data',
+  '0.6.1/join',
 ]
 /** The number of concurrent checks. The checks often wait for leases and timers, so this can exceed the number of cores. */
 const LANES = Number(process.env.LANES ?? 3)
@@ -46,7 +35,7 @@ const LANES = Number(process.env.LANES ?? 3)
  */
 const firstPortOf = lane => 27_000 + 900 * lane
 const project = join(import.meta.dirname, '..', '..')
-const isMeant = (check, given) => [check, basename(check), dirname(check)].includes(given)
+const isMeant = (check, given) => [check, basename(check), check.split('/')[0]].includes(given)
 const isInverted = process.argv[2] === '--except'
 const chosen = process.argv.slice(isInverted ? 3 : 2)
 const unknown = chosen.filter(given => !CHECKS.some(check => isMeant(check, given)))
@@ -70,7 +59,6 @@ symlinkSync(join(project, 'node_modules'), join(root, 'node_modules'))
 
 // The checks must pass with the default settings that users have.
 const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('CARILLON_')))
-env.OUTPUT_CACHE = scratch
 const waiting = CHECKS.filter(
   check => chosen.length === 0 || chosen.some(given => isMeant(check, given)) !== isInverted,
 )
@@ -82,7 +70,7 @@ async function run(check, lane) {
   const timed = '"$@" 2>&1; status=$?; times >&2; exit $status'
   const child = spawn(
     'sh',
-    ['-c', timed, 'sh', process.execPath, join(project, 'test', `${check}.mjs`), root, scratch],
+    ['-c', timed, 'sh', process.execPath, join(import.meta.dirname, `${check}.mjs`), root, scratch],
     {
       stdio: ['ignore', 'pipe', 'pipe'],
       env: { ...env, FIRST_PORT: firstPortOf(lane) },

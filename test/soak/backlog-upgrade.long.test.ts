@@ -1,4 +1,4 @@
-/** A rolling upgrade from 0.5.0 loses no task of a backlog that exceeds the memory budget, although processes are killed. */
+/** A rolling upgrade from 0.6.1 loses no task of a backlog that exceeds the memory budget, although processes are killed. */
 
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -36,7 +36,7 @@ async function start(entry, dir, options) {
 
 async function upgrade(optionsOf) {
   const dir = mkdtempSync(join(process.env.TEST_RUN_DIRECTORY, 'backlog-upgrade-'))
-  const released = releasedPackage(dir, 'released-5/data/package.tgz')
+  const released = releasedPackage(dir)
   writeFileSync(join(dir, 'ran'), '')
   const ran = () => new Set(readFileSync(join(dir, 'ran'), 'utf8').split('\n').slice(0, -1)).size
   const nodes = await Promise.all([0, 1, 2].map(i => start(released, dir, optionsOf(i, dir))))

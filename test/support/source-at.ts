@@ -36,9 +36,9 @@ export function packageAt(commit: string): string {
   return join(cwd, 'dist/index.js')
 }
 
-/** Unpacks the package of a release into `dir`, and returns its entry file. `archive` is relative to the test folder. */
-export function releasedPackage(dir: string, archive: string): string {
-  execFileSync('tar', ['-xzf', join(ROOT, 'test', archive), '-C', dir])
+/** Unpacks the package of version 0.6.1 into `dir`, and returns its entry file. */
+export function releasedPackage(dir: string): string {
+  execFileSync('tar', ['-xzf', join(ROOT, 'test/released/0.6.1/package.tgz'), '-C', dir])
   symlinkSync(join(ROOT, 'node_modules'), join(dir, 'package/node_modules'))
   return join(dir, 'package/dist/index.js')
 }

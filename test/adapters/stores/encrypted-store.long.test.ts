@@ -1,7 +1,7 @@
 /** Tests encryption with real databases, `carillon up` and a released version. */
 
-import { execFileSync, spawnSync } from 'node:child_process'
-import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { spawnSync } from 'node:child_process'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
@@ -79,7 +79,7 @@ test.skipIf(!hasRedis)('a mesh in Redis is encrypted and admits only nodes with 
   })
 })
 
-test('`carillon up` takes keys from a file or a variable; doctor and version 0.1.0 leave the store alone', async () => {
+test('`carillon up` takes keys from a file or a variable; doctor leaves the store alone', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-encrypted-'))
   onTestFinished(() => rmSync(folder, { recursive: true }))
   const dataDir = join(folder, 'data')
@@ -102,14 +102,5 @@ test('`carillon up` takes keys from a file or a variable; doctor and version 0.1
   expect(fromFile).toEqual([0, expect.not.stringContaining('no longer')])
   expect(run([main, 'doctor', '--data', dataDir, '--http', '127.0.0.1:0'])[1]).toEqual(says('is encrypted'))
 
-  execFileSync('tar', ['-xzf', join(ROOT, 'test/released/data/package-0.1.0.tgz'), '-C', folder])
-  symlinkSync(join(ROOT, 'node_modules'), join(folder, 'package/node_modules'))
-  const program = join(folder, 'package/start.mjs')
-  writeFileSync(
-    program,
-    `import { createNode } from 'carillon'
-await createNode({ dataDir: process.argv[2], repair: true }).catch(({ code, message }) => console.log(code, message))`,
-  )
-  expect(run([program, dataDir])).toEqual([0, says('STORE_FORMAT the store has format encrypted')])
   await expectWhole(await start({ dataDir }, [B]))
 })

@@ -108,8 +108,8 @@ test.each(['SIGTERM', 'SIGKILL'] as const)(
 test.each([
   ['client', 'SIGTERM'],
   ['mesh', 'SIGKILL'],
-] as const)('with a %s of version 0.5.0, a rolling restart by %s repeats no run', async (side, signal) => {
-  const released = releasedPackage(dir, 'released-5/data/package.tgz')
+] as const)('with a %s of version 0.6.1, a rolling restart by %s repeats no run', async (side, signal) => {
+  const released = releasedPackage(dir)
   const client = await (side === 'client' ? start(NEW, released) : start(released, NEW))
   const ids = await restartAll(client, signal, 5000, GUARANTEES)
   expect(happened('began')).toEqual(ids)

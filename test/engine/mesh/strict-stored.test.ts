@@ -17,7 +17,7 @@ import { StrictFixture } from './strict-fixture.ts'
 const bytesOf = (text: string) => new Uint8Array(Buffer.from(text, 'base64'))
 
 test('a mesh finishes the commits that were in flight when its data was stored', async () => {
-  const file = readFileSync(new URL('data/strict-commits.json.gz', import.meta.url))
+  const file = readFileSync(new URL('../../released/0.4.0/data/strict-commits.json.gz', import.meta.url))
   const disks = JSON.parse(gunzipSync(file).toString()) as Array<Array<[string, string]>>
   const bed = new StrictFixture(3, { routed: true })
   onTestFinished(() => bed.stop())

@@ -1,7 +1,7 @@
 /**
  * Opens copies of a release's archives with the package under test. Everything must be there, and waiting runs must finish.
  *
- *     node test/released-N/data.mjs PATH-TO-PACKAGE-ROOT SCRATCH-DIR
+ *     node test/released/VERSION/data.mjs PATH-TO-PACKAGE-ROOT SCRATCH-DIR
  *
  * Each case runs in its own process, with the clock set to shortly after the data was written, or 400 days later.
  * Today's date does not matter.
@@ -52,8 +52,10 @@ const DEFAULTS = {
   hasAdditions: true,
   /** The sources that keep the progress of `when`. */
   sourcesWithWhen: ['store', 'backup'],
-  /** The names that the release used for a flag, an option and a task. */
-  names: { force: '--force', ignoreStepChanges: 'ignoreStepChanges', interrupted: 'interrupted' },
+  /** The name of the task that was running when the node was killed. */
+  interrupted: 'interrupted',
+  /** Whether the backups have the steps of the finished run of `hosts`. */
+  backupsHaveSteps: true,
   /** Further options of the node with this index. A standalone node also gets the name of its archive. */
   nodeOptions: () => ({}),
   postgresOptions: {},
@@ -119,7 +121,7 @@ async function openAll({ script, cases, extension, soonMs, hasShortLines }) {
 }
 
 async function openOne(release, [kind, end, after, source], folder) {
-  const { hasAdditions, hasOwnGroup, names, nodeOptions } = release
+  const { hasAdditions, hasOwnGroup, interrupted, nodeOptions } = release
   const isEncrypted = release.isEncrypted(kind, end)
   const keepsWhen = release.sourcesWithWhen.includes(source)
   const { createNode } = await load()
@@ -146,7 +148,7 @@ async function openOne(release, [kind, end, after, source], folder) {
     const words =
       source === 'backup'
         ? ['restore', join(folder, 'backup.carillon'), '--yes']
-        : ['schedule', '--file', join(folder, 'export.jsonl'), names.force]
+        : ['schedule', '--file', join(folder, 'export.jsonl'), '--force']
     await carillon(words, nodes[0].http.url)
   } else if (kind === 'postgres') {
     const options = { ...common, store: process.env.STORE, listen: 'database', ...release.postgresOptions }
@@ -253,8 +255,7 @@ async function openOne(release, [kind, end, after, source], folder) {
       )
       // Backups and exports omit `lastRun`. An export also omits the finished runs.
       if (source !== 'store') delete task.lastRun
-      // The backups of version 0.5.0 lack the steps of this finished run.
-      if (source === 'backup' && id === 'hosts')
+      if (source === 'backup' && id === 'hosts' && !release.backupsHaveSteps)
         for (const run of runs)
           if (run.endedAt !== null) for (const field of ['steps', 'children']) delete run[field]
       if (!keepsWhen) delete task.waitsFor
@@ -321,11 +322,11 @@ async function openOne(release, [kind, end, after, source], folder) {
       const isHeld = async () =>
         (await node.runs('held:as-it-is')).some(({ state, held }) => state === 'waiting' && held)
       await until(isHeld, 'the run is held')
-      await node.retry('held:as-it-is', { [names.ignoreStepChanges]: true })
+      await node.retry('held:as-it-is', { ignoreStepChanges: true })
       same(await resultOf('held:as-it-is'), ['new', 'went'])
     } finally {
       const did = step => done.push(step)
-      deploy(handlersOf('last', did, names.interrupted))
+      deploy(handlersOf('last', did, interrupted))
       if (hasAdditions) deploy(newHandlersOf('last', did))
     }
     same(await resultOf('held'), ['old', 'went'])
@@ -378,10 +379,10 @@ async function openOne(release, [kind, end, after, source], folder) {
 
   if (end === 'killed')
     group('an interrupted exactly-once run ends once', async () => {
-      same(await resultOf(names.interrupted), hashOf(LARGE.slice(0, 1000)))
-      doneAgain(`${names.interrupted} fetch`)
+      same(await resultOf(interrupted), hashOf(LARGE.slice(0, 1000)))
+      doneAgain(`${interrupted} fetch`)
       const followUps = await until(async () => {
-        const tasks = await tasksOf({ tag: names.interrupted })
+        const tasks = await tasksOf({ tag: interrupted })
         return tasks.length > 0 && tasks
       }, 'its follow-up is there')
       fits(followUps, [{ payload: 'last', nextAt: FAR }], 'its follow-ups')

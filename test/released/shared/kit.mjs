@@ -105,6 +105,10 @@ export function same(value, wanted, at = 'value') {
   if (!isDeepStrictEqual(value, wanted)) throw new Error(`${at} is ${shown(value)}, not ${shown(wanted)}`)
 }
 
+export function ok(value, what) {
+  if (!value) throw new Error(`it does not hold: ${what}`)
+}
+
 const taken = new Set()
 /** A free loopback address with one of the 900 ports from FIRST_PORT. main.mjs explains the ranges. */
 export async function freeAddress() {
@@ -120,9 +124,9 @@ export async function freeAddress() {
   }
 }
 
-/** Unpacks and imports the package of the release whose checks are in `folder`. */
-export function loadReleased(folder) {
-  execFileSync('tar', ['-xzf', join(folder, 'data', 'package.tgz'), '-C', scratch])
+/** Unpacks the package of the baseline release, and returns its root. */
+export function unpackBaseline() {
+  execFileSync('tar', ['-xzf', join(import.meta.dirname, '../0.6.1/package.tgz'), '-C', scratch])
   symlinkSync(join(root, 'node_modules'), join(scratch, 'package', 'node_modules'))
-  return load(join(scratch, 'package', 'dist', 'index.js'))
+  return join(scratch, 'package')
 }

@@ -1,11 +1,11 @@
 /**
  * Fails if a public name in a release's surface.json is gone from the package. Additions and changed prose are allowed.
  *
- *     node test/released-N/surface.mjs PATH-TO-PACKAGE-ROOT SCRATCH-DIR [--write]
+ *     node test/released/VERSION/surface.mjs PATH-TO-PACKAGE-ROOT SCRATCH-DIR [--write]
  */
 
 import { execFileSync } from 'node:child_process'
-import { readdir, readFile, rename, writeFile } from 'node:fs/promises'
+import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import {
   carillon,
@@ -71,20 +71,9 @@ const outputLines = (program, args, cwd) =>
 
 // ---------------------------------------------------------------------------------------------------------- command line
 
-/** Runs a command whose output depends only on the package. Checks with the same OUTPUT_CACHE folder run it only once. */
-async function staticOutput(words) {
-  const file = join(process.env.OUTPUT_CACHE ?? scratch, `output-${encodeURIComponent(words.join(' '))}`)
-  const cached = await readFile(file, 'utf8').catch(() => undefined)
-  if (cached !== undefined) return cached
-  const output = await carillon(words)
-  await writeFile(`${file}.${process.pid}`, output)
-  await rename(`${file}.${process.pid}`, file)
-  return output
-}
-
 const completions = async (...words) =>
-  matches(await staticOutput(['complete', '--', ...words, '']), /^(\S+)\t/gm)
-const helpOf = name => staticOutput([...name.split(' '), '--help']).catch(() => '')
+  matches(await carillon(['complete', '--', ...words, '']), /^(\S+)\t/gm)
+const helpOf = name => carillon([...name.split(' '), '--help']).catch(() => '')
 /** The command that a help text is for: the words between `carillon` and the first argument. */
 const subjectOf = help => /\bcarillon((?: [a-z][\w-]*)*)/.exec(help)?.[1].trim()
 
@@ -263,7 +252,7 @@ const variables = async () =>
 async function codes() {
   const literals = new Set(matches(await builtCode(), /["'`]([A-Za-z][\w-]*)(?=["'`])/g))
   if (!isWriting) return [...literals]
-  const reasons = /^\| `verdict` \|[\s\S]*?\n## /m.exec(await textOf('docs', 'explain.md'))[0]
+  const reasons = /^\| `verdict` \|.*\n(?:\|.*\n)+/m.exec(await textOf('docs', 'explain.md'))[0]
   const documented = matches(await textOf('docs', 'errors.md'), /^### ([A-Z_]+)$/gm)
   return [...documented, ...matches(reasons, /`([a-z][a-z-]+)`/g)].filter(
     code => literals.has(code) && code !== 'verdict',

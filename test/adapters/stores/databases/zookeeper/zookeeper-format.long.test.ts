@@ -1,4 +1,4 @@
-/** Opens and changes the znodes of the first stored format (test/released/data/make-zookeeper.ts). */
+/** Opens and changes the znodes of the first stored format (test/released/0.5.0/data/make-zookeeper.ts). */
 
 import { readFileSync } from 'node:fs'
 import { gunzipSync } from 'node:zlib'
@@ -11,7 +11,7 @@ interface Fixture {
   readonly znodes: ReadonlyArray<{ readonly path: string; readonly data: string }>
 }
 
-const FILE = new URL('../../../../released/data/zookeeper.json.gz', import.meta.url)
+const FILE = new URL('../../../../released/0.5.0/data/zookeeper.json.gz', import.meta.url)
 
 test.runIf(hasZooKeeper)('stored znodes open with all their tasks, and can be changed', async () => {
   const { tasks, znodes } = JSON.parse(gunzipSync(readFileSync(FILE)).toString()) as Fixture
