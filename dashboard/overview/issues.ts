@@ -96,7 +96,7 @@ export function findIssues({
 }
 
 function statusIssues(status: StatusView, now: number): Issue[] {
-  const { withoutWorker, takesWork, refusal } = status
+  const { withoutWorker, ready, refusal } = status
   const issues = [
     ...freezeIssues(status, now),
     ...pauseIssues(status, now),
@@ -104,7 +104,7 @@ function statusIssues(status: StatusView, now: number): Issue[] {
     ...replayMismatchIssues(status),
     ...processIssues(status, now),
   ]
-  if (!takesWork)
+  if (!ready)
     issues.push({
       key: 'work',
       isBad: true,

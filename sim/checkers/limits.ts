@@ -12,7 +12,7 @@ export const finalStateChecker: Checker = {
       const { queued, running } = status.runs
       if (queued > 100) fail(`${queued} runs are still queued after recovery`)
       if (running > 200) fail(`${running} attempts are still in flight after recovery`)
-      if (!status.takesWork) fail('the node is not ready after recovery')
+      if (!status.ready) fail('the node is not ready after recovery')
       for (const { name, waiting } of status.withoutWorker)
         fail(`${waiting} runs of ${name} wait for a worker, although one is connected`)
     }

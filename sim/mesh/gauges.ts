@@ -16,7 +16,7 @@ export interface NodeSample extends ResourceUsage {
   readonly node: number
   readonly queued: number
   readonly running: number
-  readonly takesWork: boolean
+  readonly ready: boolean
   /** Handlers with waiting runs and no worker. */
   readonly withoutWorker: readonly string[]
 }
@@ -37,14 +37,14 @@ export async function sampleNode(
   const answer = await new EngineLink(node, channel, fault).query({ method: 'status' })
   channel.close()
   if (answer === undefined) return undefined
-  const { runs, takesWork, withoutWorker } = answer.status
+  const { runs, ready, withoutWorker } = answer.status
   const names = withoutWorker.map(({ name }) => name)
   return {
     ...held,
     ...runs,
     at: clientProcess.clock.monotonic(),
     node: node.number,
-    takesWork,
+    ready,
     withoutWorker: names,
   }
 }

@@ -98,14 +98,6 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
     })
   }
 
-  page<AppRequest>(options?: DashboardOptions<AppRequest>): DashboardHandler<AppRequest> {
-    return this.dashboard(options)
-  }
-
-  closePages(): void {
-    this.closeDashboard()
-  }
-
   closeDashboard(): void {
     this.#isDashboardClosed = true
     for (const api of this.#mountedDashboards) api.close()

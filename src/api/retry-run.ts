@@ -6,12 +6,12 @@ import { parseRunId } from '../model/task/ids/ids.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { checkId } from '../model/task/options/validate.ts'
 import type { Precondition } from '../model/wire/bulk.ts'
-import type { CallResponses } from '../model/wire/calls.ts'
+import type { CallRequest, CallResponses } from '../model/wire/calls.ts'
 import { checkedCallOptions } from './calls/call-options.ts'
 import type { CallSender } from './calls/call-sender.ts'
 import { serializeValue } from './client-calls.ts'
 import type { CallOptions, RetryChange, RetryPlan, RetryRunOptions } from './contracts/common-calls.ts'
-import { changesPayload, ignoresStepChanges } from './contracts/retry.ts'
+import { changesPayload } from './contracts/retry.ts'
 import type { HandlerRegistry } from './handlers/handler-registry.ts'
 import type { ChangeOptions } from './types.ts'
 
@@ -25,7 +25,6 @@ const RETRY_OPTIONS = [
   'merge',
   'from',
   'ignoreStepChanges',
-  'asItIs',
   'dryRun',
   'signal',
   'requestId',
@@ -86,7 +85,6 @@ export async function sendRetry(
 export function checkRetryOptions({
   from,
   ignoreStepChanges,
-  asItIs,
   dryRun,
   payload,
   merge,
@@ -97,7 +95,7 @@ export function checkRetryOptions({
     })
   if (from !== undefined && (typeof from !== 'string' || from === ''))
     throw invalid('from', from, 'the name of a step')
-  for (const [field, flag] of Object.entries({ ignoreStepChanges, asItIs, dryRun }))
+  for (const [field, flag] of Object.entries({ ignoreStepChanges, dryRun }))
     if (flag !== undefined && typeof flag !== 'boolean') throw invalid(field, flag, 'true or false')
 }
 
@@ -106,13 +104,14 @@ interface CorrectedPayload {
   readonly isOldOwner: boolean
 }
 
+type StepFields = Pick<CallRequest<'retry'>, 'from' | 'asItIs'>
+
 const NO_PAYLOAD = { payload: undefined }
 /** No task meets this precondition. */
 const NO_TASK: Precondition = { createdAt: 0, revision: 0 }
 
 /** The wire format calls the second option `asItIs`. */
-function stepFieldsOf(change: RetryChange): Pick<RetryChange, 'from' | 'asItIs'> {
-  const [from, asItIs] = [change.from, ignoresStepChanges(change)]
+function stepFieldsOf({ from, ignoreStepChanges: asItIs }: RetryChange): StepFields {
   return from !== undefined || asItIs === true ? { from, asItIs } : {}
 }
 

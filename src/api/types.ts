@@ -197,13 +197,6 @@ export interface DashboardHandler<AppRequest> {
   (request: AppRequest, response: object): Promise<void>
 }
 
-/** @deprecated Use {@link DashboardUser}. */
-export type PageUser = DashboardUser
-/** @deprecated Use {@link DashboardOptions}. */
-export type PageOptions<AppRequest> = DashboardOptions<AppRequest>
-/** @deprecated Use {@link DashboardHandler}. */
-export type PageHandler<AppRequest> = DashboardHandler<AppRequest>
-
 /** The listener type for each event that a node emits. {@link EngineEvent} describes the events. */
 export type NodeEvents = {
   [Type in EngineEvent['type']]: (event: Extract<EngineEvent, { type: Type }>) => void
@@ -467,9 +460,6 @@ export interface Node<H = NoHandlers, Deferred extends 'deferred' = never>
    */
   // biome-ignore lint/suspicious/noExplicitAny: the framework's request type cannot be inferred
   dashboard<AppRequest = any>(options?: DashboardOptions<AppRequest>): DashboardHandler<AppRequest>
-  /** @deprecated Use {@link Node.dashboard}. */
-  // biome-ignore lint/suspicious/noExplicitAny: same signature as `dashboard`
-  page<AppRequest = any>(options?: DashboardOptions<AppRequest>): DashboardHandler<AppRequest>
   /**
    * Ends the event streams of every `dashboard()` handler and rejects further dashboard requests. The node
    * keeps running.
@@ -483,8 +473,6 @@ export interface Node<H = NoHandlers, Deferred extends 'deferred' = never>
    * ```
    */
   closeDashboard(): void
-  /** @deprecated Use {@link Node.closeDashboard}. */
-  closePages(): void
   /** The URL and token of the HTTP API, or `undefined` if the `http` option is not set. */
   readonly http: OpenApi | undefined
   /**
@@ -547,8 +535,6 @@ export interface Client<H = NoHandlers, Deferred extends 'deferred' = never>
     Node<H, Deferred>,
     | 'dashboard'
     | 'closeDashboard'
-    | 'page'
-    | 'closePages'
     | 'http'
     | 'monitor'
     | 'slot'

@@ -108,9 +108,7 @@ function takesValue(option: OptionSpec): boolean {
 
 function flagCandidates(spec: CommandSpec, used: readonly string[], typed: string): Candidates {
   const free = spec.options.filter(
-    option =>
-      option.aliasOf === undefined &&
-      (option.many === true || !used.some(word => optionOf(spec, word) === option)),
+    option => option.many === true || !used.some(word => optionOf(spec, word) === option),
   )
   const values = [...free.map(option => [longFlag(option), option.text]), ['--help', 'show help']]
   return { values: (values as [string, string][]).filter(([flag]) => flag.startsWith(typed)), paths: 'none' }

@@ -14,8 +14,6 @@ export interface OptionSpec {
   /** In the notation of commander: `--tz <zone>`, `-n, --limit <n>`, `--json`. */
   readonly flags: string
   readonly text: string
-  /** Marks the flag as a deprecated spelling of this other flag. */
-  readonly aliasOf?: Flag
   /** May be given several times. */
   readonly many?: boolean
   /** With `many`, a single value may also be a comma-separated list. */
@@ -45,16 +43,10 @@ export class Flags {
     this.given = new Map(Object.entries(values).map(([name, value]) => [flagOf(name), value]))
   }
 
-  /**
-   * Returns the raw value, which is `true` for a flag passed without one. A flag and its deprecated alias share one
-   * value.
-   */
+  /** Returns the raw value, which is `true` for a flag passed without one. */
   value(flag: Flag): FlagValues[string] {
-    const spec = this.#specs.find(each => longFlag(each) === flag)
-    if (spec === undefined) throw new Error(`the command has no flag ${flag}`)
-    const current = spec.aliasOf ?? flag
-    const alias = this.#specs.find(({ aliasOf }) => aliasOf === current)
-    return this.given.get(current) ?? (alias && this.given.get(longFlag(alias)))
+    if (!this.#specs.some(each => longFlag(each) === flag)) throw new Error(`the command has no flag ${flag}`)
+    return this.given.get(flag)
   }
 
   has(flag: Flag): boolean {

@@ -119,7 +119,7 @@ export function collectMetrics({ status, tasks, queues, commitMs, instance }: Me
           gauge('carillon_store_free_bytes', 'Free space available to the storage backend', status.freeBytes),
         ]),
     ...nodeMetrics({
-      takesWork: status.takesWork,
+      ready: status.ready,
       startedAt: instance?.startedAt ?? status.startedAt,
       isScheduler: true,
     }),

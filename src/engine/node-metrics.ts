@@ -16,22 +16,22 @@ export interface Sample {
 }
 
 interface NodeState {
-  readonly takesWork: boolean
+  readonly ready: boolean
   readonly startedAt: number
   readonly isScheduler: boolean
 }
 
 /** Only schedulers count tasks and runs, so a sum over all instances counts each of them once. */
 export function standbyMetrics(isReady: boolean, startedAt: number): Metric[] {
-  return [...nodeMetrics({ takesWork: isReady, startedAt, isScheduler: false }), meshReadyMetric(isReady)]
+  return [...nodeMetrics({ ready: isReady, startedAt, isScheduler: false }), meshReadyMetric(isReady)]
 }
 
-export function nodeMetrics({ takesWork, startedAt, isScheduler }: NodeState): Metric[] {
+export function nodeMetrics({ ready, startedAt, isScheduler }: NodeState): Metric[] {
   return [
     gauge(
       'carillon_takes_work',
       '1 if the node accepts new tasks, 0 if its storage is full or unreachable or the node is shutting down',
-      takesWork,
+      ready,
     ),
     gauge(
       'carillon_start_time_seconds',

@@ -280,9 +280,9 @@ export class Shutdown {
     if (mesh === undefined || ports.isStandIn === true || storage.store.writesBlockedBy !== undefined)
       return false
     const peers = (await mesh.others.statuses()).filter(({ isStandIn }) => isStandIn !== true)
-    const stayingCount = peers.filter(({ takesWork }) => takesWork).length
+    const stayingCount = peers.filter(({ ready }) => ready).length
     const areEnoughStaying = mesh.hasFailoverNode ? stayingCount > 0 : 2 * stayingCount > peers.length + 1
-    return !areEnoughStaying && peers.some(({ takesWork, runs }) => !takesWork && runs.running > 0)
+    return !areEnoughStaying && peers.some(({ ready, runs }) => !ready && runs.running > 0)
   }
 
   /**

@@ -34,7 +34,7 @@ import type {
 } from '../api/contracts/common-calls.ts'
 import { WAIT_MS_MAX } from '../api/contracts/constants.ts'
 import { checkedFreeze, waitUntilFrozen } from '../api/contracts/freeze.ts'
-import { changesPayload, ignoresStepChanges } from '../api/contracts/retry.ts'
+import { changesPayload } from '../api/contracts/retry.ts'
 import { matchingRuns, matchingTasks } from '../api/contracts/search.ts'
 import { CarillonError, isCarillonError, TRANSIENT_REMOTE_CODES } from '../errors.ts'
 import { inParallel } from '../lib/in-parallel.ts'
@@ -282,7 +282,7 @@ export class HttpClient implements CommonCalls {
     id: string,
     options: RetryRunOptions & { readonly dryRun?: boolean } = {},
   ): Promise<string | RetryPlan> {
-    const { payload, merge, from, asItIs, ignoreStepChanges, dryRun, ...call } = options
+    const { payload, merge, from, ignoreStepChanges, dryRun, ...call } = options
     if (dryRun === true)
       return this.#call('POST /v1/tasks/{id}/retry-plan', { signal: call.signal, id, ...retryBody(options) })
     const once = changesPayload(options) && { isOnce: true }
@@ -644,8 +644,7 @@ function invalidEventError(why: string, cause?: unknown): CarillonError {
 }
 
 /** Returns the body of a retry request, or no body if the retry changes nothing. */
-function retryBody(change: RetryChange): { readonly body?: string } {
-  const { payload, merge, from } = change
-  const body = JSON.stringify({ payload, merge, from, ignoreStepChanges: ignoresStepChanges(change) })
+function retryBody({ payload, merge, from, ignoreStepChanges }: RetryChange): { readonly body?: string } {
+  const body = JSON.stringify({ payload, merge, from, ignoreStepChanges })
   return body === '{}' ? {} : { body }
 }

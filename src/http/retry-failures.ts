@@ -5,7 +5,6 @@
 
 import { type FifoMark, FifoTargets, isFifoTarget, markOf, throwIfBlocked } from '../api/bulk/fifo-targets.ts'
 import type { CallOptions, RetryChange } from '../api/contracts/common-calls.ts'
-import { ignoresStepChanges } from '../api/contracts/retry.ts'
 import { type Fields, type ObjectOf, type Static, Type } from '../lib/json-schema.ts'
 import { parseRunId } from '../model/task/ids/ids.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
@@ -47,7 +46,6 @@ export const RETRY_BODY_SCHEMA = Type.Closed(
     ignoreStepChanges: Type.Optional(
       Type.Boolean('a boolean: true ignores recorded steps that the handler no longer calls'),
     ),
-    asItIs: Type.Optional(Type.Boolean('a boolean (deprecated alias of ignoreStepChanges)')),
   } satisfies Fields<RetryChange>,
   'an object with any of payload, merge, from and ignoreStepChanges',
 )
@@ -84,7 +82,7 @@ class RetryRequest {
   ) {
     this.#endsAt = endsAt
     this.#node = node
-    this.#selection = { action: 'retry', filter, ignoreStepChanges: ignoresStepChanges(change) }
+    this.#selection = { action: 'retry', filter, ignoreStepChanges: change.ignoreStepChanges }
     this.#change = change
     this.#options = options
   }

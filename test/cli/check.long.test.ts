@@ -108,7 +108,7 @@ test('check --app finds the handlers that an application registers, and leaves i
         const node = await CarillonModule.forRoot({ dataDir: ${JSON.stringify(join(folder, 'data'))} }).providers[0].useFactory()
         await node.schedule({ id: 'daily', name: 'order', cron: '0 9 * * *' })
         node.closed.catch(() => process.exit(1))
-        await new Promise(resolve => createServer(node.page({})).listen(${new URL(node.http?.url ?? '').port}, '127.0.0.1', resolve))
+        await new Promise(resolve => createServer(node.dashboard({})).listen(${new URL(node.http?.url ?? '').port}, '127.0.0.1', resolve))
         node.handle('order', (run: any) => new Orders().order(run), { version: 2 })
       }
       bootstrap()`,
@@ -189,7 +189,7 @@ test('blocked runs appear in the log and CLI output and can be retried', async (
     'would reuse: nothing. It would run again: charge',
   )
   expect((await cli('retry', 'a', '--from', 'charge', '--wait')).code).toBe(0)
-  expect((await cli('retry', '--all', '--as-it-is')).out).toContain('2 tasks')
+  expect((await cli('retry', '--all', '--ignore-step-changes')).out).toContain('2 tasks')
   for (const id of ['b', 'c']) expect((await node.result(id)).state).toBe('completed')
   expect((await cli('steps', 'b')).out).toMatch(/charge +unused/)
 })

@@ -75,7 +75,7 @@ test('a line keeps its task if its user name was previously parsed as part of th
     'UTC',
     '--form',
     'system',
-    '--anyway',
+    '--force',
   )
   expect(out).toContain('0 added, 1 changed, 0 unchanged, 5 removed')
   const [task] = node.tasksById.values()
@@ -158,14 +158,14 @@ test.each([
   ],
   ['is cut off within a command', FIVE.slice(0, -3), 'the file appears to be truncated on line 5'],
   ['is cut off within a time', FIVE.slice(0, 89), 'the file appears to be truncated on line 5'],
-])('a file that %s changes nothing without --anyway', async (_, left, why) => {
+])('a file that %s changes nothing without --force', async (_, left, why) => {
   const node = new FakeNode()
   await importing(node, FIVE, 'UTC')
   const before = JSON.stringify([...node.tasksById])
   const held = await importing(node, left, 'UTC')
   expect([held.code, held.err]).toEqual([1, expect.stringContaining(`Nothing was imported from -: ${why}`)])
   expect(JSON.stringify([...node.tasksById])).toBe(before)
-  expect((await importing(node, left, 'UTC', '--anyway')).out).toMatch(/[1-5] removed/)
+  expect((await importing(node, left, 'UTC', '--force')).out).toMatch(/[1-5] removed/)
 })
 
 test('replacing every line removes the old tasks', async () => {

@@ -155,7 +155,7 @@ describe('the commands and a real node', () => {
       expect(second.lines.filter(({ verdict }) => verdict !== 'unchanged')).toEqual([])
       const tag = `crontab:${file}`
       expect(JSON.parse((await cli(['ls', '--tag', tag, '--json'])).out)).toHaveLength(report.lines.length)
-      await cli(['import', 'crontab', '-', '--name', file, '--prune', '--anyway'], undefined, '# nothing\n')
+      await cli(['import', 'crontab', '-', '--name', file, '--prune', '--force'], undefined, '# nothing\n')
       expect((await cli(['ls', '--tag', tag, '--json'])).out).toBe('[]\n')
     }
     expect((await cli(['thaw'])).code).toBe(0)

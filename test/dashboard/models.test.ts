@@ -218,7 +218,7 @@ test('each issue lists its reason and its retryable tasks', () => {
   const status = {
     mesh: null,
     now: NOW,
-    takesWork: true,
+    ready: true,
     withoutWorker: [{ name: 'thumbnail', waiting: 1 }],
   } as unknown as StatusView
   const deadSamples = [taskOf('m-1', { name: 'mail', state: 'dead', errorMessage: '550 no such user' })]
@@ -271,7 +271,7 @@ test('failing recurring tasks are grouped by handler and escalate with repeated 
   expect(failingTasks([...tasks, held]).map(({ id }) => id)).toEqual(['a', 'b'])
   const needs = (failing: readonly TaskView[]) =>
     findIssues({
-      status: { mesh: null, now: NOW, takesWork: true, withoutWorker: [] } as unknown as StatusView,
+      status: { mesh: null, now: NOW, ready: true, withoutWorker: [] } as unknown as StatusView,
       ...{ ring: null, queues: [], deadSamples: [], failing, now: NOW },
     }).map(({ title, isBad, reason }) => [title.replace(/ at .*/, ''), isBad, reason])
   expect(needs(failingTasks(tasks))).toEqual([

@@ -20,7 +20,7 @@ const PARSERS = {
 
 async function startApp(parse: (bytes: Buffer) => object) {
   const node = await createNode({ log: false })
-  const page = node.page({ token: TOKEN })
+  const page = node.dashboard({ token: TOKEN })
   const limit = { bytes: 4000 }
   const server = createServer(async (request, response) => {
     const bytes = await buffer(request)

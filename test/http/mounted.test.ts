@@ -1,4 +1,4 @@
-/** Tests node.page() mounted in an application's server: authorization, and the ways frameworks pass requests. */
+/** Tests node.dashboard() mounted in an application's server: authorization, and the ways frameworks pass requests. */
 
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type RequestListener } from 'node:http'
@@ -42,9 +42,9 @@ const scheduling = (cookie: string, id: string, more: Record<string, string> = {
 const parsed = (request: IncomingMessage): Promise<unknown> => json(request).catch(() => undefined)
 
 const FORMS: Readonly<Record<string, () => Promise<Ask>>> = {
-  'node:http': () => serve(node.page({ path: '/jobs', authorize: byCookie })),
+  'node:http': () => serve(node.dashboard({ path: '/jobs', authorize: byCookie })),
   'Express, which takes the path off and may have read the body': () => {
-    const page = node.page({ authorize: byCookie })
+    const page = node.dashboard({ authorize: byCookie })
     return serve(async (request, response) =>
       page(
         Object.assign(request, {
@@ -57,18 +57,18 @@ const FORMS: Readonly<Record<string, () => Promise<Ask>>> = {
     )
   },
   'Fastify, which wraps both': () => {
-    const page = node.page({ path: '/jobs/', authorize: byCookie })
+    const page = node.dashboard({ path: '/jobs/', authorize: byCookie })
     return serve(async (raw, response) =>
       page({ raw, headers: raw.headers, body: await parsed(raw) }, { raw: response }),
     )
   },
   Hono: async () => {
-    const page = node.page({ path: '/jobs', authorize: context => USERS[context.req.header('cookie')] })
+    const page = node.dashboard({ path: '/jobs', authorize: context => USERS[context.req.header('cookie')] })
     const app = new Hono().all('/jobs/*', page)
     return async (path, init) => app.request(`/jobs${path}`, init)
   },
   'a Request': async () => {
-    const page = node.page({
+    const page = node.dashboard({
       path: '/jobs',
       authorize: (request: Request) => USERS[request.headers.get('cookie') ?? ''],
     })
@@ -121,7 +121,7 @@ test('the OpenAPI server URL is relative if the router hides the mount path', as
 })
 
 test("the application's login is ignored for cross-origin requests", async () => {
-  const ask = await serve(node.page({ path: '/jobs', authorize: byCookie }))
+  const ask = await serve(node.dashboard({ path: '/jobs', authorize: byCookie }))
   const own = new URL(ask.url).origin
   for (const headers of [
     { 'sec-fetch-site': 'cross-site' },
@@ -141,14 +141,14 @@ test("the application's login is ignored for cross-origin requests", async () =>
 
 test('all requests are rejected if neither a login nor a token is configured', async () => {
   vi.stubEnv('CARILLON_TOKEN', '')
-  const ask = await serve(node.page({ path: '/jobs' }))
+  const ask = await serve(node.dashboard({ path: '/jobs' }))
   for (const authorization of ['', 'Bearer ', 'Bearer undefined'])
     expect((await ask('/v1/status', { headers: { authorization } })).status).toBe(401)
 })
 
 test('tokens and access keys are accepted, but alongside a login only if a token is configured explicitly', async () => {
   vi.stubEnv('CARILLON_TOKEN', TOKEN)
-  const { url } = await serve(node.page({ path: '/jobs' }))
+  const { url } = await serve(node.dashboard({ path: '/jobs' }))
   expect((await createHttpClient({ url, token: TOKEN }).status()).takesWork).toBe(true)
   const headers = { authorization: `Bearer ${TOKEN}`, 'content-type': 'application/json' }
   const made = await fetch(`${url}/v1/keys`, {
@@ -157,8 +157,8 @@ test('tokens and access keys are accepted, but alongside a login only if a token
     body: '{"name":"eve","role":"viewer"}',
   })
   const { key } = (await made.json()) as { key: string }
-  const alone = await serve(node.page({ path: '/jobs', authorize: byCookie }))
-  const both = await serve(node.page({ path: '/jobs', authorize: byCookie, token: TOKEN }))
+  const alone = await serve(node.dashboard({ path: '/jobs', authorize: byCookie }))
+  const both = await serve(node.dashboard({ path: '/jobs', authorize: byCookie, token: TOKEN }))
   for (const given of [TOKEN, key]) {
     const init = { headers: { authorization: `Bearer ${given}` } }
     expect([(await alone('/v1/status', init)).status, (await both('/v1/status', init)).status]).toEqual([
@@ -172,7 +172,7 @@ test('an authorize callback that throws or returns an invalid role gives 500, wi
     throw new Error('the secret of the database')
   }
   for (const authorize of [throws, () => true, () => 'root', () => ({ name: 'ann' })]) {
-    const answer = await (await serve(node.page({ path: '/jobs', authorize: authorize as never })))(
+    const answer = await (await serve(node.dashboard({ path: '/jobs', authorize: authorize as never })))(
       '/v1/status',
     )
     expect([answer.status, await answer.text()]).toEqual([
@@ -193,29 +193,29 @@ test.each([
   { path: 'jobs' },
   { role: 'admin' },
 ])('%o is rejected', options => {
-  expect(() => node.page(options as never)).toThrow(expect.objectContaining({ code: 'INVALID' }))
+  expect(() => node.dashboard(options as never)).toThrow(expect.objectContaining({ code: 'INVALID' }))
 })
 
 test('a missing path option is explained in the response', async () => {
-  expect(await (await (await serve(node.page()))('')).text()).toContain('node.dashboard({ path')
+  expect(await (await (await serve(node.dashboard()))('')).text()).toContain('node.dashboard({ path')
 })
 
 test("closing the node ends the dashboard's event streams", async () => {
   const own = await createNode()
-  const ask = await serve(own.page({ path: '/jobs', authorize: byCookie }))
+  const ask = await serve(own.dashboard({ path: '/jobs', authorize: byCookie }))
   const events = await ask('/v1/events', as('bob'))
   await own.close()
   expect(await events.text()).toBe(': watching\n\n')
   expect((await ask('/v1/status', as('bob'))).status).toBe(503)
 })
 
-test("closePages() lets the application's server close while the node keeps running", async () => {
+test("closeDashboard() lets the application's server close while the node keeps running", async () => {
   await using own = await createNode({ handlers: { two: () => 2 } })
-  const server = createServer(own.page({ authorize: () => 'viewer' })).listen(0, '127.0.0.1')
+  const server = createServer(own.dashboard({ authorize: () => 'viewer' })).listen(0, '127.0.0.1')
   await once(server, 'listening')
   const stream = await fetch(`http://127.0.0.1:${(server.address() as AddressInfo).port}/v1/events`)
   expect(stream.headers.get('connection')).toBe('close')
-  own.closePages()
+  own.closeDashboard()
   await Promise.all([once(server.close(), 'close'), stream.text()])
   expect(await (await own.schedule({ name: 'two' })).result()).toBe(2)
 })

@@ -51,8 +51,6 @@ const LOCAL: Readonly<Record<string, string>> = {
   closed: 'as close',
   dashboard: 'it is the routes, for the server of an app',
   closeDashboard: 'as dashboard',
-  page: 'deprecated name of dashboard',
-  closePages: 'deprecated name of closeDashboard',
 }
 
 test('every node method has a route or a documented exemption', () => {

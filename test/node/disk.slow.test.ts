@@ -25,7 +25,7 @@ describe('with low disk space', () => {
       message: expect.stringContaining('1048576 bytes are free'),
     })
     await expect(bed.done(bed.node.trigger('before'))).rejects.toMatchObject({ code: 'STORE_FULL' })
-    expect(await bed.done(bed.node.status())).toMatchObject({ takesWork: false, freeBytes: 2 ** 20 })
+    expect(await bed.done(bed.node.status())).toMatchObject({ ready: false, freeBytes: 2 ** 20 })
     await bed.until(6000)
     expect(bed.entered.map(each => each.task)).toEqual(['before'])
     bed.disk.freeBytes = 50 * GIB
@@ -84,7 +84,7 @@ describe('with a full disk', () => {
     const task = await bed.done(made, 2000)
     expect(await bed.done(task.result())).toBe(1)
     expect(bed.entered).toHaveLength(1)
-    expect((await bed.done(bed.node.status())).takesWork).toBe(true)
+    expect((await bed.done(bed.node.status())).ready).toBe(true)
   })
 
   test('pending calls fail after 5 s, new calls fail immediately, and the node recovers automatically', async () => {

@@ -141,7 +141,7 @@ import carillon, { type CarillonPluginOptions } from 'carillon/fastify'
 import { type Carillon, CarillonModule } from 'carillon/nest'
 import { sharedNode } from 'carillon/shared'
 const handlers = { half: async (run: { payload: number }) => run.payload / 2 }
-await carillon({}, { handlers, page: { authorize: request => request.user.role } } satisfies CarillonPluginOptions)
+await carillon({}, { handlers, dashboard: { authorize: request => request.user.role } } satisfies CarillonPluginOptions)
 CarillonModule.forRootAsync({ inject: ['dir'], useFactory: (dataDir: string) => ({ dataDir, handlers }) })
 const node: Carillon<typeof handlers> = await sharedNode({ handlers })()
 // @ts-expect-error: that handler takes a number

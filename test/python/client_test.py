@@ -228,13 +228,6 @@ class ClientTest(unittest.TestCase):
         worker.run()
         self.assertEqual([run.abort_reason for run in runs], ["closing"])
 
-    def test_supports_programs_that_import_the_example_worker(self):
-        from worker import work
-
-        handlers = {self.name: lambda run: [run["payload"], run["over"]()]}
-        threading.Thread(target=work, args=[handlers], daemon=True).start()
-        self.assertEqual(self.schedule(1).result(), [1, False])
-
 
 if __name__ == "__main__":
     unittest.main()

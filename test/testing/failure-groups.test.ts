@@ -1,4 +1,4 @@
-/** Failures with different statuses or exit codes form different groups, and the IDs of 0.5.0 still select them all. */
+/** Failures with different statuses or exit codes form different groups. */
 
 import { expect, test } from 'vitest'
 import { failureGroupOf } from '../../src/model/task/failures/failed-run.ts'
@@ -8,7 +8,6 @@ import {
   FailureGroups,
   failureText,
 } from '../../src/model/task/failures/failure-groups.ts'
-import { hashText } from '../../src/model/task/ids/derived-ids.ts'
 import { listed } from '../node/fixture.ts'
 import { meshOf } from './meshes.ts'
 
@@ -55,8 +54,6 @@ async function failedWith(nodes: number, statuses: ReadonlyArray<number | null>)
   return { node: mesh.node, failures }
 }
 
-const RELEASED_ID = hashText(['deliver', 'Error', '', 'Delivery … failed'].join('\0')).slice(0, 12)
-
 test.each([1, 3])('on %i nodes, each group selects only its own status', async nodes => {
   const { node, failures } = await failedWith(nodes, [503, 503, 503, null, null, 404])
   expect(failures.map(group => [group.count, failureText(group)])).toEqual([
@@ -68,7 +65,6 @@ test.each([1, 3])('on %i nodes, each group selects only its own status', async n
     expect(await node.bulk.count('cancel', { failure })).toBe(count)
     expect(await listed(node.tasks({ failure }))).toHaveLength(count)
   }
-  expect(await node.bulk.count('retry', { failure: RELEASED_ID })).toBe(6)
 })
 
 test('the ID of a group without a status selects no later failure that has one', async () => {

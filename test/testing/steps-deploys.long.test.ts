@@ -68,7 +68,8 @@ test.each(Object.entries(deploysOf(effect)))(
       await mesh.advance('6m')
       const held = (await tasks()).filter(({ open }) => open[0]?.held !== undefined)
       expect([held.length, effects.size]).toEqual([RUNS, done])
-      if (mended === undefined) await Promise.all(ids.map(id => mesh.node.retry(id, { asItIs: true })))
+      if (mended === undefined)
+        await Promise.all(ids.map(id => mesh.node.retry(id, { ignoreStepChanges: true })))
       else deploy(mended)
     }
     await crashInWork()

@@ -79,7 +79,7 @@ describe('a renamed step', () => {
     await mesh.advance('8s')
     expect(await last()).toMatchObject({ held: { at: 'charge card' } })
     expect((await last())?.state).not.toBe('waiting')
-    await mesh.node.retry('a', { asItIs: true })
+    await mesh.node.retry('a', { ignoreStepChanges: true })
     await mesh.advance('1s')
     expect([(await last())?.state, did]).toEqual(['completed', ['charge', 'charge card']])
   })
@@ -136,7 +136,7 @@ describe('a renamed step', () => {
     expect((await last())?.state).toBe('completed')
   })
 
-  test('executes after a retry with asItIs, and a later rename blocks the run again', async () => {
+  test('executes after a retry with ignoreStepChanges, and a later rename blocks the run again', async () => {
     const did: string[] = []
     const work = (first: string) => async (run: Run) => {
       await order(did, first)(run)
@@ -148,7 +148,7 @@ describe('a renamed step', () => {
     await mesh.node.retry('a')
     await mesh.advance('1m')
     expect(did).toEqual(['charge'])
-    await mesh.node.retry('a', { asItIs: true })
+    await mesh.node.retry('a', { ignoreStepChanges: true })
     await mesh.advance('1m')
     expect(did).toEqual(['charge', 'charge card'])
     expect((await last())?.steps?.[0]).toMatchObject({ name: 'charge', unasked: true })
@@ -239,7 +239,7 @@ describe('a step inserted before stored steps', () => {
   })
 })
 
-test('a run whose handler omits a stored step is blocked until a retry with asItIs', async () => {
+test('a run whose handler omits a stored step is blocked until a retry with ignoreStepChanges', async () => {
   const did: string[] = []
   const { mesh, use, last } = await deployed(order(did, 'charge'))
   use(run => run.sleep('1h'))
@@ -248,7 +248,7 @@ test('a run whose handler omits a stored step is blocked until a retry with asIt
     attempt: 1,
     held: { text: "at the end of the handler (which no longer calls 'charge')" },
   })
-  await mesh.node.retry('a', { asItIs: true })
+  await mesh.node.retry('a', { ignoreStepChanges: true })
   await mesh.advance('1s')
   expect([(await last())?.state, did]).toEqual(['completed', ['charge']])
 })
@@ -318,7 +318,7 @@ test('changed child task payloads block the run instead of rerunning the childre
   use(ships({ express: true }))
   await mesh.advance('2h')
   expect([(await last())?.held?.why, mesh.ran('part').length]).toEqual(['tasks', 2])
-  await mesh.node.retry('a', { asItIs: true })
+  await mesh.node.retry('a', { ignoreStepChanges: true })
   await mesh.advance('1m')
   expect([(await last())?.state, mesh.ran('part').length]).toEqual(['completed', 4])
 })
@@ -396,7 +396,7 @@ describe('a run started by a newer handler version', () => {
     await mesh.advance('2h')
     expect((await last())?.result).toBe(1)
     expect((await mesh.node.runs('b'))[0]?.held).toMatchObject({ why: 'version', version: 2 })
-    await mesh.node.retry('b', { asItIs: true })
+    await mesh.node.retry('b', { ignoreStepChanges: true })
     expect((await mesh.until(mesh.node.result('b'), { within: '1m' })).result).toBe(2)
     use(tour, 3)
     expect((await mesh.until(mesh.node.result('c'), { within: '1m' })).result).toBe(2)

@@ -61,7 +61,9 @@ test('an invalid retry is rejected and changes nothing', async () => {
       /no stored step 'chrage'.*'charge'/,
     )
   await expect(mesh.node.retry('a', { form: 'charge' } as never)).rejects.toMatchObject({ code: 'INVALID' })
-  await expect(mesh.node.retry('a', { asItIs: 'yes' } as never)).rejects.toMatchObject({ field: 'asItIs' })
+  await expect(mesh.node.retry('a', { ignoreStepChanges: 'yes' } as never)).rejects.toMatchObject({
+    field: 'ignoreStepChanges',
+  })
   expect((await mesh.node.task('a'))?.state).toBe('dead')
 })
 

@@ -70,12 +70,12 @@ describe.each(['this release', 'a release without notes'])('a run started by %s'
     expect([await deploy(next), await outcome()]).toEqual([true, 9])
   })
 
-  test('is held if the removed sleep had the same duration, and sleeps again after a retry with asItIs', async () => {
+  test('is held if the removed sleep had the same duration, and sleeps again after a retry with ignoreStepChanges', async () => {
     const { mesh, deploy, outcome } = await startedBy(run => run.sleep('8h').then(() => trial(run)), '9h')
     expect(await deploy(trial)).toBe(false)
     await mesh.node.send('a', 'confirmed')
     expect(await outcome()).toMatch(DOUBT)
-    await mesh.node.retry('a', { asItIs: true })
+    await mesh.node.retry('a', { ignoreStepChanges: true })
     expect(await outcome()).toBe(9 + 12 + 8)
   })
 
@@ -100,7 +100,7 @@ describe.each(['this release', 'a release without notes'])('a run started by %s'
     expect(await deploy(second)).toBe(false)
     await mesh.node.send('a', 'approved', 'by the manager')
     expect(await outcome()).toMatch(DOUBT)
-    await mesh.node.retry('a', { asItIs: true })
+    await mesh.node.retry('a', { ignoreStepChanges: true })
     expect((await mesh.until(mesh.node.result('a'))).result).toBe('by the manager')
   })
 })

@@ -22,14 +22,14 @@ export const resourceLeakChecker: MeshChecker = {
   check(history, _plan, fail) {
     const gauges = history.tasks?.gauges ?? []
     for (const gauge of gauges) {
-      const { node, at, timers, connections, queued, running, takesWork, withoutWorker } = gauge
+      const { node, at, timers, connections, queued, running, ready, withoutWorker } = gauge
       const others = new Set(gauges.map(each => each.node)).size - 1
       const name = `n${node} at ${formatSeconds(at)}, with no active fault,`
       if (timers > TIMERS_MAX) fail(`${name} has ${timers} timers`)
       if (connections > others) fail(`${name} has ${connections} connections for ${others} peers`)
       if (queued > QUEUED_RUNS_MAX) fail(`${name} has ${queued} queued runs`, 'liveness')
       if (running > RUNNING_ATTEMPTS_MAX) fail(`${name} has ${running} attempts in flight`)
-      if (!takesWork && !wasDiskRecentlyFull(history, node, at)) fail(`${name} is not ready`, 'liveness')
+      if (!ready && !wasDiskRecentlyFull(history, node, at)) fail(`${name} is not ready`, 'liveness')
       if (withoutWorker.length > 0)
         fail(`${name} finds no worker for runs of ${withoutWorker.join(' ')}`, 'liveness')
     }

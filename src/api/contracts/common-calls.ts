@@ -583,8 +583,6 @@ export interface RetryChange extends PayloadChange {
    * @default false
    */
   readonly ignoreStepChanges?: boolean | undefined
-  /** @deprecated Use `ignoreStepChanges`. */
-  readonly asItIs?: boolean | undefined
 }
 
 /** The result of scheduling one task, as plain data. */
@@ -600,7 +598,7 @@ export interface ScheduledBody {
 export interface BulkCountOptions extends CallOptions, Pick<RetryChange, 'ignoreStepChanges'> {}
 
 /** Options for `bulk.start()`. The options that change a payload or a workflow apply only to a retry. */
-export interface BulkOptions extends ChangeOptions, Omit<RetryChange, 'asItIs'> {
+export interface BulkOptions extends ChangeOptions, RetryChange {
   /** The maximum number of tasks to change per period, such as `'100/s'`. By default, the rate is unlimited. */
   readonly rate?: string | undefined
 }

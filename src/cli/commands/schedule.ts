@@ -311,7 +311,7 @@ async function checkHandlers(
 }
 
 async function scheduleFile(context: CommandContext, path: string): Promise<number> {
-  const allowed = ['--file', '--force', '--anyway', ...CONNECTION_OPTIONS.map(longFlag)]
+  const allowed = ['--file', '--force', ...CONNECTION_OPTIONS.map(longFlag)]
   const other = [...context.flags.given.keys()].find(flag => !allowed.includes(flag))
   if (other !== undefined)
     throw usageError(`--file cannot be combined with ${other}. Set task options in the file.`)

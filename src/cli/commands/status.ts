@@ -129,7 +129,7 @@ export async function status(context: CommandContext): Promise<number> {
     await context.print(`  -> ${incidentAdvice(each)}`)
   }
   for (const [title, text] of rows) await context.print(`${context.paint('dim', title.padEnd(12))} ${text}`)
-  if (!view.takesWork)
+  if (!view.ready)
     await context.print(
       context.paint(
         'red',

@@ -52,9 +52,9 @@ export function checkIncidents(status: StatusView, zone: string): Finding[] {
 }
 
 export function checkWorkload(status: StatusView, deadInMesh = 0): Finding[] {
-  const { runs, tasks, latenessMs, withoutWorker, takesWork, refusal, lack } = withSchedulerCounts(status)
+  const { runs, tasks, latenessMs, withoutWorker, ready, refusal, lack } = withSchedulerCounts(status)
   const findings: Finding[] = []
-  if (!takesWork)
+  if (!ready)
     findings.push(
       failure(
         'work',

@@ -1,7 +1,7 @@
 /** Specs of the commands that operate a mesh and its members. */
 
 import type { CommandSpec } from './command.ts'
-import { CONNECTION_OPTIONS, TASK_ID_ARGUMENT, tenantOption, withDeprecatedAlias } from './options.ts'
+import { CONNECTION_OPTIONS, TASK_ID_ARGUMENT, tenantOption } from './options.ts'
 
 export const MESH_COMMANDS: readonly CommandSpec[] = [
   {
@@ -69,10 +69,10 @@ node does not respond, the other nodes stay frozen and the exit code is 1.`,
     words: [],
     options: [
       { flags: '--for <duration>', text: 'end the freeze automatically after this long (required)' },
-      ...withDeprecatedAlias('--why', {
+      {
         flags: '--reason <text>',
         text: 'reason to show in status, explain and the dashboard',
-      }),
+      },
       { flags: '--detach', text: 'return without waiting for in-flight runs' },
       ...CONNECTION_OPTIONS,
     ],

@@ -3,7 +3,7 @@
 import { ROLES } from '../../api/contracts/access.ts'
 import { ALERT_KINDS } from '../../model/task/monitoring/alert.ts'
 import type { CommandSpec } from './command.ts'
-import { CONNECTION_OPTIONS, withDeprecatedAlias } from './options.ts'
+import { CONNECTION_OPTIONS } from './options.ts'
 
 export const NODE_COMMANDS: readonly CommandSpec[] = [
   {
@@ -160,10 +160,10 @@ with \`carillon up --commands\`.`,
       { flags: '--dead <n>', text: 'alert when this many more tasks have failed permanently (default: 10)' },
       { flags: '--skew <duration>', text: 'alert when node clocks differ by this much (default: 1s)' },
       { flags: '--free <bytes>', text: 'alert when free disk space falls below this (default: 1073741824)' },
-      ...withDeprecatedAlias('--again', {
+      {
         flags: '--repeat-interval <duration>',
         text: 'minimum time between notifications of the same problem (default: 1h)',
-      }),
+      },
       ...CONNECTION_OPTIONS,
     ],
     examples: [

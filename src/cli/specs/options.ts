@@ -3,7 +3,7 @@
 import type { Schema } from '../../lib/json-schema.ts'
 import { TASK_SCHEMA } from '../../model/task/options/options.ts'
 import { schemaAt } from '../../model/task/options/schema.ts'
-import { type Flag, longFlag, type OptionSpec } from '../flags.ts'
+import { longFlag, type OptionSpec } from '../flags.ts'
 
 /**
  * Returns a factory for flags that map to options of the schema. The schema supplies each flag's choices, bounds and
@@ -23,15 +23,6 @@ export function createFlagFactory(
     const choices = (schema.anyOf?.[0] ?? schema).enum
     return { flags, text, many: schema.type === 'array', ...(choices && { choices }), sets: { path, schema } }
   }
-}
-
-/** Returns the option, followed by its former spelling, which still works. */
-export function withDeprecatedAlias(alias: Flag, option: Pick<OptionSpec, 'flags' | 'text'>): OptionSpec[] {
-  const aliasOf = longFlag(option)
-  return [
-    option,
-    { flags: option.flags.replace(aliasOf, alias), text: `deprecated: use ${aliasOf}`, aliasOf },
-  ]
 }
 
 export const taskFlag = createFlagFactory(TASK_SCHEMA)

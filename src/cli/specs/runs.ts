@@ -12,7 +12,6 @@ import {
   TASK_OR_RUN_ID_ARGUMENT,
   tenantOption,
   WAIT_OPTIONS,
-  withDeprecatedAlias,
 } from './options.ts'
 
 export const RUN_COMMANDS: readonly CommandSpec[] = [
@@ -212,10 +211,10 @@ and load it with \`carillon schedule --file\`.`,
         flags: '--from <step>',
         text: 'repeat this step and all later steps (see `carillon steps` for names)',
       },
-      ...withDeprecatedAlias('--as-it-is', {
+      {
         flags: '--ignore-step-changes',
         text: 'continue a workflow, ignoring stored steps that the handler no longer calls',
-      }),
+      },
       {
         flags: '--dry-run',
         text: 'show which steps would be reused or repeated, or count the matching tasks, without retrying',

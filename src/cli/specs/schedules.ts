@@ -1,7 +1,7 @@
 /** Specs of the commands that work with schedule files. */
 
 import type { CommandSpec } from './command.ts'
-import { CONNECTION_OPTIONS, withDeprecatedAlias } from './options.ts'
+import { CONNECTION_OPTIONS } from './options.ts'
 
 const SCHEDULE_FILE_ARGUMENT = {
   name: 'file',
@@ -39,10 +39,10 @@ nothing is changed.`,
     words: [SCHEDULE_FILE_ARGUMENT],
     options: [
       ADOPT_OPTION,
-      ...withDeprecatedAlias('--anyway', {
+      {
         flags: '--force',
         text: "apply even if more than half of the file's tasks would be cancelled",
-      }),
+      },
       ...CONNECTION_OPTIONS,
     ],
     examples: ['carillon apply schedules.yaml'],

@@ -17,7 +17,6 @@ import {
   TZ_OPTION,
   taskFlag,
   WAIT_OPTIONS,
-  withDeprecatedAlias,
 } from './options.ts'
 
 const RRULE_OPTION = taskFlag(
@@ -174,10 +173,10 @@ preserved. Check the result with \`carillon preview\`.`,
         '--throttle <duration>',
         'run at most once per interval for the same --key, with the latest payload',
       ),
-      ...withDeprecatedAlias('--anyway', {
+      {
         flags: '--force',
         text: 'schedule the task even if no worker has its handler yet',
-      }),
+      },
       ...WAIT_OPTIONS,
       ...CONNECTION_OPTIONS,
     ],
@@ -401,10 +400,10 @@ its own crontab. In a mesh, a command waits for a process that allows it.`,
     options: [
       { flags: '--dry-run', text: 'show the planned changes without applying them' },
       { flags: '--prune', text: 'remove previously imported tasks that are no longer in the file' },
-      ...withDeprecatedAlias('--anyway', {
+      {
         flags: '--force',
         text: 'import even if the file is empty, truncated or much shorter than before',
-      }),
+      },
       { flags: '--name <name>', text: 'name of the import (default: name of the file)' },
       { ...TZ_OPTION, text: "time zone for lines before any CRON_TZ (default: this machine's zone)" },
       CRONTAB_FORMAT_OPTION,

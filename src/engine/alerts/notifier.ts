@@ -249,7 +249,7 @@ export class Alerts {
     // A closing node rejects new tasks, which must not be reported as an incident.
     if (this.#parts.isLeaving()) return
     if (this.#outage === 'unknown') this.#outage = outageOf(seen, await others()) ?? 'unknown'
-    if (!seen.status.takesWork) this.#lastNotReadyAt = clock.now()
+    if (!seen.status.ready) this.#lastNotReadyAt = clock.now()
     const isCutOff = clock.now() - this.#lastNotReadyAt < INCIDENT_STALE_MS
     this.#adoptOutage()
     const evaluated = rules.snapshot(seen)

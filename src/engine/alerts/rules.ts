@@ -183,7 +183,7 @@ export class AlertRules implements FailureReader {
     const { status, now } = observed
     const isStarting = now - status.startedAt < STARTUP_GRACE_MS
     const failures = this.#failures()
-    this.#rejectingSince = status.takesWork ? undefined : (this.#rejectingSince ?? now)
+    this.#rejectingSince = status.ready ? undefined : (this.#rejectingSince ?? now)
     const since = this.#rejectingSince === undefined ? {} : { since: this.#rejectingSince }
     const found = [
       ...diskIncidents(alert, observed).map(each => ({ ...each, ...since })),
@@ -464,18 +464,18 @@ function diskIncidents(
   { freeBytes }: Alert,
   { status, node, nameOf = shortNode, isCutOff, storageBytes = Number.POSITIVE_INFINITY }: NodeObservation,
 ): Incident[] {
-  const { freeBytes: free, takesWork, refusal } = status
+  const { freeBytes: free, ready, refusal } = status
   const isSmallStore = freeBytes === DEFAULT_ALERT.freeBytes && storageBytes <= freeBytes
   const threshold = isSmallStore ? storageBytes * SMALL_STORE_FREE_FRACTION : freeBytes
   const isLow = free !== null && free < threshold
-  if (!isLow && takesWork) return []
+  if (!isLow && ready) return []
   if (isCutOff === true) {
     const text = `the database is unreachable, so new tasks are rejected: ${rejectionCause(refusal)}`
     return [{ ...DATABASE_OUTAGE, text }]
   }
   const label = nameOf(node)
   const space = free === null ? '' : `${Math.round(free / 2 ** 20)} MiB of disk space is free`
-  const text = takesWork
+  const text = ready
     ? `${label}: only ${space}`
     : `${label} is rejecting new tasks: ${isLow && refusal === undefined ? space : rejectionCause(refusal)}`
   return [{ kind: 'disk', subject: node, label, text }]

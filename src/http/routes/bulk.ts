@@ -10,7 +10,7 @@ import { CURSOR, cursorParam, orNull, REJECTED_IDS, text, timestampSchema } from
 import { TASK_FILTER_PARAMS } from './tasks.ts'
 
 const { key: _key, ...LIST_FILTER } = TASK_FILTER_PARAMS
-const { asItIs: _asItIs, ...RETRY_FIELDS } = RETRY_BODY_SCHEMA.properties
+const RETRY_FIELDS = RETRY_BODY_SCHEMA.properties
 
 const SELECTION = {
   action: Type.Enum(BULK_ACTIONS, `one of ${BULK_ACTIONS.join(', ')}`),

@@ -15,9 +15,6 @@ export interface CarillonPluginOptions extends Omit<CreateNodeOptions<Handlers>,
    */
   // biome-ignore lint/suspicious/noExplicitAny: the application's plugins add properties to the request
   readonly dashboard?: DashboardOptions<any> | undefined
-  /** @deprecated Use `dashboard`, which takes precedence if both are set. */
-  // biome-ignore lint/suspicious/noExplicitAny: same type as `dashboard`
-  readonly page?: DashboardOptions<any> | undefined
 }
 
 interface FastifyLike {
@@ -49,7 +46,7 @@ interface FastifyLike {
  */
 export async function carillon(instance: object, options: CarillonPluginOptions): Promise<void> {
   const fastify = instance as FastifyLike
-  const { page, dashboard = page, ...rest } = options
+  const { dashboard, ...rest } = options
   const log = fastify.log.level === undefined ? undefined : (line: string) => fastify.log.warn(line)
   const node = await beforePluginTimeout(
     () => createNode({ log, ...rest }),

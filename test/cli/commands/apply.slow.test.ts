@@ -93,7 +93,7 @@ test('apply never cancels tasks of other files, applications or backfills', asyn
     err: expect.stringContaining('--force'),
   })
   expect(await ids()).toContain('nightly')
-  expect((await cli('apply', file('shop'), '--anyway')).out).toMatch(/^- nightly\nshop: .* 1 ended/)
+  expect((await cli('apply', file('shop'), '--force')).out).toMatch(/^- nightly\nshop: .* 1 ended/)
   expect(await ids()).toEqual([instants[0]!.id, 'own', 'weekly'].sort())
 })
 
@@ -187,7 +187,7 @@ test('a long file with x- defaults is compared, applied and ended in a few reque
   onTestFinished(() => requests.mockRestore())
   expect((await cli('plan', path)).out).toContain('! t7: A task with this id already exists')
   expect((await cli('apply', path, '--adopt')).out).toContain('199 added, 1 changed')
-  expect((await cli('apply', file('shop'), '--anyway')).out).toContain('200 ended')
+  expect((await cli('apply', file('shop'), '--force')).out).toContain('200 ended')
   expect(await ids()).toEqual([])
   expect(requests.mock.calls.length).toBeLessThan(40)
 })
@@ -217,7 +217,7 @@ test.each([
   ['name: shop\ntasks: [{ payload: { version: 1.10 } }]', ':2: 1.10 would be read as the number 1.1'],
   ['name: shop\ntasks: [null]', 'tasks[0]'],
 ])('an invalid file is rejected: %j', async (text, why) => {
-  const { code, err } = await carillon(['apply', fileOf(text), '--anyway'])
+  const { code, err } = await carillon(['apply', fileOf(text), '--force'])
   expect(err).toMatch(why)
   expect(code).toBe(2)
 })

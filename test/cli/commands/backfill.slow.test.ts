@@ -52,7 +52,7 @@ test('an unfinished backfill continues after export and import', async () => {
   const { instants } = await from.node.backfill('nightly', { since: '2020-12-01', until: '2020-12-03' })
   const file = fileOf((await from.cli('export')).out)
   const to = await realNode({})
-  expect(await to.cli('schedule', '--anyway', '--file', file)).toMatchObject({
+  expect(await to.cli('schedule', '--force', '--file', file)).toMatchObject({
     code: 0,
     err: '',
   })

@@ -162,9 +162,7 @@ test('a zip archive is recognized and rejected', async () => {
 test('--except accepts a list, and skip suggests nearby occurrences for an inexact time', async () => {
   await said('calendar set one 2050-03-01')
   await said('calendar set two 2050-03-02')
-  await said(
-    'schedule listed --anyway --id listed --cron @daily --start 2050-03-01 --tz UTC --except one,two',
-  )
+  await said('schedule listed --force --id listed --cron @daily --start 2050-03-01 --tz UTC --except one,two')
   expect(await said('preview listed --count 1')).toMatch(/"one".*"two".*2050-03-03T00:00:00Z/s)
   expect(await said('skip listed 2050-03-04T01:00')).toMatch(
     /^2 .*no occurrence at that time \(the previous one is 2050-03-04 00:00:00\), and the next occurrence is 2050-03-05 00:00:00/,
@@ -172,7 +170,7 @@ test('--except accepts a list, and skip suggests nearby occurrences for an inexa
 })
 
 test('schedule explains why an expired RRULE creates no task', async () => {
-  expect(await said('schedule over --anyway --id over --rrule FREQ=DAILY;BYHOUR=9;UNTIL=20200101')).toMatch(
+  expect(await said('schedule over --force --id over --rrule FREQ=DAILY;BYHOUR=9;UNTIL=20200101')).toMatch(
     /not restarted: over\n.*its schedule ends in the past/,
   )
 })

@@ -79,13 +79,13 @@ test('tasks of all kinds round-trip through another node', async () => {
   expect(lines).toHaveLength(KINDS.length)
   expect(lines.find(({ id }) => id === 'held')).toMatchObject({ paused: true })
 
-  const taken = await carillon(there, ['schedule', '--file', '-', '--anyway'], first.out)
+  const taken = await carillon(there, ['schedule', '--file', '-', '--force'], first.out)
   expect(taken.err).toBe('')
   expect(taken.out).toBe(`${KINDS.length} tasks: ${KINDS.length} scheduled, 0 replaced, 0 unchanged\n`)
   expect((await there.node.task('held'))?.occurrences).toBe((await here.node.task('held'))?.occurrences)
   expect(linesOf((await carillon(there, ['export'])).out)).toEqual(lines)
 
-  const back = await carillon(here, ['schedule', '--file', '-', '--anyway'], first.out)
+  const back = await carillon(here, ['schedule', '--file', '-', '--force'], first.out)
   expect(back.out).toBe(`${KINDS.length} tasks: 0 scheduled, 0 replaced, ${KINDS.length} unchanged\n`)
 
   expect(linesOf((await carillon(here, ['export', '--tag', 'eu'])).out)).toMatchObject([{ id: 'after' }])

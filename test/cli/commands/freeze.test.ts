@@ -15,7 +15,7 @@ test('freeze lists the runs it waits for, status shows the freeze, and thaw star
   await entered.promise
   const frozen = node.frozen.bind(node)
   node.frozen = options => frozen(options).finally(held.resolve)
-  const { out, code } = await cli('freeze', '--for', '1h', '--why', 'the database moves')
+  const { out, code } = await cli('freeze', '--for', '1h', '--reason', 'the database moves')
   expect(out).toMatch(
     /^frozen until .* \(the database moves\): no new runs will start\nwaiting for 1 run to finish: long@\d+\nNo runs are in flight\. /,
   )

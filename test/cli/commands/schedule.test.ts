@@ -128,7 +128,7 @@ describe('scheduling one task', () => {
     expect(node.tasksById.get('u')).toMatchObject({ name: 'command', payload: { command: 'uname -s' } })
   })
 
-  test('rejects an unknown handler with a suggestion, unless --anyway is passed', async () => {
+  test('rejects an unknown handler with a suggestion, unless --force is passed', async () => {
     const node = new FakeNode()
     const { code, err } = await carillon(['schedule', 'email.sned'], { node })
     expect(code).toBe(1)
@@ -136,7 +136,7 @@ describe('scheduling one task', () => {
       "carillon: No handler is registered for 'email.sned'. Did you mean email.send? Registered handlers: command, email.send, report. Pass --force to schedule the task and let it wait for a worker.\n",
     )
     expect(node.tasksById.size).toBe(0)
-    expect((await carillon(['schedule', 'email.sned', '--anyway'], { node })).code).toBe(0)
+    expect((await carillon(['schedule', 'email.sned', '--force'], { node })).code).toBe(0)
     expect(node.tasksById.size).toBe(1)
     node.handlers = ['report']
     const command = await carillon(['schedule', '--command', 'true'], { node })

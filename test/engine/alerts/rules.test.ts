@@ -30,7 +30,7 @@ beforeEach(() => {
 
 function statusOf(fields: object = {}): StatusView {
   return {
-    ...{ startedAt: STARTED, takesWork: true, freeBytes: 2 ** 40, withoutWorker: [], mesh: null },
+    ...{ startedAt: STARTED, ready: true, freeBytes: 2 ** 40, withoutWorker: [], mesh: null },
     ...{ tasks: { dead: 0 }, runs: { queued: 0, running: 0 }, latenessMs: { max: 0 } },
     counters: { missed: 0, late: 0 },
     ...fields,
@@ -106,9 +106,7 @@ test('an open circuit breaker is an incident, but a rate limit pause is not', ()
 test('an alert ignores handlers and incident kinds that it does not list', () => {
   rules.failed(task('1', 'mail'), 1, '')
   rules.failed(task('2', 'report'), 1, '')
-  expect(look({ takesWork: false }, { handlers: ['mail'], on: ['failed'] })).toMatchObject([
-    { subject: 'mail' },
-  ])
+  expect(look({ ready: false }, { handlers: ['mail'], on: ['failed'] })).toMatchObject([{ subject: 'mail' }])
 })
 
 test('late runs are counted per check, except while the node catches up after startup', () => {
@@ -161,7 +159,7 @@ test('clock skew is reported by the skewed node, and by only one node of a pair'
 test('low disk space is reported on every check', () => {
   expect(look({ freeBytes: 1000 })).toMatchObject([{ kind: 'disk' }])
   expect(look({ freeBytes: 1000 })).toHaveLength(1)
-  expect(look({ takesWork: false })).toMatchObject([{ kind: 'disk' }])
+  expect(look({ ready: false })).toMatchObject([{ kind: 'disk' }])
 })
 
 test('a store that is smaller than the free space threshold is reported only when it fills up', () => {
@@ -176,7 +174,7 @@ test('a store that is smaller than the free space threshold is reported only whe
 
 test('an unreachable database is one mesh-wide incident, distinct from low disk space', () => {
   const silent = {
-    takesWork: false,
+    ready: false,
     refusal: 'New tasks are rejected until storage recovers: db:5432 is silent',
   }
   const cutOff = { ...observed({ ...silent, freeBytes: 2 ** 40 }), isCutOff: true }

@@ -225,7 +225,7 @@ test('a closing node keeps dispatching during its grace period, and its forwarde
   await bed.advance(200)
   // The node reports that it is not ready, so that load balancers avoid it.
   expect(closing.engine.notReadyReason).toMatch('shutting down')
-  expect(closing.engine.status.takesWork).toBe(false)
+  expect(closing.engine.status.ready).toBe(false)
   await bed.done(stopped, 20_000)
   await closing.stop()
   // The node waited 3 s for its own handlers, but not for its forwarded runs.

@@ -63,9 +63,9 @@ test('the plugin works below a prefix and frees its data directory, and the modu
     import carillon from 'carillon/fastify'
     import { Carillon, CarillonModule } from 'carillon/nest'
     import Fastify from 'fastify'
-    await Fastify().register(carillon, { dataDir: 'data', page: { authorize: true } }).ready().catch(error => console.log(error.code))
+    await Fastify().register(carillon, { dataDir: 'data', dashboard: { authorize: true } }).ready().catch(error => console.log(error.code))
     const app = Fastify()
-    app.register(async scope => scope.register(carillon, { dataDir: 'data', page: { authorize: () => 'admin' } }), { prefix: '/admin' })
+    app.register(async scope => scope.register(carillon, { dataDir: 'data', dashboard: { authorize: () => 'admin' } }), { prefix: '/admin' })
     const url = await app.listen({ host: '127.0.0.1', port: 0 })
     for (const payload of ['12345678901234567891', '1']) {
       const body = '{"id":"a","name":"a","after":"1h","payload":' + payload + '}'

@@ -1652,7 +1652,7 @@ describe('convergence', () => {
 })
 
 describe('limits', () => {
-  const calm = { timers: 5, connections: 2, queued: 0, running: 1, takesWork: true, withoutWorker: [] }
+  const calm = { timers: 5, connections: 2, queued: 0, running: 1, ready: true, withoutWorker: [] }
 
   /** Checks two resource samples from each of three nodes. */
   function gauged(changes: Partial<NodeSample>, later: Partial<NodeSample> = {}): string[] {
@@ -1678,14 +1678,14 @@ describe('limits', () => {
     expect(gauged({ connections: 3 })).toEqual(both('has 3 connections for 2 peers'))
     expect(gauged({ queued: 210 })).toEqual(both('has 210 queued runs'))
     expect(gauged({ running: 120 })).toEqual(both('has 120 attempts in flight'))
-    expect(gauged({ takesWork: false })).toEqual(both('is not ready'))
+    expect(gauged({ ready: false })).toEqual(both('is not ready'))
     expect(gauged({ withoutWorker: ['quick'] })).toEqual(both('finds no worker for runs of quick'))
   })
 
   test('a node may stay unready briefly after its disk was full', () => {
     strike('disk-full', 190_000, 199_000, [1])
-    expect(gauged({ takesWork: false })).toEqual(['n1 at 230.000 s, with no active fault, is not ready'])
-    expect(gauged({ takesWork: false }, { takesWork: true })).toEqual([])
+    expect(gauged({ ready: false })).toEqual(['n1 at 230.000 s, with no active fault, is not ready'])
+    expect(gauged({ ready: false }, { ready: true })).toEqual([])
   })
 
   test('rejects a growing timer count on an idle node', () => {

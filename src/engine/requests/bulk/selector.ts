@@ -2,7 +2,7 @@
 
 import { isCarillonError } from '../../../errors.ts'
 import type { QueueState } from '../../../model/task/controls/queues.ts'
-import { isInFailureGroup } from '../../../model/task/failures/failed-run.ts'
+import { failureGroupOf } from '../../../model/task/failures/failed-run.ts'
 import { isContentSearch } from '../../../model/task/search.ts'
 import { FINAL_TASK_STATES, isFailed } from '../../../model/task/states.ts'
 import { deadRunOf } from '../../../model/task/transitions.ts'
@@ -149,7 +149,7 @@ export class Selector {
 
   #isInGroup(run: RunView): boolean {
     const { failure } = this.#selection.filter
-    return failure === undefined || isInFailureGroup(run, failure)
+    return failure === undefined || failureGroupOf(run).id === failure
   }
 
   #isNewChange(hlc: number): boolean {

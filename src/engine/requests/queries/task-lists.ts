@@ -4,7 +4,7 @@
  */
 
 import { isQueueFilter } from '../../../model/task/bulk.ts'
-import { isInFailureGroup } from '../../../model/task/failures/failed-run.ts'
+import { failureGroupOf } from '../../../model/task/failures/failed-run.ts'
 import type { Run } from '../../../model/task/record.ts'
 import { CONSECUTIVE_FAILURES_MAX, type RunEnd } from '../../../model/task/states.ts'
 import { deadRunOf, isExhaustedTombstone } from '../../../model/task/transitions.ts'
@@ -121,7 +121,7 @@ export function matchesRecord(
   if (queueState !== undefined && !isCountedAs(record, queueState, now)) return false
   if (failure === undefined) return true
   const run = deadRunOf(record)
-  return run !== undefined && isInFailureGroup(openRunView(record, run, undefined), failure)
+  return run !== undefined && failureGroupOf(openRunView(record, run, undefined)).id === failure
 }
 
 export function compareKeys(a: RecordKey, b: RecordKey): number {

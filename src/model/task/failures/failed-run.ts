@@ -21,7 +21,7 @@ export function failureGroupOf({ name, task, error, endedAt, scheduledAt }: RunV
   }
   const at = endedAt ?? scheduledAt
   return {
-    id: groupIdOf(name, grouped, [grouped.status, grouped.exitCode]),
+    id: groupIdOf(name, grouped),
     name,
     error: grouped,
     count: 1,
@@ -32,14 +32,11 @@ export function failureGroupOf({ name, task, error, endedAt, scheduledAt }: RunV
   }
 }
 
-/** Also accepts the ID that the run's group had in 0.5.0, which ignored the status. */
-export function isInFailureGroup(run: RunView, id: string): boolean {
-  const { id: own, name, error } = failureGroupOf(run)
-  return id === own || id === groupIdOf(name, error, [])
-}
-
-function groupIdOf(handler: string, error: FailureGroup['error'], status: readonly unknown[]): string {
-  return hashText([handler, error.name, error.code, error.message, ...status].join('\0')).slice(0, 12)
+function groupIdOf(
+  handler: string,
+  { name, code, message, status, exitCode }: FailureGroup['error'],
+): string {
+  return hashText([handler, name, code, message, status, exitCode].join('\0')).slice(0, 12)
 }
 
 /** The error of an imported task can be any JSON value. */

@@ -195,7 +195,7 @@ describe.runIf(hasEtcd)('over etcd', () => {
     const { first } = server
     const other = { key: base64('/other'), value: randomBytes(2 ** 19).toString('base64') }
     for (let i = 0; i < 30; i++) await first.ask('kv/put', other)
-    await expect.poll(async () => (await node.status()).takesWork).toBe(false)
+    await expect.poll(async () => (await node.status()).ready).toBe(false)
     expect(await scheduled(node, 'b')).toBe('STORE_FULL')
     // Another user of the cluster fills the rest, with the history of one key.
     await expect(async () => {
