@@ -186,8 +186,8 @@ export type ErrorCode =
    */
   | 'OTHER_MESH'
   /**
-   * A node or client could not join, because another node runs an incompatible Carillon version. If that version is older than 0.5.0,
-   * upgrade every node to 0.5.0 first, or stop all nodes and upgrade them together.
+   * A node or client could not join, because another node runs an incompatible Carillon version. If that version is older than 0.6.0,
+   * upgrade every node to 0.6.1 first, or stop all nodes and upgrade them together.
    */
   | 'OTHER_VERSION'
   /**

@@ -1,7 +1,6 @@
 /** Loads the overview's data. Each part loads independently, so a slow request delays only the sections that need it. */
 
 import { useState } from 'preact/hooks'
-import { isCarillonError } from '../../src/errors.ts'
 import { type QueueList, totalCounts } from '../../src/model/task/controls/queues.ts'
 import type { StatusView, TaskView } from '../../src/model/task/views.ts'
 import type { MeshEvent } from '../../src/model/wire/events.ts'
@@ -31,19 +30,6 @@ export interface OverviewData {
 const affectsTasks = ({ type }: MeshEvent): boolean =>
   type === 'scheduled' || type === 'failing' || type === 'gap'
 
-/** A node of version 0.5.0 rejects the `horizon` filter, and then sends all tasks. */
-function listBefore(
-  mesh: Mesh,
-  horizon: number,
-  after: string | undefined,
-  signal: AbortSignal,
-): Promise<Page<TaskView>> {
-  return mesh.tasks({ horizon }, TASKS_LOADED_MAX, after, signal).catch((error: unknown) => {
-    if (!isCarillonError(error, 'INVALID')) throw error
-    return mesh.tasks({}, TASKS_LOADED_MAX, after, signal)
-  })
-}
-
 export function useOverviewData(now: number): OverviewData {
   const mesh = useMesh()
   const queues = useQueues()
@@ -61,7 +47,7 @@ export function useOverviewData(now: number): OverviewData {
     `further tasks ${hasMore}`,
     async signal =>
       hasMore
-        ? scan.load((horizon, after) => listBefore(mesh, horizon, after, signal), signal)
+        ? scan.load((horizon, after) => mesh.tasks({ horizon }, TASKS_LOADED_MAX, after, signal), signal)
         : { failing: [], upcoming: [] },
     10_000,
   )

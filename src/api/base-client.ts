@@ -47,7 +47,6 @@ import type {
   ScheduledBody,
   SetLimitOptions,
 } from './contracts/common-calls.ts'
-import { NEVER_DEFERRED } from './contracts/constants.ts'
 import { checkedFilter } from './contracts/event-filter.ts'
 import { EventFeed } from './events/events.ts'
 import { Listeners } from './events/listeners.ts'
@@ -285,7 +284,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       clock,
       worker: this.#worker,
       label: processLabel(worker),
-      status: signal => this.status({ signal }),
+      status: () => this.status(),
       tasksOf: name => this.tasks({ name }),
       warn: line => this.warn(line),
     })
@@ -383,9 +382,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
 
   override async cancel(id: string, options?: ChangeOptions): Promise<boolean> {
     const cancelled = await super.cancel(id, options)
-    // The cancellation of an HTTP client is not part of this process's shutdown.
-    if (NEVER_DEFERRED in (options ?? {})) this.#broadcasts.forget(id)
-    else this.#broadcasts.cancelled(id, cancelled !== false)
+    this.#broadcasts.cancelled(id)
     return cancelled
   }
 
@@ -528,8 +525,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   }
 
   async #close(graceMs: number): Promise<void> {
-    const rescheduled = this.#broadcasts.close()
-    if (rescheduled !== undefined) await rescheduled
+    this.#broadcasts.stop()
     const cancelled = this.#sender.outboxes.whenSent()
     if (cancelled !== undefined) await cancelled
     const passed = this.#waitForQueuedCalls?.(graceMs)

@@ -38,9 +38,7 @@ export async function retryRun(
   const { dryRun, signal, requestId, ...change } = checkedCallOptions(options, RETRY_OPTIONS)
   checkRetryOptions({ ...change, dryRun })
   if (dryRun !== true) return (await sendRetry(parts, id, change, { signal, requestId })).run
-  const { payload } = changesPayload(change)
-    ? await correctedPayload(parts, id, change, { signal })
-    : NO_PAYLOAD
+  const payload = changesPayload(change) ? await correctedPayload(parts, id, change, { signal }) : undefined
   return parts.sender.query('retry-plan', { id, payload, ...stepFieldsOf(change) }, { signal })
 }
 
@@ -54,9 +52,9 @@ export async function sendRetry(
 ): Promise<CallResponses['retry']> {
   const fields = { id, ...stepFieldsOf(change), ...(ifUnchanged && { ifUnchanged }) }
   if (!changesPayload(change)) return parts.sender.change('retry', fields, call)
-  let corrected: CorrectedPayload
+  let payload: string
   try {
-    corrected = await correctedPayload(parts, id, change, { signal: call.signal })
+    payload = await correctedPayload(parts, id, change, { signal: call.signal })
   } catch (error) {
     if (!isCarillonError(error, 'NOT_FOUND') || call.requestId === undefined) throw error
     // The first try of this request may have finished the task. The owner then has its response.
@@ -68,17 +66,7 @@ export async function sendRetry(
     if (repeated.skipped === true) throw error
     return repeated
   }
-  const { payload, isOldOwner } = corrected
-  try {
-    return await parts.sender.change('retry', { ...fields, payload }, call)
-  } catch (cause) {
-    if (!isOldOwner || !isCarillonError(cause, 'CONFLICT')) throw cause
-    throw new CarillonError(
-      'CONFLICT',
-      `Cannot retry "${id}" with a new payload while the task's node runs version 0.5.0. Finish the upgrade first.`,
-      { cause },
-    )
-  }
+  return parts.sender.change('retry', { ...fields, payload }, call)
 }
 
 /** Throws INVALID. */
@@ -99,14 +87,8 @@ export function checkRetryOptions({
     if (flag !== undefined && typeof flag !== 'boolean') throw invalid(field, flag, 'true or false')
 }
 
-interface CorrectedPayload {
-  readonly payload: string
-  readonly isOldOwner: boolean
-}
-
 type StepFields = Pick<CallRequest<'retry'>, 'from' | 'asItIs'>
 
-const NO_PAYLOAD = { payload: undefined }
 /** No task meets this precondition. */
 const NO_TASK: Precondition = { createdAt: 0, revision: 0 }
 
@@ -121,7 +103,7 @@ async function correctedPayload(
   id: string,
   { payload, merge }: RetryChange,
   call: CallOptions,
-): Promise<CorrectedPayload> {
+): Promise<string> {
   const taskId = parseRunId(checkId(id))?.taskId ?? id
   const { task, runPayload } = await sender.query('task', { id: taskId, wantsRunPayload: true }, call)
   if (task === null)
@@ -132,5 +114,5 @@ async function correctedPayload(
   const current: unknown = typeof runPayload === 'string' ? JSON.parse(runPayload) : task.payload
   const json = serializeValue(merge === undefined ? payload : applyMergePatch(current, merge)) as string
   handlers.checkPayload({ name: task.name, payload: json }, '')
-  return { payload: json, isOldOwner: runPayload === undefined }
+  return json
 }

@@ -17,7 +17,7 @@ storeConformance(
 const valueLog = {
   keys: { gte: Uint8Array.of(0), lt: Uint8Array.of(255) },
   valueBytesMin: 1,
-  setInUse: async () => {},
+  markInUse: async () => {},
 }
 for (const [name, options] of Object.entries({ LevelStore: {}, 'LevelStore with a value log': { valueLog } }))
   storeConformance(

@@ -38,7 +38,6 @@ function setUp(bed = new NodeFixture()) {
     session: (): unknown => undefined,
     isAlone: () => false,
     isCompatible: () => true,
-    readsDeferredCalls: () => true,
     random: new SeededRandom('writer'),
   }
   const writer = new InboxWriter(bed.clock, bed.inbox, host)

@@ -38,9 +38,7 @@ describe.runIf(hasPython('unittest'))('the Python client', () => {
   test.concurrent.for(NAMES)('%s', async (name, { expect }) => {
     const env = {
       ...process.env,
-      PYTHONPATH: ['python', 'examples/workers']
-        .map(path => join(import.meta.dirname, '../..', path))
-        .join(':'),
+      PYTHONPATH: join(import.meta.dirname, '../../python'),
       CARILLON_URL: `http://127.0.0.1:${(app.address() as AddressInfo).port}/jobs/`,
       CARILLON_TOKEN: TOKEN,
     }

@@ -349,8 +349,8 @@ export async function runScenario(name: Scenario, options: DeployOptions): Promi
 }
 
 const ROOT = join(import.meta.dirname, '../..')
-/** Version 0.5.0, the oldest release that supports a rolling upgrade. */
-const EARLIER_COMMIT = '9df03690'
+/** Version 0.6.1, the oldest release that supports a rolling upgrade. */
+const EARLIER_COMMIT = '4b8cddea9'
 
 interface SoakOptions extends Pick<DeployOptions, 'store' | 'listen' | 'schedulers' | 'isOneMachine'> {
   readonly scenario: string | undefined

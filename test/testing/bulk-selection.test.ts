@@ -4,7 +4,6 @@ import { afterEach, expect, test, vi } from 'vitest'
 import { Queries } from '../../src/engine/requests/queries/queries.ts'
 import { TaskStore } from '../../src/engine/store/task-store.ts'
 import { CarillonError } from '../../src/errors.ts'
-import { sumOfPreviews } from '../../src/model/task/bulk.ts'
 import { listed } from '../node/fixture.ts'
 import { meshOf } from './meshes.ts'
 
@@ -74,12 +73,6 @@ test.each([1, 3])('the preview on %i nodes counts the schedules that a cancellat
   const { bulk } = mesh.node
   expect(await bulk.preview('cancel', {})).toEqual({ count: 28, recurring: 20 })
   expect(await bulk.preview('cancel', { tenant: 'acme' })).toEqual({ count: 6, recurring: 0 })
-})
-
-test('the number of schedules is unknown if a node of 0.5.0 has selected a task', () => {
-  const known = { count: 3, recurring: 1 }
-  expect(sumOfPreviews([known, { count: 2 }])).toEqual({ count: 5, recurring: null })
-  expect(sumOfPreviews([known, { count: 0 }])).toEqual(known)
 })
 
 test('a recurring task that disappears during the selection is left out', async () => {

@@ -1,4 +1,4 @@
-/** Recurring `broadcast()` calls without an ID, as programs for 0.4.0 and for 0.5.0 make them. */
+/** Recurring `broadcast()` calls without an ID. */
 
 import { afterEach, expect, test, vi } from 'vitest'
 import { LocalNode } from '../../src/api/local-node.ts'
@@ -33,33 +33,16 @@ async function refreshedIn(mesh: TestMesh): Promise<number[]> {
   return [...new Set(mesh.runs.slice(before).map(({ node }) => node))].sort()
 }
 
-test('a process that cancels its broadcast at shutdown leaves the equal broadcast of another process', async () => {
-  const mesh = await threeProcesses()
-  const id = await broadcastFrom(mesh, 2)
-  expect(await broadcastFrom(mesh, 0)).toBe(id)
-  await stop(mesh, 2, id)
-  expect(await refreshedIn(mesh)).toEqual([0, 1])
-  expect((await mesh.node.status()).handlers).toEqual(['refresh'])
-})
-
-test('the broadcast ends at a shutdown if no other process still wants it', async () => {
-  const mesh = await threeProcesses()
-  const id = await broadcastFrom(mesh, 2)
-  await broadcastFrom(mesh, 1)
-  expect(await mesh.nodes[2]!.cancel(id)).toBe(true)
-  expect(await mesh.nodes[1]!.cancel(id)).toBe(false)
-  await mesh.advance('1s')
-  await mesh.nodes[2]!.close()
-  expect(await refreshedIn(mesh)).toEqual([])
-})
-
 test.each([
+  ['just before its shutdown', 2, '1s'],
   ['long before its shutdown', 2, '2m'],
   ['that it has not scheduled', 1, '1s'],
 ])('a process that cancels a broadcast %s ends it everywhere', async (_, index, after) => {
   const mesh = await threeProcesses()
   const id = await broadcastFrom(mesh, 2)
-  await broadcastFrom(mesh, 0)
+  expect(await broadcastFrom(mesh, 0)).toBe(id)
+  expect(await refreshedIn(mesh)).toEqual([0, 1, 2])
+  expect((await mesh.node.status()).handlers).toEqual(['refresh'])
   await stop(mesh, index, id, after)
   expect(await refreshedIn(mesh)).toEqual([])
 })

@@ -1,8 +1,6 @@
 /** When a temporary change of a limit expires, the change that it covered applies again. */
 
 import { expect, test } from 'vitest'
-import type { SharedSettings } from '../../src/api/settings/settings.ts'
-import { parseRate } from '../../src/model/task/controls/limits.ts'
 import { controlAt, isLaterControl, type QueueControl } from '../../src/model/task/controls/queue-controls.ts'
 import {
   changeAt,
@@ -67,11 +65,6 @@ test('the standing rate returns after a longer and a shorter change', async () =
     expect((await mesh.node.status()).limits).toMatchObject([{ rate: `${perSecond}/s` }])
     await mesh.advance('2s')
   }
-  // Version 0.5.0 reads only `rate` and `until`.
-  const stored = await mesh.until(
-    (mesh.node as unknown as { settings: SharedSettings }).settings.read('limits'),
-  )
-  expect(stored.get('work')?.value).toEqual({ rate: parseRate('1/s', 'rate'), until: null })
 })
 
 interface Change {

@@ -8,7 +8,6 @@ import { INSTANCE_MAILBOX_PREFIX } from '../network/database/messages.ts'
 import { SharedServer } from '../stores/databases/database-server.ts'
 import type { DatabaseStoreOptions } from '../stores/databases/database-store.ts'
 import { databaseConnector } from '../stores/databases/kinds.ts'
-import { MeshRecord } from '../stores/databases/mesh-record.ts'
 import { LEASE_OPTIONS } from '../stores/databases/slot-search.ts'
 import { FAILOVER_RENEW_MS, type KnownSlot, SLOTS_MAX } from '../stores/databases/slots.ts'
 import { memoryBudget } from '../system/memory-budget.ts'
@@ -24,7 +23,6 @@ import { createInstanceNetwork } from './instance-network.ts'
 import { Keyring } from './keyring.ts'
 import { Launcher } from './launcher.ts'
 import { DatabaseProcessProbe } from './process-probe.ts'
-import { RollbackGuard } from './rollback-guard.ts'
 import { SlotWatcher } from './slot-watcher.ts'
 import type { SchedulerHost } from './start-scheduler.ts'
 import { unusableNodesError } from './unusable-nodes.ts'
@@ -62,16 +60,7 @@ export async function openInstance(
   const database = await server.use()
   const watcher = new SlotWatcher(database.slots, { self, schedulers, usesTcp: mesh.listen !== DATABASE })
   const clock = new SystemClock()
-  let instance: Instance | undefined
-  const guard = new RollbackGuard({
-    clock,
-    self,
-    record: new MeshRecord(database.slots),
-    table: database.inbox,
-    readsDeferredCalls: () => instance?.engine?.requests.inbox?.deferredCalls.isInUse,
-  })
   const close = (): Promise<void> => {
-    guard.stop()
     watcher.stop()
     return server.release()
   }
@@ -90,12 +79,11 @@ export async function openInstance(
       keys === undefined
         ? plainMailbox
         : new EncryptedMailbox({ mailbox: plainMailbox, keyring, slots }, self)
-    guard.start()
     const launcher = isClient
       ? undefined
       : new Launcher({ data, clock, server, storeOptions, databaseSlots: database.slots, watcher, opened })
     const network = createInstanceNetwork(self, mailbox, watcher)
-    const inbox = encryptedInbox(guard.table, { keyring, slots, acceptsPlaintext: false })
+    const inbox = encryptedInbox(database.inbox, { keyring, slots, acceptsPlaintext: false })
     const probe = new DatabaseProcessProbe(database.slots, () => watcher.refresh())
     const ports = {
       clock,
@@ -109,7 +97,7 @@ export async function openInstance(
       log,
       defers: data.defers,
     }
-    instance = new Instance(ports, nodeName, waitMs)
+    const instance = new Instance(ports, nodeName, waitMs)
     return { instance, launcher, close }
   } catch (error) {
     await close().catch(() => undefined)

@@ -140,7 +140,6 @@ async function supervise(
   engine.execution.dispatcher.workers.shouldKeep = () => cheapRuns.shouldKeep()
   const incidents = new IncidentStore(engine)
   await incidents.open()
-  for (const line of engine.execution.startupWarnings) log(line)
   await openAlerts(engine, clock, { commands: data.commands, log: warn, copiedAt })
   drainIfSurplus(engine, shared, data.mesh?.schedulers ?? Number.POSITIVE_INFINITY)
   const failover = startFailover(host, open, engine)

@@ -54,15 +54,14 @@ export function tokenKey(meshKey: Uint8Array, id: Uint8Array, expiresAt: number)
 }
 
 /**
- * Returns a token ID whose second half identifies the mesh. Meshes can share a name, and version 0.5.0 would reject a token
- * with another field.
+ * Returns a token ID whose second half identifies the mesh. The name would not do, because meshes can share a name.
  */
 export function tokenIdFor(meshId: string, random: Uint8Array): Uint8Array {
   const nonce = random.subarray(0, RANDOM_ID_BYTES)
   return Buffer.concat([nonce, hashOf('carillon token mesh', nonce, Buffer.from(meshId))], TOKEN_ID_BYTES)
 }
 
-/** Returns false for a token of another mesh, and for any token that version 0.5.0 has issued. */
+/** Returns false for a token of another mesh. */
 export function isTokenOfMesh({ id }: JoinToken, meshId: string): boolean {
   return Buffer.compare(id, tokenIdFor(meshId, id)) === 0
 }

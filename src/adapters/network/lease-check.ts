@@ -4,7 +4,7 @@
  * Invariant: two nodes whose databases have one origin connect only if they hold leases in the same database. Both
  * nodes check, because a copy can still list the original's leases.
  *
- * The handshake of release 0.5.0 has no room for another field. A node therefore builds its start ID from a hash of its
+ * The handshake has no room for another field. A node therefore builds its start ID from a hash of its
  * database's origin and a hash of its lease. The start ID of any other process is random.
  */
 

@@ -84,7 +84,7 @@ function storedSecretRemedy(
   const ignored =
     environmentSecrets === undefined ? '' : ', and ignores CARILLON_SECRET unless it joins through an address'
   const remedy = isTokenForeign
-    ? 'It ignores the token, because another mesh or version 0.5.0 has issued it. Run `carillon token` on an upgraded member of its own mesh'
+    ? 'It ignores the token, because another mesh has issued it. Run `carillon token` on a member of its own mesh'
     : 'To replace that secret, join with a new token from `carillon token`'
   return `This process uses the secret that it saved earlier${ignored}. ${remedy}`
 }

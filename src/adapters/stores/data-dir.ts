@@ -8,11 +8,9 @@
  *     db/      the LevelStore, which has its own lock
  *
  * The operating system releases both locks when the process exits, so they are never stale. FORMAT is locked first,
- * because opening LevelDB twice in one process would release LevelDB's lock (see file-lock.ts). Version 0.1.0 uses only
- * LevelDB's lock.
+ * because opening LevelDB twice in one process would release LevelDB's lock (see file-lock.ts).
  *
- * FORMAT says 3 while the journal has commits in a value log (value-log.ts), which earlier releases cannot read. A
- * graceful shutdown empties the value log and restores format 1.
+ * FORMAT says 3 once the journal has had a commit in a value log (value-log.ts).
  *
  * A directory that contains unrelated files is rejected and left unchanged.
  */
@@ -42,8 +40,6 @@ interface DataDirOptions {
   readonly repair?: boolean | undefined
   /** The size of LevelDB's write buffer, and of its block cache. */
   readonly bufferBytes?: number | undefined
-  /** A slot stays in format 1, because an earlier release reads FORMAT of occupied slots while it looks for a free one. */
-  readonly isSlot?: boolean
 }
 
 interface DataDir {
@@ -166,8 +162,7 @@ async function setFormat(path: string, digit: number): Promise<void> {
   try {
     const text = await file.readFile('latin1')
     const position = text.search(/(?<="format"\s*:\s*)\d/)
-    // A higher format is always written again, because an earlier process may have crashed before its sync.
-    if (digit === format && text[position] === String(digit)) return
+    // The digit is written even if it is there already, because an earlier process may have crashed before its sync.
     await file.write(Buffer.from(String(digit)), 0, 1, position)
     await syncFileData(file)
   } finally {
@@ -199,12 +194,12 @@ function isLocked(error: unknown): error is CarillonError {
 
 async function openLocked(
   path: string,
-  { clock, repair, isSlot, bufferBytes }: DataDirOptions,
+  { clock, repair, bufferBytes }: DataDirOptions,
 ): Promise<LockedStore> {
   const lock = lockFormatFile(path)
   try {
     const database = join(path, 'db')
-    // This process may already have the database open through version 0.1.0, or on a platform that cannot lock FORMAT.
+    // This process may already have the database open, on a platform that cannot lock FORMAT.
     if (isOpenInThisProcess(join(database, 'LOCK'))) {
       throw new CarillonError('STORE_LOCKED', `This process has already opened the database in ${database}.`)
     }
@@ -214,9 +209,9 @@ async function openLocked(
       bufferBytes,
       valueLog: {
         keys: keysWithPrefix('j'),
-        valueBytesMin: isSlot === true ? Number.POSITIVE_INFINITY : LARGE_COMMIT_BYTES,
+        valueBytesMin: LARGE_COMMIT_BYTES,
         repair,
-        setInUse: isInUse => setFormat(path, isInUse ? FORMAT_WITH_VALUE_LOG : format),
+        markInUse: () => setFormat(path, FORMAT_WITH_VALUE_LOG),
       },
     })
     await store.open()
@@ -277,7 +272,7 @@ export async function openSlot(givenPath: string, count: number, options: DataDi
   const openLowest = async (): Promise<OpenSlot> => {
     for (let slot = 1; ; slot++) {
       try {
-        return { slot, ...(await openDataDir(slotPath(path, slot), { ...options, waitMs: 0, isSlot: true })) }
+        return { slot, ...(await openDataDir(slotPath(path, slot), { ...options, waitMs: 0 })) }
       } catch (error) {
         if (!isLocked(error)) throw error
         if (slot >= count) throw allSlotsTakenError(path, count, error)

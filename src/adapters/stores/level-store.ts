@@ -324,7 +324,7 @@ export class LevelStore implements Store {
       throw new CarillonError('STORE_FULL', message)
     }
     await this.#tryToOpenFile()
-    await this.#closeLevel()
+    await this.close()
     await this.open()
     this.#failure = undefined
     // Verify with a real write, because the reported free space ignores limits such as quotas.
@@ -420,16 +420,7 @@ export class LevelStore implements Store {
     }
   }
 
-  /** Also empties the value log, so that earlier releases can open the store. If that fails, the files stay valid. */
-  close(): Promise<void> {
-    this.#enqueue(false, async level => {
-      if (this.#freeBytes > 2 * (this.#valueLog?.bytes ?? 0)) await this.#emptyValueLog(level)
-      await this.#valueLog?.markUnusedIfEmpty()
-    }).catch(() => undefined)
-    return this.#closeLevel()
-  }
-
-  async #closeLevel(): Promise<void> {
+  async close(): Promise<void> {
     const [level, lock] = [this.#level, this.#lock]
     this.#level = undefined
     this.#lock = undefined

@@ -26,8 +26,8 @@ export interface ValueLogOptions {
   readonly valueBytesMin: number
   /** If true, a value in a missing or truncated file is returned shortened, so that the caller can discard it. */
   readonly repair?: boolean | undefined
-  /** Called with true before the first pointer is written, and with false when the store closes without pointers. */
-  setInUse(isInUse: boolean): Promise<void>
+  /** Called before the first pointer is written. */
+  markInUse(): Promise<void>
 }
 
 /** Reads values from LevelDB without resolving pointers. */
@@ -258,15 +258,8 @@ export class ValueLog {
     await active?.handle.close().catch(() => undefined)
   }
 
-  /** Reports that the store has no pointers, if no file remains. */
-  async markUnusedIfEmpty(): Promise<void> {
-    if (this.#files.size > 0) return
-    this.#isMarkedInUse = false
-    await this.#options.setInUse(false)
-  }
-
   async #startFile(): Promise<{ readonly file: LogFile; readonly handle: FileHandle }> {
-    if (!this.#isMarkedInUse) await this.#options.setInUse(true)
+    if (!this.#isMarkedInUse) await this.#options.markInUse()
     this.#isMarkedInUse = true
     const number = this.#lastFileNumber + 1
     const handle = await open(this.#pathOf(number), 'wx', 0o600)

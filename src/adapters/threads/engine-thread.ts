@@ -24,7 +24,7 @@ import { Watchdog } from '../watchdog/watchdog.ts'
 import { AppChannel } from './app-channel.ts'
 import { restoreProcessFlags } from './node-flags.ts'
 import { openEngine, startWithStoreTimeout } from './open-engine.ts'
-import { type EngineThreadReady, log, reportStartupFailure, serveRequests, warn } from './parent-thread.ts'
+import { type EngineThreadReady, reportStartupFailure, serveRequests, warn } from './parent-thread.ts'
 import type { EngineThreadData } from './thread-data.ts'
 import { watchThreadPool } from './thread-pool.ts'
 
@@ -88,7 +88,6 @@ async function run(data: EngineThreadData): Promise<void> {
   const { slot } = open
   const dataDir =
     data.dataDir === undefined || slot === undefined ? data.dataDir : slotPath(data.dataDir, slot)
-  for (const line of engine.execution.startupWarnings) log(line)
   await openAlerts(engine, clock, { commands: data.commands, log: warn, dataDir, copiedAt: open.copiedAt })
   // Ignore the error, because the engine has already reported it to its clients.
   await engine.stopped.catch(() => undefined)

@@ -80,7 +80,7 @@ export class BulkCalls implements Bulk {
     const { signal, ...change } = checkedCallOptions(options, ['ignoreStepChanges', 'signal'])
     const selection = checkedSelection(action, filter, change)
     const page = await this.scan({ selection, output: 'count', after, limit: 1 }, { signal })
-    return { count: page.count, recurring: page.recurring ?? null, after: page.after }
+    return { count: page.count, recurring: page.recurring, after: page.after }
   }
 
   scan(request: CallFields<'scan-tasks'>, call: CallOptions): Promise<ScanPage> {

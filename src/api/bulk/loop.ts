@@ -37,7 +37,7 @@ interface Checkpoint {
   readonly targets: readonly Target[]
   /**
    * Set once the scan has passed an `inOrder` task. Those tasks follow all others, and `done` is the last of them that has
-   * been selected. The scan's cursor moves here, so that version 0.5.0 would start the scan again instead of missing them.
+   * been selected. The scan's cursor then moves here.
    */
   readonly fifo?: { readonly after: string | null; readonly done?: FifoMark | undefined } | undefined
   /**

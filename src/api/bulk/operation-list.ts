@@ -3,7 +3,6 @@
  * entry would leave a tombstone for a year.
  */
 
-import { isCarillonError } from '../../errors.ts'
 import type { BulkView } from '../../model/task/bulk.ts'
 import type { CallOptions } from '../contracts/common-calls.ts'
 import type { SharedSettings } from '../settings/settings.ts'
@@ -22,13 +21,7 @@ export class OperationList {
 
   /** Returns the operations, newest first. */
   async all(call: CallOptions): Promise<readonly BulkView[]> {
-    try {
-      return ((await this.#settings.read(SETTING, call)).get(ENTRY)?.value ?? []) as readonly BulkView[]
-    } catch (error) {
-      // The setting's owner runs a version without bulk operations.
-      if (isCarillonError(error, 'INVALID') && error.field === 'id') return []
-      throw error
-    }
+    return ((await this.#settings.read(SETTING, call)).get(ENTRY)?.value ?? []) as readonly BulkView[]
   }
 
   async find(id: string, call: CallOptions): Promise<BulkView | undefined> {

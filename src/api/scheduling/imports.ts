@@ -62,8 +62,8 @@ export function importedTask(line: ExportedTask, defaults: TaskDefaults, at: str
 }
 
 /**
- * Finds the task's key, which only the exported record contains. Without the key, a 0.3.0 node would consider the task
- * edited, and would retry a dead task. Searching the record avoids loading the engine's decoder. A payload can contain
+ * Finds the task's key, which only the exported record contains. An edited task would otherwise lose its
+ * key. Searching the record avoids loading the engine's decoder. A payload can contain
  * a similar field, so the key must produce the task's ID.
  */
 function exportedKey(

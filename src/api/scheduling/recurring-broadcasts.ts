@@ -1,15 +1,11 @@
 /**
- * Tracks the recurring `broadcast()` calls of this process that have no `id` or `key`. Equal calls share one task.
- *
- * A program for version 0.4.0 cancels its broadcasts when it shuts down, and expects those of its other processes to
- * continue. A program for 0.5.0 expects a cancellation to end the task everywhere. The cancellation therefore takes effect,
- * but a process that closes right afterwards schedules the task again if another process has made the same call.
+ * Tracks the recurring `broadcast()` calls of this process that have no `id` or `key`. Equal calls share one task, so a
+ * deploy that changes a call leaves the earlier task running. This class warns about tasks that no process has scheduled.
  *
  * A process announces each call as a handler that accepts broadcasts and gets no runs. The announcement thus appears in
  * `status().processes`, and ends with the process.
  */
 
-import { printable } from '../../lib/text.ts'
 import { BROADCAST_ID_PREFIX, broadcastCallHandlerOf } from '../../model/task/record-kind.ts'
 import type { StatusView, TaskView } from '../../model/task/views.ts'
 import type { Timer } from '../../ports/clock.ts'
@@ -20,22 +16,11 @@ interface RecurringBroadcastsParts {
   readonly worker: Pick<Worker, 'addIdle' | 'removeIdle'>
   /** This process's label in `status().processes`. */
   readonly label: string
-  status(signal?: AbortSignal): Promise<StatusView>
+  status(): Promise<StatusView>
   tasksOf(name: string): AsyncIterable<TaskView>
   warn(line: string): void
 }
 
-type Reschedule = (signal: AbortSignal) => Promise<unknown>
-
-interface BroadcastCall {
-  readonly reschedule: Reschedule
-  /** When this process cancelled the task, in epoch ms. */
-  cancelledAt?: number
-}
-
-/** A cancellation this long before `close()` counts as part of the shutdown. */
-const SHUTDOWN_MS = 60_000
-const RESCHEDULE_TIMEOUT_MS = 5000
 /** Further calls are not tracked, because every hello message lists the announcements. */
 export const TRACKED_CALLS_MAX = 100
 /** The first check waits for the other calls of the startup. Later checks wait for the end of a rolling deploy. */
@@ -45,7 +30,8 @@ const NAMED_TASKS_MAX = 10
 
 export class RecurringBroadcasts {
   readonly #parts: RecurringBroadcastsParts
-  readonly #calls = new Map<string, BroadcastCall>()
+  /** The IDs of the tasks that this process has scheduled. */
+  readonly #calls = new Set<string>()
   /** The timer of the latest check, by handler name. */
   readonly #checks = new Map<string, Timer>()
   #isStopped = false
@@ -54,54 +40,20 @@ export class RecurringBroadcasts {
     this.#parts = parts
   }
 
-  scheduled(id: string, name: string, reschedule: Reschedule): void {
+  scheduled(id: string, name: string): void {
     if (this.#isStopped || (this.#calls.size >= TRACKED_CALLS_MAX && !this.#calls.has(id))) return
-    this.#calls.set(id, { reschedule })
+    this.#calls.add(id)
     this.#parts.worker.addIdle(broadcastCallHandlerOf(id))
     if (!this.#checks.has(name)) this.#checkAfter(CHECK.firstMs, name, new Set(), CHECK.countMax)
   }
 
-  /** `hadEffect` is false if the task had already ended. */
-  cancelled(id: string, hadEffect: boolean): void {
-    const call = this.#calls.get(id)
-    if (call === undefined) return
-    if (hadEffect) call.cancelledAt = this.#parts.clock.now()
-    this.#parts.worker.removeIdle(broadcastCallHandlerOf(id))
-  }
-
-  /** Ensures that this process does not schedule the task again. */
-  forget(id: string): void {
+  cancelled(id: string): void {
     if (this.#calls.delete(id)) this.#parts.worker.removeIdle(broadcastCallHandlerOf(id))
-  }
-
-  /** Schedules the tasks again that the shutdown has cancelled for other processes. Returns undefined if there are none. */
-  close(): Promise<void> | undefined {
-    const { clock, warn } = this.#parts
-    this.stop()
-    const since = clock.now() - SHUTDOWN_MS
-    const cancelled = [...this.#calls].filter(([, { cancelledAt }]) => (cancelledAt ?? -Infinity) >= since)
-    if (cancelled.length === 0) return undefined
-    const timeout = new AbortController()
-    const timer = clock.setTimer(RESCHEDULE_TIMEOUT_MS, () => timeout.abort())
-    return this.#reschedule(cancelled, timeout.signal)
-      .catch(({ message }: Error) =>
-        warn(
-          printable(
-            `This process has cancelled the recurring broadcasts ${cancelled.map(([id]) => id).join(', ')} for all processes, and could not schedule them again. ${message}`,
-          ),
-        ),
-      )
-      .finally(() => timer.cancel())
   }
 
   stop(): void {
     this.#isStopped = true
     for (const timer of this.#checks.values()) timer.cancel()
-  }
-
-  async #reschedule(calls: ReadonlyArray<[string, BroadcastCall]>, signal: AbortSignal): Promise<void> {
-    const status = await this.#parts.status(signal)
-    for (const [id, { reschedule }] of calls) if (this.#isUsedElsewhere(status, id)) await reschedule(signal)
   }
 
   #isUsedElsewhere({ processes = [] }: StatusView, id: string): boolean {

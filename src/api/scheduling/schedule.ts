@@ -151,7 +151,7 @@ export class Scheduling {
       const recurring: AnyTaskOptions = { ...task, ...(named === undefined && { id }), on: 'broadcast' }
       const scheduled = await this.#scheduleOne(recurring, { signal, requestId })
       if (named === undefined && !(FOR_REMOTE_CALLER in (options ?? {})))
-        this.#parts.broadcasts.scheduled(id, task.name, signal => this.#scheduleOne(recurring, { signal }))
+        this.#parts.broadcasts.scheduled(id, task.name)
       return [scheduled] as Task<never>[]
     }
     const each = targets.map(label =>

@@ -4,7 +4,6 @@
  *
  * Calls are normally numbered in order of arrival. The branches of a `Promise.all` may arrive in a different order on
  * replay if they await I/O outside of steps. A metadata entry (a note) therefore records which branch got each number.
- * Older releases ignore these notes and still number calls by arrival.
  */
 
 import { hashText } from '../../model/task/ids/derived-ids.ts'

@@ -43,7 +43,7 @@ function unstorableResultError(why: string, cause?: unknown): CarillonError {
   return Object.assign(error, { retryable: false })
 }
 
-/** A stored error with the extra properties that handlers may branch on. Older versions ignore these properties. */
+/** A stored error with the extra properties that handlers may branch on. */
 interface StepError extends WireError {
   /** The error's other JSON-serializable properties. */
   readonly fields?: Readonly<Record<string, unknown>> | undefined

@@ -120,7 +120,6 @@ export class TimedOutReports {
           return "The run's outcome is no longer known."
       } catch (error) {
         problem = serializeThrown(error).message
-        // An owner that runs 0.5.0 rejects the call until its upgrade.
         if (verdict === 'undo' ? !isRetryable(error) : isCarillonError(error, 'CLOSED')) break
       }
       await sleep(clock, backoffMs(REPORT_BACKOFF, tries - 1), signal)

@@ -81,7 +81,7 @@ async function exportRetainedTasks(context: CommandContext, node: RemoteNode): P
     } catch (error) {
       if (!isCarillonError(error, 'NOT_OWNER')) throw error
       context.warn(
-        `carillon: Cannot export the retained tasks of node ${printable(name)}. Check that all nodes are reachable and run a version after 0.5.0.`,
+        `carillon: Cannot export the retained tasks of node ${printable(name)}. Check that all nodes are reachable.`,
       )
       exit = EXIT.failed
     }

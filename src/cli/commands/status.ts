@@ -154,7 +154,6 @@ type StatusRow = readonly [title: string, text: string]
 
 const WORKERS_SHOWN = 20
 
-/** A node that runs 0.5.0 reports no list. */
 function workerRows({ workers }: StatusView): StatusRow[] {
   if (workers === undefined) return []
   if (workers.length === 0) return [['workers', 'none']]

@@ -46,7 +46,6 @@ export interface AlertQueueEntry {
 
 /**
  * The key of a special queue entry that locks the queue while one node sends. No node sends before that entry's `at`.
- * Older releases treat the entry as an unknown incident and preserve it.
  */
 export const SEND_LEASE_KEY = ''
 /** The delay before sending, in which other nodes can add related incidents. */

@@ -7,7 +7,6 @@ import { isTransientStoreError } from '../../errors.ts'
 import type { PayloadWeigher } from '../../model/task/payload-weight.ts'
 import { isBulkHandler } from '../../model/task/record-kind.ts'
 import type { CallRequest, CallResponses, TaskRequest } from '../../model/wire/calls.ts'
-import { settingId } from '../../model/wire/settings.ts'
 import type { ViewMember } from '../../protocols/membership/view.ts'
 import { Dispatcher } from '../dispatch/dispatcher.ts'
 import type { ForwardedRun } from '../dispatch/remote/forwarded-run.ts'
@@ -79,8 +78,6 @@ interface ExecutionHost extends EngineBase {
 const ALLOWANCES_PER_LANE = 1 / 32
 
 export class Execution implements LifecycleHost {
-  /** Lines for the node's log. The list is complete once the engine serves calls. */
-  readonly startupWarnings: string[] = []
   readonly freeze: Freeze
   readonly queueControls: QueueControls
   readonly calendars: CalendarCache
@@ -206,9 +203,6 @@ export class Execution implements LifecycleHost {
     this.calendars.load(hasCalendars)
     this.freeze.start(freeze)
     this.queueControls.start(controls)
-    const { followsOldRelease } = this.lifecycle.context.store.identity
-    const line = followsOldRelease === true ? this.queueControls.returnWarning() : undefined
-    if (line !== undefined) this.startupWarnings.push(line)
     for (const [queue, each] of this.#storedDefaults.start(defaults))
       this.dispatcher.defaults.declare(queue, each)
   }
@@ -354,17 +348,6 @@ export class Execution implements LifecycleHost {
       boot: () => context.store.identity.meta.boot,
       ready: (handler, tenant) => this.dispatcher.unthrottle(handler, tenant === '' ? undefined : tenant),
       watchOverrides: listener => this.#engine.requests.settings.watch('limits', listener),
-      replaceOverride: (entry, value, version) =>
-        // Deferred, because the limits are consulted in the middle of a dispatch.
-        context.clock.defer(() => {
-          const request = {
-            method: 'change-setting',
-            id: settingId('limits'),
-            change: { entry, value, version },
-          } as const
-          this.#engine.requests.internalCalls.change<'change-setting'>(request).catch(() => undefined)
-          context.requestTurnEnd()
-        }),
       hasUncountedCalls: limit => this.dispatcher.reconciler.mayHaveUntrackedPermits(limit),
       isUncounted: handler => this.dispatcher.reconciler.mayHaveUntrackedAttempts(handler),
     })

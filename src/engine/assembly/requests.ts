@@ -136,12 +136,11 @@ export class Requests {
         return this.internalCalls.ask<'cancel'>(request)
       },
       audit: changes => this.services.audit.record(changes),
-      isSupportedIn: range => {
+      hasOwner: range => {
         const { mesh, network } = engine
         if (mesh === undefined) return true
         const owner = mesh.ranges.owners.nodeFor(range)
-        if (owner === undefined) return undefined
-        return owner === network?.self || mesh.versionGate.capabilities.get(owner)?.includes('deferred-calls')
+        return owner !== undefined && (owner === network?.self || mesh.versionGate.accepted.has(owner))
       },
     })
   }
@@ -157,7 +156,6 @@ export class Requests {
       lifecycle,
       creator,
       pacer,
-      hasOlderMember: () => this.#engine.mesh?.hasOlderMember === true,
       hasLimits: handler => limits.table.declared.has(handler),
       waitedCalls: this.#waitedCalls,
       rejectedRequests: this.#rejectedRequests,

@@ -60,7 +60,7 @@ export class OutcomeConfirmation {
     session.sendInternalCall({ method: 'confirm-outcomes', ...registration() }, undefined, response => {
       if (this.#query !== query) return
       this.#timer?.cancel()
-      // Release 0.5.0 rejects the call.
+      // A call that has failed is not repeated.
       query.isSettled = (response as CallResponses['confirm-outcomes'] | undefined)?.isConfirmed !== false
       if (query.isSettled) return
       this.#after(RETRY_MS, () => {

@@ -416,7 +416,7 @@ export class WorkerConnection<R extends DueRun> {
   get cancelledWorkflowCount(): number {
     let count = 0
     for (const { run, credit, abortReason } of this.#attempts.values()) {
-      // A peer that runs 0.5.0 announces no steps.
+      // A run with a handler version is a workflow, even before its worker has announced any steps.
       const isWorkflow = credit.hasSteps || (run.handlerVersion ?? 0) > 0
       if (isWorkflow && abortReason !== undefined && isCancelReason(abortReason)) count++
     }

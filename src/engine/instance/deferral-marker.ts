@@ -32,11 +32,6 @@ export class DeferralMarker {
     return this.#state === 'exists'
   }
 
-  /** Call this while a scheduler of version 0.5.0 runs, because that version deletes the row. */
-  forget(): void {
-    if (this.exists) this.#state = 'unknown'
-  }
-
   /** Call this whenever a scheduler may have changed, and every few seconds. */
   update(): void {
     if (this.#state !== 'unknown' && !(this.#state === 'missing' && this.#host.isConfirmed())) return

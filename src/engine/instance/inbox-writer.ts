@@ -30,8 +30,6 @@ interface InboxWriterHost {
   isAlone(): boolean
   /** False if the database's nodes would not read this instance's rows. */
   isCompatible(): boolean
-  /** False while a connected scheduler runs a version that would not execute deferred calls. */
-  readsDeferredCalls(): boolean
   /** Whether every scheduler has confirmed that it knows about a process with the `defer` option. */
   isDeferralConfirmed(): boolean
   /** Called when calls can be deferred for the first time. */
@@ -103,7 +101,7 @@ export class InboxWriter implements ClientInbox {
   }
 
   get acceptsCalls(): boolean {
-    return this.#marker?.exists === true && this.#host.isCompatible() && this.#host.readsDeferredCalls()
+    return this.#marker?.exists === true && this.#host.isCompatible()
   }
 
   store(message: Uint8Array, wasSent: boolean): Promise<void> | undefined {
@@ -126,8 +124,7 @@ export class InboxWriter implements ClientInbox {
 
   /** Call this whenever the session may have changed. */
   update(): void {
-    if (!this.#host.readsDeferredCalls()) this.#marker?.forget()
-    else if (this.#host.isCompatible()) this.#marker?.update()
+    if (this.#host.isCompatible()) this.#marker?.update()
     const session = this.#host.session()
     const now = this.#clock.monotonic()
     this.#disconnectedAt = session === undefined ? (this.#disconnectedAt ?? now) : undefined

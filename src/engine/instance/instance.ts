@@ -162,12 +162,7 @@ export class Instance {
       {
         session: () => this.#appClient.session,
         isAlone: () => ports.launcher === undefined && this.#survey.holders.length === 0,
-        isCompatible: () => ports.incompatibility?.() === undefined,
-        readsDeferredCalls: () =>
-          [...this.peers.states.values()].every(
-            ({ role, readsDeferredCalls }) =>
-              readsDeferredCalls === true || role === 'client' || role === 'standby',
-          ),
+        isCompatible: () => this.#incompatibility === undefined,
         isDeferralConfirmed: () =>
           this.#survey.holders.every(id => this.peers.states.get(id)?.usesDeferredCalls === true),
         changed: () => this.#update(),
@@ -295,6 +290,10 @@ export class Instance {
     return this.engine?.metrics() ?? standbyMetrics(this.notReadyReason === undefined, this.#startedAt)
   }
 
+  get #incompatibility(): CarillonError | undefined {
+    return this.#ports.incompatibility?.() ?? this.peers.versionError
+  }
+
   get #isServing(): boolean {
     const { engine } = this
     return engine !== undefined && !engine.isLeaving && this.#phase !== 'handing-over'
@@ -341,6 +340,8 @@ export class Instance {
   #update(): void {
     if (this.isStopped) return
     const { slots } = this.#ports
+    const { versionError } = this.peers
+    if (this.#phase === 'starting' && versionError !== undefined) return this.fail(versionError)
     const states = [...this.peers.states.values()]
     if (states.some(({ hasReplicas }) => hasReplicas === true)) slots.allowAnySlot()
     if (this.#ports.defers === true || states.some(({ usesDeferredCalls }) => usesDeferredCalls === true))
@@ -452,7 +453,7 @@ export class Instance {
         ),
       failed: node => this.peers.sessionFailed(node),
       hasOther: node => this.#hasBetterGateway(node),
-      unavailableError: waitedMs => this.#ports.incompatibility?.() ?? this.#unavailableError(waitedMs),
+      unavailableError: waitedMs => this.#incompatibility ?? this.#unavailableError(waitedMs),
       outage: () => this.#outage,
       clientCount: () => 1 + this.#workerClients.size,
       answer: request => (kind === 'client' ? undefined : this.#answer(request)),

@@ -3,7 +3,15 @@
  * when the state changes, and repeats it as a heartbeat. The heartbeat also reveals a message that the database has lost.
  */
 
-import { type ClockReading, decodeInstanceState, type InstanceState } from '../../model/wire/instances.ts'
+import { CarillonError } from '../../errors.ts'
+import { printable } from '../../lib/text.ts'
+import { unsupportedVersionText } from '../../model/wire/capabilities.ts'
+import {
+  type ClockReading,
+  decodeInstanceState,
+  type InstanceState,
+  isSupportedInstance,
+} from '../../model/wire/instances.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Network, NetworkEvents } from '../../ports/network.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
@@ -114,8 +122,19 @@ export class InstancePeers {
 
   /** The IDs of the instances that accept new sessions. */
   get schedulers(): string[] {
-    return [...this.states].flatMap(([id, { role }]) =>
-      role === 'scheduler' && !this.#failed.has(id) ? id : [],
+    return [...this.states].flatMap(([id, state]) =>
+      state.role === 'scheduler' && isSupportedInstance(state) && !this.#failed.has(id) ? id : [],
+    )
+  }
+
+  /** Undefined unless a connected scheduler runs an unsupported version. */
+  get versionError(): CarillonError | undefined {
+    const old = [...this.states.values()].find(
+      state => state.role === 'scheduler' && !isSupportedInstance(state),
+    )
+    return (
+      old &&
+      new CarillonError('OTHER_VERSION', `${unsupportedVersionText(`The scheduler ${printable(old.name)}`)}.`)
     )
   }
 

@@ -16,7 +16,6 @@ import {
   type RateOverride,
 } from '../../model/task/controls/limits.ts'
 import { isActive, type QueueControl } from '../../model/task/controls/queue-controls.ts'
-import { changeAt } from '../../model/task/controls/temporary-changes.ts'
 import { handlerOf } from '../../model/task/policy/policy-text.ts'
 import type { LimitView } from '../../model/task/views.ts'
 import type {
@@ -60,8 +59,6 @@ interface LimitsParts {
   readonly hasUncountedCalls?: (limit: string) => boolean
   /** Subscribes to the rates that are set at run time. Called when the first limit is declared. */
   readonly watchOverrides?: (listener: (entries: ReadonlyMap<string, SettingEntry>) => void) => void
-  /** Replaces a stored rate unless it has changed since `version`. A failure is ignored. */
-  readonly replaceOverride?: (name: string, override: RateOverride, version: string) => void
   /** Undefined if the node's storage does not survive a restart. */
   readonly usageStore?: UsageStore | undefined
   /** Beyond this number of allowances, those of a rate per tenant are freed early (dormant-tenants.ts). */
@@ -94,7 +91,6 @@ export class Limits {
   readonly table = new LimitTable()
   readonly pauses: Pauses
   readonly queuePauses = new QueuePauses()
-  #storedOverrides: ReadonlyMap<string, SettingEntry> = new Map()
   #overrides: 'unwatched' | 'loading' | 'loaded' = 'unwatched'
   readonly #pauseTimes: PauseTimes
   /** The allowances for which several handlers or queues of calls compete. */
@@ -209,9 +205,7 @@ export class Limits {
       const overrides = new Map<string, RateOverride>()
       for (const [name, { value }] of entries) if (isRateOverride(value)) overrides.set(name, value)
       this.#overrides = 'loaded'
-      this.#storedOverrides = entries
       this.#applyChanges([...this.table.override(overrides), ...this.table.expire(this.#parts.clock.now())])
-      this.#storeUncoveredOverrides()
       this.#parts.requestTurnEnd()
     })
   }
@@ -245,17 +239,7 @@ export class Limits {
   }
 
   #expireOverrides(): void {
-    const names = this.table.expire(this.#parts.clock.now())
-    this.#applyChanges(names)
-    if (names.length > 0) this.#storeUncoveredOverrides()
-  }
-
-  /** Replaces each expired rate with the rate that it covered, which version 0.5.0 would otherwise not find. */
-  #storeUncoveredOverrides(): void {
-    for (const [name, { value, version }] of this.#storedOverrides) {
-      const current = isRateOverride(value) ? changeAt(value, this.#parts.clock.now()) : undefined
-      if (current !== undefined && current !== value) this.#parts.replaceOverride?.(name, current, version)
-    }
+    this.#applyChanges(this.table.expire(this.#parts.clock.now()))
   }
 
   has(handler: string): boolean {

@@ -10,15 +10,10 @@
  * such a member restarts, and are lost if its disk is deleted first.
  */
 
-import { tryParseChecksummedJson } from '../../lib/checksum.ts'
 import { sleep } from '../../lib/time/try-again.ts'
 import type { MeshView } from '../../model/task/views.ts'
-import { isNewerThanOldestPeer } from '../../model/wire/capabilities.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { MemberView, StoreId } from '../../protocols/membership/view.ts'
-import { UPGRADED_STARTS_KEY } from '../store/keys.ts'
-import type { SharedStore } from '../store/retrying-store.ts'
-import { ValueWriter } from '../store/value-writer.ts'
 import { type MajorityBasis, missingMajority } from './ranges/majority.ts'
 
 /** How often the mesh's health is checked while a member is due for removal. */
@@ -29,7 +24,6 @@ export type HealthReport = Pick<MeshView, 'view' | 'ranges' | 'strict' | 'draini
 
 interface AutoForgetParts {
   readonly clock: Clock
-  readonly store: () => SharedStore
   readonly view: () => MemberView
   readonly voterSets: () => MajorityBasis['voterSets']
   /** Collects reports from this member and all members that respond. */
@@ -44,41 +38,11 @@ export class AutoForget {
   readonly #stopped = new AbortController()
   /** Since when each member has been continuously `gone`, as observed by this process. */
   #goneSince = new Map<StoreId, number>()
-  /** The IDs of the starts that are known to run a version after 0.5.0. A start never changes its version, so lists merge by union. */
-  #upgraded = new Set<string>()
-  readonly #writer: ValueWriter
   #isWatching = false
 
   constructor(parts: AutoForgetParts, afterMs: number) {
     this.#parts = parts
     this.#afterMs = afterMs
-    this.#writer = new ValueWriter(parts, UPGRADED_STARTS_KEY, () => this.upgradedStarts)
-  }
-
-  async load(): Promise<void> {
-    const [bytes] = await this.#parts.store().getMany([UPGRADED_STARTS_KEY])
-    const stored = tryParseChecksummedJson(bytes)
-    if (Array.isArray(stored)) this.#upgraded = new Set(stored)
-  }
-
-  get upgradedStarts(): string[] {
-    return [...this.#upgraded]
-  }
-
-  /** Learns a peer's version, and the versions that the peer knows. A stopped member cannot announce its own version. */
-  announced(peer: string, capabilities: readonly string[] | undefined, starts: readonly string[] = []): void {
-    const upgraded = this.#parts
-      .view()
-      .stores.filter(
-        ({ node, state, startId }) =>
-          this.#upgraded.has(startId) ||
-          starts.includes(startId) ||
-          (node === peer && state === 'live' && isNewerThanOldestPeer(capabilities)),
-      )
-      .map(({ startId }) => startId)
-    if (upgraded.every(startId => this.#upgraded.has(startId))) return
-    this.#upgraded = new Set(upgraded)
-    this.#writer.save()
   }
 
   viewChanged({ stores }: MemberView): void {
@@ -92,7 +56,6 @@ export class AutoForget {
 
   stop(): void {
     this.#stopped.abort()
-    this.#writer.stop()
   }
 
   async #watch(): Promise<void> {
@@ -104,16 +67,10 @@ export class AutoForget {
       const reports = await healthReports()
       // Remove one member per check. The next removal needs reports about the new view.
       const store = this.#findOverdueMember()
-      if (store === undefined || signal.aborted || this.#mayOlderSideForget(view())) continue
+      if (store === undefined || signal.aborted) continue
       if (isSafeToForget(view(), voterSets(), reports)) await forget(store)
     }
     this.#isWatching = false
-  }
-
-  /** Version 0.5.0 removes members if it sees a majority of the roster, whichever side has the voters. */
-  #mayOlderSideForget({ stores }: MemberView): boolean {
-    const absent = stores.filter(({ state }) => state !== 'live')
-    return 2 * absent.length >= stores.length && absent.some(({ startId }) => !this.#upgraded.has(startId))
   }
 
   /** Returns the first member due for removal. The order is the same on every node. */

@@ -318,9 +318,8 @@ export class Mesh implements MeshCalls {
         answered: (node, status) => {
           const { group, name, freeze, capabilities, queueControls = [] } = status
           this.names.learn(node, name)
-          this.#autoForget?.announced(node, capabilities, status.upgradedStarts)
           if (!this.versionGate.admit(node, capabilities)) return
-          this.ranges.voters.learn(node, group)
+          this.ranges.voters.learn(group)
           this.ranges.transport.versionAccepted(node)
           // The freeze state lets a new member start runs, so the pauses must come first.
           host.queueControls.merge(queueControls)
@@ -395,7 +394,6 @@ export class Mesh implements MeshCalls {
           clock,
           failed,
           view: peers.view,
-          store: () => store.shared,
           voterSets: () => this.ranges.voters.nodeSets,
           healthReports: async () => [
             ...(await this.others.statuses()).flatMap(({ mesh }) => mesh ?? []),
@@ -421,11 +419,6 @@ export class Mesh implements MeshCalls {
         isAdoptable: options.isAdoptable,
       },
     )
-  }
-
-  /** Whether a member is known to run version 0.5.0. */
-  get hasOlderMember(): boolean {
-    return this.membership.view.stores.some(({ node }) => this.versionGate.olderNodes.has(node))
   }
 
   #viewChanged(view: MemberView): void {
@@ -493,7 +486,6 @@ export class Mesh implements MeshCalls {
       readiness: this.#readiness,
       meshRejection: this.#meshRejection,
     }
-    if (this.#autoForget !== undefined) await this.#autoForget.load()
     await this.#ports.network.start(this.versionGate.filter(routeNetworkEvents(receivers, this.#host.failed)))
     await this.membership.start()
     this.#awaitsAdmission = !this.membership.isAdmitted
@@ -541,10 +533,6 @@ export class Mesh implements MeshCalls {
     return this.clockSkews.isConfirmed
   }
 
-  get upgradedStarts(): readonly string[] | undefined {
-    return this.#autoForget?.upgradedStarts
-  }
-
   get nodes(): readonly string[] {
     const { isAdmitted, view } = this.membership
     return isAdmitted ? [...new Set(view.stores.map(({ node }) => node))] : []
@@ -560,8 +548,7 @@ export class Mesh implements MeshCalls {
 
   async fetchHistoryOf(taskId: string): Promise<boolean> {
     const range = this.#store.rangeOf(taskId)
-    // Version 0.5.0 would send the whole range for every task.
-    if (this.hasOlderMember || !this.ranges.owners.owns(range)) return false
+    if (!this.ranges.owners.owns(range)) return false
     return (await this.#historySync?.fetchTask(range, taskId)) === true
   }
 

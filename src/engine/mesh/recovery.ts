@@ -67,7 +67,7 @@ function describeObstacle(
 ): string | undefined {
   const list = (nodes: readonly string[]): string => nodes.map(node => shortNode(node)).join(', ')
   if (rejected.length > 0)
-    return `${list(rejected)} rejected the request to check for lost changes, as Carillon 0.5.0 does. If tasks still wait, upgrade those nodes`
+    return `${list(rejected)} rejected the request to check for lost changes. Check the logs of those nodes`
   if (unreachable.length > 0) return `${list(unreachable)} did not respond. Check those nodes`
   if (!isWaiting) return undefined
   return 'some at-most-once and exactly-once tasks wait for data from other nodes. Restart each stopped node or remove it with `carillon forget`'

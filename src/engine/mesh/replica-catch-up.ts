@@ -74,7 +74,7 @@ export class ReplicaCatchUp {
       return await response
     } catch (error) {
       if (!isCarillonError(error)) throw error
-      // The owner may be unreachable, or may run version 0.5.0, which lacks the call.
+      // The owner may be unreachable.
       return { mayLag: true }
     }
   }

@@ -8,9 +8,8 @@ import {
   type MeshRequest,
   type Method,
 } from '../../model/wire/calls.ts'
-import { CAPABILITIES, unsupportedVersionText } from '../../model/wire/capabilities.ts'
+import { CAPABILITIES } from '../../model/wire/capabilities.ts'
 import { childStateOf, parentStateOf } from '../runs/steps/family-states.ts'
-import { receiveRemoteSteps } from '../runs/steps/legacy-step-calls.ts'
 import { pauseAging } from '../store/requests/request-log.ts'
 import { parentRoleOf } from './actions/relatives.ts'
 import { backfill } from './backfill.ts'
@@ -93,12 +92,6 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
     news: async request => ({ news: await services.attempts.news(request) }),
     'step-report': async request => ({ isDone: await parts.lifecycle.steps.receiveReport(request) }),
     'timed-out-step': async request => ({ verdict: await parts.lifecycle.steps.timedOut.receive(request) }),
-    'remote-steps': async request => ({
-      state: await receiveRemoteSteps(parts.lifecycle.context, parts.lifecycle.steps, request),
-    }),
-    'late-steps': async request => ({
-      isDone: await parts.lifecycle.steps.receiveReport({ ...request, method: 'step-report' }),
-    }),
     'parent-state': async request => ({ state: await parentStateOf(parts.lifecycle.context, request) }),
     'parent-role': request => parentRoleOf(parts.lifecycle.context, services.isSelected, request),
     'child-state': async request => ({ state: await childStateOf(parts.lifecycle.context, request) }),
@@ -183,9 +176,6 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
     token: ({ ttlMs }) => ({ token: createJoinToken(parts, ttlMs) }),
     ring: request => delegateToMesh(parts, request),
     'forget-stores': request => delegateToMesh(parts, request),
-    older: () => {
-      throw new CarillonError('OTHER_VERSION', `${unsupportedVersionText('This client')}.`)
-    },
     drain: request => delegateToMesh(parts, request),
     recover: request => delegateToMesh(parts, request),
     'abandon-commits': request => delegateToMesh(parts, request),
@@ -198,7 +188,6 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
       ...parts.freeze.word,
       ...announcedControls(parts),
       hasCalendars: parts.calendars.exist || undefined,
-      upgradedStarts: parts.mesh()?.upgradedStarts,
     }),
   }
 }

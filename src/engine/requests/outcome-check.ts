@@ -52,9 +52,8 @@ export class OutcomeCheck {
       RESPONSE_TIMEOUT_MS,
     )
     const counts = [this.countConfirmedRanges(request), ...[...responses.values()].map(({ count }) => count)]
-    if (unreachable.length > 0 || counts.includes(null)) return false
-    // Release 0.5.0 rejects the query, so the count of its ranges is unknown.
-    return rejected.length > 0 || counts.reduce((sum: number, count) => sum + (count ?? 0), 0) >= ranges
+    if (unreachable.length > 0 || rejected.length > 0 || counts.includes(null)) return false
+    return counts.reduce((sum: number, count) => sum + (count ?? 0), 0) >= ranges
   }
 
   /** Counts the ranges that this engine owns. Returns null if the engine may still need an outcome from the client. */

@@ -36,7 +36,6 @@ interface ScheduleCallsParts extends TaskUpsertParts {
   readonly withQueueCounts: <T>(tasks: readonly Definition[], use: () => T | Promise<T>) => T | Promise<T>
   /** Returns false while the queues lack tasks after a restart or a takeover. */
   readonly hasLoaded: () => boolean
-  readonly hasOlderMember: () => boolean
   readonly hasLimits: (handler: string) => boolean
   /** Returns an error if the node currently accepts no new work. */
   readonly refusal: () => CarillonError | undefined
@@ -366,9 +365,7 @@ export class ScheduleCalls {
     const define = (): ScheduleResult | undefined => {
       const result = this.#upsert.define(definition, position)
       this.#parts.rejectedRequests.journalOvertaken(definition, round)
-      // Version 0.5.0 would not expire the receipt.
-      if (receiptId !== undefined && !this.#parts.hasOlderMember())
-        position.add(writeOutboxReceipt(this.#parts, receiptId))
+      if (receiptId !== undefined) position.add(writeOutboxReceipt(this.#parts, receiptId))
       return result
     }
     if (task === undefined) return define()

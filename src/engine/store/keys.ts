@@ -11,7 +11,7 @@
  * - `mc`: the ranges whose other replicas have lost tasks (engine/mesh/ranges/retained-ranges.ts).
  * - `mc/<id>/<digest>`: an archived record of such a range.
  * - `mf`: the latest freeze of the mesh.
- * - `mg`: the members' starts that run a version after 0.5.0 (engine/mesh/auto-forget.ts).
+ * - `mg`: no longer used. Versions 0.6.0 and 0.6.1 have stored the members' versions there.
  * - `mh`: the handlers' default `retry` and `timeout` (engine/dispatch/stored-defaults.ts).
  * - `mi`: recent event loop blocks and out-of-memory crashes (adapters/watchdog/incident-store.ts).
  * - `mj`: the latest time at which queued runs were waiting on a running node (engine/runs/schedules/downtime.ts).
@@ -72,7 +72,6 @@ export const REGISTRATIONS_KEY = Uint8Array.of(0x6d, 0x73)
 export const FREEZE_KEY = Uint8Array.of(0x6d, 0x66)
 export const QUEUE_CONTROLS_KEY = Uint8Array.of(0x6d, 0x70)
 export const HANDLER_DEFAULTS_KEY = Uint8Array.of(0x6d, 0x68)
-export const UPGRADED_STARTS_KEY = Uint8Array.of(0x6d, 0x67)
 export const HAS_CALENDARS_KEY = Uint8Array.of(0x6d, 0x6b)
 export const INCIDENTS_KEY = Uint8Array.of(0x6d, 0x69)
 export const RATE_USAGE_KEYS = { gte: Uint8Array.of(0x6d, 0x6c), lt: Uint8Array.of(0x6d, 0x6d) } as const

@@ -783,7 +783,6 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   encodeExtras(range: number): Uint8Array[] {
     const { generations, requests } = this.#parts
-    // Version 0.5.0 reads only the last page.
     return [...generations.encodePages(range), ...requests.encodeExtras(range, this.#actors)]
   }
 

@@ -70,8 +70,6 @@ export interface Identity {
   readonly fresh: boolean
   /** True if the previous process crashed or was killed instead of shutting down cleanly. */
   readonly wasUncleanShutdown: boolean
-  /** True if the previous boot ran a version before 0.5.0. */
-  readonly followsOldRelease?: boolean | undefined
   /** The time up to which the previous engine started its occurrences, in epoch ms. Undefined after a crash or release 0.5.0. */
   readonly servedUntil?: number | undefined
   /** The clients that may still be running attempts from the previous boot. */
@@ -174,7 +172,6 @@ export async function registerBoot(
     startIds: startIdsOf(actors),
     fresh: known === undefined,
     wasUncleanShutdown,
-    followsOldRelease: known !== undefined && known.summariesFrom === undefined,
     servedUntil: readServedUntil(end),
     registrations: readRegistrations(registrations),
     auditMarker,
@@ -303,13 +300,11 @@ function decodeMeta(bytes: Uint8Array): StoreMeta {
 
 function validateMeta(value: unknown): StoreMeta {
   const { format, store, boot, ranges, journalFrom } = value as Partial<StoreMeta>
-  // A release that raises the format stores the step that lowers it (docs/internals/storage.md#formats-and-rollbacks).
-  const { rollback = 'Use the version that wrote the data.' } = value as { rollback?: string }
   if (String(format) === ENCRYPTED_FORMAT) throw missingKeysError('The stored data is')
   if (format !== FORMAT && format !== 1) {
     throw new CarillonError(
       'STORE_FORMAT',
-      `The stored data has format ${String(format)}, but this Carillon version supports format ${FORMAT}. ${rollback}`,
+      `The stored data has format ${String(format)}, but this Carillon version supports format ${FORMAT}. Use the version that wrote the data.`,
     )
   }
   const arePositiveIntegers = [boot, ranges, journalFrom].every(

@@ -142,13 +142,7 @@ export class TaskStore<R extends Run> {
       store: this.#retryingStore,
     })
     this.historyTransfer =
-      past &&
-      new HistoryTransfer(
-        past,
-        this.#historyReader as HistoryReader,
-        this.#retryingStore,
-        this.copiedGenerations,
-      )
+      past && new HistoryTransfer(past, this.#historyReader as HistoryReader, this.#retryingStore)
   }
 
   /** Starts a new boot on the open store, and replays the journal. */

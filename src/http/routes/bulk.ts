@@ -61,9 +61,7 @@ export const BULK_ROUTES = [
     }),
     answer: Type.Object({
       count: Type.Integer(),
-      recurring: orNull(
-        Type.Integer('how many of these tasks are recurring, or null if a node that runs 0.5.0 has counted'),
-      ),
+      recurring: Type.Integer('how many of these tasks are recurring'),
       after: CURSOR,
     }),
     handle: (node, { body: { action, filter, after, ignoreStepChanges }, signal }) =>

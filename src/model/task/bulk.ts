@@ -32,11 +32,8 @@ export interface BulkFilter extends ContentFilter {
 export interface BulkPreview {
   /** The number of selected tasks. */
   readonly count: number
-  /**
-   * How many of these tasks are recurring. A cancellation deletes their schedules. Null if a node that runs 0.5.0 has
-   * counted some of the tasks.
-   */
-  readonly recurring: number | null
+  /** How many of these tasks are recurring. A cancellation deletes their schedules. */
+  readonly recurring: number
 }
 
 /** A task that a bulk operation could not change. */
@@ -84,22 +81,16 @@ export interface BulkView {
   readonly error?: string
 }
 
-/** Adds up the previews of several pages or nodes. Version 0.5.0 omits `recurring`. */
-export function sumOfPreviews(
-  parts: ReadonlyArray<{ readonly count: number; readonly recurring?: number | null | undefined }>,
-): BulkPreview {
-  const selecting = parts.filter(({ count }) => count > 0)
-  const known = selecting.flatMap(({ recurring }) => recurring ?? [])
+/** Adds up the previews of several pages or nodes. */
+export function sumOfPreviews(parts: readonly BulkPreview[]): BulkPreview {
   return {
-    count: selecting.reduce((sum, { count }) => sum + count, 0),
-    recurring: known.length < selecting.length ? null : known.reduce((sum, count) => sum + count, 0),
+    count: parts.reduce((sum, { count }) => sum + count, 0),
+    recurring: parts.reduce((sum, { recurring }) => sum + recurring, 0),
   }
 }
 
 /** Returns the warning for the preview of a cancellation, or undefined if the cancellation deletes no schedule. */
 export function deletedSchedulesText({ recurring }: BulkPreview): string | undefined {
-  if (recurring === null)
-    return 'This may delete recurring schedules. Nodes that run 0.5.0 do not count them.'
   if (recurring === 0) return undefined
   return `This deletes ${recurring.toLocaleString('en-US')} recurring ${recurring === 1 ? 'schedule' : 'schedules'}.`
 }

@@ -1,5 +1,5 @@
 /**
- * Encodings that carry a feature inside a format which predates the feature. Version 0.3.0 reads and writes these encodings, so they
+ * Encodings that carry a feature inside a format which predates the feature. Stored data has these encodings, so they
  * cannot change. A new feature should announce a capability instead (model/wire/capabilities.ts).
  */
 

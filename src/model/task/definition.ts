@@ -44,7 +44,6 @@ const HAS_KEY_FLAG = 8
 const CREATE_IF_ABSENT_FLAG = 16
 const HAS_PAYLOAD_FLAG = 32
 const HAS_EXTRAS_FLAG = 64
-/** Releases up to 0.4.0 ignore this flag. */
 const FROM_INBOX_FLAG = 128
 
 export const CALLER_BYTES = 8

@@ -1,6 +1,6 @@
 /**
  * Staged records: hidden tasks that carry data of the strict commit protocol. They are stored and replicated like any task, so the protocol
- * needs no storage or replication format of its own. No worker receives them. An older node keeps them as tasks of an unknown handler.
+ * needs no storage or replication format of its own. No worker receives them.
  *
  *   intent     a batch of proposed strict changes (engine/mesh/ranges/proposals.ts)
  *   report     a step or an outcome of an attempt whose node has lost the epoch (engine/runs/strict/attempt-handover.ts)

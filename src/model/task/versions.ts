@@ -199,7 +199,7 @@ export function meshFence(epoch: number, n: number): number {
 
 /**
  * The fence of a cancelled at-least-once run whose steps are rolled back. Its epoch makes the cancellation win the merge
- * against a concurrent completion, also on nodes with an older release.
+ * against a concurrent completion.
  */
 export const ROLLED_BACK_FENCE: number = meshFence(1, 0)
 

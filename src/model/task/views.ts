@@ -836,7 +836,7 @@ export interface StatusView {
   readonly wakeUps: number
   /** The names of the handlers that are registered with this node, or with a standby's scheduler, sorted. */
   readonly handlers: readonly string[]
-  /** The workers of all reachable nodes, sorted by name. Nodes that run 0.5.0 report none. */
+  /** The workers of all reachable nodes, sorted by name. */
   readonly workers?: readonly WorkerView[]
   /** The processes of the whole mesh that `broadcast()` reaches. */
   readonly processes?: readonly ProcessView[]

@@ -45,8 +45,8 @@ const POSITION_LENGTH = 50
 
 export interface ScanPage {
   readonly count: number
-  /** See `BulkPreview`. Version 0.5.0 omits this field. */
-  readonly recurring?: number | null | undefined
+  /** See `BulkPreview`. */
+  readonly recurring: number
   readonly targets: readonly Target[]
   readonly failures: readonly FailureGroup[]
   readonly now: Cutoff

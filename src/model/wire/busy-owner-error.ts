@@ -1,6 +1,6 @@
 import { CarillonError } from '../../errors.ts'
 
-/** The rejection of an owner that works, but needs more time. Version 0.5.0 receives it as a plain NOT_OWNER error. */
+/** The rejection of an owner that works, but needs more time. */
 export class BusyOwnerError extends CarillonError {
   /** With 'call', the owner accepts the range's other calls, except for those that must stay in order with this call. */
   readonly scope: 'range' | 'call'

@@ -124,7 +124,7 @@ const PRECONDITION_FIELD = { ifUnchanged: optional(isObject<Precondition>) }
  * Paging fields. `after` is the previous page's cursor. Nodes use `ranges` to limit a query to some of a peer's ranges.
  */
 const PAGINATION_FIELDS = { after: optional(isString), limit: isNumber, ranges: optional(isRangeBitmap) }
-/** Tells a replica to reject a query of the run history if it cannot catch up with the owner. Version 0.5.0 ignores it. */
+/** Tells a replica to reject a query of the run history if it cannot catch up with the owner. */
 const CURRENT_HISTORY_FIELD = { mustBeCurrent: optional(isBoolean) }
 
 export const CALLS = {
@@ -196,7 +196,7 @@ export const CALLS = {
       isBestEffort: optional(isBoolean),
       wantsRunPayload: optional(isBoolean),
     },
-    // `runPayload` is the JSON of the payload that a retry has given the latest run. Version 0.5.0 omits the field.
+    // `runPayload` is the JSON of the payload that a retry has given the latest run.
     answer<{ task: TaskView | null; runPayload?: string | null }>(),
   ),
   /** The dry run of `retry`. */
@@ -276,25 +276,6 @@ export const CALLS = {
       isOnce: isBoolean,
     },
     answer<{ verdict: TimedOutVerdict }>(),
-  ),
-  /**
-   * Version 0.5.0 sends this call for each step that an attempt completes on a former owner. The first call includes
-   * `cleanUp`. If the state is `pending`, the caller must repeat the call.
-   */
-  'remote-steps': defineTaskQuery(
-    {
-      life: isCount,
-      strict: isBoolean,
-      steps: isString,
-      cleanUp: optional(isString),
-      isCancelled: optional(isBoolean),
-    },
-    answer<{ state: 'pending' | 'running' | 'cancelled' | 'over' }>(),
-  ),
-  /** The form of `step-report` in version 0.5.0, for at-least-once runs only. */
-  'late-steps': defineTaskQuery(
-    { retryRound: isCount, isRolledBack: isBoolean, steps: isString, cleanUp: isString },
-    answer<{ isDone: boolean }>(),
   ),
   /** Asks whether a run still needs the task `child`, which it started under `key`. */
   'parent-state': defineTaskQuery(
@@ -495,7 +476,7 @@ export const CALLS = {
     { waits: 'up to waitMs' },
   ),
   /**
-   * Cancels a waiting call. No call has the number 0, so that call carries notices that version 0.5.0 can ignore.
+   * Cancels a waiting call. No call has the number 0, so that call carries notices.
    *
    * - `sessionAt` is the time at which the session began, by the caller's clock.
    * - `resendsUpTo` marks the following calls up to that number as resent. A gateway client that sends it also acknowledges rejections.
@@ -531,8 +512,6 @@ export const CALLS = {
   thaw: defineNodeCall({ requestId: optional(isString) }, answer<Thawed>()),
   /** Collects the progress of the freeze from all nodes. */
   frozen: defineNodeCall({}, answer<FreezeProgress>()),
-  /** Only clients of version 0.3.0 make this call. The response names the upgrade step. */
-  older: defineNodeCall({}, answer<never>()),
   /** Begins to leave the mesh, or reports the progress. */
   drain: defineNodeCall({}, answer<{ drain: DrainView }>(), { isLocal: true }),
   /** Resumes strict tasks after members were lost. `missed` is empty if the Raft group still had its quorum. */
@@ -559,7 +538,6 @@ export const CALLS = {
       freeze?: FreezeState | 'unheard'
       queueControls?: readonly QueueControl[]
       hasCalendars?: boolean | undefined
-      upgradedStarts?: readonly string[] | undefined
     }>(),
   ),
   /** Asks whether the caller must wait before it isolates a run. `isRemote` is true if the run's worker is in another process. */
@@ -599,7 +577,7 @@ export const CALLS = {
   noted: defineNodeCall({ ...TASK_ID_FIELD, at: isNumber }, answer<RunNotesReport>()),
   /**
    * Returns a page of these ranges' run history, for a replica that has copied their tasks. With `task`, the pages have
-   * only that task's newest runs. Version 0.5.0 ignores that field.
+   * only that task's newest runs.
    */
   'past-runs': defineNodeCall(
     {
@@ -678,7 +656,7 @@ export interface TaskFilter extends Pick<BulkFilter, 'queueState' | 'failure'> {
   readonly tenant?: string | undefined
   /** The idempotency key. */
   readonly key?: string | undefined
-  /** Omits the one-off tasks that are not scheduled between now and this time. Version 0.5.0 ignores this field. */
+  /** Omits the one-off tasks that are not scheduled between now and this time. */
   readonly horizon?: number | undefined
   /** If true, the encoded records are included, for an export. */
   readonly whole?: boolean | undefined
@@ -1134,8 +1112,6 @@ export interface PeerCalls {
 /** Handles the calls that need a mesh. */
 export interface MeshCalls {
   readonly isClockConfirmed: boolean
-  /** The start IDs of the members that are known to run a version after 0.5.0. Undefined without `mesh.forgetAfter`. */
-  readonly upgradedStarts: readonly string[] | undefined
   /** The Raft voters known to this node, or undefined if it has not joined a mesh. */
   readonly voters: KnownVoters | undefined
   /** This node's display name. */

@@ -34,7 +34,7 @@ export interface MinuteCount {
   readonly failed: number
 }
 
-/** Version 0.5.0 omits `minutes`. A minute can appear once per node. */
+/** A minute can appear once per node. */
 export interface RunCountsResponse {
   readonly counts: readonly RunCount[]
   readonly minutes?: readonly MinuteCount[] | undefined
@@ -64,13 +64,10 @@ export interface CopiedRuns {
     readonly [hour: number, range: number, counts: Readonly<Record<string, readonly number[]>>]
   >
   /**
-   * The last successes of recurring tasks (engine/store/history/last-successes.ts). They precede the runs, and
-   * older nodes omit them.
+   * The last successes of recurring tasks (engine/store/history/last-successes.ts). They precede the runs.
    */
   readonly successes?: readonly unknown[]
-  /** The generations of recently finished tasks. Only version 0.5.0 sends them, on its first page. */
-  readonly generations?: readonly unknown[]
-  /** The counts of the latest minutes. Only a replica's first page has them, and older nodes omit them. */
+  /** The counts of the latest minutes. Only a replica's first page has them. */
   readonly minutes?: readonly RangeMinute[]
   readonly after: string | null
 }

@@ -1,5 +1,5 @@
 /**
- * The formats of inbox rows (ports/inbox.ts). Version 0.5.0 reads only format 1, and keeps all other rows.
+ * The formats of inbox rows (ports/inbox.ts).
  *
  *   plain tasks:     u8 1, u32 checksum, then for each task: u32 length, definition
  *   deferred calls:  u8 2, u32 checksum, utf8 process, then for each call:
@@ -20,8 +20,8 @@ const CANCEL_CALL = 2
 const TEXT_BYTES_MAX = 4096
 
 /**
- * Begins the ID of the row that shows that a process has the `defer` option. The row has no tasks, so version 0.5.0
- * deletes it. Its ID sorts after those of plain rows, which begin with a digit.
+ * Begins the ID of the row that shows that a process has the `defer` option. The row has no tasks.
+ * Its ID sorts after those of plain rows, which begin with a digit.
  */
 export const MARKER_ROW_PREFIX = 'allow_calls_'
 /** Begins the ID of a row of deferred calls. These IDs sort last. */
@@ -29,7 +29,7 @@ export const DEFERRED_ROW_PREFIX = 'calls_'
 
 /**
  * The IDs in a row of plain tasks were generated within this time of the row's ID, so a search can skip the other rows.
- * Version 0.5.0 does not check this limit, but stores a call within its deadline of 30 seconds.
+ * The rows that version 0.5.0 has stored span at most the 30 seconds of a call's deadline.
  */
 export const PLAIN_ROW_SPAN_MS = 120_000
 

@@ -37,13 +37,13 @@ export interface InstanceState {
   readonly notReadyReason?: string | undefined
   /** True if the scheduler's mesh has replicas. Every node must then store tasks. */
   readonly hasReplicas?: boolean | undefined
-  /** Version 0.5.0 leaves deferred calls in the inbox, and does not send this field. */
+  /** Every supported version sends true, and version 0.5.0 omits this field. */
   readonly readsDeferredCalls?: boolean | undefined
   /** True if the process has the `defer` option, or if its engine knows that some process has it. */
   readonly usesDeferredCalls?: boolean | undefined
 }
 
-/** Accompanies each state message, except those of version 0.5.0. */
+/** Accompanies each state message. */
 export interface ClockReading {
   /** The sender's time, in epoch ms. */
   readonly now: number
@@ -79,4 +79,8 @@ export function decodeInstanceState(
 ): (InstanceState & { readonly clock?: ClockReading }) | undefined {
   const value = tryDecode(() => parseJson(utf8Of(bytes)))
   return (STATE(value) ?? MESSAGE(value)) === undefined ? (value as InstanceState) : undefined
+}
+
+export function isSupportedInstance({ readsDeferredCalls }: InstanceState): boolean {
+  return readsDeferredCalls === true
 }

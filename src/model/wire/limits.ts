@@ -116,10 +116,10 @@ export interface PermitsRequest {
   /** The ranges whose limits the sender claims to coordinate. Any other owner of these ranges pauses its grants. */
   readonly keeps?: readonly number[] | undefined
   readonly copies?: readonly SharedStarts[] | undefined
-  /** True if the response must wait until `copies` are on the receiver's disk. Version 0.5.0 responds immediately. */
+  /** True if the response must wait until `copies` are on the receiver's disk. */
   readonly needsSync?: boolean | undefined
   readonly pauses?: readonly SharedPause[] | undefined
-  /** The sender's incarnation. When it changes, a receiver on an older version sends its copies of the recent starts. */
+  /** The sender's incarnation. */
   readonly life?: number | undefined
 }
 

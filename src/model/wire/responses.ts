@@ -80,7 +80,6 @@ const COPIED_RUNS = object({
   starts: ANY_OBJECT,
   counts: list(list(anything)),
   successes: optional(list(anything)),
-  generations: optional(list(anything)),
   after: CURSOR,
 })
 
@@ -154,8 +153,6 @@ export const RESPONSES = {
   end: object({ run: nullable(RUN) }),
   news: object({ news: nullable(string) }),
   attempt: object({ state: ATTEMPT_STATE, news: nullable(string) }),
-  'remote-steps': object({ state: ATTEMPT_STATE }),
-  'late-steps': object({ isDone: boolean }),
   'step-report': object({ isDone: boolean }),
   'timed-out-step': object({ verdict: oneOf(...TIMED_OUT_VERDICTS) }),
   'parent-state': object({ state: FAMILY_STATE }),
@@ -189,7 +186,7 @@ export const RESPONSES = {
   }),
   'scan-tasks': object({
     count: integer,
-    recurring: optional(nullable(integer)),
+    recurring: integer,
     targets: list(list(anything)),
     failures: list(ANY_OBJECT),
     now: object({ hlc: number, at: number }),
@@ -245,7 +242,6 @@ export const RESPONSES = {
     ),
     queueControls: optional(QUEUE_CONTROLS),
     hasCalendars: optional(boolean),
-    upgradedStarts: optional(STRINGS),
   }),
   'queue-controls': object({ isStored: boolean, later: QUEUE_CONTROLS }),
   'abandon-commits': object({ abandoned: number, isWaiting: boolean }),

@@ -70,8 +70,7 @@ export interface HelloHandler {
   /** The default `retry` and `timeout` of the handler's tasks. */
   readonly defaults?: HandlerDefaults | undefined
   /**
-   * The handler's `version`. `number` counts the worker's registrations of this name, and defaults to 1. Older versions
-   * ignore both.
+   * The handler's `version`. `number` counts the worker's registrations of this name, and defaults to 1.
    */
   readonly version?: number | undefined
   readonly number?: number | undefined

@@ -1,9 +1,6 @@
 /**
  * Messages of the relay protocol. Probes and link checks use the `liveness` channel, and all other messages use the `calls` channel.
  * Every message begins with `RELAY_MARKER`, which no other frame on those channels does.
- *
- * Earlier versions ignore a probe, as they ignore any unknown liveness frame. They therefore never receive another
- * relay message.
  */
 
 import {
@@ -55,7 +52,7 @@ const MESSAGE = struct(
     pong: { from: ascii, to: ascii, round: varuint, sentAt: varuint, receivedBytes: varuint },
     /** Asks a circuit's relay to check its own link to the other end. */
     check: { to: ascii },
-    /** Reports that the sender has closed the direct connection. It follows the path of a pong, so version 0.5.0 never receives it. */
+    /** Reports that the sender has closed the direct connection. It follows the path of a pong. */
     abandon: { from: ascii, to: ascii },
   }),
 )

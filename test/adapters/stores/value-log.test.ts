@@ -56,21 +56,18 @@ test('small commits, unsynced commits and other keys leave the directory in form
   expect([formatOf(dir), filesOf(dir)]).toEqual([1, []])
 })
 
-test.runIf(isPosix)(
-  'large commits survive repeated crashes, and a graceful shutdown restores format 1',
-  async () => {
-    let dir = await open()
-    for (const seq of [1, 2, 3]) {
-      await commit(dir, seq)
-      dir = await open(crashed(dir))
-      expect([formatOf(dir), filesOf(dir).length]).toEqual([3, seq])
-    }
-    await dir.close()
-    expect([formatOf(dir), filesOf(dir)]).toEqual([1, []])
-    dir = await open(dir.path)
-    for (const seq of [1, 2, 3]) expect(await isIntact(dir, seq)).toBe(true)
-  },
-)
+test.runIf(isPosix)('large commits survive repeated crashes and a graceful shutdown', async () => {
+  let dir = await open()
+  for (const seq of [1, 2, 3]) {
+    await commit(dir, seq)
+    dir = await open(crashed(dir))
+    expect([formatOf(dir), filesOf(dir).length]).toEqual([3, seq])
+  }
+  await dir.close()
+  expect(formatOf(dir)).toBe(3)
+  dir = await open(dir.path)
+  for (const seq of [1, 2, 3]) expect(await isIntact(dir, seq)).toBe(true)
+})
 
 test.runIf(isPosix)('a file is deleted with its last commit', async () => {
   const dir = await open()
@@ -133,16 +130,16 @@ test.runIf(isPosix).each([
   expect((await repaired.store.get(journalKey(1))).length).toBe(length)
   await repaired.store.clear(JOURNAL)
   await repaired.close()
-  expect(formatOf(repaired)).toBe(1)
+  expect(filesOf(repaired)).toEqual([])
 
   cpSync(join(first.path, 'db/000001.vlog'), join(path, 'db/000001.vlog'))
   expect(await isIntact(await open(path), 1)).toBe(true)
 })
 
-test('a slot stays in format 1', async () => {
+test('a slot has a value log too', async () => {
   const slot = await openSlot(newDirectory(), 2, { clock: new SystemClock() })
   await commit(slot, 1)
-  expect([formatOf(slot), filesOf(slot)]).toEqual([1, []])
+  expect([formatOf(slot), filesOf(slot)]).toEqual([3, ['000001.vlog']])
   await slot.close()
 })
 
@@ -165,7 +162,7 @@ test('a failed append stores no pointer and stops later writes', async () => {
 
 async function logWithOneValue() {
   const path = newDirectory()
-  const log = new ValueLog(path, { keys: JOURNAL, valueBytesMin: 1, repair: true, setInUse: async () => {} })
+  const log = new ValueLog(path, { keys: JOURNAL, valueBytesMin: 1, repair: true, markInUse: async () => {} })
   const pointer = await log.append(journalKey(1), Buffer.alloc(100))
   await log.closeActiveFile()
   return { path, log, pointer }

@@ -31,20 +31,20 @@ function refusal(promise: Promise<unknown>, limitMs?: number): Promise<{ code: s
 }
 
 describe('a client', () => {
-  test('does not start if its first gateway is older than 0.5.0', async () => {
-    for (const node of bed.nodes) node.capabilities = ['search']
+  test('does not start if its first gateway is older than 0.6.0', async () => {
+    for (const node of bed.nodes) node.capabilities = ['urgent-copies']
     await expect(bed.open()).rejects.toMatchObject({ code: 'OTHER_VERSION' })
   })
 
   test('sends no call to an older node after a failover, until that node is upgraded', async () => {
     bed.onCall = ({ engine }, call) => engine.answer(call, true, { cancelled: true })
     const [first, ...others] = bed.nodes
-    for (const node of others) node.capabilities = ['search']
+    for (const node of others) node.capabilities = ['urgent-copies']
     bed.told = bed.nodes.map(({ address }) => address)
     await bed.open({ join: [first.address] })
     await bed.advance(1000)
     first.die()
-    expect((await refusal(bed.client.cancel('a'), 60_000)).message).toContain('Upgrade every node to 0.5.0')
+    expect((await refusal(bed.client.cancel('a'), 60_000)).message).toContain('Upgrade every node to 0.6.1')
     expect(others.map(({ sessions }) => sessions.length)).toEqual([0, 0])
     others[0].die()
     others[0].capabilities = first.capabilities
@@ -55,7 +55,7 @@ describe('a client', () => {
   test('finds the only upgraded node among more old nodes than it dials at a time', async () => {
     await bed.add(22)
     const [first, upgraded] = [bed.node(0), bed.node(24)]
-    for (const node of bed.nodes.slice(1, -1)) node.capabilities = ['search']
+    for (const node of bed.nodes.slice(1, -1)) node.capabilities = ['urgent-copies']
     bed.told = bed.nodes.map(({ address }) => address)
     await bed.open({ join: [first.address] })
     await bed.advance(5000)

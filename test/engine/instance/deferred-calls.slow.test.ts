@@ -3,7 +3,6 @@ import { NEVER_DEFERRED } from '../../../src/api/contracts/constants.ts'
 import { defineHandler } from '../../../src/api/handlers/define-handler.ts'
 import { InboxWriter } from '../../../src/engine/instance/inbox-writer.ts'
 import { Instance } from '../../../src/engine/instance/instance.ts'
-import { VersionGate } from '../../../src/engine/mesh/peers/version-gate.ts'
 import { CarillonError } from '../../../src/errors.ts'
 import { loadModules, type Member, onSharedDatabase, type SharedDatabase } from './shared-database.ts'
 
@@ -591,7 +590,7 @@ test('I11: only the calls about its task wait for a deferred call whose schedule
     const [{ mesh, network, storage }] = engines
     const isOwn = (id: string) => mesh.ranges.owners.nodeFor(storage.store.rangeOf(id)) === network.self
     const [own, foreign] = [ids.find(isOwn), ids.find(id => !isOwn(id))]
-    const absent = vi.spyOn(mesh.versionGate.capabilities, 'get').mockReturnValue(undefined)
+    const absent = vi.spyOn(mesh.versionGate.accepted, 'has').mockReturnValue(false)
     const unread = vi.spyOn(engines[1].requests.inbox.deferredCalls.passes, 'read').mockResolvedValue()
     restoreRows()
     const replaced = nodes[0].schedule(later(foreign, 'latest'))
@@ -653,55 +652,38 @@ describe('exact answers', () => {
     }))
 })
 
-describe('version 0.5.0', () => {
-  test('no call is deferred while its scheduler runs that version', () =>
+describe('the version gate', () => {
+  const UPGRADE_STEP = expect.stringContaining('Upgrade every node to 0.6.1 first, or stop all nodes')
+
+  /** Makes the schedulers announce their state as version 0.5.0 does. */
+  function withOldSchedulers(): Disposable {
+    const { get } = Object.getOwnPropertyDescriptor(Instance.prototype, 'state')
+    return vi.spyOn(Instance.prototype, 'state', 'get').mockImplementation(function (this: Instance) {
+      const state = get.call(this)
+      return state.role === 'scheduler' ? { ...state, readsDeferredCalls: undefined } : state
+    })
+  }
+
+  test('a node does not start beside a scheduler of version 0.5.0', () =>
     onSharedDatabase(async db => {
-      const { get } = Object.getOwnPropertyDescriptor(Instance.prototype, 'state')
-      using _ = vi.spyOn(Instance.prototype, 'state', 'get').mockImplementation(function (this: Instance) {
-        return { ...get.call(this), readsDeferredCalls: undefined }
-      })
-      const node = await db.node()
-      const web = await connected(db, DEFERS)
-      node.host.process.stop(true)
-      const call = web.schedule(later('x'))
-      await db.sleep(3000)
-      expect(db.rowCount).toBe(0)
-      const from = db.history.now
-      expect(await web.schedule({ name: 'work' })).toBe('created')
-      expect(db.history.now - from).toBeLessThan(2100)
-      node.host.process.stop(false)
-      expect(await call).toBe('created')
+      using _ = withOldSchedulers()
+      const old = await db.node()
+      await expect(db.node()).rejects.toMatchObject({ code: 'OTHER_VERSION', message: UPGRADE_STEP })
+      expect(await old.schedule(later('x'))).toBe('created')
     }))
 
-  test('deferred calls stay in the inbox while another scheduler runs that version, and block no other call', () =>
+  test('a client neither calls nor defers to a scheduler of version 0.5.0', () =>
     onSharedDatabase(async db => {
-      const web = await db.client(DEFERS)
-      await web.call(api =>
-        api.schedule(Array.from({ length: 20 }, (_, i) => ({ id: `t${i}`, name: 'work' }))),
-      )
-      const restoreRows = keepRows(db)
-      db.clearRows()
-      const { admit } = VersionGate.prototype
-      using oldPeers = vi
-        .spyOn(VersionGate.prototype, 'admit')
-        .mockImplementation(function (node, capabilities) {
-          return admit.call(
-            this,
-            node,
-            capabilities.filter(each => each !== 'deferred-calls'),
-          )
-        })
-      const [node, old] = [await db.node({ schedulers: 2 }), await db.node({ schedulers: 2 })]
-      await db.sleep(20_000)
-      restoreRows()
-      expect(await node.schedule(later('x'))).toBe('created')
-      await db.sleep(5000)
-      expect(db.ran.length).toBeLessThan(20)
-      expect(db.rowCount).toBe(1)
-      oldPeers.mockRestore()
-      await db.node({ schedulers: 2 })
+      const old = await db.node()
+      const web = await connected(db, DEFERS)
+      using _ = withOldSchedulers()
       await old.host.close(5000)
-      await db.sleep(30_000)
-      expect([db.ran.length, db.rowCount]).toEqual([20, 0])
+      const next = await db.node()
+      await db.sleep(5000)
+      await expect(web.call(api => api.schedule(later('x')))).rejects.toMatchObject({
+        code: 'OTHER_VERSION',
+        message: UPGRADE_STEP,
+      })
+      expect([await next.task('x'), db.rowCount]).toEqual([null, 0])
     }))
 })

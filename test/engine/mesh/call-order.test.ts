@@ -60,7 +60,6 @@ test('malformed data in a call from another node is rejected without stopping th
   const link = linkTo(bed.ownerOf('t'))
   const codes: string[] = []
   for (const request of [
-    { method: 'remote-steps', id: 't', life: 0, strict: false, steps: 'AA==' },
     { method: 'step-report', id: 't', steps: 'AA==', cleanUp: 'AA==', retryRound: 0, isRolledBack: true },
     { method: 'run-notes', notes: [], runs: [null] },
   ])
@@ -71,6 +70,6 @@ test('malformed data in a call from another node is rejected without stopping th
     })
   link.flush()
   await bed.advance(1000)
-  expect(codes).toEqual(['INVALID', 'INVALID', 'INVALID'])
+  expect(codes).toEqual(['INVALID', 'INVALID'])
   expect(bed.failures).toEqual([])
 })

@@ -1,26 +1,25 @@
-/** Meshes in which some members respond like earlier releases. test/released/upgrade.mjs runs the real packages. */
+/** Meshes in which some members respond like earlier releases. test/released/0.6.1/upgrade.mjs runs a real package. */
 
 import { afterEach, expect, test } from 'vitest'
 import { CAPABILITIES } from '../../../src/model/wire/capabilities.ts'
 import { type FixtureNode, MeshFixture } from './fixture.ts'
 
-const UPGRADE_STEP = expect.stringContaining('Upgrade every node to 0.5.0 first, or stop all nodes')
+const UPGRADE_STEP = expect.stringContaining('Upgrade every node to 0.6.1 first, or stop all nodes')
 
-const CAPABILITIES_OF_0_4_0 = [
-  'strict-commit',
-  'backup-snapshot',
-  'audit-log',
-  'task-conditions',
-  'queue-load',
-  'search',
-]
+/** Some of the capabilities that each version announces, including its newest. */
+const CAPABILITIES_OF = {
+  '0.3.0': undefined,
+  '0.4.0': ['strict-commit', 'search'],
+  '0.5.0': ['strict-commit', 'search', 'action-log', 'urgent-copies'],
+}
+type Version = keyof typeof CAPABILITIES_OF
 
 let bed: MeshFixture
 
 afterEach(() => bed?.stop())
 
 /** Starts a mesh with recurring tasks. Returns its first node, which runs the current version and has just restarted. */
-async function meshWith(...others: ReadonlyArray<'0.3.0' | '0.4.0' | 'current'>): Promise<FixtureNode> {
+async function meshWith(...others: ReadonlyArray<Version | 'current'>): Promise<FixtureNode> {
   bed = new MeshFixture(1 + others.length, { routed: true })
   bed.handle('work')
   await bed.found()
@@ -35,13 +34,13 @@ async function meshWith(...others: ReadonlyArray<'0.3.0' | '0.4.0' | 'current'>)
   return first
 }
 
-function imitate({ engine }: FixtureNode, version: string): void {
+function imitate({ engine }: FixtureNode, version: Version): void {
   const { mesh } = engine
   const { calls } = engine.requests
   const answer = calls.handle.bind(calls)
   mesh!.versionGate.admit = () => true
   mesh!.versionGate.checkBeforeJoin = (_node, _channels, done) => done(undefined)
-  const capabilities = version === '0.4.0' ? CAPABILITIES_OF_0_4_0 : undefined
+  const capabilities = CAPABILITIES_OF[version]
   calls.handle = async (asker, call, request, round) => {
     if (request.method === 'clock')
       return asker.answer(call, { now: bed.clock.now(), group: mesh?.voters, capabilities })
@@ -54,9 +53,9 @@ const recentRunsOn = (node: number) =>
   bed.entered.filter(run => run.node === node && run.at > bed.now - 20_000)
 
 test.each([1, 2])(
-  'a node beside %i members of version 0.4.0 starts no runs until they are upgraded',
+  'a node beside %i members of version 0.5.0 starts no runs until they are upgraded',
   async count => {
-    const first = await meshWith(...Array.from({ length: count }, () => '0.4.0' as const))
+    const first = await meshWith(...Array.from({ length: count }, () => '0.5.0' as const))
     expect(first.engine.mesh?.missing).toEqual(UPGRADE_STEP)
     expect(recentRunsOn(0)).toEqual([])
     expect(recentRunsOn(1)).not.toEqual([])
@@ -70,7 +69,7 @@ test.each([1, 2])(
   },
 )
 
-test.each(['0.3.0', '0.4.0'] as const)(
+test.each(['0.3.0', '0.4.0', '0.5.0'] as const)(
   'a majority continues without a member of version %s, and both sides report the upgrade step',
   async version => {
     const { engine } = await meshWith('current', version)
@@ -85,13 +84,13 @@ test.each(['0.3.0', '0.4.0'] as const)(
 test.each([
   ['the mesh', 0],
   ['the empty node', 1],
-])('an empty node does not become a member if %s runs version 0.4.0', async (_which, older) => {
+])('an empty node does not become a member if %s runs version 0.5.0', async (_which, older) => {
   bed = new MeshFixture(2, { routed: true })
   const [member, empty] = bed.nodes
   await bed.done(member.start({}))
   await bed.settled()
   await bed.done(empty.start({ join: [member.host.address] }))
-  imitate(bed.nodes[older], '0.4.0')
+  imitate(bed.nodes[older], '0.5.0')
   await bed.advance(30_000)
   expect(refusalsOf(1)).toEqual([{ code: 'NOT_ADMITTED', line: UPGRADE_STEP }])
   expect(empty.engine.mesh?.membership.meshId).toBeUndefined()
@@ -107,7 +106,7 @@ test('empty nodes of both versions bootstrap no mesh together, until the older n
   bed = new MeshFixture(2, { routed: true })
   const [current, older] = bed.nodes
   await bed.done(older.start({ expect: 2 }))
-  imitate(older, '0.4.0')
+  imitate(older, '0.5.0')
   await bed.done(current.start({ expect: 2, join: [older.host.address] }))
   await bed.advance(30_000)
   for (const [i, { engine }] of bed.nodes.entries()) {
@@ -121,8 +120,8 @@ test('empty nodes of both versions bootstrap no mesh together, until the older n
   expect(current.engine.mesh?.status()).toMatchObject({ ready: true, refusals: [] })
 })
 
-test('a stopped member of version 0.4.0 does not restrict the other members', async () => {
-  const { api } = await meshWith('current', '0.4.0')
+test('a stopped member of version 0.5.0 does not restrict the other members', async () => {
+  const { api } = await meshWith('current', '0.5.0')
   await bed.nodes[2].stop()
   await bed.advance(1000)
   expect(refusalsOf(0)).toEqual([])
@@ -130,12 +129,6 @@ test('a stopped member of version 0.4.0 does not restrict the other members', as
   await bed.done(api.pauseQueue('work'))
 })
 
-test('a node announces every capability that version 0.5.0 checks', () => {
-  expect(CAPABILITIES).toEqual(
-    expect.arrayContaining([
-      ...CAPABILITIES_OF_0_4_0,
-      ...['fan-out', 'queue-counts', 'bulk', 'voter-majority', 'content-check', 'vector-deltas'],
-      ...['quarantine', 'late-steps', 'queue-controls', 'action-log', 'urgent-copies'],
-    ]),
-  )
+test('a node announces every capability that version 0.6.1 checks', () => {
+  expect(CAPABILITIES).toEqual(expect.arrayContaining(['urgent-copies', 'deferred-calls']))
 })

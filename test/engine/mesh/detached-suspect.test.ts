@@ -1,7 +1,6 @@
 /** A restarted exactly-once attempt ends its suspicion even if its node has lost the task. */
 
-import { expect, test, vi } from 'vitest'
-import { VersionGate } from '../../../src/engine/mesh/peers/version-gate.ts'
+import { expect, test } from 'vitest'
 import { restore } from '../../../src/engine/requests/backup/restore.ts'
 import { EXACTLY_ONCE, StrictFixture } from './strict-fixture.ts'
 
@@ -43,15 +42,6 @@ async function withSurvivor() {
   await bed.advance(90_000)
   return { bed, owner, record: owner.engine.storage.store.inMemory('t')! }
 }
-
-test('a plain run gets no note while a member runs version 0.5.0', async () => {
-  const { admit } = VersionGate.prototype
-  using _ = vi.spyOn(VersionGate.prototype, 'admit').mockImplementation(function (node) {
-    return admit.call(this, node, ['urgent-copies'])
-  })
-  const { record } = await withSurvivor()
-  expect(record.runs[0]!.steps).toBeUndefined()
-})
 
 test('an import does not resume a dead plain run with the note as a workflow', async () => {
   const { bed, owner, record } = await withSurvivor()

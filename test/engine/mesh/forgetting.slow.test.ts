@@ -3,7 +3,7 @@
 import { afterEach, expect, test, vi } from 'vitest'
 import { meshSettings } from '../../../src/api/options/mesh-options.ts'
 import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
-import { AutoForget, type HealthReport, isSafeToForget } from '../../../src/engine/mesh/auto-forget.ts'
+import { type HealthReport, isSafeToForget } from '../../../src/engine/mesh/auto-forget.ts'
 import type { MemberView } from '../../../src/protocols/membership/view.ts'
 import { type FixtureNode, MeshFixture, type MeshFixtureOptions } from './fixture.ts'
 
@@ -93,30 +93,6 @@ test.each(['restarted', 'been replaced'])(
     expect(rosters(mesh)).toEqual([3, 3, 3])
   },
 )
-
-test('half of the members are not forgotten if they may run version 0.5.0', async () => {
-  const { announced } = AutoForget.prototype
-  using _ = vi.spyOn(AutoForget.prototype, 'announced').mockImplementation(function (
-    this: AutoForget,
-    node,
-    capabilities,
-    starts,
-  ) {
-    announced.call(
-      this,
-      node,
-      node === 'n5' ? capabilities?.filter(each => each !== 'deferred-calls') : capabilities,
-      starts,
-    )
-  })
-  const mesh = await found(6, { forgetAfterMs: 300_000 })
-  for (const node of mesh.nodes.slice(3)) {
-    await node.stop()
-    await mesh.advance(80_000)
-  }
-  await mesh.advance(370_000)
-  expect(rosters(mesh)).toEqual([6, 6, 6])
-})
 
 test('no member is forgotten by default', async () => {
   const mesh = await found(3, {})

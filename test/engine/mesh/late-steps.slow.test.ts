@@ -390,17 +390,17 @@ test('a step is undone although its node was drained while the run was open', as
   expect(undone.toSorted()).toEqual(['charge', 'pack'])
 })
 
-/** Makes every owner reject the call that version 0.5.0 does not know. */
-function withLegacyOwners() {
+/** Makes every owner reject the step reports. */
+function withRejectingOwners() {
   const { askOwner } = Execution.prototype
   return vi.spyOn(Execution.prototype, 'askOwner').mockImplementation(function (this: Execution, request) {
-    const rejection = new CarillonError('INVALID', 'Unknown method.', { field: 'method' })
+    const rejection = new CarillonError('NOT_OWNER', 'The owner is unreachable.')
     return request.method === 'step-report' ? Promise.reject(rejection) : askOwner.call(this, request)
   })
 }
 
 test('a drain names the tasks whose reports no owner takes over', async () => {
-  using _ = withLegacyOwners()
+  using _ = withRejectingOwners()
   using warn = vi.spyOn(Execution.prototype, 'warn')
   const { bed, isolated } = await cutOffWhilePacking(EXACTLY_ONCE)
   await bed.advance(15_000)
@@ -412,41 +412,28 @@ test('a drain names the tasks whose reports no owner takes over', async () => {
   expect(warn.mock.calls).toEqual([[expect.stringMatching(/may not undo.*: t\.$/)]])
 })
 
-test('the step of a cut-off node is reported with the call of version 0.5.0', async () => {
-  using _ = withLegacyOwners()
-  const { bed, api, undone } = await cutOffWhilePacking()
-  await bed.advance(20_000)
-  await bed.done(api.cancel('t'))
-  await bed.advance(100_000)
-  await bed.heal()
-  expect(undone).toEqual(['charge', 'pack'])
-})
-
 test.each([
   ['at-least-once', 'first'],
   ['at-least-once', 'second'],
   ['exactly-once', 'first'],
   ['exactly-once', 'second'],
-] as const)(
-  'a former owner reports an %s %s step with the calls of version 0.5.0',
-  async (guarantee, step) => {
-    using calls = withLegacyOwners()
-    const undone: string[] = []
-    const order: FixtureHandlers[string] = async (run, node) => {
-      if (step === 'second') await run.step('check', () => undefined)
-      await run.step('charge', () => node.sleep(20_000), { undo: () => void undone.push(run.taskId) })
-    }
-    const bed = await StrictFixture.start({ order }, { replicas: 1 })
-    const ids = idsOf('t', 16)
-    await bed.done(bed.api.schedule(ids.map(id => ({ id, name: 'order', guarantee }))), 10_000)
-    await bed.advance(500)
-    await bed.done(Promise.all(ids.map(id => bed.api.cancel(id))))
-    await bed.restart(bed.add())
-    await bed.advance(100_000)
-    expect(calls.mock.calls.map(([{ method }]) => method)).toContain('remote-steps')
-    expect(undone.toSorted()).toEqual(ids.toSorted())
-  },
-)
+] as const)('a former owner reports an %s %s step after a node has joined', async (guarantee, step) => {
+  using calls = vi.spyOn(Execution.prototype, 'askOwner')
+  const undone: string[] = []
+  const order: FixtureHandlers[string] = async (run, node) => {
+    if (step === 'second') await run.step('check', () => undefined)
+    await run.step('charge', () => node.sleep(20_000), { undo: () => void undone.push(run.taskId) })
+  }
+  const bed = await StrictFixture.start({ order }, { replicas: 1 })
+  const ids = idsOf('t', 16)
+  await bed.done(bed.api.schedule(ids.map(id => ({ id, name: 'order', guarantee }))), 10_000)
+  await bed.advance(500)
+  await bed.done(Promise.all(ids.map(id => bed.api.cancel(id))))
+  await bed.restart(bed.add())
+  await bed.advance(100_000)
+  expect(calls.mock.calls.map(([{ method }]) => method)).toContain('step-report')
+  expect(undone.toSorted()).toEqual(ids.toSorted())
+})
 
 test('a report is discarded after an earlier release has opened the store', async () => {
   const { bed, isolated } = await cutOffWhilePacking(EXACTLY_ONCE)

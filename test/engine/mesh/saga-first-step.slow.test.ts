@@ -80,12 +80,6 @@ test('the steps are compensated if a former owner with version 0.5.0 has left on
   }
   await stage(reports)
   expect(undone).toEqual(['hotel', 'car'])
-
-  // After an hour, the owner no longer keeps the first report in memory.
-  await bed.advance(3_600_000)
-  using adopt = vi.spyOn(bed.ownerOf('t').engine.execution.lifecycle.steps.late.reports, 'adopt')
-  await stage(reports.slice(1))
-  expect(adopt).not.toHaveBeenCalled()
 })
 
 test('the steps are compensated if the next tenure publishes the cancel', async () => {

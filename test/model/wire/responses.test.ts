@@ -13,7 +13,7 @@ const recordedBy = (version: string) =>
     .trim()
     .split('\n')
     .map(line => JSON.parse(line))
-const RECORDED = recordedBy('0.5.0')
+const RECORDED = recordedBy('0.6.1')
 const decode = (method: PeerMethod, response: unknown) =>
   decodeResponse('n1', method, JSON.stringify(response))
 
@@ -26,7 +26,7 @@ function* withEachFieldReplaced(value: unknown, replacement: unknown): Generator
       yield Array.isArray(value) ? value.with(Number(key), changed) : { ...value, [key]: changed }
 }
 
-test.each([['0.5.0', 30]])('the responses of version %s are accepted unchanged', (version, methods) => {
+test.each([['0.6.1', 30]])('the responses of version %s are accepted unchanged', (version, methods) => {
   const recorded = recordedBy(version)
   expect(new Set(recorded.map(([method]) => method)).size).toBe(methods)
   for (const [method, response] of recorded) expect(decode(method, response)).toEqual(response)
@@ -45,8 +45,8 @@ test.each([
   ['permits', '{"rivals":[[1,2],[3,"secret"]]}', '.rivals[1][1] is a string (expected a finite number)'],
   ['known', '{"task":null,"runs":[null]}', '.runs[0] is null (expected an object)'],
   [
-    'remote-steps',
-    '{"state":"secret"}',
+    'attempt',
+    '{"state":"secret","news":null}',
     '.state is a string (expected one of pending, running, cancelled, over)',
   ],
 ] as const)(

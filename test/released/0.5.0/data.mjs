@@ -29,7 +29,9 @@ await checkData({
   }),
   postgresOptions: { sql: true },
   hasOwnGroup,
-  groupsBeforeDeploy,
+  // A failure group's ID is not stored, and has changed in 0.6.0.
+  groupsBeforeDeploy: context =>
+    groupsBeforeDeploy({ ...context, expected: { ...context.expected, failure: 'a06270a4a291' } }),
   backupsHaveSteps: false,
   // This version stored one large list of the killed mesh out of order.
   groupsAfterThaw: context =>

@@ -34,20 +34,14 @@ interface StoredMesh {
   readonly isCopy?: boolean
   /** When a process first used the copy, in epoch milliseconds. Null until then, and absent up to release 0.4.0. */
   readonly copiedAt?: number | null
-  /** The format of the data outside the slots (docs/internals/storage.md#formats-and-rollbacks). Absent means 1. */
+  /** The format of the data outside the slots (docs/internals/storage.md#formats). Absent means 1. */
   readonly format?: number | undefined
-  /** The step that lowers the format. A release that rejects the format shows this text. */
-  readonly rollback?: string | undefined
-  /** Identifies a scheduler's proposal to lower the format (adapters/instance/rollback-guard.ts). */
-  readonly proposal?: string | undefined
 }
 
-/** The inbox may have deferred calls. */
-const FORMAT_WITH_DEFERRED_CALLS = 2
-const ROLLBACK_STEP =
-  'To roll back, first run Carillon 0.6.0 for a minute with `listen`, and without the `defer` option in any process.'
-/** Version 0.5.0 ignores `format`, but rejects another mesh name, and quotes that name in its error. */
-const NAME_SUFFIX_FOR_0_5_0 = ` (The mesh name is not the cause. Carillon 0.5.0 would ignore the deferred calls in this database. ${ROLLBACK_STEP})`
+/** Versions 0.6.0 and 0.6.1 write format 2 while the inbox has deferred calls. Both formats have the same fields. */
+const FORMAT_MAX = 2
+/** In format 2, those versions append this text to the mesh name. */
+const NAME_SUFFIX = / \(The mesh name is not the cause\. .*\)$/
 
 type Storage = Pick<DatabaseSlots, 'name' | 'held' | 'identity' | 'readMeshRecord' | 'swapMeshRecord'>
 
@@ -98,39 +92,16 @@ export class MeshRecord {
     return origin as string
   }
 
-  /** Makes earlier releases reject the database, and withdraws any proposal to lower the format. */
-  async raiseFormat(): Promise<void> {
-    const raised = { format: FORMAT_WITH_DEFERRED_CALLS, rollback: ROLLBACK_STEP, proposal: undefined }
-    const raise = (stored: StoredMesh): StoredMesh => ({ ...stored, ...raised })
-    const text = await this.#storage.readMeshRecord()
-    if (encode(raise(this.#decode(text))) !== text) await this.#update(raise)
-  }
-
-  /** Returns the stored proposal, which may be an earlier one. Returns undefined if the format is not raised. */
-  async proposeToLowerFormat(proposal: string): Promise<string | undefined> {
-    if (this.#decode(await this.#storage.readMeshRecord()).format === undefined) return undefined
-    const propose = (stored: StoredMesh): StoredMesh =>
-      stored.format === undefined ? stored : { ...stored, proposal: stored.proposal ?? proposal }
-    return (await this.#update(propose)).proposal
-  }
-
-  /** Does nothing if the proposal was withdrawn. */
-  async lowerFormat(proposal: string): Promise<void> {
-    const lowered = { format: undefined, rollback: undefined, proposal: undefined }
-    await this.#update(stored => (stored.proposal === proposal ? { ...stored, ...lowered } : stored))
-  }
-
   /** Throws STORE_FORMAT. */
   #decode(text: string | undefined): StoredMesh {
     const stored = JSON.parse(text ?? '{}') as StoredMesh
-    const { format = 1, rollback = 'Use the version that wrote the data.', name } = stored
-    if (format > FORMAT_WITH_DEFERRED_CALLS)
+    const { format = 1, name } = stored
+    if (format > FORMAT_MAX)
       throw new CarillonError(
         'STORE_FORMAT',
-        `${this.#storage.name} has format ${format}, but this Carillon version supports formats up to ${FORMAT_WITH_DEFERRED_CALLS}. ${rollback}`,
+        `${this.#storage.name} has format ${format}, but this Carillon version supports formats up to ${FORMAT_MAX}. Use the version that wrote the data.`,
       )
-    if (name?.endsWith(NAME_SUFFIX_FOR_0_5_0) !== true) return stored
-    return { ...stored, name: name.slice(0, -NAME_SUFFIX_FOR_0_5_0.length) || undefined }
+    return name === undefined ? stored : { ...stored, name: name.replace(NAME_SUFFIX, '') || undefined }
   }
 
   /** Detects a copy and applies the change, in a compare-and-set loop. Writes nothing if nothing changes. */
@@ -147,16 +118,11 @@ export class MeshRecord {
         if ((await storage.held(SLOTS_MAX)).some(({ isOver }) => !isOver)) await sleep(REAL_TIME, LEASE_MS)
       }
       const next = change(current)
-      const nextText = encode(next)
-      const isUnchanged = nextText === (stored.format === undefined ? encode(stored) : text)
+      const nextText = JSON.stringify(next)
+      const isUnchanged = nextText === JSON.stringify(stored)
       if (isUnchanged || (await storage.swapMeshRecord(text, nextText))) return next
     }
   }
-}
-
-function encode(stored: StoredMesh): string {
-  if (stored.format === undefined) return JSON.stringify(stored)
-  return JSON.stringify({ ...stored, name: `${stored.name ?? ''}${NAME_SUFFIX_FOR_0_5_0}` })
 }
 
 /**

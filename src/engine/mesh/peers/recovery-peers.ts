@@ -7,7 +7,6 @@ import type { RecoveryPeers } from '../../runs/crashes/crash-recovery.ts'
 
 interface RecoveryPeersParts extends Pick<MeshCalls, 'others'> {
   readonly membership: Pick<Membership, 'view' | 'hasCrashed'>
-  readonly hasOlderMember: boolean
 }
 
 const RESPONSE_TIMEOUT_MS = 1000
@@ -25,7 +24,6 @@ export function recoveryPeers(parts: RecoveryPeersParts): RecoveryPeers {
       const member = membership.view.stores.find(each => each.startId.startsWith(prefix))
       return member === undefined || membership.hasCrashed(member.store)
     },
-    hasOlderMember: () => parts.hasOlderMember,
     hasQuarantineConflict: async (isRemote, isolationMs) => {
       // Members that do not respond are ignored, because one broken link must not prevent every isolation.
       const { responses } = await others.askAll(

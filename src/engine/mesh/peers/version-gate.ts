@@ -1,16 +1,12 @@
 /**
- * Rejects members older than version 0.5.0. Only a running member is rejected, so the stored roster may list members of any version.
+ * Rejects members older than version 0.6.0. Only a running member is rejected, so the stored roster may list members of any version.
  *
  * A rejected member counts as disconnected, and its frames are dropped. Its connection stays open, because the member would otherwise
  * reconnect and rejoin in a loop. The rejection ends with the connection, so the member is accepted after its upgrade.
  */
 
 import { shortNode } from '../../../lib/text.ts'
-import {
-  isNewerThanOldestPeer,
-  isSupportedPeer,
-  unsupportedVersionText,
-} from '../../../model/wire/capabilities.ts'
+import { isSupportedPeer, unsupportedVersionText } from '../../../model/wire/capabilities.ts'
 import type { NetworkEvents } from '../../../ports/network.ts'
 import type { PeerChannels } from './channels.ts'
 import { queryVersion } from './version-query.ts'
@@ -19,10 +15,8 @@ export class VersionGate {
   readonly #onRejected: (node: string, reason: string) => void
   /** The reason for each current rejection, by node. */
   readonly rejections = new Map<string, string>()
-  /** The capabilities of each connected node that has announced them. */
-  readonly capabilities = new Map<string, readonly string[] | undefined>()
-  /** The nodes that last announced version 0.5.0 or earlier, including disconnected nodes. */
-  readonly olderNodes = new Set<string>()
+  /** The connected nodes that have announced a supported version. */
+  readonly accepted = new Set<string>()
   /** The nodes that have yet to respond to `checkBeforeJoin`. */
   readonly #asked = new Set<string>()
   #events: NetworkEvents | undefined
@@ -40,7 +34,7 @@ export class VersionGate {
         if (!this.rejections.has(node)) events.frame(node, channel, frame)
       },
       disconnected: (node, why) => {
-        this.capabilities.delete(node)
+        this.accepted.delete(node)
         if (!this.rejections.delete(node)) events.disconnected(node, why)
       },
     }
@@ -63,10 +57,10 @@ export class VersionGate {
 
   /** Returns false if the node is rejected. */
   admit(node: string, capabilities: readonly string[] | undefined): boolean {
-    this.capabilities.set(node, capabilities)
-    if (isNewerThanOldestPeer(capabilities)) this.olderNodes.delete(node)
-    else this.olderNodes.add(node)
-    if (isSupportedPeer(capabilities)) return true
+    if (isSupportedPeer(capabilities)) {
+      this.accepted.add(node)
+      return true
+    }
     if (this.rejections.has(node)) return false
     const reason = rejectionOf(node)
     this.rejections.set(node, reason)

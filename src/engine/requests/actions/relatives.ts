@@ -3,7 +3,7 @@
  * Single calls, dry runs and bulk operations share these rules.
  */
 
-import { CarillonError, isCarillonError } from '../../../errors.ts'
+import { CarillonError } from '../../../errors.ts'
 import { isKeyedId, movedIdPrefix } from '../../../model/task/failures/moved-dead-letters.ts'
 import { hostReportOf } from '../../../model/task/hosts/host-report.ts'
 import { runIdOf } from '../../../model/task/ids/ids.ts'
@@ -47,13 +47,7 @@ export async function askParent(
     key,
     selection,
   } as const
-  try {
-    return await host.askOwner<'parent-role'>(request)
-  } catch (error) {
-    if (!isCarillonError(error, 'INVALID') || error.field !== 'method') throw error
-    // The parent's owner runs version 0.5.0, which applies no such rules to its own child tasks either.
-    return NO_ROLE
-  }
+  return host.askOwner<'parent-role'>(request)
 }
 
 export function isAttachedChild({ definition: { extras } }: Pick<LiveRecord, 'definition'>): boolean {

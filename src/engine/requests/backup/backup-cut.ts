@@ -42,7 +42,7 @@ export class BackupCoordinator {
     this.participant = new BackupParticipant(parts)
   }
 
-  /** Rejects with CONFLICT if a node's version has no snapshots, and with NOT_OWNER if a later call may succeed. */
+  /** Rejects with NOT_OWNER if a later call may succeed. */
   async open(): Promise<BackupSnapshotSet> {
     const { inbox } = this.#parts
     if (inbox === undefined || (await inbox.waitForPass())) return this.#openWithRetries()

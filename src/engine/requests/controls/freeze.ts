@@ -60,7 +60,7 @@ const DISK_SYNC_TIMEOUT_MS = 1500
 /** Every new member briefly lacks the freeze state, so only a wait longer than this is reported. */
 const STATE_WAIT_WARNING_MS = 5000
 
-/** Stored instead of a state while a new member waits for the mesh's state. Version 0.5.0 reads it as no freeze. */
+/** Stored instead of a state while a new member waits for the mesh's state. */
 const UNKNOWN_STATE = 'unknown'
 
 export class Freeze implements FreezeCalls {

@@ -6,7 +6,6 @@
 
 import { CarillonError } from '../../../errors.ts'
 import { tryParseChecksummedJson } from '../../../lib/checksum.ts'
-import { printable } from '../../../lib/text.ts'
 import {
   areQueueControls,
   CONTROLS_MAX,
@@ -42,7 +41,6 @@ const OWN_SYNC_TIMEOUT_MS = 5000
 const RESEND_INTERVAL_MS = 1000
 /** Resending bridges the minute until the next clock response. */
 const RESENDS_MAX = 60
-const NAMED_CONTROLS_MAX = 10
 /** The clock of a control's author can be ahead of this node's clock. */
 const CLOCK_MARGIN_MS = 5000
 
@@ -77,22 +75,6 @@ export class QueueControls {
   /** All controls and tombstones, in the same order on every node. */
   get all(): QueueControl[] {
     return [...this.#controls].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, control]) => control)
-  }
-
-  /** Describes the controls in effect, for a startup that follows a release which has ignored them. */
-  returnWarning(): string | undefined {
-    const active = this.all.filter(each => isActive(each, this.#parts.clock.now()))
-    if (active.length === 0) return undefined
-    const named = active
-      .slice(0, NAMED_CONTROLS_MAX)
-      .map(
-        ({ kind, name, tenant }) =>
-          `the ${kind} of "${name}"${tenant === null ? '' : ` for tenant "${tenant}"`}`,
-      )
-    const more = active.length > named.length ? ` and ${active.length - named.length} more` : ''
-    return printable(
-      `An earlier Carillon version has ignored these queue controls, which now apply again: ${named.join(', ')}${more}. To end them, call resumeQueue(), or reset the limit.`,
-    )
   }
 
   /** Ends the expired controls. Call this after each clock reading. */
@@ -241,12 +223,7 @@ export class QueueControls {
     const now = this.#parts.clock.now()
     const uncovered = this.all.filter(each => controlAt(each, now) !== each)
     for (const each of uncovered) this.#controls.set(controlKey(each), controlAt(each, now))
-    if (uncovered.length > 0) {
-      this.#writer.save()
-      // Version 0.5.0 does not restore the earlier control by itself.
-      const restored = uncovered.map(each => controlAt(each, now))
-      this.#send(this.#peers, restored).catch(this.#parts.failed)
-    }
+    if (uncovered.length > 0) this.#writer.save()
     const { all } = this
     this.nextExpiryAt = Math.min(...all.flatMap(each => (isActive(each, now) ? (each.until ?? []) : [])))
     this.#parts.apply(all, now)

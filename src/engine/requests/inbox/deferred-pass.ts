@@ -32,8 +32,8 @@ export interface DeferredPassParts extends Pick<EngineContext, 'store' | 'clock'
   readonly schedule: (tasks: readonly Definition[], mark: number) => Promise<ScheduleResults>
   readonly cancel: (request: CallRequest<'cancel'>) => Promise<CallResponses['cancel']>
   readonly audit: (changes: readonly AuditChange[]) => Promise<void>
-  /** Whether the range's owner can execute deferred calls. Undefined while the owner or its version is unknown. */
-  readonly isSupportedIn: (range: number) => boolean | undefined
+  /** Whether the range's owner is known and connected. */
+  readonly hasOwner: (range: number) => boolean
 }
 
 /** For each row that has a blocked call, the positions of the calls that need no repetition. */
@@ -71,7 +71,6 @@ export class DeferredPass implements PassExecutor<DeferredRow> {
   readonly #blocked = new Map<string, CarillonError>()
   #failure: CarillonError | undefined
   #noOwnerError: CarillonError | undefined
-  #oldOwnerError: CarillonError | undefined
 
   constructor(parts: DeferredPassParts, executed: ExecutedCalls) {
     this.#parts = parts
@@ -144,19 +143,13 @@ export class DeferredPass implements PassExecutor<DeferredRow> {
     for (const key of orderKeysOf(call)) this.#blocked.set(key, reason)
   }
 
-  /** An owner of version 0.5.0 would mistake a deferred task for a plain one, and could drop it. */
   #ownerError({ id }: DeferredCall): CarillonError | undefined {
-    const isSupported = this.#parts.isSupportedIn(this.#parts.store.rangeOf(toTaskId(id)))
-    if (isSupported === true) return undefined
+    if (this.#parts.hasOwner(this.#parts.store.rangeOf(toTaskId(id)))) return undefined
     this.#noOwnerError ??= new CarillonError(
       'NOT_OWNER',
       'An earlier deferred call is waiting for the scheduler of its task.',
     )
-    this.#oldOwnerError ??= new CarillonError(
-      'OTHER_VERSION',
-      'Deferred calls wait until every scheduler has been upgraded.',
-    )
-    return isSupported === undefined ? this.#noOwnerError : this.#oldOwnerError
+    return this.#noOwnerError
   }
 
   /** Sends one cancellation, or the tasks of one caller. Returns an outcome for each entry. */

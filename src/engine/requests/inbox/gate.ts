@@ -210,9 +210,7 @@ export class InboxGate implements SessionHost {
         held.isBlocked = true
         waiting.push(held)
         for (const key of keys) waitingKeys.add(key)
-      }
-      // Calls must work throughout a rolling upgrade, although the deferred calls wait for its end.
-      else if (reason === undefined || reason.code === 'OTHER_VERSION') held.route()
+      } else if (reason === undefined) held.route()
       else held.onFailure(reason)
     }
     this.#held = [...waiting, ...this.#held.slice(count)]

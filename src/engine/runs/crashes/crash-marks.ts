@@ -7,7 +7,7 @@
  * for its last attempt before the limit for lost attempts, and that isolation lasts as long as the run needs.
  *
  * An attempt that survives long enough returns the run to `cleared` (crash-recovery.ts). The crash mark is a field of
- * the run's latest error, so any result or error from the handler erases it. Older versions ignore the field.
+ * the run's latest error, so any result or error from the handler erases it.
  */
 
 import { truncateMiddle } from '../../../lib/text.ts'

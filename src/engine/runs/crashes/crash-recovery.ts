@@ -55,8 +55,6 @@ export interface RecoveryPeers {
   startIdOf(node: string): string | undefined
   /** Returns true if the process is known to have ended. */
   hasEnded(startId: string): boolean
-  /** Returns true if a member is known to run version 0.5.0. */
-  hasOlderMember(): boolean
   /** Resolves to true if `Quarantine.conflictsWith` is true on another node. */
   hasQuarantineConflict(isRemote: boolean, isolationMs: number): Promise<boolean>
 }
@@ -405,9 +403,7 @@ export class Recovery implements RunGate<LiveRun> {
    */
   #reportSurvival(run: LiveRun): void {
     if (run.record.tenure === undefined || run.state !== 'running') return
-    const { lifecycle, now, peers, requestTurnEnd } = this.#parts
-    // Version 0.5.0 would mistake a plain run with the note for a workflow.
-    if ((run.steps?.version ?? 0) === 0 && peers()?.hasOlderMember() === true) return
+    const { lifecycle, now, requestTurnEnd } = this.#parts
     const { steps = new Steps(), dispatchedFence } = run
     const entries = [noteEntry(steps, NOTE.survived, dispatchedFence)]
     const bytes = encodeSteps({

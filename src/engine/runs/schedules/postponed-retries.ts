@@ -1,6 +1,6 @@
 /**
  * Marks a retry whose backoff has elapsed, and that now waits only for its calendars (quiet-hours.ts). The mark is the last
- * field of the run's latest error, so the next error erases it. Older versions wait for the run's next check instead.
+ * field of the run's latest error, so the next error erases it.
  */
 
 import { NO_BYTES, type Run } from '../../../model/task/record.ts'

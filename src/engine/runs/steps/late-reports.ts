@@ -13,7 +13,6 @@ import { waitUntil } from '../../../lib/time/try-again.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import { LATE_REPORT_KEYS, lateReportKey } from '../../store/keys.ts'
 import type { RunContext } from '../lifecycle/host.ts'
-import { deliverToLegacyOwner, isUnknownCallError } from './legacy-step-calls.ts'
 import type { StepReport } from './step-report.ts'
 
 interface StoredReport {
@@ -196,10 +195,7 @@ export class LateReports {
       return false
     }
     try {
-      return await host.askOwner<'step-report'>({ ...request, isLeaving: this.#isLeaving }).then(
-        ({ isDone }) => isDone,
-        error => (isUnknownCallError(error) ? deliverToLegacyOwner(host, request) : Promise.reject(error)),
-      )
+      return (await host.askOwner<'step-report'>({ ...request, isLeaving: this.#isLeaving })).isDone
     } catch (error) {
       if (!isCarillonError(error)) throw error
       return false

@@ -144,7 +144,7 @@ export class TimedOutSteps {
       const steps = begunStepsOf(run, report)
       if (steps.get('step', result.key) === undefined) {
         this.#services.chunks.add(run, steps, result)
-        // A worker of version 0.5.0 would otherwise expect the handler to call this step.
+        // A replay need not call this step.
         steps.add(noteEntry(steps, droppedStepNoteKey(result), true))
       }
       this.#lifecycle.writer.writeIncomingEntries(run)

@@ -52,7 +52,7 @@ const REPORT_LAYOUT = struct({
   by: optional(struct({ node: text, worker: text })),
   notes: optional(mapped(lenBytes(CHANGE_BYTES_MAX), decodeNotes, encodeNotes)),
   event: ATTEMPT_EVENT_LAYOUT,
-  /** Version 0.5.0 adds this to the first step, because a run that was cancelled before that step has no cleanup task. */
+  /** The cleanup task's definition. Only the reports that version 0.5.0 has stored for a run's first step have it. */
   cleanUp: trailing(struct({ life: f64, instant: f64, definition: lenBytes(CHANGE_BYTES_MAX) })),
 })
 

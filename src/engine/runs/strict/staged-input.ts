@@ -8,7 +8,6 @@
  */
 
 import { ByteReader } from '../../../lib/bytes.ts'
-import { TimerGroup } from '../../../lib/time/timer-group.ts'
 import { definitionIdOf } from '../../../model/task/definition.ts'
 import { cleanUpIdOf } from '../../../model/task/ids/derived-ids.ts'
 import { parseRunId } from '../../../model/task/ids/ids.ts'
@@ -18,7 +17,6 @@ import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
 import { decodeSteps, encodeSteps, encodeStepUpdate } from '../../../model/wire/steps.ts'
 import { findStagedItems, removeStagedItem } from '../../store/strict/staged-records.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
-import { reportOfFirstStep } from '../steps/legacy-step-calls.ts'
 import type { StrictParts } from './parts.ts'
 import { decodeReport, type Report } from './report.ts'
 
@@ -29,31 +27,21 @@ interface PendingInput {
   readonly accept: () => void
 }
 
-/** An aborted attempt starts no further step, so its steps end within a limited time. */
-const ADOPTED_STEPS_RETENTION_MS = 3_600_000
+/**
+ * The late steps in the reports that version 0.5.0 has left in the store, by run ID. That version stored no step report,
+ * and only its report of a run's first step has the definition of the cleanup task.
+ */
+type AdoptedSteps = Map<string, { readonly definition: Uint8Array; readonly entries: readonly StepEntry[] }>
 
 export class StagedInput {
   readonly #parts: StrictParts
   /** Ranges that are being processed. The value is true if further input has arrived meanwhile. */
   readonly #rangesInProgress = new Map<number, boolean>()
-  /**
-   * The late steps that version 0.5.0 has reported, by run ID. Only its report of a run's first step can create the
-   * cleanup task, so each further step is adopted together with the earlier ones.
-   */
-  readonly #adoptedSteps = new Map<
-    string,
-    { readonly definition: string; readonly entries: readonly StepEntry[] }
-  >()
-  readonly #timers = new TimerGroup()
   /** True while a report is applied to its run. */
   isAccepting = false
 
   constructor(parts: StrictParts) {
     this.#parts = parts
-  }
-
-  stop(): void {
-    this.#timers.stop()
   }
 
   get isBusy(): boolean {
@@ -137,7 +125,8 @@ export class StagedInput {
     const { store, followUp } = this.#parts
     const waiting = (kind: 'report' | 'follow-up'): StagedItem<LiveRecord>[] =>
       findStagedItems(store, range, kind).filter(item => this.#isWaiting(item))
-    const reports = waiting('report').map(item => this.#inputOfReport(range, item))
+    const adopted: AdoptedSteps = new Map()
+    const reports = waiting('report').map(item => this.#inputOfReport(range, item, adopted))
     const followUps = waiting('follow-up').map((item): PendingInput => {
       const definition = stagedBytes(item)
       return {
@@ -149,11 +138,11 @@ export class StagedInput {
     return [...reports, ...followUps]
   }
 
-  #inputOfReport(range: number, item: StagedItem<LiveRecord>): PendingInput {
+  #inputOfReport(range: number, item: StagedItem<LiveRecord>, adopted: AdoptedSteps): PendingInput {
     const report = decodeReport(stagedBytes(item))
     const { task, run, event } = report
     const tasks = event.kind === 'steps' ? [task, cleanUpIdOf(task, run)] : [task]
-    return { item, tasks, accept: () => this.#acceptReport(range, report) }
+    return { item, tasks, accept: () => this.#acceptReport(range, report, adopted) }
   }
 
   /** Returns the run, unless the reported attempt has been cancelled or superseded. */
@@ -161,11 +150,12 @@ export class StagedInput {
     return this.#parts.store.inMemory(task)?.runs.find(each => isRunningWithFence(each, fence))
   }
 
-  #acceptReport(range: number, report: Report): void {
+  #acceptReport(range: number, report: Report, adopted: AdoptedSteps): void {
     const { lifecycle } = this.#parts
     const { event, notes } = report
     const run = this.#runOf(report)
-    if (run === undefined && event.kind === 'steps') return this.#acceptLateSteps(report, event.bytes)
+    if (run === undefined && event.kind === 'steps')
+      return this.#acceptLateSteps(report, event.bytes, adopted)
     if (run === undefined) return this.#reportLateOutcome(range, report)
     if (event.kind === 'steps') return lifecycle.steps.recordRemoteSteps(run, event.bytes)
     // The attempt runs at a client that has reconnected to this node, and the client repeats its outcome here.
@@ -188,24 +178,26 @@ export class StagedInput {
     }
   }
 
-  /** The sender also stores a step report (steps/late-steps.ts), unless it runs version 0.5.0. */
-  #acceptLateSteps({ task, run, cleanUp: first }: Report, bytes: Uint8Array): void {
-    const { store, lifecycle, clock } = this.#parts
+  /** The sender also stores a step report (steps/late-steps.ts), which creates the cleanup task if there is none. */
+  #acceptLateSteps({ task, run, cleanUp: stored }: Report, bytes: Uint8Array, adopted: AdoptedSteps): void {
+    const { store, lifecycle } = this.#parts
     const [cleanUp] = store.inMemory(cleanUpIdOf(task, run))?.runs ?? []
     if (cleanUp?.state === 'waiting') return lifecycle.steps.recordLateSteps(cleanUp, bytes)
-    const earlier = this.#adoptedSteps.get(run)
-    const definition =
-      first === undefined ? earlier?.definition : Buffer.from(first.definition).toString('base64')
+    const earlier = adopted.get(run)
+    const definition = stored?.definition ?? earlier?.definition
     if (definition === undefined) return
     const message = decodeSteps(bytes)
     const entries = [...(earlier?.entries ?? []), ...message.entries]
-    this.#adoptedSteps.set(run, { definition, entries })
-    this.#timers.set(clock, ADOPTED_STEPS_RETENTION_MS, () => {
-      if (this.#adoptedSteps.get(run)?.entries === entries) this.#adoptedSteps.delete(run)
+    adopted.set(run, { definition, entries })
+    void lifecycle.steps.late.reports.adopt({
+      method: 'step-report',
+      id: task,
+      steps: Buffer.from(encodeSteps({ ...message, entries })).toString('base64'),
+      cleanUp: Buffer.from(definition).toString('base64'),
+      retryRound: 0,
+      isRolledBack: false,
+      formerOwner: 'first-step',
     })
-    const steps = Buffer.from(encodeSteps({ ...message, entries })).toString('base64')
-    const report = reportOfFirstStep(task, steps, definition)
-    void lifecycle.steps.late.reports.adopt(report)
   }
 
   /**

@@ -36,7 +36,6 @@ export class StrictRuns {
 
   stop(): void {
     this.handover.stop()
-    this.stagedInput.stop()
     this.receipts.stop()
   }
 

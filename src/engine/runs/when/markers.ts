@@ -4,8 +4,7 @@
  * reports.
  *
  * Markers have the earliest possible due time, so every replica loads them at startup and keeps them in memory. An
- * ending run can therefore find its subscribers synchronously. Older versions treat markers as runs whose handler has
- * no worker.
+ * ending run can therefore find its subscribers synchronously.
  */
 
 import { ByteReader, ByteWriter, utf8Of } from '../../../lib/bytes.ts'
@@ -47,7 +46,7 @@ export interface Marker extends Completion {
   readonly took?: ReadonlyArray<readonly [task: string, at: number, recent?: readonly CountedCompletion[]]>
 }
 
-/** A resent completion is stored with its own kind, which version 0.5.0 discards instead of counting it twice. */
+/** A resent completion is stored with its own kind. */
 type EncodedMarker = Omit<Marker, 'kind'> & { readonly kind: Marker['kind'] | 'resent' }
 
 export interface StoredMarker extends Marker {

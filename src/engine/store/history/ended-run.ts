@@ -6,7 +6,7 @@
  * [HAS_TASK_FLAG: varuint occurrences, f64 last instant, varuint count of earlier runs, f64 instants, lenBytes definition]. The
  * HAS_TASK_FLAG part was added without a format change, because older versions stop reading after the run.
  *
- * An entry of the run history ends with the run's payload, if HISTORY_PAYLOAD_FLAG is set. Older versions ignore it.
+ * An entry of the run history ends with the run's payload, if HISTORY_PAYLOAD_FLAG is set.
  */
 
 import { ByteReader, type ByteWriter, CorruptBytes, compactBytes } from '../../../lib/bytes.ts'

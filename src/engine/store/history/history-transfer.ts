@@ -13,7 +13,6 @@ import type { CopiedRuns } from '../../../model/wire/history.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import type { RetryingStore } from '../retrying-store.ts'
 import { decodeNotes, encodeNotes } from './attempt-notes.ts'
-import { type FinishedGenerations, parseGenerations } from './finished-generations.ts'
 import {
   classOf,
   decodeHistoryRun,
@@ -42,7 +41,7 @@ const TASK_PAGE_SIZE = 40
 const FETCH_OVERLAP_MS = 600_000
 /**
  * The last successes are sent before the runs. A cursor among them is the position of a run with this end time, which
- * sorts before every real run. Older versions can therefore compare the cursor and pass it on.
+ * sorts before every real run.
  */
 const SUCCESS_CURSOR_TIME = Number.MAX_SAFE_INTEGER
 
@@ -50,7 +49,6 @@ export class HistoryTransfer {
   readonly #history: RunHistoryStore
   readonly #reader: HistoryReader
   readonly #store: RetryingStore
-  readonly #generations: FinishedGenerations
   /** For each range with missing history, the time from which it must be fetched. */
   readonly missingSince = new Map<number, number>()
   /** The ranges that this store has held continuously since it was opened. */
@@ -68,13 +66,7 @@ export class HistoryTransfer {
   /** Calls `save` before the journal's next commit. It may combine the calls for ranges that move together. */
   saveBeforeCommit: (save: () => void) => void = save => save()
 
-  constructor(
-    past: RunHistoryStore,
-    reader: HistoryReader,
-    store: RetryingStore,
-    generations: FinishedGenerations,
-  ) {
-    this.#generations = generations
+  constructor(past: RunHistoryStore, reader: HistoryReader, store: RetryingStore) {
     this.#history = past
     this.#reader = reader
     this.#store = store
@@ -233,13 +225,11 @@ export class HistoryTransfer {
   /** Stores a page from another replica, and returns the next cursor. Throws CorruptBytes without changing anything. */
   async adopt(response: unknown): Promise<string | null> {
     const { runs, notes, starts, counts, successes, after } = decodeHistoryPage(response)
-    const generations = parseGenerations((response as CopiedRuns).generations ?? [])
     this.#history.counts.minutes.merge((response as CopiedRuns).minutes)
     for (const [range, id, success] of successes) this.#history.successes.merge({ range, id }, success)
     for (const [start, node] of starts) this.#history.nodesByStartId.learn(Buffer.from(start, 'hex'), node)
     const ops = [...notes, ...this.#history.nodesByStartId.takeOps()]
     for (const [hour, range, all] of counts) ops.push(await this.#history.counts.merge({ hour, range }, all))
-    this.#generations.adopt(generations)
     await this.#history.adopt(runs, ops)
     return after
   }

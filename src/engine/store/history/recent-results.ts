@@ -7,7 +7,7 @@
  * flush moves runs from memory to the index, under r/ and e/, and only their keys stay in memory.
  *
  * A dead task keeps its record, so evicting its entry loses nothing. The newest dead tasks still have entries, for
- * synchronous lookups of their generations, and because earlier releases list dead tasks from those entries.
+ * synchronous lookups of their generations.
  *
  * Reusing a task ID discards everything that is retained about the previous task.
  *
@@ -53,7 +53,7 @@ export interface FinishedGeneration {
   readonly id: string
   readonly life: number
   readonly endedAt: number
-  /** Version 0.5.0 omits the call. That version sends the generations with the run history instead of the range copy. */
+  /** The generations that version 0.5.0 has stored lack the call. */
   readonly call?: DefiningCall | undefined
 }
 

@@ -89,7 +89,7 @@ const REQUESTS_BYTES_MAX =
 const ENTRY_BYTES = 128
 /** A caller keeps at least this many spans and single requests, even if the log exceeds its memory limit. */
 export const CALLER_ENTRIES_MIN = 1000
-/** The name of a stored caller whose `seenAt` is the time up to which the log has aged. Version 0.5.0 sees an idle caller. */
+/** The name of a stored caller whose `seenAt` is the time up to which the log has aged. */
 const AGE_RECORD = 'aged'
 
 export class MeshRequestLog implements Requests {

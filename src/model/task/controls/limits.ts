@@ -100,7 +100,7 @@ const RATE_MAX = 1_000_000
 const DERIVED_NAME_PREFIX_MAX = 195
 const PERIOD_MS_MIN = 100
 const PERIOD_MS_MAX = 31 * 86_400_000
-/** Maximum for the `waiting` limit. Nodes of version 0.4.0 reject a worker that declares more. */
+/** Maximum for the `waiting` limit. */
 const WAITING_RUNS_MAX = 25_000
 export const LIMIT_OPTION_NAMES = ['concurrency', 'rate', 'waiting', 'per', 'name', 'cost']
 const LIMIT_FORMAT_HINT =

@@ -52,7 +52,7 @@ export function isActive(control: QueueControl | undefined, now: number): boolea
 
 /**
  * Returns the covered control that has replaced an expired one, or else `control`. Every node derives the same stamp.
- * That stamp supersedes the expired control, also on a node that runs 0.5.0, but no later change by an operator.
+ * That stamp supersedes the expired control, but no later change by an operator.
  */
 export function controlAt(control: QueueControl, now: number): QueueControl {
   const current = changeAt(control, now)

@@ -1,7 +1,6 @@
 /**
  * A temporary change of a limit covers the earlier changes that outlast it. When it expires, the latest of those
- * changes applies again. Version 0.5.0 ignores `earlier`, so the engines then also store that change in place of the
- * expired one.
+ * changes applies again.
  */
 
 interface Expiring {

@@ -16,8 +16,7 @@ const META_BYTES_MAX = 2048
 /** Meta shares 8 KiB with the policy. The remainder is reserved for the trace context and the fields of a backfill. */
 const POLICY_AND_META_BYTES_MAX = 7500
 /**
- * The key under which an outbox relay identifies a call. It is not stored as meta. The relay cannot use an option instead,
- * because the HTTP API of version 0.5.0 would reject that option.
+ * The key under which an outbox relay identifies a call. It is not stored as meta.
  */
 export const OUTBOX_CALL_META_KEY = 'carillon.outboxCall'
 export const META_FORMAT_HINT = "an object of strings, like { requestId: 'r-17' }"

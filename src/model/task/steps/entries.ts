@@ -114,7 +114,7 @@ export function parseEntryBody(body: Uint8Array): unknown {
 export interface AwaitedChildren {
   /** The wait finishes when this many children have ended. */
   readonly count: number
-  /** The total number of children, if it differs from `count`. Older releases ignore this field. */
+  /** The total number of children, if it differs from `count`. */
   readonly size?: number
   /** Each child's id is this prefix followed by the child's number, starting at 1. */
   readonly prefix: string

@@ -72,7 +72,7 @@ export function isInheritanceNotice({ name }: Pick<Definition, 'name'>): boolean
   return name === NOTICE_NAMES.inherit
 }
 
-/** Encodes an `inherit` notice. Older releases read it as a child outcome for a nonexistent run, and discard it. */
+/** Encodes an `inherit` notice. */
 export function encodeInheritanceNotice(
   task: string,
   life: number,
@@ -122,8 +122,6 @@ export function isOutcomeInquiry({ name }: Pick<Definition, 'name'>): boolean {
  * Builds the notice that asks a child task to resend its outcome, or nothing if the task has no parent. Concurrent
  * generations of an at-least-once parent share their children, and a child reports only once. A generation that finds
  * its child already created must therefore ask for the outcome.
- *
- * Older releases read the notice as a child outcome for a nonexistent run, and discard it.
  */
 export function outcomeInquiriesFor({ id, extras }: Definition, now: number): Uint8Array[] {
   const inquirer = extras?.parent
@@ -164,7 +162,6 @@ export function isChunkDeletionNotice({ name }: Pick<Definition, 'name'>): boole
 
 /**
  * Encodes a notice that deletes the run's result chunks at time `at`. `run.child` is the id of the run's cleanup task.
- * Older releases read the notice as a child outcome for a nonexistent run.
  */
 export function encodeChunkDeletionNotice(
   run: Omit<ParentRun, 'life'>,

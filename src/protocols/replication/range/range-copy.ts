@@ -10,7 +10,7 @@
  * remaining records had finished. The vector is taken at the start, because a later change may affect a record that was
  * already sent.
  *
- * The range's request log follows the records, one page per chunk. Version 0.5.0 reads only the last page.
+ * The range's request log follows the records, one page per chunk.
  *
  * A copy is aborted when either side deletes the range, and its remaining chunks are rejected.
  */

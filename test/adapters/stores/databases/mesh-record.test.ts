@@ -51,3 +51,26 @@ test('records of 0.4.0 keep their nodes and alerts', async () => {
   await recordOf({ mesh: 'carillon', secrets }).checkName({ name: 'added later' })
   expect(await recordOf({ home: 'here', isCopy: true }).copiedAt()).toBe(0)
 })
+
+/** Versions 0.6.0 and 0.6.1 append this text to the name in format 2. */
+const NAME_SUFFIX =
+  ' (The mesh name is not the cause. Carillon 0.5.0 would ignore the deferred calls in this database. To roll back, first run Carillon 0.6.0 for a minute with `listen`, and without the `defer` option in any process.)'
+
+test('a record in format 2 keeps its mesh name', async () => {
+  const record = recordOf({ name: `shop${NAME_SUFFIX}`, home: 'here', copiedAt: null, format: 2 })
+  await expect(record.checkName({ name: 'other' })).rejects.toThrow('belongs to the mesh "shop",')
+  await record.checkName({ name: 'shop' })
+})
+
+test('a record in format 2 without a name accepts any name', async () => {
+  const record = recordOf({ name: NAME_SUFFIX, home: 'here', copiedAt: null, format: 2 })
+  await record.checkName({ name: 'shop' })
+  await expect(record.checkName({ name: 'other' })).rejects.toThrow('belongs to the mesh "shop",')
+})
+
+test('a newer format is rejected', async () => {
+  await expect(recordOf({ format: 3 }).checkName({})).rejects.toMatchObject({
+    code: 'STORE_FORMAT',
+    message: expect.stringContaining('has format 3'),
+  })
+})

@@ -103,7 +103,7 @@ test('an instance takes no slot beside a running node older than 0.5.0', async (
   await vi.advanceTimersByTimeAsync(6000)
   expect(await outcome).toMatchObject({
     code: 'OTHER_VERSION',
-    message: expect.stringContaining('Upgrade every node to 0.5.0 first, or stop all nodes'),
+    message: expect.stringContaining('Upgrade every node to 0.6.1 first, or stop all nodes'),
   })
   expect([...slots.tokens.keys()]).toEqual([2])
 })

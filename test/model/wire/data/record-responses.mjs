@@ -92,7 +92,6 @@ const requests = [
     { method: 'noted', id: task, at: scheduledAt },
     { method: 'news', id, known: 0 },
     { method: 'attempt', id, fence: 1, actor: '0'.repeat(16), n: 0 },
-    { method: 'remote-steps', id, life: 0, strict: false, steps: Buffer.alloc(16).toString('base64') },
   ]),
 ]
 let round = 100

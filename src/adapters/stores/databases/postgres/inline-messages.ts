@@ -15,7 +15,7 @@ import { Cipher } from '../../cipher.ts'
 
 /** A payload must be shorter than 8,000 bytes, including the IDs and the overhead of encryption and base64. */
 export const INLINE_BYTES_MAX = 5800
-/** The first bytes of a message that carries a key. Older releases ignore it as a message of an unknown version. */
+/** The first bytes of a message that carries a key. */
 const KEY_MESSAGE_PREFIX = Buffer.from('\xffkey', 'latin1')
 /** A sender repeats its key at this interval, because a server crash may have lost the message. */
 const KEY_INTERVAL_MS = 10_000

@@ -22,7 +22,7 @@ import {
 import type { Database, Row } from './database.ts'
 import { PostgresMessages } from './messages.ts'
 import { isLockFreeSql } from './session-lock.ts'
-import { HAND_OVER_WRITE_ID_SQL, lastWriteIdSql } from './write-id.ts'
+import { lastWriteIdSql } from './write-id.ts'
 
 const LEASE_INTERVAL_SQL = `interval '${LEASE_MS} ms'`
 const LEASE_EXPIRY_SQL = `clock_timestamp() + ${LEASE_INTERVAL_SQL}`
@@ -135,9 +135,7 @@ export class PostgresSlots implements DatabaseSlots {
 
   async release(slot: number, token: string): Promise<void> {
     await this.#database.write(
-      `with released as (update carillon.places set token = null, held_until = null, addresses = null
-         where place = $1 and token = $2 returning 1)
-       ${HAND_OVER_WRITE_ID_SQL}`,
+      'update carillon.places set token = null, held_until = null, addresses = null where place = $1 and token = $2',
       [slot, token],
     )
   }

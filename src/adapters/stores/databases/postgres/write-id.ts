@@ -5,8 +5,8 @@
  * row, and a lookup by key visits them all. The row therefore moves to a greater key every few writes, and is found as
  * the last row of `place = -slot` in `carillon.entries`.
  *
- * Releases up to 0.4.0 keep the ID under the slot's empty key, which real entries never use. A holder takes the ID from
- * there when it acquires the slot, and puts it back when it releases the slot.
+ * Versions up to 0.6.1 leave the ID under the slot's empty key, which real entries never use. A holder takes the ID from
+ * there when it acquires the slot.
  */
 
 /** A move adds an index entry, whereas an update in place does not. A lookup visits at most this many versions. */
@@ -39,7 +39,3 @@ export const ADOPT_WRITE_ID_SQL = `with mine as materialized (select from carill
     moved as (delete from carillon.entries where ctid = ${writeIdRowSql('ctid', '$1')} and exists (select from mine) returning value)
   insert into carillon.entries (place, key, value) select -$1, $3, coalesce(nullif(handed.value, ''), moved.value, '')
   from mine left join handed on true left join moved on true returning null, value`
-
-/** Copies the ID of slot $1 to the empty key, if the CTE `released` has a row. */
-export const HAND_OVER_WRITE_ID_SQL = `insert into carillon.entries (place, key, value)
-  select $1, '', value from released, ${writeIdRowSql('value', '$1')} last on conflict do nothing`

@@ -11,20 +11,10 @@ const INSERT_SCRIPT = `redis.call('hset', KEYS[2], ARGV[1], ARGV[2])
 redis.call('zadd', KEYS[1], 0, ARGV[1])`
 const DELETE_SCRIPT = `redis.call('zrem', KEYS[1], unpack(ARGV))
 redis.call('hdel', KEYS[2], unpack(ARGV))`
-/**
- * Version 0.5.0 inserts its recent rows again on a new primary, unless a row has a receipt. The receipts start at KEYS[3].
- * ARGV: the receipts' lifetime, followed by the row IDs.
- */
-const DELETE_AGAIN_SCRIPT = `for i = 2, #ARGV do
-  redis.call('zrem', KEYS[1], ARGV[i])
-  redis.call('hdel', KEYS[2], ARGV[i])
-  redis.call('set', KEYS[i + 1], 1, 'px', ARGV[1])
-end`
 const ROWS_PER_DELETE_MAX = 500
 
 /** A deletion is repeated only if the new primary is reachable within this time. */
 const RETENTION_MS = 10 * 60_000
-const RECEIPT_MS = RETENTION_MS + 60_000
 const RETAINED_BYTES_MAX = 32 * 1024 * 1024
 /** Approximate memory overhead per retained ID. */
 const ROW_OVERHEAD_BYTES = 300
@@ -91,16 +81,9 @@ export class RedisInbox implements InboxTable {
       // The holder cannot restore its writes, so the rows may be the only copies of their tasks.
       ids = []
     }
-    for (let from = 0; from < ids.length; from += ROWS_PER_DELETE_MAX) {
-      const part = ids.slice(from, from + ROWS_PER_DELETE_MAX)
-      const receipts = part.map(id => this.#receiptKey(id))
-      await this.#server.run(DELETE_AGAIN_SCRIPT, [...this.#keys, ...receipts], [RECEIPT_MS, ...part])
-    }
+    for (let from = 0; from < ids.length; from += ROWS_PER_DELETE_MAX)
+      await this.#server.run(DELETE_SCRIPT, this.#keys, ids.slice(from, from + ROWS_PER_DELETE_MAX))
     this.#upToDatePrimary = primary
-  }
-
-  #receiptKey(id: string): string {
-    return this.#server.key('mesh', `inbox-receipt:${id}`)
   }
 }
 

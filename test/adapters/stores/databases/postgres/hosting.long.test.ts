@@ -99,7 +99,9 @@ describe.runIf(hasPostgres && hasPgBouncer)('PostgreSQL with a serializable defa
     await write(first, 'a')
     await first.close()
     // Release 0.4.0 keeps the ID of its last write under the empty key.
-    expect(sql(url, `update carillon.entries set value = 'older 7' where key = '' returning place`)).toBe('1')
+    expect(
+      sql(url, `insert into carillon.entries (place, key, value) values (1, '', 'older 7') returning place`),
+    ).toBe('1')
     sql(url, 'create table saved as table carillon.entries')
     const store = await opened(through(pooler, url))
     for (let i = 0; i < 40; i++) await write(store, `b${i}`)
