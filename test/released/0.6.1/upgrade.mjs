@@ -321,7 +321,7 @@ async function victimAfter(n) {
   if (store === undefined) return members[n === 0 ? 2 : 0]
   return until(async () => {
     const statuses = await Promise.all(members.map(member => member.call('status')))
-    return members[statuses.findIndex(({ instance }) => instance.role === 'scheduler')]
+    return members[statuses.findIndex(({ role }) => role === 'scheduler')]
   }, 'an instance is the scheduler')
 }
 

@@ -95,7 +95,9 @@ export function groupsBeforeDeploy({ nodes, node, kind, source, isSoon, expected
         [],
         'the missing columns',
       )
-      fits(found, isSoon ? { ...rows, dead } : rows, 'views')
+      // Dead letters expire after 30 days.
+      const tasks = rows.tasks.filter(({ state }) => state !== 'dead')
+      fits(found, isSoon ? { ...rows, dead } : { ...rows, tasks }, 'views')
       const own = await sql(`select message from dead_letters where id = 'letter:3'`)
       if (isSoon) same(own, [{ message: 'no address for 3' }], "the user's view")
       const objects = `select has_table_privilege('pg_monitor', 'carillon.tasks', 'select') as tasks,

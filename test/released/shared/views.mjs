@@ -30,7 +30,7 @@ export async function readViews(url) {
     columns: (await query(url, columns)).map(({ name }) => name),
     tasks: await rowsOf(
       'tasks',
-      `id in ('rrule', 'ambient', 'meta', 'hosts', 'strict:paused', 'remind:64') or key is not null`,
+      `id in ('rrule', 'ambient', 'meta', 'hosts', 'strict:paused', 'remind:64') or (key is not null and name <> 'deferred')`,
     ),
     dead: await rowsOf('tasks', `name = 'letter'`),
     runs: await rowsOf('runs', `task_id in ('searched', 'strict:done', 'letter:3', 'hosts')`),
