@@ -2,12 +2,14 @@
 
 import { expect, test } from 'vitest'
 import { freePort } from '../support/free-port.ts'
+import { TESTED_PAGES } from './baseline.ts'
 import { namedProgramsOf, runInProcess } from './guide-programs.ts'
-import { textOf } from './pages.ts'
 
-test('three nodes of the cluster guide form a mesh that serves its client', async () => {
+const guides = TESTED_PAGES.filter(({ path }) => path === 'docs/operations/cluster.md')
+
+test.each(guides)('three nodes of $page form a mesh that serves its client', async ({ text }) => {
   const ports = [await freePort(), await freePort(), await freePort()]
-  const [node = '', client = ''] = namedProgramsOf(textOf('docs/operations/cluster.md')).map(({ code }) =>
+  const [node = '', client = ''] = namedProgramsOf(text).map(({ code }) =>
     code.replace(/^import .*$/m, '').replace(/node-(\d):7400/g, (_, n) => `127.0.0.1:${ports[n - 1]}`),
   )
   const code = `import { createClient, createNode } from 'carillon'

@@ -1,15 +1,15 @@
 import { expect, test } from 'vitest'
+import { TESTED_PAGES } from './baseline.ts'
 import { isGuide, NEEDS_PROCESS, programsOf, runInProcess } from './guide-programs.ts'
-import { PAGES, textOf } from './pages.ts'
 
-const programs = PAGES.filter(isGuide)
-  .flatMap(page => programsOf(textOf(page)).map(block => ({ page, block })))
+const programs = TESTED_PAGES.filter(({ path }) => isGuide(path))
+  .flatMap(({ page, text }) => programsOf(text).map(block => ({ page, text, block })))
   .filter(({ block }) => NEEDS_PROCESS.test(block.code))
 
 test.each(programs)(
   'the example at $page:$block.line prints the documented values',
-  async ({ page, block }) => {
-    expect(await runInProcess(block, textOf(page))).toBeGreaterThan(0)
+  async ({ text, block }) => {
+    expect(await runInProcess(block, text)).toBeGreaterThan(0)
   },
 )
 

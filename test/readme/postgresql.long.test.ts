@@ -9,21 +9,22 @@ import { text } from 'node:stream/consumers'
 import { afterAll, beforeAll, describe, type TestContext, test } from 'vitest'
 import { freePort } from '../support/free-port.ts'
 import { hasPostgres, PostgresServer, serverUser } from '../support/postgres-server.ts'
+import { TESTED_PAGES } from './baseline.ts'
 import { blocksOf } from './blocks.ts'
 import { textOf } from './pages.ts'
 
-const TUTORIAL = textOf('docs/tutorials/postgresql.md')
+const TUTORIALS = TESTED_PAGES.filter(({ path }) => path === 'docs/tutorials/postgresql.md')
 const PAGE = textOf('docs/databases/postgresql.md')
 const OWN_NAME = join(import.meta.dirname, '../support/own-name.ts')
 
-describe.runIf(hasPostgres).concurrent('the PostgreSQL tutorial program', () => {
+describe.runIf(hasPostgres).concurrent.each(TUTORIALS)('the program of $page', tutorial => {
   let directory: string
   let server: PostgresServer
   const file = (name: string): string => join(directory, name)
 
   beforeAll(async () => {
     directory = mkdtempSync(join(tmpdir(), 'carillon-tls-'))
-    writeFileSync(file('app.mts'), blocksOf(TUTORIAL)[0]?.code as string)
+    writeFileSync(file('app.mts'), blocksOf(tutorial.text)[0]?.code as string)
     const certify = (name: string, ...more: string[]): unknown =>
       execFileSync(
         'openssl',
