@@ -70,7 +70,7 @@ test('a new project starts, passes its tests and type-checks', async () => {
 
 test('init works from an installed package', async () => {
   await carillon('init', '../second', '--skip-install')
-  const packed = await run(scratch, ['tar', 'tzf', 'second/vendor/carillon-0.6.0.tgz'])
+  const packed = await run(scratch, ['tar', 'tzf', 'second/vendor/carillon-0.7.0.tgz'])
   expect(packed.split('\n')).toEqual(
     expect.arrayContaining(['package/dist/cli/main.js', 'package/templates/project/gitignore']),
   )
