@@ -2,4 +2,10 @@
 
 import { checkSurface } from '../shared/surface.mjs'
 
-await checkSurface(import.meta.dirname)
+/** Add a name only if CHANGELOG.md gives its upgrade step. */
+const REMOVED = []
+
+await checkSurface(
+  import.meta.dirname,
+  REMOVED.map(name => `${name} is gone`),
+)

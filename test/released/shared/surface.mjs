@@ -294,15 +294,17 @@ async function writeSnapshot(file) {
   process.exit(0)
 }
 
-export async function checkSurface(directory) {
+/** `removed` lists the losses that the changelog gives an upgrade step for. */
+export async function checkSurface(directory, removed) {
   const file = join(directory, 'surface.json')
   if (isWriting) return writeSnapshot(file)
   for (const [name, old] of Object.entries(JSON.parse(await readFile(file, 'utf8'))))
     group(name, async () => {
       const now = await PARTS[name](old)
-      const losses = Array.isArray(old)
+      const all = Array.isArray(old)
         ? old.filter(each => !now.includes(each)).map(each => `${each} is gone`)
         : lossesOf(old, now)
+      const losses = all.filter(loss => !removed.includes(loss))
       if (losses.length > 0)
         throw new Error(
           losses.slice(0, 20).join('; ') + (losses.length > 20 ? `; and ${losses.length - 20} more` : ''),
