@@ -47,9 +47,9 @@ describe('the suites and groups', () => {
     expect(settingsOf(PARTS)).toEqual(new Set(['0']))
   })
 
-  test('run the engine, the mutants, the main stores and released data on every change', () => {
+  test('run the engine, the mutants, the main stores and the data since 0.5.0 on every change', () => {
     const essential =
-      /^test\/(?:engine|protocols|sim|released|(?:adapters|conformance).*(?:level|postgres|redis))/
+      /^test\/(?:engine|protocols|sim|released\/(?!0\.[1-4]\.)|(?:adapters|conformance).*(?:level|postgres|redis))/
     const isRedisFailover = (file: string) => /\/redis-(?:sentinel|cluster)[^/]*$/.test(file)
     const isEssential = (file: string) =>
       (essential.test(file) && !isRedisFailover(file)) ||
