@@ -3,7 +3,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { stringify } from 'yaml'
-import { lenientYamlDocuments, strictYamlDocuments } from '../../src/cli/yaml.ts'
+import { strictYamlDocuments, yamlDocuments } from '../../src/cli/yaml.ts'
 import { fileOf } from './commands/real-node.ts'
 import { carillon } from './fake-node.ts'
 
@@ -51,17 +51,19 @@ test.each<[string, unknown]>([
   expect(await read(text)).toEqual([value])
 })
 
-test.each([
+test.each<[string, string | RegExp]>([
   ['x: &v 1.10\npayload: *v', 'f:1: 1.10 would be read as'],
   ['a:\n\u00a0\u00a0b: 1', 'f:2: This line has a no-break space'],
-  ['a: 1\nb:\u00a02\nc: 3', 'f:2: This line has a no-break space'],
-  ['a: b\u200b', 'f:1: This line has an invisible character (U+200B)'],
-  ['```yaml\na: 1\n```\n', 'f:1: This line is a Markdown code fence'],
-  ['// note\n{\n  "a": 1\n}', 'f:1: Neither YAML nor JSON has //'],
-  ['{\n  "a": 1 // note\n}', 'f:2: Neither YAML nor JSON has //'],
+  ['a: 1\nb:\u00a02\nc: 3', /^f:2: .*no-break space/],
+  ['a: b\u200b', /^f:1: .*invisible character/],
+  ['```yaml\na: 1\n```\n', /^f:1: .*Markdown code fence/],
+  ['// note\n{\n  "a": 1\n}', /^f:1: .*Neither YAML nor JSON has \/\//],
+  ['{\n  "a": 1 // note\n}', /^f:2: .*JSON has no comments/],
   ['{ "a": NaN }', 'NaN is not a JSON value'],
   ['a: &a [*a]', 'contains itself'],
   ['a: &a { <<: *a }', 'contains itself'],
+  ['a: *b', /Unresolved alias.*: b/],
+  ['a: !!set { b }', 'Unresolved tag'],
   ['a: !secret b', 'Unresolved tag'],
 ])('%j is rejected with its cause', async (text, cause) => {
   await expect(read(text)).rejects.toThrow(cause)
@@ -70,18 +72,17 @@ test.each([
 test('an anchor may have any number of aliases, but may not expand exponentially', async () => {
   expect((await read(`- &a { b: 1 }\n${'- *a\n'.repeat(12_000)}`))[0]).toHaveLength(12_001)
   const levels = Array.from({ length: 40 }, (_, i) => `- &a${i + 1} [*a${i}, *a${i}]\n`)
-  await expect(read(`- &a0 x\n${levels.join('')}`)).rejects.toThrow('too many values')
+  await expect(read(`- &a0 x\n${levels.join('')}`)).rejects.toThrow('Excessive alias count')
+  // The parser does not count empty lists.
+  await expect(read(`- &a0 []\n${levels.join('')}`)).rejects.toThrow('too many values')
 })
 
 test("another tool's file is read as that tool reads it", async () => {
-  const text = 'a: 1\na: yes\nb: {{ .Values.b }}\nc: &c !Sub x\nd: *c\ne: 0644'
-  expect(await lenientYamlDocuments(text, { isYaml11: true })).toMatchObject([
+  const text = 'a: 1\na: yes\nb: !If [c, !Ref d, 12:30]\nc: &c !Sub x\nd: *c\ne: 0644'
+  expect(await yamlDocuments(text, { isYaml11: true, hasFunctionTags: true })).toMatchObject([
     {
-      value: { a: true, b: '{{ .Values.b }}', d: { 'Fn::Sub': 'x' }, e: 0o644 },
-      warnings: [
-        { kind: 'duplicate', line: 2 },
-        { kind: 'placeholder', path: ['b'] },
-      ],
+      value: { a: true, b: { 'Fn::If': ['c', { Ref: 'd' }, '12:30'] }, d: { 'Fn::Sub': 'x' }, e: 0o644 },
+      warnings: [{ kind: 'duplicate', line: 2 }],
     },
   ])
 })
@@ -91,7 +92,7 @@ test('any JSON value survives being written as YAML', async () => {
     fc.asyncProperty(fc.json(), async json => {
       fc.pre(!json.includes('"<<"'))
       const value: unknown = JSON.parse(json)
-      expect(await lenientYamlDocuments(stringify(value))).toEqual([{ value, warnings: expect.any(Array) }])
+      expect(await yamlDocuments(stringify(value))).toEqual([{ value, warnings: expect.any(Array) }])
     }),
   )
 })

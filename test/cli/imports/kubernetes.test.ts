@@ -1,7 +1,4 @@
-import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { parse, parseDocument, stringify } from 'yaml'
-import { withIndentedContinuations } from '../../../src/cli/imports/yaml-continuations.ts'
 import { commandOf, dryRun, strictRun } from './dry-run.ts'
 
 const cronJob = ({ metadata = '', spec = '', container = '', image = 'tool:1' }) => `kind: CronJob
@@ -36,9 +33,10 @@ test('Forbid starts the run that became due during a long run', async () => {
 })
 
 test.each([
-  ['.Values.a', cronJob({ container: 'args: [{{ .Values.a }}]' })],
+  ['helm template', cronJob({ container: 'args: [{{ .Values.a }}]' })],
   ['.Values.b', cronJob({ container: 'env: [{ name: A, value: "{{ .Values.b }}" }]' })],
-  ['.Release.Namespace', cronJob({ metadata: 'namespace: {{ .Release.Namespace }}' })],
+  ['helm template', cronJob({ metadata: 'namespace: {{ .Release.Namespace }}' })],
+  ['sufficiently indented', cronJob({ container: 'args: [\n  "x"\n]' })],
   ['BUCKET', cronJob({ container: `args: ["\${BUCKET}"]` })],
   ['where a string belongs', cronJob({ container: 'args: [echo a: b]' })],
   ['1.10', cronJob({ container: 'args: [1.10]' })],
@@ -60,28 +58,12 @@ test.each([
   expect(await strictRun('kubernetes', { 'a.yaml': text })).toEqual([1, expect.stringContaining(cause)])
 })
 
-test('accepts repeated labels and unindented continuation lines, as Kubernetes does', async () => {
-  const text = cronJob({ metadata: 'labels: { a: b, a: c }', container: 'args: [\n  "x", "y\nz"\n]' })
+test('accepts repeated labels, as Kubernetes does', async () => {
+  const text = cronJob({ metadata: 'labels: { a: b, a: c }', container: 'args: [x, y z]' })
   expect(commandOf(await taskOf(text))).toBe("docker run --rm --init tool:1 x 'y z'")
   expect(
     (
       await strictRun('kubernetes', { 'a.yaml': `${text}---\nkind: Service\nspec: { a: 1, a: 2 }\n---\n` })
     )[0],
   ).toBe(0)
-})
-
-test('indenting continuation lines never changes a valid document', () => {
-  const text = fc.string({ unit: fc.constantFrom(...'a \n"\'[]{#:-\\'), maxLength: 40 })
-  const documents = fc.record({
-    a: text,
-    b: fc.array(fc.oneof(text, fc.record({ c: text, d: fc.array(text) }))),
-  })
-  fc.assert(
-    fc.property(documents, fc.constantFrom('any', 'flow'), (value, collectionStyle) => {
-      const yaml = stringify(value, { collectionStyle, lineWidth: 30 })
-      // The writer produces invalid YAML for a few multi-line strings.
-      fc.pre(parseDocument(yaml).errors.length === 0)
-      expect(parse(withIndentedContinuations(yaml))).toEqual(parse(yaml))
-    }),
-  )
 })
