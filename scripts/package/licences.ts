@@ -53,6 +53,9 @@ export function completeLicence({ name, version, license, text }: BundledPackage
   // The Apache licence names no copyright holder, so one copy serves every package.
   if (choices.includes('Apache-2.0'))
     return `${text.trim()}\n\nRedistributed under the Apache License, Version 2.0. Its complete text is at the end of this file.`
+  // The package has no licence file. Its source files carry these notices.
+  if (name === '@bufbuild/protobuf' && license === '(Apache-2.0 AND BSD-3-Clause)')
+    return storedText('bufbuild-protobuf')
   // The npm packages omit the LICENSE file of their repository, github.com/redis/node-redis.
   if (license === 'MIT' && /^(?:redis$|@redis\/)/.test(name)) return storedText('redis')
   throw new Error(
