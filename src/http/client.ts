@@ -1,5 +1,6 @@
 /** The HTTP API client. Error responses become CarillonErrors. It uses only APIs that browsers also provide. */
 
+import { createParser } from 'eventsource-parser'
 import { REAL_TIME } from '../adapters/system/real-time.ts'
 import { fifoTargetsOf, throwIfBlocked } from '../api/bulk/fifo-targets.ts'
 import type { AccessKeyCalls, ApiCaller, MemberApi } from '../api/contracts/access.ts'
@@ -576,7 +577,7 @@ function offsetErrorIndex(error: unknown, from: number): unknown {
 }
 
 /**
- * The maximum length of a line in the event stream. Real events have a few hundred characters, so a longer line means
+ * The maximum length of an event. Real events have a few hundred characters, so a longer event means
  * that the server is not Carillon.
  */
 const EVENT_LENGTH_MAX = 1024 * 1024
@@ -593,8 +594,14 @@ export async function* readServerSentEvents(
 ): AsyncGenerator<unknown> {
   const reader = body.getReader()
   const decoder = new TextDecoder()
-  let text = ''
-  let data: string[] = []
+  const pending: string[] = []
+  const parser = createParser({
+    maxBufferSize: EVENT_LENGTH_MAX,
+    onEvent: ({ data }) => pending.push(data),
+    onError({ type }) {
+      if (type === 'max-buffer-size-exceeded') throw invalidEventError('it exceeds the maximum length')
+    },
+  })
   try {
     for (;;) {
       const { done, value } = await withTimeout(reader.read(), silenceMsMax).catch(cause => {
@@ -603,17 +610,8 @@ export async function* readServerSentEvents(
         })
       })
       if (done) return
-      const lines = (text + decoder.decode(value, { stream: true })).split(/\r\n|\n|\r(?!$)/)
-      text = lines.pop() ?? ''
-      if (text.length > EVENT_LENGTH_MAX) throw invalidEventError('it exceeds the maximum length')
-      for (const line of lines) {
-        if (line.startsWith('data:')) data.push(line.slice(line.startsWith('data: ') ? 6 : 5))
-        else if (line === '' && data.length > 0) {
-          const json = data.join('\n')
-          data = []
-          yield parseEvent(json)
-        }
-      }
+      parser.feed(decoder.decode(value, { stream: true }))
+      for (const json of pending.splice(0)) yield parseEvent(json)
     }
   } finally {
     // Close the connection when the consumer stops iterating.
