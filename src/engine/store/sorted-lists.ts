@@ -12,7 +12,6 @@
 
 import { InvariantError } from '../../errors.ts'
 import { fromLatin1, toLatin1 } from '../../lib/bytes.ts'
-import { firstOf } from '../../lib/first-of.ts'
 import { PLACEHOLDER_VALUE, type StoreOp } from '../../ports/store.ts'
 import { EntryTags, type SavedTags, tagOfValue } from './entry-tags.ts'
 import { keysWithPrefix } from './keys.ts'
@@ -441,7 +440,9 @@ export class SortedLists {
     if (this.#rangesToRead.length > 0 && !this.#isStopped) await this.#readRanges()
     if (this.#sweep !== undefined && !this.#isStopped) await this.#sweepPage(this.#sweep)
     if (this.#toSeek.size > 0 && !this.#isStopped)
-      await Promise.all(firstOf(this.#toSeek, CONCURRENT_READS_MAX).map(list => this.#seekUntagged(list)))
+      await Promise.all(
+        [...this.#toSeek.values().take(CONCURRENT_READS_MAX)].map(list => this.#seekUntagged(list)),
+      )
     const companion = this.#parts.companion?.()
     if (companion?.hasWork !== true) return
     await companion.run()
@@ -462,7 +463,7 @@ export class SortedLists {
   }
 
   async #applyDeletions(): Promise<void> {
-    const batch = firstOf(this.#deletions, BATCH_MAX)
+    const batch = [...this.#deletions.entries().take(BATCH_MAX)]
     const values = await this.#parts.store.getMany(batch.map(([key]) => bytesOf(key)))
     const found = batch.flatMap(([key, list], i) =>
       values[i] === undefined ? [] : { key, list, value: values[i] },
@@ -518,7 +519,7 @@ export class SortedLists {
   }
 
   async #readHeads(): Promise<void> {
-    const lists = firstOf(this.#toRead, CONCURRENT_READS_MAX)
+    const lists = [...this.#toRead.values().take(CONCURRENT_READS_MAX)]
     const pages = await Promise.all(lists.map(list => this.#readPage(list)))
     this.#parts.requestTurnEnd()
     await this.#deleteKeys(pages.flat())

@@ -3,7 +3,6 @@
  * handler with many tenants cannot delay another handler.
  */
 
-import { firstOf } from '../../../lib/first-of.ts'
 import { LEVEL_LENGTH } from '../../store/indexes/lane-index.ts'
 import type { ByteString } from '../../store/sorted-lists.ts'
 
@@ -35,8 +34,8 @@ export class CursorRequests<C extends { readonly prefix: ByteString }> {
 
   /** Returns the next `max` cursors without removing them. */
   next(max: number): C[] {
-    const levels = firstOf(this.#byLevel.values(), max)
-    return levels.flatMap(cursors => firstOf(cursors, Math.floor(max / levels.length)))
+    const levels = [...this.#byLevel.values().take(max)]
+    return levels.flatMap(cursors => [...cursors.values().take(Math.floor(max / levels.length))])
   }
 }
 

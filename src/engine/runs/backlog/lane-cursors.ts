@@ -12,7 +12,6 @@
  * time when the catch-up began. The recent loader reads the tasks that are due later (timers/recent-loader.ts).
  */
 
-import { firstOf } from '../../../lib/first-of.ts'
 import { BEFORE_ALL_TIMES, NEVER } from '../../../model/task/record.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import {
@@ -228,7 +227,7 @@ export class LaneCursors {
     this.#cursors.set(cursor.prefix, cursor)
     if (this.#cursors.size <= this.#max) return
     // Finding a map's first key after many deletions is slow, so several cursors are dropped together.
-    for (const prefix of firstOf(this.#cursors.keys(), Math.ceil(this.#max / 8))) this.#cursors.delete(prefix)
+    for (const prefix of this.#cursors.keys().take(Math.ceil(this.#max / 8))) this.#cursors.delete(prefix)
     this.#hasDroppedCursors = true
   }
 
