@@ -1,11 +1,12 @@
 /** The flags that select tasks or runs by their contents, queue state or failure group. */
 
+import { omitUndefined } from '../lib/omit-undefined.ts'
 import type { BulkFilter } from '../model/task/bulk.ts'
 import type { QueueState } from '../model/task/controls/queues.ts'
 import type { RunsFilter } from '../model/task/options/run-filter.ts'
 import { type ContentFilter, gapWarnings, mergeGaps, NO_GAPS, searchPages } from '../model/task/search.ts'
 import type { RunView } from '../model/task/views.ts'
-import { omitUndefined, usageError } from './arguments.ts'
+import { usageError } from './arguments.ts'
 import type { CommandContext } from './context.ts'
 import type { Flags } from './flags.ts'
 import type { RemoteNode } from './remote.ts'

@@ -10,7 +10,7 @@ import { addressText, CONNECTION_TIMEOUTS, limitConnections, urlOf } from '../ad
 import { setTimer } from '../adapters/system/native-time.ts'
 import type { TlsFiles } from '../api/contracts/server.ts'
 import { CarillonError } from '../errors.ts'
-import { decodeFileLeniently } from '../lib/text.ts'
+import { decodeLeniently } from '../lib/decode.ts'
 import { handleParserErrors } from './error-responses.ts'
 import { STREAMS_MAX } from './event-streams.ts'
 
@@ -137,7 +137,7 @@ function watchFiles(files: TlsFiles, onChange: (texts: TlsCredentials) => void):
 async function read(files: TlsFiles, field: 'cert' | 'key'): Promise<Buffer> {
   try {
     // Strip any byte order mark, which would hide the first PEM line from OpenSSL.
-    return Buffer.from(decodeFileLeniently(await readFile(files[field]), field))
+    return Buffer.from(decodeLeniently(await readFile(files[field])))
   } catch (cause) {
     throw new CarillonError('INVALID', `Cannot read http.${field}: ${(cause as Error).message}`, {
       field: `http.${field}`,

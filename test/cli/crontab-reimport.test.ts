@@ -105,7 +105,11 @@ test('removing one of two lines with the same command leaves the other task unch
 })
 
 test.each([
-  ['in half of UTF-16', Buffer.from('\ufeff0 9 * * * echo a\n', 'utf16le').subarray(0, 21), /damaged UTF-16/],
+  [
+    'in half of UTF-16',
+    Buffer.from('\ufeff0 9 * * * echo a\n', 'utf16le').subarray(0, 21),
+    /incomplete character/,
+  ],
   [
     'with its end lost',
     Buffer.concat([Buffer.from('0 9 * * * a\n'), Buffer.alloc(99)]),
@@ -141,7 +145,7 @@ test('a Latin-1 line is rejected and its existing task is kept', async () => {
   await carillon(['import', 'crontab', fileAt('crontab', Buffer.from(text))], { node })
   const path = fileAt('crontab', Buffer.from(text, 'latin1'))
   const { out, err } = await carillon(['import', 'crontab', path, '--prune'], { node })
-  expect(err).toContain(':1 was not imported: is not valid UTF-8 (byte FC). Save the file as UTF-8')
+  expect(err).toContain(':1 was not imported: is not valid UTF-8. Save the file as UTF-8')
   expect(out).toContain('0 added, 0 changed, 1 unchanged, 1 kept unchanged because of an invalid line')
   expect(node.tasksById.size).toBe(2)
 })

@@ -81,9 +81,9 @@ describe('request validation', () => {
     [
       'Latin-1',
       Buffer.from('{"name":"double","payload":"M\u00fcller"}', 'latin1'),
-      'the body is not UTF-8 (byte FC in line 1)',
+      'the body is not UTF-8 (line 1 has an invalid byte)',
     ],
-    ['UTF-16', Buffer.from('{"name":"double"}', 'utf16le'), 'it looks like UTF-16'],
+    ['UTF-16', Buffer.from('{"name":"double"}', 'utf16le'), 'like UTF-16 without a byte order mark'],
     ['Unix seconds', '{"name":"double","at":1798102800}', 'Write it in milliseconds: 1798102800000'],
     ['no JSON', "{'name':'double'}", 'the body is not valid JSON'],
     [

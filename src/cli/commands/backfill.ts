@@ -1,9 +1,10 @@
 /** `carillon backfill`: runs a task's occurrences in a past period and reports the state of each. */
 
+import { omitUndefined } from '../../lib/omit-undefined.ts'
 import { printable } from '../../lib/text.ts'
 import { MERGED_SKIP_TEXT, SKIPPED_TEXT } from '../../model/task/schedule/calendars/exceptions.ts'
 import { type BackfillView, backfillTagOf } from '../../model/task/views.ts'
-import { EXIT, omitUndefined, pluralize, usageError } from '../arguments.ts'
+import { EXIT, pluralize, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { parseEndTimeArg, parseTimeArg } from '../instants.ts'

@@ -3,6 +3,7 @@
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
 import { pollUntilEnded } from '../../api/contracts/bulk.ts'
 import type { BulkOptions } from '../../api/contracts/common-calls.ts'
+import { omitUndefined } from '../../lib/omit-undefined.ts'
 import { printable } from '../../lib/text.ts'
 import {
   type BulkAction,
@@ -11,7 +12,7 @@ import {
   deletedSchedulesText,
   unconfirmedText,
 } from '../../model/task/bulk.ts'
-import { EXIT, omitUndefined, pluralize } from '../arguments.ts'
+import { EXIT, pluralize } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import type { RemoteNode } from '../remote.ts'

@@ -1,8 +1,10 @@
 /** `carillon skip` and `carillon calendar`: manage exceptions to schedules. */
 
 import { isCarillonError } from '../../errors.ts'
+import { textOfFile } from '../../lib/decode.ts'
 import { nearest } from '../../lib/nearest.ts'
-import { printable, textOfFile } from '../../lib/text.ts'
+import { omitUndefined } from '../../lib/omit-undefined.ts'
+import { printable } from '../../lib/text.ts'
 import {
   type CalendarView,
   calendarExpiryWarning,
@@ -12,15 +14,7 @@ import {
 import type { CalendarOptions } from '../../model/task/schedule/calendars/options.ts'
 import type { CalendarResult } from '../../model/task/schedule/calendars/report.ts'
 import { checkZone, DAY_MS } from '../../model/task/schedule/zone.ts'
-import {
-  CliError,
-  EXIT,
-  omitUndefined,
-  parseJsonArg,
-  pluralize,
-  taskNotFoundError,
-  usageError,
-} from '../arguments.ts'
+import { CliError, EXIT, parseJsonArg, pluralize, taskNotFoundError, usageError } from '../arguments.ts'
 import { reportLines } from '../calendar-report.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
@@ -151,10 +145,7 @@ export async function setCalendar(
   return EXIT.done
 }
 
-/**
- * Decodes a calendar file, tolerating Windows-1252 and lines folded inside a UTF-8 character. Only titles contain
- * non-ASCII characters, so a wrong guess cannot change the dates.
- */
+/** Decodes a calendar file. RFC 5545 allows a line to be folded inside a UTF-8 character, so such folds are removed first. */
 function decodeCalendarFile(bytes: Uint8Array, what: string): string {
   // Google Calendar exports and Excel spreadsheets are zip archives.
   if (Buffer.from(bytes.subarray(0, 4)).toString('latin1') === 'PK\x03\x04')
@@ -167,12 +158,7 @@ function decodeCalendarFile(bytes: Uint8Array, what: string): string {
       .replace(/\r?\n[ \t](?=[\x80-\xbf])/g, ''),
     'latin1',
   )
-  try {
-    return textOfFile(unfolded, what)
-  } catch (error) {
-    if (bytes.includes(0)) throw error
-    return new TextDecoder('windows-1252').decode(bytes)
-  }
+  return textOfFile(unfolded, what)
 }
 
 function parseCalendarFile(text: string, path: string): CalendarOptions {

@@ -1,10 +1,11 @@
 /** The commands that change tasks: cancel, pause, resume, trigger, retry, send. */
 
 import type { RetryChange } from '../../api/contracts/common-calls.ts'
+import { omitUndefined } from '../../lib/omit-undefined.ts'
 import { printable } from '../../lib/text.ts'
 import type { BulkAction } from '../../model/task/bulk.ts'
 import { isPendingOneShot } from '../../model/task/pending.ts'
-import { CliError, EXIT, omitUndefined, parseJsonArg, usageError } from '../arguments.ts'
+import { CliError, EXIT, parseJsonArg, usageError } from '../arguments.ts'
 import { type CommandContext, toCliFailure } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { mapConcurrently } from '../map-concurrently.ts'

@@ -4,13 +4,14 @@
  */
 
 import type { FailureFilter } from '../../http/failures.ts'
+import { omitUndefined } from '../../lib/omit-undefined.ts'
 import { printable } from '../../lib/text.ts'
 import { allFailures, failureText } from '../../model/task/failures/failure-groups.ts'
 import type { RunsFilter } from '../../model/task/options/run-filter.ts'
 import { type ContentFilter, isContentSearch } from '../../model/task/search.ts'
 import { isRunEnd, type RunState } from '../../model/task/states.ts'
 import type { RunCount, RunView } from '../../model/task/views.ts'
-import { EXIT, omitUndefined, usageError } from '../arguments.ts'
+import { EXIT, usageError } from '../arguments.ts'
 import { type CommandContext, printJsonArray } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import type { Flag } from '../flags.ts'

@@ -7,6 +7,7 @@
 import type { ScheduledBody } from '../../api/contracts/common-calls.ts'
 import { isCarillonError } from '../../errors.ts'
 import { nearest } from '../../lib/nearest.ts'
+import { omitUndefined } from '../../lib/omit-undefined.ts'
 import { printable } from '../../lib/text.ts'
 import type { AnyTaskOptions, RetryOptions } from '../../model/task/options/options.ts'
 import { RESERVED_HANDLERS } from '../../model/task/record-kind.ts'
@@ -21,7 +22,7 @@ import {
   describeDependencies,
   isDependencySchedule,
 } from '../../model/task/schedule/when.ts'
-import { CliError, EXIT, omitUndefined, parseDurationArg, parseJsonArg, usageError } from '../arguments.ts'
+import { CliError, EXIT, parseDurationArg, parseJsonArg, usageError } from '../arguments.ts'
 import type { CalendarLine } from '../backup/backup-file.ts'
 import { reportLines } from '../calendar-report.ts'
 import type { CommandContext } from '../context.ts'
@@ -191,7 +192,7 @@ async function taskFromFlags(
     )
   const options = flags.options<TaskOptionsFromFlags>(instant)
   const every = flags.read('--every', (text, flag) => parseDurationArg(text, flag, parseInterval))
-  return omitUndefined({
+  return omitUndefined<object>({
     name,
     payload,
     ...options,

@@ -8,7 +8,6 @@
 
 import { isDeepStrictEqual } from 'node:util'
 import { isCarillonError } from '../../errors.ts'
-import { firstInvalidByte } from '../../lib/text.ts'
 import { splitWords, trimTrailingBlanks } from '../../model/task/crontab/lines.ts'
 import type { CrontabEntry } from '../../model/task/crontab/parse.ts'
 import { hashText } from '../../model/task/ids/derived-ids.ts'
@@ -283,7 +282,7 @@ function stripStdin(text: string): string {
 
 function endsWithCommand(given: string, command: string): boolean {
   // If the line is not valid UTF-8, assume one byte per character, as in Latin-1, and mask non-ASCII characters.
-  const isInvalidUtf8 = firstInvalidByte(given) !== undefined
+  const isInvalidUtf8 = given.includes('\ufffd')
   const plain = (text: string): string => (isInvalidUtf8 ? text.replace(/\P{ASCII}/gu, '?') : text)
   const [text, end] = [plain(given), plain(command.trimEnd())]
   return end !== '' && text.endsWith(end) && /\s/.test(text.charAt(text.length - end.length - 1))

@@ -6,7 +6,7 @@
 import { hostname } from 'node:os'
 import { resolve } from 'node:path'
 import { isCarillonError } from '../../errors.ts'
-import { decodeFileLeniently } from '../../lib/text.ts'
+import { decodeLeniently } from '../../lib/decode.ts'
 import { splitLines } from '../../model/task/crontab/lines.ts'
 import { CRONTAB_LINES_MAX, type Crontab, parseCrontab } from '../../model/task/crontab/parse.ts'
 import type { CrontabForm } from '../../model/task/crontab/user-column.ts'
@@ -72,12 +72,16 @@ export async function readCrontab(
   const name = crontabName(path, choices)
   const label = machine === undefined ? undefined : machineLabel(machine)
   const changedAt = changeTimeOf(path)
-  const text = await context.read(path, 'the crontab', decodeFileLeniently).catch(error => {
+  const text = await context.read(path, 'the crontab', decodeLeniently).catch(error => {
     throw new CrontabDamaged(toCliFailure(error).message)
   })
   if (text.includes('\0'))
     throw new CrontabDamaged(
       `The crontab ${path} contains NUL characters. Check that the file is intact and saved as UTF-8.`,
+    )
+  if (text.endsWith('\ufffd'))
+    throw new CrontabDamaged(
+      `The crontab ${path} ends with an incomplete character. Check that the file is intact and saved as UTF-8.`,
     )
   const crontab = parse(text, {
     form: form === 'auto' ? (inferFormatFromPath(path) ?? 'auto') : form,

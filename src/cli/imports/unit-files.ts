@@ -2,7 +2,7 @@
 
 import { existsSync, readdirSync, statSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
-import { decodeFileLeniently, firstInvalidByte } from '../../lib/text.ts'
+import { decodeLeniently } from '../../lib/decode.ts'
 import type { CommandContext } from '../context.ts'
 import type { FieldWarning } from './reading.ts'
 
@@ -62,7 +62,7 @@ export async function readUnit(
   const others = named.filter(file => file !== path && !ordered.some(each => resolve(each) === resolve(file)))
   const unit: Unit = { sections: Object.create(null), remarks: [] }
   for (const file of [...(main === undefined ? [] : [main]), ...ordered, ...others]) {
-    const text = await context.read(file, 'the unit', decodeFileLeniently)
+    const text = await context.read(file, 'the unit', decodeLeniently)
     if (file === main && text === '') unit.fault = `${file} is empty or masked, so systemd does not run it.`
     parseIntoUnit(unit, text, basename(file))
   }
@@ -112,7 +112,7 @@ function parseIntoUnit(unit: Unit, text: string, file: string): void {
     const title = /^\[(.+)\]$/.exec(line)?.[1]
     const [, name, value = ''] = /^([\w.-]+)[ \t]*=[ \t]*(.*)$/s.exec(line) ?? []
     if (name === 'Description') continue
-    if (firstInvalidByte(line) !== undefined) unit.fault = `${field} is not UTF-8. Save the file as UTF-8.`
+    if (line.includes('\ufffd')) unit.fault = `${field} is not UTF-8. Save the file as UTF-8.`
     if (/[\u00a0\u202f\u200b\u2018\u2019\u201c\u201d]/.test(line))
       unit.remarks.push({
         field,

@@ -17,7 +17,7 @@ import {
 import type { Middleware } from '../../api/handlers/handler-types.ts'
 import { exportedMiddleware } from '../../api/handlers/middleware.ts'
 import type { HandlerAtOptions } from '../../api/handlers/placement-options.ts'
-import { textOfBytes } from '../../lib/text.ts'
+import { textOfBytes } from '../../lib/decode.ts'
 import { CliError, usageError } from '../arguments.ts'
 import { unreadableFileError } from '../context.ts'
 

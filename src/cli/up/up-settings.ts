@@ -11,7 +11,8 @@ import { meshSettings, parseJoinSettings } from '../../api/options/mesh-options.
 import { checkApiUrl, parseListen } from '../../api/options/node-options.ts'
 import type { CreateNodeOptions } from '../../api/options/options.ts'
 import type { Handlers, LimitOptions, NamedLimits } from '../../api/types.ts'
-import { omitUndefined, usageError } from '../arguments.ts'
+import { omitUndefined } from '../../lib/omit-undefined.ts'
+import { usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { type CrontabReadOptions, labelsOf, machineOf } from '../crontab/read-crontab.ts'
 import { DEFAULT_HTTP_ADDRESS, dataDirOf } from '../find-node.ts'
@@ -102,7 +103,7 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
   const log = await createLog(context)
   const own = new Set([...Object.keys(handlers), ...(runsCommands ? ['command'] : [])])
   const limits = flags.list('--limit')
-  const common: CreateNodeOptions<Handlers> = omitUndefined({
+  const common: CreateNodeOptions<Handlers> = omitUndefined<object>({
     ...options,
     // Tasks can target only a process with an explicit name.
     nodeName: options.nodeName ?? instanceName(),

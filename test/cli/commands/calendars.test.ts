@@ -63,7 +63,7 @@ test('a calendar is set, listed, shown, copied and removed', async () => {
 })
 
 test.each([
-  ['of Windows', Buffer.from('Datum;Name\r\n25.12.2050;Noël\r\n', 'latin1')],
+  ['of Excel', Buffer.from('\ufeffDatum;Name\r\n25.12.2050;Noël\r\n')],
   ['in UTF-16', Buffer.from('\ufeff2050-12-25\tNoël\r\n', 'utf16le')],
   [
     'folded within a letter',
@@ -75,6 +75,13 @@ test.each([
 ])('a file %s is read', async (_, bytes) => {
   expect(await said(`calendar set saved --file ${fileOf('saved', bytes)}`)).toContain(
     'upcoming: 2050-12-25 Noël',
+  )
+})
+
+test('a file in Windows-1252 is rejected with its line and the remedy', async () => {
+  const path = fileOf('saved', Buffer.from('Datum;Name\r\n25.12.2050;Noël\r\n', 'latin1'))
+  expect(await said(`calendar set saved --file ${path}`)).toMatch(
+    /^2 .*not UTF-8 \(line 2 .*Save or send it as UTF-8/,
   )
 })
 

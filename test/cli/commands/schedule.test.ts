@@ -84,7 +84,7 @@ describe('scheduling one task', () => {
     const latin1 = file('latin1.json', Buffer.from('{"to":"M\u00fcller"}', 'latin1'))
     const wrong = await carillon(['schedule', 'report', '--payload-file', latin1], { node })
     expect(wrong.err).toBe(
-      `carillon: the payload file ${latin1} is not UTF-8 (byte FC in line 1). Save or send it as UTF-8.\n`,
+      `carillon: the payload file ${latin1} is not UTF-8 (line 1 has an invalid byte). Save or send it as UTF-8.\n`,
     )
     const long = await carillon(['schedule', 'report', '--payload', '{"chat":1234567890123456789}'], { node })
     expect(long.err).toMatch(

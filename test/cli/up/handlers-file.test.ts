@@ -59,7 +59,9 @@ describe('a handlers file', () => {
   test('that is not UTF-8 is rejected', async () => {
     const latin1 = join(folder, 'latin1.mjs')
     writeFileSync(latin1, Buffer.from("export const a = () => 'M\u00fcller'", 'latin1'))
-    await expect(loadHandlers(latin1)).rejects.toThrow(/latin1\.mjs is not UTF-8 \(byte FC in line 1\)/)
+    await expect(loadHandlers(latin1)).rejects.toThrow(
+      /latin1\.mjs is not UTF-8 \(line 1 has an invalid byte\)/,
+    )
   })
 
   test('in TypeScript needs a Node that strips types', async () => {

@@ -19,7 +19,6 @@
  */
 
 import { isCarillonError } from '../../../errors.ts'
-import { firstInvalidByte } from '../../../lib/text.ts'
 import { hashText } from '../ids/derived-ids.ts'
 import { invalid, unknownOptionError } from '../options/invalid-input.ts'
 import { parseCron } from '../schedule/cron.ts'
@@ -220,9 +219,8 @@ class CrontabReader {
       }
       if (isBlankOrComment(text)) return
       if (text.includes('\0')) throw new RejectedLine('has a NUL character')
-      const byte = firstInvalidByte(text)
-      if (byte !== undefined)
-        throw new RejectedLine(`is not valid UTF-8 (byte ${byte}). Save the file as UTF-8`)
+      // Decoding has replaced each invalid byte with U+FFFD.
+      if (text.includes('\ufffd')) throw new RejectedLine('is not valid UTF-8. Save the file as UTF-8')
       const variable = parseVariable(text)
       if (typeof variable === 'string') throw new RejectedLine(variable)
       const isZoned = variable?.name === 'TZ' || variable?.name === 'CRON_TZ'
