@@ -3,9 +3,9 @@
  * The site includes the API reference, which is generated first and is not committed.
  *
  *     serve      serves the manual with live reload (further arguments, such as --port, go to VitePress)
- *     generate   rewrites the committed, generated pages under docs/reference
+ *     generate   rewrites the committed, generated pages under docs/reference, and the schemas of the HTTP responses
  *     build      writes the static site to site/.vitepress/dist, and fails on a dead link
- *     check      type-checks site/, fails on an outdated generated page, then builds
+ *     check      type-checks site/, fails on an outdated generated file, then builds
  */
 
 import { spawnSync } from 'node:child_process'
@@ -20,11 +20,17 @@ const api = ['reference/write-api.ts']
 const build = [VITEPRESS, 'build', '.', ...rest]
 const scripts = new Map([
   ['serve', [api, [VITEPRESS, 'dev', '.', ...rest]]],
-  ['generate', [['reference/main.ts']]],
+  ['generate', [['reference/schemas.ts'], ['reference/main.ts']]],
   ['build', [api, build]],
   [
     'check',
-    [['../node_modules/typescript/bin/tsc', '-p', '.'], ['reference/main.ts', '--check'], api, build],
+    [
+      ['../node_modules/typescript/bin/tsc', '-p', '.'],
+      ['reference/schemas.ts', '--check'],
+      ['reference/main.ts', '--check'],
+      api,
+      build,
+    ],
   ],
 ]).get(command)
 

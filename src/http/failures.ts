@@ -20,13 +20,7 @@ import type { RunView } from '../model/task/views.ts'
 import { SCAN_CURSOR_LENGTH_MAX } from '../model/wire/bulk.ts'
 import type { RunFilter } from '../model/wire/history.ts'
 import type { NodeCalls } from './route.ts'
-import {
-  HANDLER_FILTER_PARAM,
-  HANDLER_NAME_SCHEMA,
-  TAG_FILTER_PARAM,
-  text,
-  timestampSchema,
-} from './schemas/shared.ts'
+import { HANDLER_FILTER_PARAM, TAG_FILTER_PARAM, text } from './schemas/shared.ts'
 
 type Reads = Pick<NodeCalls, 'runs' | 'bulk' | 'historyPage'>
 
@@ -41,30 +35,6 @@ export const FAILURE_FILTER = {
   ),
 }
 export type FailureFilter = ObjectOf<typeof FAILURE_FILTER>
-
-/** A group of runs that failed with the same error. */
-const FAILURE_GROUP_SCHEMA = Type.Object({
-  id: Type.String('identifies this group of errors'),
-  name: HANDLER_NAME_SCHEMA,
-  error: Type.Object({
-    name: Type.String(),
-    message: Type.String('the error message with numbers and ids removed'),
-    code: Type.Optional(Type.String()),
-    status: Type.Optional(Type.Integer('the HTTP status or other numeric status of the error')),
-    exitCode: Type.Optional(Type.Integer('the exit code in the error message')),
-  }),
-  message: Type.Optional(Type.String('the original message of the latest failure')),
-  count: Type.Integer(),
-  firstAt: timestampSchema('time of the first failure'),
-  lastAt: timestampSchema('time of the latest failure'),
-  tasks: Type.Array(Type.String(), 'ids of up to 5 affected tasks'),
-})
-
-export const FAILURES_SCHEMA = Type.Object({
-  failures: Type.Array(FAILURE_GROUP_SCHEMA),
-  isWhole: Type.Boolean('false if the scan stopped at its limit'),
-  after: Type.Optional(Type.String('if the scan stopped, the cursor that counts the remaining runs')),
-})
 
 /** Maximum number of runs scanned per request, which bounds the response time. */
 const SCANNED_RUNS_MAX = 100_000

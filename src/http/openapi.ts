@@ -4,18 +4,12 @@ import { isJsonCompatible } from '../lib/json-schema.ts'
 import { TASK_SCHEMA } from '../model/task/options/options.ts'
 import { PROBLEM_TYPE } from './error-responses.ts'
 import type { Route } from './route.ts'
-import { ERROR, EVENT, PROBLEM_DETAILS_SCHEMA, SCHEDULED_TASK_SCHEMA } from './schemas/shared.ts'
-import { DRAIN_PROGRESS_SCHEMA, RING, RUN, STATUS, TASK } from './schemas/views.ts'
+import { ERROR, EVENT, PROBLEM_DETAILS_SCHEMA } from './schemas/shared.ts'
+import { VIEW_SCHEMAS } from './schemas/views.ts'
 
 /** Schemas that are emitted once as named components and referenced elsewhere. */
 const NAMED_SCHEMAS: ReadonlyMap<object, string> = new Map<object, string>([
   [TASK_SCHEMA, 'TaskOptions'],
-  [TASK, 'Task'],
-  [RUN, 'Run'],
-  [SCHEDULED_TASK_SCHEMA, 'ScheduledTask'],
-  [STATUS, 'Status'],
-  [RING, 'Ring'],
-  [DRAIN_PROGRESS_SCHEMA, 'Drain'],
   [EVENT, 'Event'],
   [ERROR, 'Error'],
   [PROBLEM_DETAILS_SCHEMA, 'Problem'],
@@ -68,7 +62,7 @@ export function openApiOf(routes: readonly Route[]): OpenApiDocument {
     security: [{ token: [] }],
     paths,
     components: {
-      schemas,
+      schemas: { ...schemas, ...VIEW_SCHEMAS },
       securitySchemes: { token: { type: 'http', scheme: 'bearer' } },
       responses: {
         Error: {

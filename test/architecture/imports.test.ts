@@ -7,7 +7,11 @@ import { filesUnder, ROOT } from './source.ts'
 const sourcesUnder = (...folders: string[]) =>
   new Map(
     folders
-      .flatMap(folder => [...filesUnder(folder), ...filesUnder(folder, '.cjs')])
+      .flatMap(folder => [
+        ...filesUnder(folder),
+        ...filesUnder(folder, '.cjs'),
+        ...filesUnder(folder, '.json'),
+      ])
       .map(path => [path, readFileSync(join(ROOT, path), 'utf8')] as const),
   )
 

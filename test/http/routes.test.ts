@@ -1,8 +1,11 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { openApiOf } from '../../src/http/openapi.ts'
 import { ROUTES } from '../../src/http/routes.ts'
 import { compile } from '../../src/lib/json-schema.ts'
 import { type Answer, ApiFixture } from './api-fixture.ts'
+import { type Description, resolved } from './random-requests.ts'
 
+const api = openApiOf(ROUTES) as unknown as Description
 let bed: ApiFixture
 
 beforeAll(async () => {
@@ -19,7 +22,7 @@ async function answer(method: string, path: string, body?: unknown): Promise<Ans
   )
   const schema = [200, route?.otherStatus?.status].includes(got.status) ? route?.answer : undefined
   expect(schema, `${method} ${path} answered ${got.status} ${JSON.stringify(got.body)}`).toBeDefined()
-  expect(compile(schema as never).complaints(got.body)).toEqual([])
+  expect(compile(resolved(api, schema as never) as never).complaints(got.body)).toEqual([])
   return got.body
 }
 

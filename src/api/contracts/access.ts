@@ -45,15 +45,20 @@ export interface MemberApis {
 
 /** An authenticated caller. */
 export interface ApiCaller {
+  /** The name of the access key, or "token" for a node's own token. */
   readonly name: string
+  /** Each role includes the roles before it: `viewer`, `worker`, `operator`, `admin`. */
   readonly role: Role
 }
 
 /** An access key without its secret. Times are in epoch milliseconds. */
 export interface AccessKeyView {
   readonly name: string
+  /** Each role includes the roles before it: `viewer`, `worker`, `operator`, `admin`. */
   readonly role: Role
+  /** Creation time, in epoch milliseconds. */
   readonly createdAt: number
+  /** Expiry time, in epoch milliseconds. Null if the key never expires. */
   readonly endsAt: number | null
 }
 
@@ -69,6 +74,8 @@ export interface MemberApi {
   readonly node: string
   readonly store: string
   readonly state: 'live' | 'away' | 'gone'
+  /** True for the node that served this request. */
   readonly self: boolean
+  /** URLs of the node's HTTP API, in order of preference. */
   readonly urls: readonly string[]
 }

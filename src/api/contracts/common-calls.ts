@@ -4,6 +4,7 @@
  */
 
 import type { AlertOptions, AlertView } from '../../engine/alerts/options.ts'
+import type { Integer } from '../../lib/integer.ts'
 import type { BulkAction, BulkFilter, BulkPreview, BulkView } from '../../model/task/bulk.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../../model/task/controls/freeze.ts'
 import type { QueuePause } from '../../model/task/controls/queue-controls.ts'
@@ -444,7 +445,7 @@ export interface QueuePaused extends QueuePause {
 }
 
 /** The result of `resumeQueue()`. */
-export interface QueueResumed extends Pick<QueuePaused, 'name' | 'tenant' | 'unconfirmed'> {
+export interface QueueResumed extends Pick<QueuePause, 'name' | 'tenant'>, Pick<QueuePaused, 'unconfirmed'> {
   /** False if there was no pause to end. */
   readonly resumed: boolean
 }
@@ -471,7 +472,7 @@ export interface LimitChange {
   /** The new rate, or `null` if the call set no rate. */
   readonly rate: string | null
   /** The new concurrency, or `null` if the declared value applies again. Absent if the call did not change it. */
-  readonly concurrency?: number | null
+  readonly concurrency?: Integer | null
   /** The tenant whose concurrency was changed. */
   readonly tenant?: string
   /** The nodes that did not confirm the new concurrency. Absent if there are none. */
@@ -590,7 +591,9 @@ export interface ScheduledBody {
   readonly id: string
   readonly name: string
   readonly status: 'created' | 'replaced' | 'exists'
-  readonly copies: number
+  /** Number of replicas that have synced the task to storage. */
+  readonly copies: Integer
+  /** True if the task has reached its maximum number of runs or its end time, and will not run again. */
   readonly ended?: boolean | undefined
 }
 

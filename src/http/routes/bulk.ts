@@ -1,12 +1,13 @@
 /** The routes of bulk operations. */
 
 import { type Fields, Type } from '../../lib/json-schema.ts'
-import { BULK_ACTIONS, BULK_STATES, type BulkFilter, type BulkView } from '../../model/task/bulk.ts'
+import { BULK_ACTIONS, type BulkFilter } from '../../model/task/bulk.ts'
 import { SEARCH_TEXT_LENGTH_MAX } from '../../model/task/options/content-filter.ts'
 import { SCAN_CURSOR_LENGTH_MAX } from '../../model/wire/bulk.ts'
 import { RETRY_BODY_SCHEMA } from '../retry-failures.ts'
 import { route } from '../route.ts'
-import { CURSOR, cursorParam, orNull, REJECTED_IDS, text, timestampSchema } from '../schemas/shared.ts'
+import { CURSOR, cursorParam, orNull, text } from '../schemas/shared.ts'
+import { view } from '../schemas/views.ts'
 import { TASK_FILTER_PARAMS } from './tasks.ts'
 
 const { key: _key, ...LIST_FILTER } = TASK_FILTER_PARAMS
@@ -28,25 +29,6 @@ const SELECTION = {
     'an object that selects the tasks, where {} selects all tasks',
   ),
 }
-
-const OPERATION = Type.Object({
-  id: Type.String(),
-  action: SELECTION.action,
-  filter: Type.Any('the filter that selects the tasks'),
-  rate: orNull(Type.String('the maximum rate')),
-  state: Type.Enum(BULK_STATES),
-  total: orNull(Type.Integer('the number of matching tasks, or null while they are being counted')),
-  changed: Type.Integer(),
-  unconfirmed: Type.Optional(
-    Type.Integer('how many of the changed tasks may have finished or changed for another reason'),
-  ),
-  skipped: Type.Integer('the number of tasks that had finished or changed when their turn came'),
-  rejected: Type.Integer('the number of tasks that do not allow the action'),
-  rejections: REJECTED_IDS,
-  startedAt: timestampSchema('start time'),
-  endedAt: orNull(timestampSchema('end time')),
-  error: Type.Optional(Type.String('why the operation has failed or is delayed')),
-} satisfies Fields<BulkView>)
 
 export const BULK_ROUTES = [
   route('POST /v1/bulk/count', 'countBulk', {
@@ -79,27 +61,27 @@ export const BULK_ROUTES = [
     description:
       'Responds once the operation is stored. The operation continues on the nodes and survives restarts.',
     body: Type.Closed({ ...SELECTION, rate: text(60, 'a maximum rate, such as 100/s'), ...RETRY_FIELDS }),
-    answer: OPERATION,
+    answer: view('BulkOperation'),
     handle: (node, { body: { action, filter, ...options }, signal, requestId, caller }) =>
       node.bulk.start(action, filter, { ...options, signal, requestId }, caller?.name),
   }),
   route('GET /v1/bulk', 'listBulk', {
     role: 'viewer',
     summary: 'List recent bulk operations, newest first',
-    answer: Type.Object({ operations: Type.Array(OPERATION) }),
+    answer: Type.Object({ operations: Type.Array(view('BulkOperation')) }),
     handle: async (node, { signal }) => ({ operations: await node.bulk.list({ signal }) }),
   }),
   route('GET /v1/bulk/{id}', 'getBulk', {
     role: 'viewer',
     summary: 'Get the progress of a bulk operation',
-    answer: OPERATION,
+    answer: view('BulkOperation'),
     handle: (node, { id, signal }) => node.bulk.get(id, { signal }),
   }),
   route('POST /v1/bulk/{id}/stop', 'stopBulk', {
     role: 'operator',
     summary: 'Stop a bulk operation',
     description: 'The operation finishes its current batch. Earlier changes are not undone.',
-    answer: OPERATION,
+    answer: view('BulkOperation'),
     handle: (node, { id, signal }) => node.bulk.stop(id, { signal }),
   }),
 ]

@@ -1,42 +1,11 @@
 /** The routes for managing calendars and skipping occurrences. */
 
 import type { SkipOptions } from '../../api/contracts/common-calls.ts'
-import { type Fields, Type } from '../../lib/json-schema.ts'
+import { Type } from '../../lib/json-schema.ts'
 import { type Instant, TASK_SCHEMA } from '../../model/task/options/options.ts'
-import type { CalendarView } from '../../model/task/schedule/calendars/calendar.ts'
 import { CALENDAR_OPTIONS } from '../../model/task/schedule/calendars/options.ts'
-import {
-  type CalendarReport,
-  type EventGroup,
-  LEFT_OUT_REASONS,
-} from '../../model/task/schedule/calendars/report.ts'
-import type { Skipped } from '../../model/task/views.ts'
 import { route } from '../route.ts'
-import { orNull, timestampSchema } from '../schemas/shared.ts'
-
-const CALENDAR = Type.Object({
-  name: Type.String(),
-  tz: Type.Optional(Type.String("the time zone of the dates and hours (default: each task's time zone)")),
-  dates: Type.Array(
-    Type.String(),
-    "days or time ranges, each with an optional title, such as '2030-12-25 Christmas'",
-  ),
-  hours: Type.Array(Type.String(), "weekly time windows, such as 'mon-fri 09:00-17:00'"),
-  endsAt: orNull(timestampSchema("end of the calendar's last date")),
-} satisfies Fields<CalendarView>)
-
-const EVENT_GROUP = {
-  title: Type.String(),
-  count: Type.Number('number of events with this title'),
-  line: Type.Number('line of the first event'),
-  categories: Type.Array(Type.String()),
-} satisfies Fields<EventGroup>
-
-const IMPORT_REPORT_SCHEMA = Type.Object({
-  taken: Type.Array(Type.Object(EVENT_GROUP)),
-  leftOut: Type.Array(Type.Object({ ...EVENT_GROUP, reason: Type.Enum(LEFT_OUT_REASONS) })),
-  warnings: Type.Array(Type.String()),
-} satisfies Fields<CalendarReport>)
+import { view } from '../schemas/views.ts'
 
 const { at, tz } = TASK_SCHEMA.properties
 
@@ -52,18 +21,14 @@ export const CALENDAR_ROUTES = [
       'an object { at, tz, undo }',
     ),
     isBodyOptional: true,
-    answer: Type.Object({
-      id: Type.String(),
-      instants: Type.Array(Type.Number(), 'the first 100 occurrences that were skipped, or restored by undo'),
-      nextAt: orNull(timestampSchema('the next occurrence that will run')),
-    } satisfies Fields<Skipped>),
+    answer: view('Skipped'),
     handle: (node, { id, body: { at, ...more }, signal, requestId }) =>
       node.skip(id, at as Instant | undefined, { ...(more as SkipOptions), signal, requestId }),
   }),
   route('GET /v1/calendars', 'calendars', {
     role: 'viewer',
     summary: 'List calendars',
-    answer: Type.Object({ calendars: Type.Array(CALENDAR) }),
+    answer: Type.Object({ calendars: Type.Array(view('Calendar')) }),
     handle: async (node, { signal }) => ({ calendars: await node.calendars.list({ signal }) }),
   }),
   route('POST /v1/calendars/{name}', 'setCalendar', {
@@ -72,7 +37,7 @@ export const CALENDAR_ROUTES = [
     description: 'The `report` in the response lists the iCalendar events that were imported or left out.',
     body: CALENDAR_OPTIONS,
     isCheckedByCall: true,
-    answer: Type.Object({ ...CALENDAR.properties, report: Type.Optional(IMPORT_REPORT_SCHEMA) }),
+    answer: view('CalendarResult'),
     handle: (node, { id, body, signal }) => node.calendars.set(id, body, { signal }),
   }),
   route('DELETE /v1/calendars/{name}', 'removeCalendar', {

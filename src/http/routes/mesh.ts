@@ -3,10 +3,8 @@
 import { Type } from '../../lib/json-schema.ts'
 import { DURATION, TENANT } from '../../model/task/options/schema.ts'
 import { route } from '../route.ts'
-import { MEMBER, orNull, text, timestampSchema } from '../schemas/shared.ts'
-import { DRAIN_PROGRESS_SCHEMA, FREEZE, QUEUE_PAUSE, RING } from '../schemas/views.ts'
-
-const UNCONFIRMED_NODES_SCHEMA = Type.Array(Type.String(), 'nodes that have not confirmed the change')
+import { orNull, text } from '../schemas/shared.ts'
+import { view } from '../schemas/views.ts'
 
 export const MESH_ROUTES = [
   route('POST /v1/freeze', 'freeze', {
@@ -18,7 +16,7 @@ export const MESH_ROUTES = [
       { for: DURATION, why: text(200, 'a reason of 1 to 200 characters') },
       'an object { for, why }',
     ),
-    answer: FREEZE,
+    answer: view('Freeze'),
     handle: (node, { body, signal }) => node.freeze({ ...body, wait: false, signal }),
   }),
   route('GET /v1/freeze', 'frozen', {
@@ -26,22 +24,13 @@ export const MESH_ROUTES = [
     summary: 'Get the progress of a freeze',
     description:
       '`isStill` is true once every node has confirmed the freeze and no handler is running. Until then, `running` counts the attempts in flight, and `silent` lists the nodes that have not confirmed.',
-    answer: Type.Object({
-      freeze: orNull(FREEZE),
-      isStill: Type.Boolean('true if every node has confirmed the freeze and no handler is running'),
-      running: Type.Integer('number of attempts in flight'),
-      runs: Type.Array(Type.String(), 'ids of some runs in flight'),
-      silent: UNCONFIRMED_NODES_SCHEMA,
-    }),
+    answer: view('FreezeProgress'),
     handle: (node, { signal }) => node.frozen({ signal }),
   }),
   route('POST /v1/thaw', 'thaw', {
     role: 'operator',
     summary: 'End the freeze',
-    answer: Type.Object({
-      thawed: Type.Boolean('false if the mesh was not frozen'),
-      silent: UNCONFIRMED_NODES_SCHEMA,
-    }),
+    answer: view('Thawed'),
     handle: (node, { signal }) => node.thaw({ signal }),
   }),
   route('POST /v1/queues/{name}/pause', 'pauseQueue', {
@@ -54,7 +43,7 @@ export const MESH_ROUTES = [
       'an object { tenant, for }',
     ),
     isBodyOptional: true,
-    answer: Type.Object({ ...QUEUE_PAUSE.properties, unconfirmed: UNCONFIRMED_NODES_SCHEMA }),
+    answer: view('QueuePaused'),
     handle: (node, { id, body, signal }) => node.pauseQueue(id, { ...body, signal }),
   }),
   route('POST /v1/queues/{name}/resume', 'resumeQueue', {
@@ -64,12 +53,7 @@ export const MESH_ROUTES = [
       'Ends the pause with the same name and tenant, and any pause after a rate limit error. Without a tenant, also closes the circuit breaker.',
     body: Type.Closed({ tenant: Type.Optional(TENANT) }, 'an object { tenant }'),
     isBodyOptional: true,
-    answer: Type.Object({
-      name: QUEUE_PAUSE.properties.name,
-      tenant: QUEUE_PAUSE.properties.tenant,
-      resumed: Type.Boolean('false if there was no pause to end'),
-      unconfirmed: UNCONFIRMED_NODES_SCHEMA,
-    }),
+    answer: view('QueueResumed'),
     handle: (node, { id, body, signal }) => node.resumeQueue(id, { ...body, signal }),
   }),
   route('POST /v1/limits/{name}', 'setLimit', {
@@ -88,14 +72,7 @@ export const MESH_ROUTES = [
       },
       'an object { rate, concurrency, tenant, for }',
     ),
-    answer: Type.Object({
-      name: Type.String(),
-      rate: orNull(Type.String()),
-      concurrency: Type.Optional(orNull(Type.Integer())),
-      tenant: Type.Optional(Type.String()),
-      unconfirmed: Type.Optional(UNCONFIRMED_NODES_SCHEMA),
-      until: orNull(timestampSchema('expiry of the change')),
-    }),
+    answer: view('LimitChange'),
     handle: (node, { id, body, signal }) => node.setLimit(id, { ...body, signal }),
   }),
   route('GET /v1/members', 'members', {
@@ -103,7 +80,7 @@ export const MESH_ROUTES = [
     summary: 'List the HTTP addresses of all nodes',
     description:
       'Any node can serve requests for the whole mesh, so clients can use these addresses for failover.',
-    answer: Type.Object({ members: Type.Array(MEMBER, 'the members that serve the HTTP API') }),
+    answer: Type.Object({ members: Type.Array(view('Member'), 'the members that serve the HTTP API') }),
     handle: async node => ({ members: await node.members.list() }),
   }),
   route('POST /v1/token', 'token', {
@@ -119,7 +96,7 @@ export const MESH_ROUTES = [
     summary: 'Get the distribution of tasks across nodes',
     description: 'With `id`, the response also lists the nodes that schedule and store that task.',
     query: { id: text(200, 'the id of a task') },
-    answer: RING,
+    answer: view('Ring'),
     handle: (node, { query, signal }) => node.ring(query.id, { signal }),
   }),
   route('POST /v1/forget', 'forget', {
@@ -152,7 +129,7 @@ export const MESH_ROUTES = [
     summary: 'Drain this node',
     description:
       "Starts moving this node's tasks to other nodes, after which the node leaves the mesh. Repeat the request to read the progress.",
-    answer: DRAIN_PROGRESS_SCHEMA,
+    answer: view('Drain'),
     handle: (node, { signal }) => node.drain({ signal }),
   }),
 ]

@@ -1,12 +1,11 @@
 /** The routes for node status, access keys and alerts. */
 
 import type { ApiCaller } from '../../api/contracts/access.ts'
-import { ALERT_OPTIONS, type AlertView } from '../../engine/alerts/options.ts'
-import { type Fields, Type } from '../../lib/json-schema.ts'
-import { ALERT_KINDS } from '../../model/task/monitoring/alert.ts'
+import { ALERT_OPTIONS } from '../../engine/alerts/options.ts'
+import { Type } from '../../lib/json-schema.ts'
 import { route } from '../route.ts'
-import { ACCESS_KEY_SCHEMA, CALLER, NEW_ACCESS_KEY_SCHEMA, orNull } from '../schemas/shared.ts'
-import { STATUS } from '../schemas/views.ts'
+import { NEW_ACCESS_KEY_SCHEMA, orNull } from '../schemas/shared.ts'
+import { view } from '../schemas/views.ts'
 
 export const STATUS_ROUTES = [
   route('GET /v1/ready', 'ready', {
@@ -27,7 +26,7 @@ export const STATUS_ROUTES = [
   route('GET /v1/status', 'status', {
     role: 'viewer',
     summary: "Get the node's status",
-    answer: STATUS,
+    answer: view('Status'),
     handle: (node, { signal }) => node.status({ signal }),
   }),
 ]
@@ -36,24 +35,21 @@ export const ACCESS_ROUTES = [
   route('GET /v1/caller', 'caller', {
     role: 'viewer',
     summary: 'Get the name and role of the current token',
-    answer: CALLER,
+    answer: view('Caller'),
     handle: async (_, { caller }) => caller as ApiCaller,
   }),
   route('GET /v1/keys', 'keys', {
     role: 'admin',
     summary: 'List access keys',
     description: 'The secret values are not included.',
-    answer: Type.Object({ keys: Type.Array(ACCESS_KEY_SCHEMA) }),
+    answer: Type.Object({ keys: Type.Array(view('AccessKey')) }),
     handle: async node => ({ keys: await node.keys.list() }),
   }),
   route('POST /v1/keys', 'addKey', {
     role: 'admin',
     summary: 'Create an access key',
     body: NEW_ACCESS_KEY_SCHEMA,
-    answer: Type.Object({
-      ...ACCESS_KEY_SCHEMA.properties,
-      key: Type.String('the secret bearer token, returned only in this response'),
-    }),
+    answer: view('NewAccessKey'),
     handle: (node, { body }) => node.keys.add(body),
   }),
   route('DELETE /v1/keys/{name}', 'revokeKey', {
@@ -65,26 +61,12 @@ export const ACCESS_ROUTES = [
   }),
 ]
 
-const ALERT = Type.Object({
-  name: Type.String(),
-  url: Type.Optional(Type.String('the webhook URL, shortened to its origin')),
-  command: Type.Optional(Type.String()),
-  on: Type.Array(Type.Enum(ALERT_KINDS)),
-  handlers: Type.Optional(Type.Array(Type.String())),
-  lateMs: Type.Number(),
-  neverRanMs: Type.Number(),
-  dead: Type.Integer(),
-  skewMs: Type.Number(),
-  freeBytes: Type.Number(),
-  againMs: Type.Number(),
-} satisfies Fields<AlertView>)
-
 export const ALERT_ROUTES = [
   route('GET /v1/alerts', 'alerts', {
     role: 'operator',
     summary: 'List alerts',
     description: 'Webhook URLs are shortened to their origin, because the path may contain a secret.',
-    answer: Type.Object({ alerts: Type.Array(ALERT) }),
+    answer: Type.Object({ alerts: Type.Array(view('Alert')) }),
     handle: async (node, { signal }) => ({ alerts: await node.alerts.list({ signal }) }),
   }),
   route('POST /v1/alerts/{name}', 'setAlert', {
@@ -94,7 +76,7 @@ export const ALERT_ROUTES = [
       'Set either `url` for a webhook or `command` for a shell command. `on` and `handlers` select the incidents to report.',
     body: ALERT_OPTIONS,
     isCheckedByCall: true,
-    answer: ALERT,
+    answer: view('Alert'),
     handle: (node, { id, body, signal }) => node.alerts.set(id, body, { signal }),
   }),
   route('DELETE /v1/alerts/{name}', 'removeAlert', {

@@ -26,11 +26,10 @@ import {
   PAGE_SIZE_MAX,
   TAG_FILTER_PARAM,
   text,
-  timestampSchema,
 } from '../schemas/shared.ts'
-import { EXPLANATION, FORECAST, RUN, RUN_COUNT } from '../schemas/views.ts'
+import { view } from '../schemas/views.ts'
 
-const RUNS_PAGE_SCHEMA = Type.Object({ runs: Type.Array(RUN), after: CURSOR })
+const RUNS_PAGE_SCHEMA = Type.Object({ runs: Type.Array(view('Run')), after: CURSOR })
 const PERIOD_QUERY_PARAMS = {
   since: text(60, 'a timestamp or a duration before now, such as 24h: only runs that finished since then'),
   until: text(60, 'a timestamp or a duration before now: only runs that finished before then'),
@@ -88,7 +87,7 @@ export const RUN_ROUTES = [
     summary: 'Count finished runs by handler and hour',
     description: 'The counts include runs whose details are no longer retained.',
     query: PERIOD_QUERY_PARAMS,
-    answer: Type.Object({ counts: Type.Array(RUN_COUNT) }),
+    answer: Type.Object({ counts: Type.Array(view('RunCount')) }),
     handle: async (node, { query, signal }) => ({ counts: await node.runs({ ...query, signal }).counts() }),
   }),
   route('GET /v1/runs/counts/minutes', 'runsPerMinute', {
@@ -96,16 +95,7 @@ export const RUN_ROUTES = [
     summary: 'Count finished runs by minute',
     description:
       'Covers the current and the previous clock hour, and omits minutes without runs. Used by the dashboard.',
-    answer: Type.Object({
-      minutes: Type.Array(
-        Type.Object({
-          at: timestampSchema('beginning of the minute'),
-          finished: Type.Integer(),
-          failed: Type.Integer('how many of these runs failed, were missed or have an unknown outcome'),
-        }),
-      ),
-      isWhole: Type.Boolean('false if runs are missing, because nodes keep these counts only in memory'),
-    }),
+    answer: view('RunsPerMinute'),
     handle: (node, { signal }) => node.runsPerMinute({ signal }),
   }),
   route('GET /v1/runs/copy', 'copyHistory', {
@@ -139,7 +129,7 @@ export const RUN_ROUTES = [
         Type.Enum(['true', 'false'], 'false omits the position and estimated start of a queued run'),
       ),
     },
-    answer: EXPLANATION,
+    answer: view('Explanation'),
     // Query parameters are always strings, so convert epoch milliseconds to a number.
     handle: (node, { id, query: { at, forecast }, signal }) =>
       node.explain(id, /^\d{12,}$/.test(at ?? '') ? Number(at) : at, {
@@ -152,7 +142,7 @@ export const RUN_ROUTES = [
     summary: 'Estimate when a task will start',
     description:
       "Accepts a task id or a run id. A task id selects the task's oldest unfinished run, or else its next run.",
-    answer: FORECAST,
+    answer: view('Forecast'),
     handle: (node, { id, signal }) => node.forecast(id, { signal }),
   }),
   route('GET /v1/tasks/{id}/logs', 'logs', {
@@ -170,7 +160,7 @@ export const RUN_ROUTES = [
     description:
       'Accepts a task id or a run id. For a recurring task, returns the result of the next run. Responds with 202 if the run does not finish within `wait`.',
     query: { wait: text(40, `a duration up to ${WAIT_MS_MAX / 1000} s, like 30s`) },
-    answer: Type.Object({ run: orNull(RUN) }),
+    answer: Type.Object({ run: orNull(view('Run')) }),
     otherStatus: { status: 202, when: ({ run }) => run === null },
     handle: async (node, { id, query, signal }) => ({
       run: await waitForResult(node, id, parseWaitMs(query.wait), signal),
@@ -200,7 +190,7 @@ export const FAILURE_ROUTES = [
     description:
       'For exact counts, pass `after=start`, follow the cursors, and add up the parts. A part ends after about 100,000 runs or 10 seconds. Without `after` and `state`, the response covers the first part and up to 100,000 runs from the run history. `isWhole` then refers only to the history.',
     query: failures.FAILURE_FILTER,
-    answer: failures.FAILURES_SCHEMA,
+    answer: view('Failures'),
     handle: (node, { query, signal }) => failures.groupFailures(node, query, { signal }),
   }),
   route('POST /v1/failures/retry', 'retryFailures', {

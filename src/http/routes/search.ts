@@ -1,13 +1,12 @@
 /** The routes that search tasks and runs by their contents. */
 
 import { isExactNumber } from '../../lib/json.ts'
-import { Type } from '../../lib/json-schema.ts'
 import { SEARCH_TEXT_LENGTH_MAX } from '../../model/task/options/content-filter.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import type { ContentFilter } from '../../model/task/search.ts'
 import { route } from '../route.ts'
-import { CURSOR, cursorParam, limit, orNull, text, timestampSchema } from '../schemas/shared.ts'
-import { RUN, TASK } from '../schemas/views.ts'
+import { cursorParam, limit, text } from '../schemas/shared.ts'
+import { view } from '../schemas/views.ts'
 import { RUN_FILTER_PARAMS } from './runs.ts'
 import { TASK_FILTER_PARAMS } from './tasks.ts'
 
@@ -22,7 +21,6 @@ const SEARCH_PARAMS = {
   limit: limit('matches per page, 100 by default'),
   after: cursorParam(600),
 }
-const PAGE_FIELDS = { after: CURSOR, scanned: Type.Integer('the number of records examined for this page') }
 const PAGING =
   'Each node scans for about 500 ms, so a page can be empty before the search is complete. To continue, pass the `after` value of the response.'
 
@@ -32,11 +30,7 @@ export const SEARCH_ROUTES = [
     summary: 'Find tasks by their contents',
     description: `Returns the newest tasks first, once all tasks have been scanned. ${PAGING}`,
     query: { ...SEARCH_PARAMS, ...TASK_FILTER_PARAMS },
-    answer: Type.Object({
-      tasks: Type.Array(TASK),
-      ...PAGE_FIELDS,
-      progress: Type.Number('the estimated fraction of all tasks searched so far, from 0 to 1'),
-    }),
+    answer: view('TaskSearchPage'),
     async handle(node, { query: { where, after, ...filter }, signal }) {
       const { cursor, ...page } = await node.searchTasks({
         ...filter,
@@ -52,13 +46,7 @@ export const SEARCH_ROUTES = [
     summary: 'Find finished runs by their contents',
     description: `Returns the newest runs first. ${PAGING}`,
     query: { ...SEARCH_PARAMS, ...RUN_FILTER_PARAMS },
-    answer: Type.Object({
-      runs: Type.Array(Type.Object({ ...RUN.properties, payload: Type.Optional(Type.Unknown()) })),
-      ...PAGE_FIELDS,
-      searchedTo: orNull(timestampSchema('the end time that an incomplete search has reached')),
-      sampled: Type.Array(Type.String(), 'the handlers for which the history holds only a sample'),
-      omitted: Type.Array(Type.String(), 'the handlers with runs whose payload or result was not retained'),
-    }),
+    answer: view('RunSearchPage'),
     async handle(node, { query: { where, after, retried, ...filter }, signal }) {
       const { cursor, ...page } = await node.searchRuns({
         ...filter,

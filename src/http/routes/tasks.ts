@@ -24,14 +24,13 @@ import {
   HANDLER_FILTER_PARAM,
   limit,
   REJECTED_IDS,
-  SCHEDULED_TASK_SCHEMA,
   TAG_FILTER_PARAM,
   text,
 } from '../schemas/shared.ts'
-import { BACKFILL, TASK } from '../schemas/views.ts'
+import { view } from '../schemas/views.ts'
 
 const BATCH_RESULT_SCHEMA = Type.Object({
-  tasks: Type.Array(Type.Union([SCHEDULED_TASK_SCHEMA, ERROR]), 'one result per task, in request order'),
+  tasks: Type.Array(Type.Union([view('ScheduledTask'), ERROR]), 'one result per task, in request order'),
 })
 const TASK_AND_RUN_ID_SCHEMA = Type.Object({ id: Type.String(), run: Type.String() })
 
@@ -62,7 +61,7 @@ export const TASK_ROUTES = [
       Type.Array(TASK_SCHEMA, { minItems: 1, maxItems: TASKS_PER_REQUEST_MAX }),
     ]),
     isCheckedByCall: true,
-    answer: Type.Union([SCHEDULED_TASK_SCHEMA, BATCH_RESULT_SCHEMA]),
+    answer: Type.Union([view('ScheduledTask'), BATCH_RESULT_SCHEMA]),
     async handle(node, { body, signal, requestId, origin }) {
       if (!Array.isArray(body)) {
         const [answer] = await node.scheduleEach([body as TaskOptions], { signal, requestId }, origin)
@@ -108,14 +107,14 @@ export const TASK_ROUTES = [
       limit: limit('tasks per page, 100 by default'),
       after: cursorParam(300),
     },
-    answer: Type.Object({ tasks: Type.Array(TASK), after: CURSOR }),
+    answer: Type.Object({ tasks: Type.Array(view('Task')), after: CURSOR }),
     handle: (node, { query: { limit = 100, after, whole, ...filter }, signal }) =>
       node.taskPage({ ...filter, ...(whole && { whole: true }) }, { after, limit }, { signal }),
   }),
   route('GET /v1/tasks/{id}', 'task', {
     role: 'viewer',
     summary: 'Get a task',
-    answer: TASK,
+    answer: view('Task'),
     async handle(node, { id, signal }) {
       const task = await node.task(id, { signal })
       if (task !== null) return task
@@ -187,11 +186,7 @@ export const TASK_ROUTES = [
       'Takes the same body as a retry, and changes nothing. Fails if the retry would be rejected. Otherwise lists the finished workflow steps that the retry would reuse or repeat.',
     body: RETRY_BODY_SCHEMA,
     isBodyOptional: true,
-    answer: Type.Object({
-      run: Type.String('the id of the run that would be retried'),
-      kept: Type.Array(Type.String(), 'the steps whose results would be reused'),
-      again: Type.Array(Type.String(), 'the steps that would run again'),
-    }),
+    answer: view('RetryPlan'),
     handle: (node, { id, body, signal }) => node.retry(id, { ...body, signal, dryRun: true }),
   }),
   route('POST /v1/tasks/{id}/backfill', 'backfill', {
@@ -200,7 +195,7 @@ export const TASK_ROUTES = [
     description:
       'Runs each occurrence in a past time range, for example `{"since":"2030-01-24","until":"2030-01-31"}`. Repeating the request does not run an occurrence twice unless you change `key`.',
     body: BACKFILL_SCHEMA,
-    answer: BACKFILL,
+    answer: view('Backfill'),
     handle: (node, { id, body, signal }) => node.backfill(id, { ...(body as BackfillOptions), signal }),
   }),
   bulkRoute('pause', 'operator', 'Pause'),

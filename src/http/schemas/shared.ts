@@ -1,20 +1,12 @@
 /** JSON Schemas that several routes share. A schema that only one route uses is declared with that route. */
 
-import {
-  type AccessKeyView,
-  type ApiCaller,
-  type MemberApi,
-  type NewAccessKey,
-  ROLES,
-} from '../../api/contracts/access.ts'
-import type { ScheduledBody } from '../../api/contracts/common-calls.ts'
+import { type NewAccessKey, ROLES } from '../../api/contracts/access.ts'
 import { type Schema, type Static, Type } from '../../lib/json-schema.ts'
 import { EVENT_TYPES } from '../../model/wire/events.ts'
 
 export const PAGE_SIZE_MAX = 1000
 
 export const orNull = <T>(schema: Schema<T>): Schema<T | null> => Type.Union([schema, Type.Null()])
-export const timestampSchema = (description: string) => Type.Number(`${description}, epoch ms`)
 export const text = (maxLength: number, description: string) =>
   Type.Optional(Type.String({ minLength: 1, maxLength, description }))
 export const limit = (text: string, max = PAGE_SIZE_MAX) =>
@@ -22,8 +14,6 @@ export const limit = (text: string, max = PAGE_SIZE_MAX) =>
     Type.Integer({ minimum: 1, maximum: max, description: `a whole number from 1 to ${max}: ${text}` }),
   )
 
-export const HANDLER_NAME_SCHEMA = Type.String('the handler name')
-export const MEMBER_STATE_SCHEMA = Type.Enum(['live', 'away', 'gone'])
 /** The pagination cursor in list responses. */
 export const CURSOR = orNull(Type.String('the cursor of the next page, or null on the last page'))
 
@@ -55,46 +45,20 @@ export const REJECTED_IDS = Type.Array(
 )
 export type RejectedIds = Static<typeof REJECTED_IDS>
 
-export const SCHEDULED_TASK_SCHEMA = Type.Object({
-  id: Type.String(),
-  name: Type.String(),
-  status: Type.Enum(['created', 'replaced', 'exists']),
-  copies: Type.Integer('number of replicas that have synced the task to storage'),
-  ended: Type.Optional(
-    Type.Boolean(
-      'true if the task has reached its maximum number of runs or its end time, and will not run again',
-    ),
-  ),
-}) satisfies Schema<ScheduledBody>
-
 /** The common fields of an event. `MeshEvent` describes the additional fields of each type. */
 export const EVENT = Type.Object(
   {
     type: Type.Enum([...EVENT_TYPES, 'gap']),
-    at: timestampSchema('time of the event'),
+    at: Type.Number('time of the event, epoch ms'),
     node: Type.String('the node that reported the event'),
     task: Type.Optional(Type.String()),
     run: Type.Optional(Type.String()),
-    name: Type.Optional(HANDLER_NAME_SCHEMA),
+    name: Type.Optional(Type.String('the handler name')),
   },
   { additionalProperties: true },
 )
 
-// --- Callers, access keys and member addresses
-
 const role = Type.Enum(ROLES, `one of ${ROLES.join(', ')} (each role includes the roles before it)`)
-
-export const CALLER = Type.Object({
-  name: Type.String('the name of the access key, or "token" for a node\'s own token'),
-  role,
-}) satisfies Schema<ApiCaller>
-
-export const ACCESS_KEY_SCHEMA = Type.Object({
-  name: Type.String(),
-  role,
-  createdAt: timestampSchema('creation time'),
-  endsAt: orNull(timestampSchema('expiry time')),
-}) satisfies Schema<AccessKeyView>
 
 export const NEW_ACCESS_KEY_SCHEMA = Type.Closed(
   {
@@ -110,11 +74,3 @@ export const NEW_ACCESS_KEY_SCHEMA = Type.Closed(
   },
   'an object { name, role, ttl }',
 ) satisfies Schema<NewAccessKey>
-
-export const MEMBER = Type.Object({
-  node: Type.String(),
-  store: Type.String(),
-  state: MEMBER_STATE_SCHEMA,
-  self: Type.Boolean('true for the node that served this request'),
-  urls: Type.Array(Type.String(), "URLs of the node's HTTP API, in order of preference"),
-}) satisfies Schema<MemberApi>

@@ -1,5 +1,6 @@
 /** The public types of bulk operations, which apply one action to every task that matches a filter. */
 
+import type { Integer } from '../../lib/integer.ts'
 import type { QueueState } from './controls/queues.ts'
 import type { ContentFilter } from './search.ts'
 import type { TaskState } from './states.ts'
@@ -59,18 +60,18 @@ export interface BulkView {
   /** Whether the operation is in progress, or how it ended. */
   readonly state: BulkState
   /** The number of matching tasks, or null while the operation is counting them. */
-  readonly total: number | null
+  readonly total: Integer | null
   /** The number of tasks that were retried, cancelled, paused or resumed. */
-  readonly changed: number
+  readonly changed: Integer
   /**
    * How many of the `changed` tasks may have finished or changed for another reason, because the response to their
    * change was lost. Absent if every change was confirmed.
    */
-  readonly unconfirmed?: number
+  readonly unconfirmed?: Integer
   /** The number of tasks that had finished or changed when their turn came. */
-  readonly skipped: number
+  readonly skipped: Integer
   /** The number of tasks that do not allow the action, such as a retry of an at-most-once task. */
-  readonly rejected: number
+  readonly rejected: Integer
   /** The first 10 rejected tasks. */
   readonly rejections: readonly BulkRejection[]
   /** When the operation started, in epoch milliseconds. */

@@ -1,5 +1,6 @@
 /** The conditions and results of a search by contents. */
 
+import type { Integer } from '../../lib/integer.ts'
 import type { RunView, TaskView } from './views.ts'
 
 /** Selects tasks or runs by their payload, meta, result or error. */
@@ -27,7 +28,7 @@ export interface TaskSearchPage {
   /** Continues the search, even after an empty page. Null if the search is complete. */
   readonly cursor: string | null
   /** The number of tasks examined for this page. */
-  readonly scanned: number
+  readonly scanned: Integer
   /** The estimated fraction of all tasks that have been scanned, from 0 to 1. */
   readonly progress: number
 }
@@ -45,7 +46,7 @@ export interface RunSearchPage {
   /** Continues the search, even after an empty page. Null if the search is complete. */
   readonly cursor: string | null
   /** The number of runs examined for this page. */
-  readonly scanned: number
+  readonly scanned: Integer
   /** The search has covered the runs that finished after this time, in epoch milliseconds. Null if it is complete. */
   readonly searchedTo: number | null
   /** The handlers for which the history holds only a sample of the runs in this page's period. */

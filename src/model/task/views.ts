@@ -3,6 +3,7 @@
  * share. Timestamps are epoch milliseconds. states.ts defines the terms.
  */
 
+import type { Count, Integer } from '../../lib/integer.ts'
 import type { FreezeView } from './controls/freeze.ts'
 import type { QueuePause } from './controls/queue-controls.ts'
 import type { HostResult } from './hosts/host-report.ts'
@@ -43,7 +44,7 @@ export interface TaskView {
    */
   readonly key?: string | undefined
   /** For a task with a `key`, how long the key prevents duplicates after the task finishes, in milliseconds. */
-  readonly keyTtlMs?: number | undefined
+  readonly keyTtlMs?: Integer | undefined
   /** When the task was created, in epoch milliseconds. */
   readonly createdAt: number
   /** The time of the next occurrence, in epoch milliseconds, or null if there is none. */
@@ -51,7 +52,7 @@ export interface TaskView {
   /** When the task was last due to run, in epoch milliseconds, or null if it has never been due. */
   readonly lastAt: number | null
   /** How many times the task has become due on its schedule so far. */
-  readonly occurrences: number
+  readonly occurrences: Integer
   /** The unfinished runs, oldest first. */
   readonly open: readonly RunView[]
   /**
@@ -105,7 +106,7 @@ export interface BackfillView {
   /** The id of the recurring task. */
   readonly task: string
   /** The maximum number of backfill runs that execute at a time. */
-  readonly concurrency: number
+  readonly concurrency: Integer
   /** One entry for each time at which the task was scheduled in the backfilled period, oldest first. */
   readonly instants: ReadonlyArray<{
     /** The time of the occurrence, in epoch milliseconds. */
@@ -161,7 +162,7 @@ export interface LastRun {
   /** When the run finished, in epoch milliseconds. */
   readonly endedAt: number
   /** The number of failed runs since the last successful run, including this run. Capped at 20. */
-  readonly failures: number
+  readonly failures: Integer
   /** If the run failed, its error message, shortened to 300 characters. */
   readonly errorMessage?: string
 }
@@ -185,7 +186,7 @@ export interface RunView {
   /** The context that was stored with the task, if any. */
   readonly meta?: Meta | undefined
   /** The number of attempts started so far. */
-  readonly attempt: number
+  readonly attempt: Integer
   /** When the run started, in epoch milliseconds, or null if it has not started. */
   readonly startedAt: number | null
   /** When the run finished, in epoch milliseconds, or null if it has not finished. */
@@ -195,43 +196,7 @@ export interface RunView {
   /** The value that the handler returned. */
   readonly result?: unknown
   /** The latest error, or the reason why the run did not execute. */
-  readonly error?: {
-    /** The name of the error class, such as `TypeError`. */
-    readonly name: string
-    /** The error message. */
-    readonly message: string
-    /** The error's `code` property, if it has one. */
-    readonly code?: string | undefined
-    /** The error's `code`, if it is a number. `code` then has the same value as a string. */
-    readonly numericCode?: number | undefined
-    /** The numeric `status` or `statusCode` of the error or of its `response`. */
-    readonly status?: number | undefined
-    /** The first 10 distinct inner errors, from `cause` and from the `errors` of an `AggregateError`. */
-    readonly causes?:
-      | ReadonlyArray<{
-          /** The name of the error class. */
-          readonly name: string
-          /** The error message, shortened to 300 bytes. */
-          readonly message: string
-          /** The error's `code`, as a string. */
-          readonly code?: string | undefined
-          /** The numeric status of the error or of its `response`. */
-          readonly status?: number | undefined
-        }>
-      | undefined
-    /** The stack trace, if one was recorded. */
-    readonly stack?: string | undefined
-    /** The standard output of a failed command. */
-    readonly stdout?: string | undefined
-    /** The standard error output of a failed command. */
-    readonly stderr?: string | undefined
-    /** The outcome per host, if the task has the `on` option. See {@link HostReport}. */
-    readonly hosts?: readonly HostResult[] | undefined
-    /** The label that selected the `hosts`. */
-    readonly label?: string | undefined
-    /** The number of hosts that did not fit into `hosts`. */
-    readonly omittedHosts?: number | undefined
-  }
+  readonly error?: RunErrorView
   /** The latest value passed to `run.progress()`. */
   readonly progress?: unknown
   /** The finished share of the work, from 0 to 1. Set if `progress` is a number, `{ percent }` or `{ done, total }`. */
@@ -252,7 +217,7 @@ export interface RunView {
     /** A child's task id is this prefix followed by a number from 1 to `count`. A retried child keeps its first id. */
     readonly idPrefix: string
     /** The number of child tasks. */
-    readonly count: number
+    readonly count: Integer
   }>
   /**
    * Set while the run is blocked because the handler's code no longer matches the workflow steps that the run
@@ -271,6 +236,45 @@ export interface RunView {
   readonly worker?: string
   /** The delay from the scheduled time to the start of the first attempt, in milliseconds. */
   readonly latenessMs?: number
+}
+
+/** The error of a run or a workflow step. */
+export interface RunErrorView {
+  /** The name of the error class, such as `TypeError`. */
+  readonly name: string
+  /** The error message. */
+  readonly message: string
+  /** The error's `code` property, if it has one. */
+  readonly code?: string | undefined
+  /** The error's `code`, if it is a number. `code` then has the same value as a string. */
+  readonly numericCode?: number | undefined
+  /** The numeric `status` or `statusCode` of the error or of its `response`. */
+  readonly status?: number | undefined
+  /** The first 10 distinct inner errors, from `cause` and from the `errors` of an `AggregateError`. */
+  readonly causes?:
+    | ReadonlyArray<{
+        /** The name of the error class. */
+        readonly name: string
+        /** The error message, shortened to 300 bytes. */
+        readonly message: string
+        /** The error's `code`, as a string. */
+        readonly code?: string | undefined
+        /** The numeric status of the error or of its `response`. */
+        readonly status?: number | undefined
+      }>
+    | undefined
+  /** The stack trace, if one was recorded. */
+  readonly stack?: string | undefined
+  /** The standard output of a failed command. */
+  readonly stdout?: string | undefined
+  /** The standard error output of a failed command. */
+  readonly stderr?: string | undefined
+  /** The outcome per host, if the task has the `on` option. See {@link HostReport}. */
+  readonly hosts?: readonly HostResult[] | undefined
+  /** The label that selected the `hosts`. */
+  readonly label?: string | undefined
+  /** The number of hosts that did not fit into `hosts`. */
+  readonly omittedHosts?: Integer | undefined
 }
 
 /** A snapshot of one workflow step. */
@@ -317,7 +321,7 @@ export interface StepView {
   /** The value that the step returned. */
   readonly result?: unknown
   /** The error of a failed step. */
-  readonly error?: RunView['error']
+  readonly error?: RunErrorView | undefined
   /** The size of the result in bytes, if the result is too large to include. */
   readonly bytes?: number
   /** True if the run recorded this step earlier, but the handler's current code no longer calls the step. */
@@ -347,9 +351,9 @@ export interface HoldView {
    */
   readonly left: readonly string[]
   /** How many steps the run recorded earlier that the current handler code no longer calls. */
-  readonly count: number
+  readonly count: Integer
   /** The version of the handler that started the run. */
-  readonly version?: number | undefined
+  readonly version?: Integer | undefined
   /** When the run became blocked, in epoch milliseconds. */
   readonly since: number
   /** A human-readable description of how the handler's code differs from the steps that the run recorded. */
@@ -367,7 +371,7 @@ export interface HeldRuns {
    * The number of workflow runs that are blocked because the handler's code no longer matches their stored
    * steps.
    */
-  readonly count: number
+  readonly count: Integer
   /** The task id of the run that has been blocked longest. */
   readonly task: string
   /** The id of the run that has been blocked longest. */
@@ -401,20 +405,20 @@ export interface RunCount {
   /** The handler name. */
   readonly name: string
   /** The number of successful runs. */
-  readonly completed: number
+  readonly completed: Count
   /** The number of permanently failed runs. */
-  readonly failed: number
+  readonly failed: Count
   /** The number of cancelled runs. */
-  readonly cancelled: number
+  readonly cancelled: Count
   /**
    * The number of scheduled runs that were dropped because they could not start in time, for example during
    * downtime.
    */
-  readonly missed: number
+  readonly missed: Count
   /** The number of skipped runs. */
-  readonly skipped: number
+  readonly skipped: Count
   /** The number of runs whose outcome is unknown, such as at-most-once runs that were interrupted by a crash. */
-  readonly unknown: number
+  readonly unknown: Count
 }
 
 /**
@@ -429,9 +433,9 @@ export interface RingView {
    */
   readonly view: string
   /** The total number of ranges (shards) into which the mesh divides its tasks. */
-  readonly ranges: number
+  readonly ranges: Integer
   /** How many nodes should store a copy of each task. A mesh with fewer nodes stores one copy per node. */
-  readonly replicas: number
+  readonly replicas: Integer
   /** The nodes of the mesh. */
   readonly nodes: ReadonlyArray<{
     /** The node id. */
@@ -446,11 +450,11 @@ export interface RingView {
       readonly state: 'live' | 'away' | 'gone'
     }>
     /** The node's `mesh.weight`, which determines its share of the tasks. */
-    readonly weight: number
+    readonly weight: Integer
     /** The number of ranges (shards of the tasks) that the node is responsible for scheduling. */
-    readonly owned: number
+    readonly owned: Integer
     /** The number of ranges (shards of the tasks) of which the node stores a copy. */
-    readonly kept: number
+    readonly kept: Integer
     /** The fraction of all ranges (shards of the tasks) that the node schedules, from 0 to 1. */
     readonly share: number
   }>
@@ -458,9 +462,9 @@ export interface RingView {
    * Which node schedules each range (shard of the tasks), as an index into `nodes`. An entry is null if no
    * node currently schedules that range.
    */
-  readonly owners: ReadonlyArray<number | null>
+  readonly owners: ReadonlyArray<Integer | null>
   /** The number of ranges (shards of the tasks) that no node currently schedules. */
-  readonly unowned: number
+  readonly unowned: Integer
   /** Which nodes store the task whose id you passed to `ring()`. Null if you passed no id. */
   readonly range: RangeView | null
 }
@@ -470,7 +474,7 @@ export interface RangeView {
   /** The task id. */
   readonly id: string
   /** The index of the range (shard) that contains the task, computed from a hash of the task id. */
-  readonly range: number
+  readonly range: Integer
   /** The nodes that store a copy of the task, in the order in which they take over after a failure. */
   readonly list: ReadonlyArray<{
     /** The unique id of the node's data directory or database slot. */
@@ -501,11 +505,11 @@ export interface DrainView {
    * The number of ranges (shards of the tasks) that the leaving node still schedules and has yet to hand
    * over.
    */
-  readonly acting: number
+  readonly acting: Integer
   /** The number of attempts still running on the node. */
-  readonly running: number
+  readonly running: Integer
   /** The number of ranges (shards of the tasks) whose data the leaving node still stores. */
-  readonly holding: number
+  readonly holding: Integer
 }
 
 /** The status that a node reports to the other nodes of its cluster. */
@@ -515,11 +519,11 @@ export interface StoreTold {
   /** When the node started, in epoch milliseconds. */
   readonly startedAt: number
   /** The number of runs queued on the node. */
-  readonly queued: number
+  readonly queued: Integer
   /** The number of runs executing on the node. */
-  readonly running: number
+  readonly running: Integer
   /** The number of ranges (shards of the tasks) being copied to or from the member. */
-  readonly copying: number
+  readonly copying: Integer
   /** True if the member's process has stopped and another process has taken over its tasks. */
   readonly isStandIn?: true
 }
@@ -559,37 +563,37 @@ export interface MeshView {
    * The write quorum: how many replicas must store a change before it is acknowledged. Null until the node has
    * joined a mesh.
    */
-  readonly quorum: number | null
+  readonly quorum: Integer | null
   /**
    * Sharding and replication statistics. The mesh divides its tasks into shards, called ranges, by a hash of
    * the task id.
    */
   readonly ranges: {
     /** The number of ranges (shards of the tasks) that this node is responsible for scheduling. */
-    readonly owned: number
+    readonly owned: Integer
     /**
      * The number of ranges (shards of the tasks) that this node schedules although its copy may lack recent
      * writes, for example during a network partition.
      */
-    readonly unsure: number
+    readonly unsure: Integer
     /** The number of ranges (shards of the tasks) of which this node stores a copy. */
-    readonly kept: number
+    readonly kept: Integer
     /** The total number of ranges (shards) into which the mesh divides its tasks. */
-    readonly of: number
+    readonly of: Integer
     /**
      * The number of ranges (shards of the tasks) that have fewer reachable, up-to-date copies than
      * `mesh.replicas` requires. A mesh with fewer nodes than that needs one copy per node.
      */
-    readonly belowReplicas: number
+    readonly belowReplicas: Integer
     /** The number of ranges (shards of the tasks) that have too few reachable replicas to confirm a write. */
-    readonly belowQuorum: number
+    readonly belowQuorum: Integer
     /** The number of ranges (shards of the tasks) being copied to or from this node. */
-    readonly copying: number
+    readonly copying: Integer
     /**
      * The number of ranges (shards of the tasks) that a node keeps, because their new replicas have different
      * contents. It is absent if there is no such range.
      */
-    readonly mismatched?: number
+    readonly mismatched?: Integer
   }
   /**
    * The state of the Raft consensus group: the nodes that vote on changes to at-most-once and exactly-once
@@ -615,7 +619,7 @@ export interface MeshView {
     /** On a shared database, the id of the member's process. It stays the same when the role changes. */
     readonly instance?: string
     /** How many times the member has started. */
-    readonly boot: number
+    readonly boot: Integer
     /** `live` if the member is reachable, `away` if it is unreachable, or `gone` after a long absence. */
     readonly state: 'live' | 'away' | 'gone'
     /** True if the member is suspected to have failed. It counts as live until the failure is confirmed. */
@@ -623,14 +627,14 @@ export interface MeshView {
     /** The member's `mesh.zone`. */
     readonly zone: string
     /** The member's `mesh.weight`. */
-    readonly weight: number
+    readonly weight: Integer
     /** The addresses at which the member can be reached. */
     readonly addresses: readonly string[]
     /**
      * How far the member's clock is known to be ahead of this node's clock, in milliseconds. Negative if behind,
      * and null if not measured.
      */
-    readonly skewMs: number | null
+    readonly skewMs: Integer | null
     /** The status that the member reported. Absent if the member did not respond. */
     readonly told?: StoreTold
   }>
@@ -690,15 +694,15 @@ export interface LimitView {
   /** `'tenant'` if the limit applies to each tenant separately. */
   readonly per?: 'tenant'
   /** The maximum number of concurrent runs. */
-  readonly concurrency?: number
+  readonly concurrency?: Integer
   /** The rate limit, such as `'100/m'`. */
   readonly rate?: string
   /** The limit on how many due runs may wait in the handler's queue on each node. */
-  readonly waitingMax?: number
+  readonly waitingMax?: Integer
   /** The number of runs executing under this limit. */
-  readonly running: number
+  readonly running: Integer
   /** The number of runs waiting because of this limit. */
-  readonly waiting: number
+  readonly waiting: Integer
 }
 
 /** A worker process and its handlers. */
@@ -719,14 +723,56 @@ export interface WorkerView {
   /** The names of the worker's handlers, sorted. */
   readonly handlers: readonly string[]
   /** The number of attempts that the worker holds. */
-  readonly running: number
+  readonly running: Integer
+}
+
+/** The numbers of tasks and runs in the status of a node. */
+export interface StatusCounts {
+  /** Counts of the tasks on this node. `queues()` counts the tasks of the whole cluster. */
+  readonly tasks: {
+    /** The number of tasks that are currently loaded in memory. */
+    readonly inMemory: Integer
+    /** The number of tasks that are waiting for an in-memory timer on this node to fire. */
+    readonly armed: Integer
+    /** The number of tasks that have failed permanently (dead letters). */
+    readonly dead: Integer
+  }
+  /** The number of queued and running runs. */
+  readonly runs: {
+    /** The number of runs that are due and waiting to start. */
+    readonly queued: Integer
+    /** The number of runs that are executing now. */
+    readonly running: Integer
+  }
+  /** Counts of tasks and runs on this node since it started. */
+  readonly counters: {
+    /** The number of tasks created since the node started. */
+    readonly created: Integer
+    /** The number of runs that succeeded since the node started. */
+    readonly completed: Integer
+    /** The number of runs that failed permanently or ended with an unknown outcome. */
+    readonly failed: Integer
+    /** The number of failed attempts for which a retry was scheduled. */
+    readonly retried: Integer
+    /** The number of scheduled runs that were dropped because they could not start in time. */
+    readonly missed: Integer
+    /** The number of batches of changes written to the node's write-ahead log. */
+    readonly commits: Integer
+    /** The number of runs that started more than a minute late. */
+    readonly late?: Integer
+    /**
+     * Among the runs that the node dropped because they could not start in time, the longest that any was
+     * overdue, in milliseconds.
+     */
+    readonly missedMs?: number
+  }
 }
 
 /**
  * The status of a node, as returned by `status()`. Nodes that run an older Carillon version may omit optional
  * fields.
  */
-export interface StatusView {
+export interface StatusView extends StatusCounts {
   /** The node's Carillon version. */
   readonly version?: string
   /** The node's `nodeName`. */
@@ -743,11 +789,11 @@ export interface StatusView {
   /** True shortly after a takeover, while `processes` and `mesh.stores` may lack processes that are reconnecting. */
   readonly isReconnecting?: true
   /** On a standby, the counts of the scheduler that it uses. */
-  readonly schedulerCounts?: Pick<StatusView, 'tasks' | 'runs' | 'counters'>
+  readonly schedulerCounts?: StatusCounts
   /** On a shared database, the number of runs that this instance's own handlers are executing. */
-  readonly runningHere?: number
+  readonly runningHere?: Integer
   /** How many times the node has started with its current data directory or database. */
-  readonly boot: number
+  readonly boot: Integer
   /** When the node started, in epoch milliseconds. */
   readonly startedAt: number
   /**
@@ -767,6 +813,7 @@ export interface StatusView {
    */
   readonly ready: boolean
   /** @deprecated Use `ready`. */
+  /** Deprecated alias of ready. */
   readonly takesWork: boolean
   /** The reason why the node is not accepting new tasks. */
   readonly refusal?: string
@@ -782,44 +829,6 @@ export interface StatusView {
    * status, until the node is replaced.
    */
   readonly isStandIn?: true
-  /** Counts of the tasks on this node. `queues()` counts the tasks of the whole cluster. */
-  readonly tasks: {
-    /** The number of tasks that are currently loaded in memory. */
-    readonly inMemory: number
-    /** The number of tasks that are waiting for an in-memory timer on this node to fire. */
-    readonly armed: number
-    /** The number of tasks that have failed permanently (dead letters). */
-    readonly dead: number
-  }
-  /** The number of queued and running runs. */
-  readonly runs: {
-    /** The number of runs that are due and waiting to start. */
-    readonly queued: number
-    /** The number of runs that are executing now. */
-    readonly running: number
-  }
-  /** Counts of tasks and runs on this node since it started. */
-  readonly counters: {
-    /** The number of tasks created since the node started. */
-    readonly created: number
-    /** The number of runs that succeeded since the node started. */
-    readonly completed: number
-    /** The number of runs that failed permanently or ended with an unknown outcome. */
-    readonly failed: number
-    /** The number of failed attempts for which a retry was scheduled. */
-    readonly retried: number
-    /** The number of scheduled runs that were dropped because they could not start in time. */
-    readonly missed: number
-    /** The number of batches of changes written to the node's write-ahead log. */
-    readonly commits: number
-    /** The number of runs that started more than a minute late. */
-    readonly late?: number
-    /**
-     * Among the runs that the node dropped because they could not start in time, the longest that any was
-     * overdue, in milliseconds.
-     */
-    readonly missedMs?: number
-  }
   /**
    * The delay from the scheduled time to the handler start, in milliseconds, for runs since the node started.
    * Rate-limited handlers are excluded.
@@ -833,7 +842,7 @@ export interface StatusView {
     readonly max: number
   }
   /** How many times the scheduler's timer has fired to check for due tasks since the node started. */
-  readonly wakeUps: number
+  readonly wakeUps: Integer
   /** The names of the handlers that are registered with this node, or with a standby's scheduler, sorted. */
   readonly handlers: readonly string[]
   /** The workers of all reachable nodes, sorted by name. */
@@ -860,7 +869,7 @@ export interface StatusView {
     /** The name of the missing handler. */
     readonly name: string
     /** The number of runs that are waiting for the handler. */
-    readonly waiting: number
+    readonly waiting: Integer
   }>
   /** The concurrency, rate and queue limits of handlers, with their usage across the mesh. */
   readonly limits?: readonly LimitView[]
@@ -903,7 +912,7 @@ export interface Reason {
 /** One attempt of a run. */
 export interface AttemptView {
   /** The attempt number, starting at 1. */
-  readonly attempt: number
+  readonly attempt: Integer
   /** The node that executed the attempt. */
   readonly node: string
   /** The worker process that executed the attempt. */

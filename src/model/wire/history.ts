@@ -1,5 +1,6 @@
 /** Types for the run history calls: the query filter, and the data that nodes exchange. */
 
+import type { Integer } from '../../lib/integer.ts'
 import type { RunEnd } from '../task/states.ts'
 import type { AttemptView, RunCount } from '../task/views.ts'
 
@@ -30,8 +31,9 @@ export interface RunFilter {
 export interface MinuteCount {
   /** The start of the minute, in epoch ms. */
   readonly at: number
-  readonly finished: number
-  readonly failed: number
+  readonly finished: Integer
+  /** How many of these runs failed, were missed or have an unknown outcome. */
+  readonly failed: Integer
 }
 
 /** A minute can appear once per node. */

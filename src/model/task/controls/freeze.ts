@@ -3,6 +3,7 @@
  * dashboard share this file, so it must not use Node.js APIs.
  */
 
+import type { Integer } from '../../../lib/integer.ts'
 import { type NamedNode, nodeNamer } from '../../../lib/text.ts'
 
 /** A freeze: a period in which no node of the mesh starts new runs. */
@@ -32,7 +33,7 @@ export interface FreezeProgress {
    */
   readonly isStill: boolean
   /** The number of attempts that are still running. */
-  readonly running: number
+  readonly running: Integer
   /** The ids of some of the runs that are still running. */
   readonly runs: readonly string[]
   /**

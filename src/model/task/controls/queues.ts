@@ -1,5 +1,6 @@
 /** The result of `queues()`. A queue is the set of one handler's unfinished and dead tasks. */
 
+import type { Integer } from '../../../lib/integer.ts'
 import type { QueuePause } from './queue-controls.ts'
 
 /** All values of {@link QueueState}. The stored counts depend on this order. */
@@ -18,19 +19,19 @@ export type QueueState = (typeof QUEUE_STATES)[number]
 /** The number of tasks in each state. If a recurring task has several queued or running runs, each of those runs counts. */
 export interface QueueCounts {
   /** The number of tasks that wait for their scheduled time or their dependencies. */
-  readonly scheduled: number
+  readonly scheduled: Integer
   /** The number of tasks that are due and have not started. This includes due retries and workflows that can resume. */
-  readonly queued: number
+  readonly queued: Integer
   /** The number of tasks that have an attempt at a worker. */
-  readonly running: number
+  readonly running: Integer
   /** The number of tasks that wait for the delay after a failed attempt to end. */
-  readonly retrying: number
+  readonly retrying: Integer
   /** The number of workflows that sleep, or wait for a message or child tasks. */
-  readonly sleeping: number
+  readonly sleeping: Integer
   /** The number of tasks that were paused with `pause()`. The due tasks of a paused queue count as `queued`. */
-  readonly paused: number
+  readonly paused: Integer
   /** The number of tasks that have failed permanently (dead letters). */
-  readonly dead: number
+  readonly dead: Integer
 }
 
 /** The counts, the age and the rates of one handler's tasks. */
@@ -41,7 +42,7 @@ export interface QueueFigures extends QueueCounts {
    * How much `queued` and `running` together exceed the number of tasks, because recurring tasks have several runs.
    * Absent if 0.
    */
-  readonly extraRuns?: number | undefined
+  readonly extraRuns?: Integer | undefined
   /** How long the oldest queued task has been due, in milliseconds. `null` if no task is queued. */
   readonly oldestQueuedMs: number | null
   /** How many runs became due per second during the last minute. A retry counts again. */
@@ -57,7 +58,7 @@ export interface QueueView extends QueueFigures {
   /** The `pauseQueue()` calls that are in force, for the whole handler or for single tenants. */
   readonly pauses: readonly QueuePause[]
   /** The handler's cluster-wide concurrency limit, including a change by `setLimit()`. `null` if it has none. */
-  readonly concurrency: number | null
+  readonly concurrency: Integer | null
   /** A human-readable reason if a rate limit error or the circuit breaker has stopped the handler, or else `null`. */
   readonly blockedReason: string | null
   /** True if the figures may be incomplete, for example because a node is unreachable. */

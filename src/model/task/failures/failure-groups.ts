@@ -1,19 +1,26 @@
 /** Adds up failed runs by error, because thousands of failures usually have only a few causes. Browsers load this file too. */
 
+import type { Integer } from '../../../lib/integer.ts'
+
 /** The runs of one handler that failed with the same error. */
 export interface FailureGroup {
+  /** Identifies this group of errors. */
   readonly id: string
+  /** The handler name. */
   readonly name: string
   /** The error, with a pattern as its message. */
   readonly error: {
     readonly name: string
+    /** The error message with numbers and ids removed. */
     readonly message: string
     readonly code?: string | undefined
   } & ErrorStatus
   /** The original message of the latest failure. */
   readonly message?: string | undefined
-  readonly count: number
+  readonly count: Integer
+  /** Time of the first failure, in epoch milliseconds. */
   readonly firstAt: number
+  /** Time of the latest failure, in epoch milliseconds. */
   readonly lastAt: number
   /** The IDs of a few affected tasks. */
   readonly tasks: readonly string[]
@@ -22,14 +29,17 @@ export interface FailureGroup {
 /** The numbers that identify the cause of an error. All other numbers are ignored in grouping. */
 export interface ErrorStatus {
   /** Usually an HTTP status. */
-  readonly status?: number | undefined
-  readonly exitCode?: number | undefined
+  readonly status?: Integer | undefined
+  /** The exit code in the error message. */
+  readonly exitCode?: Integer | undefined
 }
 
 /** One part of the failures. The parts do not overlap, so their counts can be added. */
 export interface Failures {
   readonly failures: readonly FailureGroup[]
+  /** False if the scan stopped at its limit. */
   readonly isWhole: boolean
+  /** If the scan stopped, the cursor that counts the remaining runs. */
   readonly after?: string | undefined
 }
 

@@ -3,6 +3,8 @@
  * mesh (model/wire/settings.ts), and every node evaluates them (engine/alerts/notifier.ts).
  */
 
+import type { Integer } from '../../../lib/integer.ts'
+
 /**
  * The kinds of incident that an alert can report.
  *
@@ -55,7 +57,7 @@ export interface Alert {
    */
   readonly neverRanMs: number
   /** The alert fires when the number of permanently failed tasks grows by this much (a `dead` incident). */
-  readonly dead: number
+  readonly dead: Integer
   /** The alert fires when a node's clock is off by this many milliseconds (a `clock` incident). */
   readonly skewMs: number
   /** The alert fires when a node has fewer than this many bytes of free storage (a `disk` incident). */

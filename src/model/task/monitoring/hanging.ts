@@ -5,6 +5,7 @@
  * later occurrences. A first run has no history to compare with, so fixed thresholds apply.
  */
 
+import type { Integer } from '../../../lib/integer.ts'
 import { formatRoughDuration } from '../schedule/duration.ts'
 
 /**
@@ -23,7 +24,7 @@ export interface HangingRun {
   /** True if the hung runs belong to one recurring task, and false if they belong to one-off tasks. */
   readonly recurring: boolean
   /** The number of hung runs. */
-  readonly count: number
+  readonly count: Integer
   /** When the oldest of the hung runs started, in epoch milliseconds. */
   readonly startedAt: number
   /** The usual duration of a run, in milliseconds. Absent if no run has finished yet. */
@@ -34,7 +35,7 @@ export interface HangingRun {
    * How many later runs of the recurring task were skipped or are waiting because this run has not finished.
    * For a long backlog, the true number may be higher.
    */
-  readonly behind: number
+  readonly behind: Integer
   /** The node that executes the run. */
   readonly node?: string
   /** The worker process that executes the run. */

@@ -1,5 +1,6 @@
 /** The result of `forecast()`, and its description for `explain` and the dashboard. */
 
+import type { Integer } from '../../../lib/integer.ts'
 import { formatRoughDuration } from '../schedule/duration.ts'
 import type { Reason } from '../views.ts'
 
@@ -15,7 +16,7 @@ export interface RunForecast {
    * The run's place in the expected start order of its handler's queued runs, across all nodes. The next run to start
    * has position 1. Null if the run is not queued.
    */
-  readonly position: number | null
+  readonly position: Integer | null
   /** The estimated start, or the actual start of a running run. Null if no estimate is possible. */
   readonly startsAt: number | null
   /** The estimated end, based on the duration of recent runs. Null if no estimate is possible. */
