@@ -79,6 +79,8 @@ async function writeModules(
   const bundle = await rolldown({
     input: Object.fromEntries(entries.map(name => [entryPathOf(name), join(root, `${name}.ts`)])),
     platform: 'node',
+    // A CommonJS module needs rolldown's runtime, which needs Node.js. `carillon/http` must also run in browsers.
+    resolve: { alias: { 'fastest-levenshtein': 'fastest-levenshtein/esm/mod.js' } },
     // Bundle a peer dependency when a library imports it. The metrics serializer needs one even if the user has not
     // installed it.
     external: (id, importer) =>

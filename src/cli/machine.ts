@@ -2,8 +2,7 @@
 
 import { realpathSync } from 'node:fs'
 import { isProcessAlive } from '../adapters/system/process-identity.ts'
-import { isCarillonError } from '../errors.ts'
-import { checkZone } from '../model/task/schedule/zone.ts'
+import { isZone } from '../model/task/schedule/zone.ts'
 import { EXIT } from './arguments.ts'
 import type { CliEnvironment } from './context.ts'
 import type { NodeConnector } from './remote.ts'
@@ -70,16 +69,6 @@ function zoneOfFile(path: string): string | undefined {
     return /\/zoneinfo[^/]*\/(?:posix\/|right\/)?(.+)$/.exec(realpathSync(path))?.[1]
   } catch {
     return undefined
-  }
-}
-
-function isZone(name: string): boolean {
-  try {
-    checkZone(name)
-    return true
-  } catch (error) {
-    if (isCarillonError(error, 'INVALID')) return false
-    throw error
   }
 }
 

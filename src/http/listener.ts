@@ -2,11 +2,11 @@
 
 import { unwatchFile, watchFile } from 'node:fs'
 import { readFile } from 'node:fs/promises'
-import { createServer, type RequestListener, type Server } from 'node:http'
+import { createServer, type RequestListener } from 'node:http'
 import { createServer as createTlsServer } from 'node:https'
 import { createSecureContext } from 'node:tls'
 import type { Endpoint } from '../adapters/network/addresses.ts'
-import { addressText, CONNECTION_TIMEOUTS, limitConnections, urlOf } from '../adapters/system/http-server.ts'
+import { CONNECTION_TIMEOUTS, limitConnections, listen, urlOf } from '../adapters/system/http-server.ts'
 import { setTimer } from '../adapters/system/native-time.ts'
 import type { TlsFiles } from '../api/contracts/server.ts'
 import { CarillonError } from '../errors.ts'
@@ -49,7 +49,7 @@ export async function listenAt(
   // Event streams have their own quota, because they are long-lived and must not crowd out other requests.
   server.maxConnections = CONNECTIONS_MAX + STREAMS_MAX
   const endIdle = limitConnections(server, CONNECTIONS_MAX, streams)
-  await listen(server, address)
+  await listen(server, address, 'The HTTP API', ' (`carillon up --http 0` picks a free port)')
   const stopWatching = tls && secure && watchFiles(tls, files => secure.setSecureContext(files))
   return {
     url: urlOf(server, address.host, secure === undefined ? 'http' : 'https'),
@@ -62,37 +62,6 @@ export async function listenAt(
       forceClose.cancel()
     },
   }
-}
-
-const LISTEN_ERROR_TEXT: Readonly<Record<string, string>> = {
-  EADDRINUSE:
-    'the port is already in use. Stop the other process, or choose another port (`carillon up --http 0` picks a free port).',
-  EACCES: 'permission denied. Choose a port of 1024 or higher.',
-  EADDRNOTAVAIL: 'the address does not belong to this machine. Use a local address, such as 127.0.0.1.',
-  ENOTFOUND: 'the host name was not found. Use a local address, such as 127.0.0.1.',
-}
-
-function listen(server: Server, { host, port }: Endpoint): Promise<void> {
-  return new Promise((resolve, reject) => {
-    const failed = (error: NodeJS.ErrnoException): void => {
-      const why = LISTEN_ERROR_TEXT[error.code ?? ''] ?? error.message
-      reject(
-        new CarillonError(
-          'LISTEN_FAILED',
-          `The HTTP API cannot listen on ${addressText(host, port)}: ${why}`,
-          {
-            cause: error,
-          },
-        ),
-      )
-    }
-    server.once('error', failed)
-    // Without `exclusive`, node:cluster would share the port and route requests to any of its processes.
-    server.listen({ port, host, exclusive: true }, () => {
-      server.off('error', failed)
-      resolve()
-    })
-  })
 }
 
 // --- TLS reloading. The certificate and key are reloaded when their files change. A renewal writes the files one at a

@@ -21,8 +21,8 @@ export function truncateMiddle(text: string, bytesMax: number): string {
   return cut
 }
 
-export function jsonByteLength(text: string): number {
-  return new TextEncoder().encode(JSON.stringify(text)).length
+export function jsonByteLength(value: unknown): number {
+  return new TextEncoder().encode(JSON.stringify(value)).length
 }
 
 /**

@@ -103,6 +103,18 @@ describe('an esbuild bundle', () => {
       )
     })
 
+  test('of the HTTP client needs no Node.js module, so it runs in browsers', async () => {
+    await writeFile(join(tools, 'browser.mjs'), "export { createHttpClient } from 'carillon/http'")
+    const code = await outputOf(tools, [
+      'esbuild',
+      'browser.mjs',
+      '--bundle',
+      '--platform=browser',
+      '--format=esm',
+    ])
+    expect(code).toContain('function createHttpClient(')
+  })
+
   test('prefers a database driver that is installed beside it', async () => {
     const folder = await bundle('bundle.cjs')
     await mkdir(join(folder, 'node_modules'))

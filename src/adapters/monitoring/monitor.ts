@@ -10,7 +10,7 @@
  */
 
 import { timingSafeEqual } from 'node:crypto'
-import type { IncomingMessage, Server, ServerResponse } from 'node:http'
+import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Engine } from '../../engine/engine.ts'
 import type { Metric } from '../../engine/node-metrics.ts'
 import { CarillonError } from '../../errors.ts'
@@ -18,10 +18,10 @@ import type { Store } from '../../ports/store.ts'
 import { portOfSlot } from '../stores/slots.ts'
 import { accessToken, generateToken } from '../system/api-files.ts'
 import {
-  addressText,
   bearerToken,
   CONNECTION_TIMEOUTS,
   limitConnections,
+  listen,
   tokenDigest,
   urlOf,
 } from '../system/http-server.ts'
@@ -181,7 +181,9 @@ export async function startMonitor(host: MonitorHost, options: MonitorOptions): 
     },
   )
   limitConnections(server, CONNECTIONS_MAX)
-  await listen(server, options)
+  await listen(server, options, 'The server for metrics and health checks')
+  // A failure to accept a connection must not stop the engine's thread.
+  server.on('error', () => undefined)
   return urlOf(server, options.host)
 }
 
@@ -238,24 +240,4 @@ function send(
     ...headers,
   })
   response.end(method === 'HEAD' ? undefined : body)
-}
-
-const LISTEN_ERROR_HINTS: Readonly<Record<string, string>> = {
-  EADDRINUSE: 'the port is in use. Stop the other process, or choose another port',
-  EACCES: 'permission denied. Choose a port of 1024 or more',
-  EADDRNOTAVAIL:
-    'the address does not belong to this machine. Use a local address such as 127.0.0.1 or 0.0.0.0',
-  ENOTFOUND: 'the host name cannot be resolved. Use a local address such as 127.0.0.1 or 0.0.0.0',
-}
-
-function listen(server: Server, { host, port }: MonitorOptions): Promise<void> {
-  return new Promise((resolve, reject) => {
-    server.once('error', (error: NodeJS.ErrnoException) => {
-      const why = LISTEN_ERROR_HINTS[error.code ?? ''] ?? error.message
-      const message = `Cannot listen on ${addressText(host, port)} for metrics and health checks: ${why}.`
-      reject(new CarillonError('LISTEN_FAILED', message, { cause: error }))
-    })
-    // Without `exclusive`, node:cluster would share the port among its workers.
-    server.listen({ port, host, exclusive: true }, resolve)
-  })
 }

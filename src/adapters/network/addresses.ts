@@ -85,6 +85,13 @@ export function endpointText({ host, port }: Endpoint): string {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 }
 
+/** Returns the address with the port of a slot. `field` names the address in errors. */
+export function addressOfSlot(field: string, address: string | undefined, slot = 1): string | undefined {
+  if (address === undefined) return undefined
+  const { host, port } = parseAddress(address, field)
+  return endpointText({ host, port: portOfSlot(port, slot) })
+}
+
 export function isMdns(address: string): boolean {
   return address === MDNS
 }

@@ -6,8 +6,11 @@
  */
 
 import { createHash } from 'node:crypto'
+import { once } from 'node:events'
 import type { Server, ServerOptions } from 'node:http'
-import { type AddressInfo, isIPv6, type Socket } from 'node:net'
+import type { AddressInfo, Socket } from 'node:net'
+import { CarillonError } from '../../errors.ts'
+import { type Endpoint, endpointText } from '../network/addresses.ts'
 
 /** Extracts the bearer token from an `Authorization` header. */
 export function bearerToken(header: string | undefined): string | undefined {
@@ -24,11 +27,36 @@ export function urlOf(server: Server, host: string, scheme: 'http' | 'https' = '
   const { port } = server.address() as AddressInfo
   // Clients cannot connect to a wildcard address, so use loopback.
   const callable = host === '0.0.0.0' ? '127.0.0.1' : host === '::' ? '::1' : host
-  return `${scheme}://${addressText(callable, port)}`
+  return `${scheme}://${endpointText({ host: callable, port })}`
 }
 
-export function addressText(host: string, port: number): string {
-  return `${isIPv6(host) ? `[${host}]` : host}:${port}`
+const LISTEN_ERROR_HINTS: Readonly<Record<string, string>> = {
+  EACCES: 'permission denied. Choose a port of 1024 or higher',
+  EADDRINUSE: 'the port is already in use. Stop the other process, or choose another port',
+  EADDRNOTAVAIL: 'the address does not belong to this machine. Use a local address, such as 127.0.0.1',
+  ENOTFOUND: 'the host name was not found. Use a local address, such as 127.0.0.1',
+}
+
+/** Rejects with LISTEN_FAILED. `what` names the server in the error, and `portHint` follows the advice for a used port. */
+export async function listen(
+  server: Server,
+  { host, port }: Endpoint,
+  what: string,
+  portHint = '',
+): Promise<void> {
+  // Without `exclusive`, node:cluster would share the port and route requests to any of its processes.
+  await once(server.listen({ port, host, exclusive: true }), 'listening').catch(
+    (cause: NodeJS.ErrnoException) => {
+      const why =
+        (LISTEN_ERROR_HINTS[cause.code ?? ''] ?? cause.message) +
+        (cause.code === 'EADDRINUSE' ? portHint : '')
+      throw new CarillonError(
+        'LISTEN_FAILED',
+        `${what} cannot listen on ${endpointText({ host, port })}: ${why}.`,
+        { cause },
+      )
+    },
+  )
 }
 
 /** The idle timeout, which exceeds the usual load balancer default of 60 s or less. */

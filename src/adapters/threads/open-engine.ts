@@ -5,12 +5,11 @@ import { Engine } from '../../engine/engine.ts'
 import { RUN_HISTORY_DEFAULTS } from '../../engine/store/history/options.ts'
 import { needsNewNodeKey } from '../../engine/store/meta.ts'
 import { readMeshId } from '../../protocols/membership/persistence.ts'
-import { DATABASE, endpointText, parseAddress } from '../network/addresses.ts'
+import { addressOfSlot, DATABASE } from '../network/addresses.ts'
 import { DatabaseCredentials, FileCredentials } from '../network/credentials.ts'
 import { type NetworkStorage, type OpenedNetwork, openNetwork } from '../network/open-network.ts'
 import { databaseName } from '../stores/databases/database-server.ts'
 import type { OpenStore } from '../stores/open-store.ts'
-import { portOfSlot } from '../stores/slots.ts'
 import { memoryBudget } from '../system/memory-budget.ts'
 import type { SystemClock } from '../system/system-clock.ts'
 import { SystemRandom } from '../system/system-random.ts'
@@ -170,12 +169,6 @@ function withSlotPorts(mesh: MeshSettings, slot: number | undefined): MeshSettin
     listen: addressOfSlot('listen', listen, slot),
     advertise: addressOfSlot('advertise', advertise, slot),
   }
-}
-
-function addressOfSlot(field: string, address: string | undefined, slot: number): string | undefined {
-  if (address === undefined) return undefined
-  const { host, port } = parseAddress(address, field)
-  return endpointText({ host, port: portOfSlot(port, slot) })
 }
 
 function buildEngineOptions(

@@ -1,7 +1,6 @@
 /** Derives the mesh options of `carillon up` from flags and the environment, and waits for the mesh to become ready. */
 
-import { DATABASE, endpointText, isLocal, LOOPBACK, parseAddress } from '../../adapters/network/addresses.ts'
-import { portOfSlot } from '../../adapters/stores/slots.ts'
+import { addressOfSlot, DATABASE, isLocal, LOOPBACK, parseAddress } from '../../adapters/network/addresses.ts'
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
 import { withMeshSecret } from '../../api/options/environment.ts'
 import type { CreateNodeOptions } from '../../api/options/options.ts'
@@ -54,7 +53,7 @@ export function isLocalOnly(join: readonly string[] = []): boolean {
 /** Describes the node and its address. */
 export function nodeText({ address, slot }: Pick<Node, 'address' | 'slot'>, advertise?: string): string {
   if (address === undefined) return 'one node'
-  return `a node of a mesh, at ${addressForSlot(advertise, slot) ?? address}${slot === undefined ? '' : `, in slot ${slot}`}`
+  return `a node of a mesh, at ${addressOfSlot('advertise', advertise, slot) ?? address}${slot === undefined ? '' : `, in slot ${slot}`}`
 }
 
 /** Returns a notice if the node listens on a different port than requested. */
@@ -62,17 +61,11 @@ export function portFallbackNotice(
   { address, slot }: Pick<Node, 'address' | 'slot'>,
   { listen, join }: Pick<CreateNodeOptions<Handlers>, 'listen' | 'join'>,
 ): string | undefined {
-  const wanted = addressForSlot(listen ?? (isLocalOnly(join) ? LOOPBACK : undefined), slot)
+  const wanted = addressOfSlot('listen', listen ?? (isLocalOnly(join) ? LOOPBACK : undefined), slot)
   if (wanted === undefined || address === undefined || listen === DATABASE) return undefined
   const [from, to] = [parseAddress(wanted, 'listen').port, parseAddress(address, 'address').port]
   if (from === 0 || from === to) return undefined
   return `port ${from} is taken by another process, so this node listens on port ${to}. Use --listen HOST:PORT to choose a port`
-}
-
-function addressForSlot(address: string | undefined, slot = 1): string | undefined {
-  if (address === undefined) return undefined
-  const { host, port } = parseAddress(address, 'listen')
-  return endpointText({ host, port: portOfSlot(port, slot) })
 }
 
 /** The log explains the wait for the mesh once it has lasted this long. */

@@ -394,7 +394,7 @@ function runOf(record: TaskRecord, { instant, attempt }: Run): RunEventFields {
   return { ...taskOf(record), run, scheduledAt: instant, attempt }
 }
 
-function finiteOrNull(instant: number): number | null {
+export function finiteOrNull(instant: number): number | null {
   return Number.isFinite(instant) ? instant : null
 }
 

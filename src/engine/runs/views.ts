@@ -37,6 +37,7 @@ import {
 import type { Steps } from '../../model/task/steps/steps.ts'
 import { isTaskFinished } from '../../model/task/transitions.ts'
 import type { HoldView, RunView, StepView, TaskView } from '../../model/task/views.ts'
+import { finiteOrNull } from '../events/publisher.ts'
 import type { RunNotes } from '../store/history/attempt-notes.ts'
 import type { EndedRun } from '../store/history/ended-run.ts'
 import type { HistoryRun } from '../store/history/history-format.ts'
@@ -287,10 +288,6 @@ function childrenView(entry: StepEntry, steps: Steps): StepView['tasks'] & objec
   for (let i = 1; i <= count && open.length < CHILDREN_SHOWN_MAX; i++)
     if (steps.get('child', `${entry.key}/${i}`) === undefined) open.push(wanted.again?.[i] ?? `${prefix}${i}`)
   return { count, ...steps.childOutcomeCounts(entry.key), open }
-}
-
-function finiteOrNull(instant: number): number | null {
-  return Number.isFinite(instant) ? instant : null
 }
 
 /** Returns the `code` field of a stored error. */

@@ -2,6 +2,7 @@
 
 import { IdMap } from '../../lib/collections/id-map.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
+import { isFailed } from '../../model/task/states.ts'
 
 export class LiveRecords<R extends Run> {
   readonly #all = new IdMap<TaskRecord<R>>()
@@ -50,9 +51,5 @@ export class LiveRecords<R extends Run> {
 }
 
 function isRecurringOrFailed({ definition, runs }: TaskRecord): boolean {
-  return definition.recurring || runs.some(hasFailed)
-}
-
-function hasFailed({ state }: Run): boolean {
-  return state === 'failed' || state === 'unknown'
+  return definition.recurring || runs.some(isFailed)
 }

@@ -38,6 +38,14 @@ export function databaseName(url: string): string {
   return `${scheme}//${username === '' ? '' : `${username}@`}${host}${redact(pathname)}${query}`
 }
 
+/** Returns a handler for the failed import of a driver. `user` names what needs the driver, such as 'MongoDB storage'. */
+export function missingDriver(name: string, user: string): (cause: unknown) => never {
+  return cause => {
+    const message = `${user} needs the package ${name}. Install it with: ${installCommand(name)}`
+    throw new CarillonError('UNSUPPORTED', message, { cause })
+  }
+}
+
 /**
  * Returns the npm command that installs a missing driver where the file at `path` can import it. Carillon counts as
  * globally installed if it is in PREFIX/lib/node_modules (PREFIX/node_modules on Windows) with no package.json above.

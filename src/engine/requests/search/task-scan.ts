@@ -8,6 +8,7 @@
 
 import { CarillonError } from '../../../errors.ts'
 import { Heap } from '../../../lib/collections/heap.ts'
+import { partitionPoint } from '../../../lib/collections/partition-point.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import type { Ownership } from '../../runs/ownership.ts'
@@ -87,12 +88,10 @@ export class TaskScan {
 
   /** Returns up to `count` matches that follow the position. The scan must be complete. */
   matchesAfter(position: SearchPosition, count: number): SearchPosition[] {
-    let from = 0
-    for (let to = this.#sorted.length; from < to; ) {
-      const middle = (from + to) >>> 1
-      if (newestFirst(this.#sorted[middle] as SearchPosition, position) <= 0) from = middle + 1
-      else to = middle
-    }
+    const from = partitionPoint(
+      this.#sorted.length,
+      i => newestFirst(this.#sorted[i] as SearchPosition, position) <= 0,
+    )
     return this.#sorted.slice(from, from + count)
   }
 

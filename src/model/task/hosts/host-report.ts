@@ -1,6 +1,7 @@
 /** The outcome per host of a run with the `on` option. It is the result of a completed run, and part of a failed run's error. */
 
 import { isObject } from '../../../lib/json.ts'
+import { jsonByteLength } from '../../../lib/text.ts'
 
 /** The outcome of one run on one host. */
 export interface HostResult {
@@ -39,9 +40,9 @@ export function buildHostReport(
   const sorted = STATE_ORDER.flatMap(state =>
     results.filter(each => each.state === state).sort((a, b) => (a.host < b.host ? -1 : 1)),
   )
-  let bytesLeft = bytesMax - jsonBytes({ hosts: [], label, omittedHosts: results.length })
+  let bytesLeft = bytesMax - jsonByteLength({ hosts: [], label, omittedHosts: results.length })
   const fits = (value: unknown): boolean => {
-    const bytes = jsonBytes(value) + 1
+    const bytes = jsonByteLength(value) + 1
     if (bytes > bytesLeft) return false
     bytesLeft -= bytes
     return true
@@ -97,8 +98,4 @@ function isHostResult(value: unknown): boolean {
     STATE_ORDER.includes(value.state as HostResult['state']) &&
     (typeof value.task === 'string' || typeof value.absentSince === 'number')
   )
-}
-
-function jsonBytes(value: unknown): number {
-  return new TextEncoder().encode(JSON.stringify(value)).length
 }

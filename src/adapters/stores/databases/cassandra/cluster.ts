@@ -8,7 +8,7 @@
 import type { auth, Client, ClientOptions, QueryOptions } from 'cassandra-driver'
 import { CarillonError } from '../../../../errors.ts'
 import { Deque } from '../../../../lib/collections/deque.ts'
-import { DatabaseConfigError, DatabaseTimeoutError, installCommand } from '../database-server.ts'
+import { DatabaseConfigError, DatabaseTimeoutError, missingDriver } from '../database-server.ts'
 import { storageName } from '../namespace.ts'
 import { missingUserError, type PasswordSource } from '../password.ts'
 import type { CassandraUrl } from './url.ts'
@@ -312,10 +312,6 @@ function parameterOf(value: CqlValue): unknown {
 }
 
 async function cassandraDriver(): Promise<Driver> {
-  try {
-    return (await import('cassandra-driver')).default
-  } catch (cause) {
-    const message = `Cassandra storage needs the package cassandra-driver. Install it with: ${installCommand('cassandra-driver')}`
-    throw new CarillonError('UNSUPPORTED', message, { cause })
-  }
+  return (await import('cassandra-driver').catch(missingDriver('cassandra-driver', 'Cassandra storage')))
+    .default
 }

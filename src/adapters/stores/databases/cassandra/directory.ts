@@ -6,6 +6,7 @@
  * directory has no tombstones.
  */
 
+import { partitionPoint } from '../../../../lib/collections/partition-point.ts'
 import type { KeyRange, StoreOp } from '../../../../ports/store.ts'
 import type { Entry } from '../database-store.ts'
 
@@ -111,13 +112,10 @@ export class Directory {
 
   /** Returns the index of the first bucket that starts after the key. */
   #upperBound(key: Uint8Array): number {
-    let [low, high] = [0, this.#buckets.length]
-    while (low < high) {
-      const middle = (low + high) >> 1
-      if (Buffer.compare((this.#buckets[middle] as Bucket).from, key) <= 0) low = middle + 1
-      else high = middle
-    }
-    return low
+    return partitionPoint(
+      this.#buckets.length,
+      i => Buffer.compare((this.#buckets[i] as Bucket).from, key) <= 0,
+    )
   }
 }
 

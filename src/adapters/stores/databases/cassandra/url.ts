@@ -5,8 +5,8 @@
 
 import { readFileSync } from 'node:fs'
 import type { ConnectionOptions } from 'node:tls'
-import { CarillonError } from '../../../../errors.ts'
 import { splitNamespace } from '../namespace.ts'
+import { invalidStore, parseServer, parseUser } from '../store-url.ts'
 
 export interface CassandraUrl {
   /** The database name for error messages. */
@@ -27,7 +27,6 @@ export interface CassandraUrl {
 
 const PORT = 9042
 const URL_PATTERN = /^cassandra:\/\/(?:([^:@/?#]*)(?::([^/?#]*))?@)?([^@/?#]+)\/(\w{1,48})(?:\?([^#@]*))?$/i
-const HOST_PATTERN = /^(?:[\w.-]+|\[[\da-f:.]+\])(?::(\d{1,5}))?$/i
 const TLS_OPTION_BY_PARAMETER = { sslrootcert: 'ca', sslcert: 'cert', sslkey: 'key' } as const
 const PARAMETERS = [
   'datacenter',
@@ -42,30 +41,25 @@ export function parseCassandraUrl(storeUrl: string): CassandraUrl {
   const { url, namespace } = splitNamespace(storeUrl)
   const [, user, password = '', list = '', keyspace, query] = URL_PATTERN.exec(url) ?? []
   const hosts = list.split(',')
-  const ports = hosts.map(host => Number(HOST_PATTERN.exec(host)?.[1] ?? PORT))
-  if (
-    keyspace === undefined ||
-    !hosts.every(host => HOST_PATTERN.test(host)) ||
-    ports.some(port => port < 1 || port > 65_535)
-  )
-    throw invalid(
+  const [first, ...others] = hosts.map(host => parseServer(host, PORT))
+  if (keyspace === undefined || first === undefined || others.includes(undefined))
+    throw invalidStore(
       'expected a Cassandra URL such as cassandra://user:password@host:9042,other-host/keyspace. In a password, encode /, ? and # as %2F, %3F and %23',
     )
   const parameters = new URLSearchParams(query)
   for (const name of parameters.keys())
     if (!PARAMETERS.includes(name))
-      throw invalid(
+      throw invalidStore(
         `the Cassandra URL has the unknown parameter '${name}'. Valid parameters: ${PARAMETERS.join(', ')}`,
       )
+  const login = user ? parseUser(`${user}:${password}`) : undefined
   return {
     name: `cassandra://${user ? `${user}@` : ''}${list}/${keyspace}${namespace === undefined ? '' : `?namespace=${namespace}`}`,
     hosts,
-    port: ports[0] as number,
+    port: first.port,
     keyspace,
     namespace,
-    credentials: user
-      ? { username: decodeCredential(user), password: decodeCredential(password) }
-      : undefined,
+    credentials: login && { username: login.name, password: login.password },
     datacenter: parameters.get('datacenter') || undefined,
     isLocal: readEnumParameter(parameters, 'consistency', ['local_quorum', 'quorum']) !== 'quorum',
     tls: tlsOf(parameters),
@@ -77,7 +71,7 @@ function tlsOf(parameters: URLSearchParams): ConnectionOptions | undefined {
   const mode = readEnumParameter(parameters, 'sslmode', ['verify-full', 'verify-ca'])
   if (mode === undefined && files.length === 0) return undefined
   if (mode === 'verify-ca' && !parameters.has('sslrootcert'))
-    throw invalid(
+    throw invalidStore(
       'sslmode=verify-ca needs sslrootcert. Without it, any certificate from a public authority would be accepted',
     )
   // Verify the server's certificate. By default, the driver would accept any certificate.
@@ -88,7 +82,7 @@ function tlsOf(parameters: URLSearchParams): ConnectionOptions | undefined {
       tls[option] = readFileSync(parameters.get(name) as string, 'utf8')
     } catch (cause) {
       // Do not quote the value, which may be a private key that was passed instead of a path.
-      throw invalid(`cannot read the ${name} file: ${(cause as { code?: string }).code}`)
+      throw invalidStore(`cannot read the ${name} file: ${(cause as { code?: string }).code}`)
     }
   }
   return tls
@@ -101,17 +95,5 @@ function readEnumParameter(
 ): string | undefined {
   const value = parameters.get(name)?.toLowerCase()
   if (value === undefined || values.includes(value)) return value
-  throw invalid(`${name} in a Cassandra URL must be ${values.join(' or ')}`)
-}
-
-function decodeCredential(text: string): string {
-  try {
-    return decodeURIComponent(text)
-  } catch {
-    throw invalid('encode % as %25 in the user name and password of the URL')
-  }
-}
-
-function invalid(why: string): CarillonError {
-  return new CarillonError('INVALID', `store: ${why}.`, { field: 'store' })
+  throw invalidStore(`${name} in a Cassandra URL must be ${values.join(' or ')}`)
 }

@@ -4,9 +4,9 @@
  */
 
 import { readFileSync } from 'node:fs'
-import { CarillonError } from '../../../../errors.ts'
 import { databaseName } from '../database-server.ts'
 import { splitNamespace } from '../namespace.ts'
+import { invalidStore, parseUser, type User } from '../store-url.ts'
 
 export interface Tls {
   readonly ca?: Buffer
@@ -21,7 +21,7 @@ export interface Address {
   readonly origins: readonly string[]
   /** The prefix of all keys. It begins and ends with a slash. */
   readonly prefix: string
-  readonly user: { readonly name: string; readonly password: string } | undefined
+  readonly user: User | undefined
   /** Rereads the TLS files on each call, so that rotated certificates take effect. */
   readonly tls: () => Tls
 }
@@ -47,48 +47,36 @@ export function parseEtcdUrl(storeUrl: string): Address {
     const [, name, port = PORT] = /^([\w.-]+|\[[\d:.a-f]+\])(?::(\d+))?$/i.exec(host) ?? []
     const origin = `${secure === undefined ? 'http' : 'https'}://${name}:${port}`
     if (name !== undefined && URL.canParse(origin)) return origin
-    throw invalid(
+    throw invalidStore(
       'expected an etcd URL such as etcd://user:password@one:2379,two:2379/prefix. In a password, encode / ? # as %2F %3F %23',
     )
   })
   const name = databaseName(storeUrl)
   const prefix = `${path.replace(/\/+$/, '') || PREFIX}/${namespace === undefined ? '' : `${namespace}/`}`
   if (!/^[\w./-]+$/.test(prefix) || prefix.length > PREFIX_LENGTH_MAX)
-    throw invalid(
+    throw invalidStore(
       `the key prefix of ${name} must consist of at most ${PREFIX_LENGTH_MAX} letters, digits or _ . / - characters`,
     )
   const files = new URLSearchParams(query)
   if ([...files.keys()].some(parameter => !TLS_OPTION_BY_PARAMETER.has(parameter)))
-    throw invalid(
+    throw invalidStore(
       `${name} has an unknown parameter. Valid parameters: ${[...TLS_OPTION_BY_PARAMETER.keys()].join(', ')}, namespace`,
     )
   if (files.size > 0 && secure === undefined)
-    throw invalid(`${name} has TLS parameters but does not use TLS. Start the URL with etcds://`)
-  if (files.has('cert') !== files.has('key')) throw invalid(`${name} needs both cert and key, or neither`)
+    throw invalidStore(`${name} has TLS parameters but does not use TLS. Start the URL with etcds://`)
+  if (files.has('cert') !== files.has('key'))
+    throw invalidStore(`${name} needs both cert and key, or neither`)
   const read = (parameter: string, file: string): Buffer => {
     try {
       return readFileSync(file)
     } catch (error) {
       // Do not quote the value, which may be a private key that was passed instead of a path.
-      throw invalid(`cannot read the ${parameter} file of ${name}: ${(error as { code?: string }).code}`)
+      throw invalidStore(`cannot read the ${parameter} file of ${name}: ${(error as { code?: string }).code}`)
     }
   }
   const tls = (): Tls =>
     Object.fromEntries(
       [...files].map(([parameter, file]) => [TLS_OPTION_BY_PARAMETER.get(parameter), read(parameter, file)]),
     )
-  return { name, origins, prefix, user: userInfo === undefined ? undefined : parseUserInfo(userInfo), tls }
-}
-
-function parseUserInfo(text: string): Address['user'] {
-  try {
-    const [name = '', ...rest] = text.split(':').map(decodeURIComponent)
-    return { name, password: rest.join(':') }
-  } catch {
-    throw invalid('encode % as %25 in the user name and password of the URL')
-  }
-}
-
-function invalid(why: string): CarillonError {
-  return new CarillonError('INVALID', `store: ${why}.`, { field: 'store' })
+  return { name, origins, prefix, user: userInfo === undefined ? undefined : parseUser(userInfo), tls }
 }

@@ -12,7 +12,7 @@ import {
   DatabaseConfigError,
   DatabaseTimeoutError,
   databaseName,
-  installCommand,
+  missingDriver,
   StallDetector,
 } from '../database-server.ts'
 import { splitNamespace, storageName } from '../namespace.ts'
@@ -106,10 +106,7 @@ export class Server {
 
   /** Rejects with UNSUPPORTED if `mongodb` is not installed. */
   static async of(url: string, password?: PasswordSource): Promise<Server> {
-    const driver = await import('mongodb').catch((cause: unknown) => {
-      const message = `MongoDB storage needs the package mongodb. Install it with: ${installCommand('mongodb')}`
-      throw new CarillonError('UNSUPPORTED', message, { cause })
-    })
+    const driver = await import('mongodb').catch(missingDriver('mongodb', 'MongoDB storage'))
     return new Server(url, driver, password)
   }
 

@@ -20,7 +20,7 @@ import {
   DatabaseConfigError,
   databaseName,
   GrowingTimeout,
-  installCommand,
+  missingDriver,
   StallDetector,
 } from '../database-server.ts'
 import { type NamespacedUrl, splitNamespace, storageName } from '../namespace.ts'
@@ -468,9 +468,5 @@ function reasonOf(error: unknown): { readonly code: string; readonly message: st
 
 /** Imports `pg`, or rejects with UNSUPPORTED. `what` names the purpose in the error, such as 'the store'. */
 export async function postgresDriver(what: string): Promise<typeof pg> {
-  const { default: driver } = await import('pg').catch((cause: unknown) => {
-    const message = `Using PostgreSQL as ${what} needs the package pg. Install it with: ${installCommand('pg')}`
-    throw new CarillonError('UNSUPPORTED', message, { cause })
-  })
-  return driver
+  return (await import('pg').catch(missingDriver('pg', `Using PostgreSQL as ${what}`))).default
 }

@@ -1,7 +1,8 @@
 /** Asks the sentinels how many replicas of a primary a failover could promote. */
 
+import { type Endpoint, endpointText } from '../../../network/addresses.ts'
 import { replyToMap } from './replies.ts'
-import { type Address, addressText, type SentinelUrl } from './url.ts'
+import type { SentinelUrl } from './url.ts'
 
 export interface ReplicaCount {
   /** All promotable replicas that a sentinel knows, including dead ones. */
@@ -34,7 +35,7 @@ export class ReplicaCounter {
   readonly #url: SentinelUrl
   readonly #createClient: (options: object) => Client
   /** The other sentinels that the latest response has listed. The URL need not list all of them. */
-  #discovered: readonly Address[] = []
+  #discovered: readonly Endpoint[] = []
 
   constructor(url: SentinelUrl, createClient: (options: object) => Client) {
     this.#url = url
@@ -44,7 +45,7 @@ export class ReplicaCounter {
   /** Resolves to undefined if no sentinel names this primary. Never rejects. */
   count(primary: string): Promise<ReplicaCount | undefined> {
     const sentinels = new Map(
-      [...this.#url.sentinels, ...this.#discovered].map(each => [addressText(each), each]),
+      [...this.#url.sentinels, ...this.#discovered].map(each => [endpointText(each), each]),
     )
     return new Promise(resolve => {
       const counts = [...sentinels.values()].map(async sentinel => {
@@ -56,9 +57,9 @@ export class ReplicaCounter {
     })
   }
 
-  async #ask(sentinel: Address, primary: string): Promise<ReplicaCount | undefined> {
+  async #ask(sentinel: Endpoint, primary: string): Promise<ReplicaCount | undefined> {
     const [master, replicas, others] = await this.#read(sentinel)
-    if (addressText(addressOf(master)) !== primary) return undefined
+    if (endpointText(addressOf(master)) !== primary) return undefined
     this.#discovered = others.map(addressOf)
     const reachable = others.filter(each => isUp(each, CONTACT_SILENCE_MS))
     const isTrusted = isUp(master, CONTACT_SILENCE_MS) && 2 * (reachable.length + 1) > others.length + 1
@@ -66,7 +67,7 @@ export class ReplicaCounter {
     return isTrusted ? count : { ...count, healthy: undefined }
   }
 
-  async #read(sentinel: Address): Promise<[master: Report, replicas: Report[], sentinels: Report[]]> {
+  async #read(sentinel: Endpoint): Promise<[master: Report, replicas: Report[], sentinels: Report[]]> {
     const { masterName, usesTls, sentinelLogin } = this.#url
     const { username, password } = sentinelLogin
     const client = this.#createClient({
@@ -100,7 +101,7 @@ export class ReplicaCounter {
 
 /** A sentinel can list one server under several addresses. It knows the run ID of every server that has responded. */
 export function countReplicas(replicas: readonly Report[]): ReplicaCount {
-  const address = (report: Report): string => addressText(addressOf(report))
+  const address = (report: Report): string => endpointText(addressOf(report))
   const distinct = (reports: readonly Report[]): number =>
     new Set(reports.map(each => each.get('runid') || address(each))).size
   const isPromotable = (report: Report): boolean => report.get('slave-priority') !== '0'
@@ -114,7 +115,7 @@ export function countReplicas(replicas: readonly Report[]): ReplicaCount {
   }
 }
 
-function addressOf(report: Report): Address {
+function addressOf(report: Report): Endpoint {
   return { host: report.get('ip') ?? '', port: Number(report.get('port')) }
 }
 

@@ -6,8 +6,8 @@
  * a failover discards its writes.
  */
 
+import { endpointText } from '../../../network/addresses.ts'
 import type { ReplicaCount } from './replica-count.ts'
-import { addressText } from './url.ts'
 
 /** Sends a command on the connection that has made the write. */
 export type Send = (args: string[]) => Promise<unknown>
@@ -109,7 +109,7 @@ export class Replicas {
     // INFO has this field only while the setting is in effect. CONFIG GET may be forbidden.
     this.#requiredMin = info.includes('min_slaves_good_slaves:') ? 1 : 0
     const current = Array.from(info.matchAll(CURRENT_REPLICA), ([, host = '', port, offset]) => ({
-      address: addressText({ host, port: Number(port) }),
+      address: endpointText({ host, port: Number(port) }),
       offset: Number(offset),
     }))
     this.#upToDate = current.flatMap(({ address, offset }) => (offset >= this.#primaryOffset ? address : []))

@@ -12,10 +12,11 @@
 import type { EventEmitter } from 'node:events'
 import { CarillonError } from '../../../../errors.ts'
 import { backoffMs, sleep } from '../../../../lib/time/try-again.ts'
+import { type Endpoint, endpointText } from '../../../network/addresses.ts'
 import { REAL_TIME } from '../../../system/real-time.ts'
 import { DatabaseConfigError } from '../database-server.ts'
 import { serverError } from './errors.ts'
-import { type Address, addressText, type SentinelUrl } from './url.ts'
+import type { SentinelUrl } from './url.ts'
 
 /** How often the client asks its sentinel, in addition to the sentinel's notifications. */
 const SCAN_MS = 2000
@@ -41,15 +42,15 @@ interface PrimaryWatchParts {
   readonly url: SentinelUrl
   /** The options with which the driver logs in to the primary. */
   readonly login: object
-  readonly createSentinel: (options: { name: string; sentinelRootNodes: Address[] }) => Client
+  readonly createSentinel: (options: { name: string; sentinelRootNodes: Endpoint[] }) => Client
 }
 
 export class PrimaryWatch {
   /** Called with the primary's address, which may be unchanged. */
-  onPrimary: (address: Address) => void = () => undefined
+  onPrimary: (address: Endpoint) => void = () => undefined
   readonly #parts: PrimaryWatchParts
   #client: Client | undefined
-  #primary: Address | undefined
+  #primary: Endpoint | undefined
   #attempts = 0
   /** Ends the current search. */
   #search: AbortController | undefined
@@ -75,8 +76,8 @@ export class PrimaryWatch {
     )
   }
 
-  get primary(): Address {
-    return this.#primary as Address
+  get primary(): Endpoint {
+    return this.#primary as Endpoint
   }
 
   /** Asks the other sentinels, until one of them names a reachable primary. */
@@ -104,14 +105,14 @@ export class PrimaryWatch {
   /** Resolves to the reason if the attempt fails. */
   async #tryNextSentinel(signal?: AbortSignal): Promise<CarillonError | undefined> {
     const { sentinels } = this.#parts.url
-    const sentinel = sentinels[this.#attempts++ % sentinels.length] as Address
+    const sentinel = sentinels[this.#attempts++ % sentinels.length] as Endpoint
     const client = this.#createClient(sentinel)
-    let primary: Address | undefined
+    let primary: Endpoint | undefined
     let failure: CarillonError | undefined
-    client.on('topology-change', ({ type, node }: { type: string; node: Address }) => {
+    client.on('topology-change', ({ type, node }: { type: string; node: Endpoint }) => {
       if (type !== 'MASTER_CHANGE') return
       primary = node
-      if (client !== this.#client || addressText(node) === addressText(this.primary)) return
+      if (client !== this.#client || endpointText(node) === endpointText(this.primary)) return
       // Another sentinel may not know of the failover yet, and would lead back to the old primary.
       this.#endSearch()
       this.#setPrimary(node)
@@ -123,7 +124,7 @@ export class PrimaryWatch {
       if (!(error instanceof Error)) return
       const cause = error.cause instanceof Error ? error.cause : error
       failure ??= error.message.startsWith('Master Client')
-        ? this.#primaryError(primary as Address, cause)
+        ? this.#primaryError(primary as Endpoint, cause)
         : this.#sentinelError(sentinel, cause)
       reject(failure)
     })
@@ -138,11 +139,11 @@ export class PrimaryWatch {
       clearTimeout(timer)
     }
     this.#replaceClient(client)
-    this.#setPrimary(primary as Address)
+    this.#setPrimary(primary as Endpoint)
     return undefined
   }
 
-  #createClient(sentinel: Address): Client {
+  #createClient(sentinel: Endpoint): Client {
     const { url, login, createSentinel } = this.#parts
     const { username, password } = url.sentinelLogin
     const connection = {
@@ -173,21 +174,21 @@ export class PrimaryWatch {
     if (old !== undefined) destroy(old)
   }
 
-  #setPrimary(address: Address): void {
+  #setPrimary(address: Endpoint): void {
     this.#primary = address
     this.onPrimary(address)
   }
 
-  #primaryError(primary: Address, error: Error): CarillonError {
+  #primaryError(primary: Endpoint, error: Error): CarillonError {
     const rejection = serverError(error, this.#parts.name, false)
     if (rejection instanceof DatabaseConfigError) return rejection
-    const reason = `the primary ${addressText(primary)} is unreachable (${error.message})`
+    const reason = `the primary ${endpointText(primary)} is unreachable (${error.message})`
     return new CarillonError('STORE_UNREACHABLE', reason)
   }
 
-  #sentinelError(sentinel: Address, { message, code }: NodeJS.ErrnoException): CarillonError {
+  #sentinelError(sentinel: Endpoint, { message, code }: NodeJS.ErrnoException): CarillonError {
     const { name, url } = this.#parts
-    const address = addressText(sentinel)
+    const address = endpointText(sentinel)
     const wrongSetting = (reason: string): CarillonError =>
       new DatabaseConfigError('STORE_UNREACHABLE', `Cannot find the primary of ${name}: ${reason}`)
     if (/No such master/i.test(message))

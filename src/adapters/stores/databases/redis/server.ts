@@ -12,14 +12,15 @@
 import type { RedisClientOptions, RedisClientType } from 'redis'
 import { CarillonError } from '../../../../errors.ts'
 import { backoffMs, tryAgain, waitUntil } from '../../../../lib/time/try-again.ts'
+import { type Endpoint, endpointText } from '../../../network/addresses.ts'
 import { REAL_TIME } from '../../../system/real-time.ts'
-import { databaseName, installCommand, StallDetector } from '../database-server.ts'
+import { databaseName, missingDriver, StallDetector } from '../database-server.ts'
 import { splitNamespace } from '../namespace.ts'
 import type { PasswordSource } from '../password.ts'
 import { isDemoted, isErrorReply, isIsolated, serverError } from './errors.ts'
 import type { Replicas } from './replicas.ts'
 import type { PrimaryWatch } from './sentinel.ts'
-import { type Address, addressText, type Login, parseSentinelUrl } from './url.ts'
+import { type Login, parseSentinelUrl } from './url.ts'
 
 export type Argument = Uint8Array | string | number
 
@@ -301,11 +302,11 @@ export class Server {
 
   #follow(watch: PrimaryWatch, replicasOf: (primary: string) => Replicas): void {
     this.#watch = watch
-    this.primary = addressText(watch.primary)
+    this.primary = endpointText(watch.primary)
     this.#replicas = replicasOf(this.primary)
     watch.onPrimary = address => {
-      if (addressText(address) === this.primary) return
-      this.primary = addressText(address)
+      if (endpointText(address) === this.primary) return
+      this.primary = endpointText(address)
       this.#replicas = replicasOf(this.primary)
       this.#isPrimaryNew = true
       this.#replaceClient(address)
@@ -313,7 +314,7 @@ export class Server {
     }
   }
 
-  #replaceClient(address?: Address): void {
+  #replaceClient(address?: Endpoint): void {
     if (this.#isClosed) return
     const old = this.#client
     this.#client = old.duplicate(address && { socket: { ...old.options?.socket, ...address } })
@@ -403,8 +404,5 @@ function argumentOf(value: Argument): string | Buffer {
 
 /** Imports `redis`, or rejects with UNSUPPORTED. `what` names the purpose in the error, such as 'the store'. */
 export function redisDriver(what: string): Promise<typeof import('redis')> {
-  return import('redis').catch((cause: unknown) => {
-    const message = `Using Redis as ${what} needs the package redis. Install it with: ${installCommand('redis')}`
-    throw new CarillonError('UNSUPPORTED', message, { cause })
-  })
+  return import('redis').catch(missingDriver('redis', `Using Redis as ${what}`))
 }

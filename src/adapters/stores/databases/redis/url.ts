@@ -4,11 +4,8 @@
  */
 
 import { CarillonError } from '../../../../errors.ts'
-
-export interface Address {
-  readonly host: string
-  readonly port: number
-}
+import type { Endpoint } from '../../../network/addresses.ts'
+import { parseServer } from '../store-url.ts'
 
 /** An empty string means that the URL omits the value. */
 export interface Login {
@@ -17,7 +14,7 @@ export interface Login {
 }
 
 export interface SentinelUrl {
-  readonly sentinels: readonly Address[]
+  readonly sentinels: readonly Endpoint[]
   readonly masterName: string
   readonly database: number
   /** Applies to the sentinels and to the Redis servers. */
@@ -32,7 +29,6 @@ export const CLUSTER_ADVICE =
 
 const SENTINEL_PORT = 26379
 const URL_PATTERN = /^([^:/]+):\/\/(?:([^/?#]*)@)?([^/?#]*)([^?#]*)(?:\?([^#]*))?(#.*)?$/s
-const ADDRESS_PATTERN = /^(?:([\w.-]+)|\[([\da-f:.]+)\])(?::(\d{1,5}))?$/i
 /** Sentinel allows no whitespace in a master name. */
 const PATH_PATTERN = /^\/([^/\s]+)(?:\/(\d{1,9})?)?$/
 
@@ -72,15 +68,10 @@ export function parseSentinelUrl(url: string): SentinelUrl | undefined {
   }
 }
 
-export function addressText({ host, port }: Address): string {
-  return `${host.includes(':') ? `[${host}]` : host}:${port}`
-}
-
-function parseAddress(text: string): Address {
-  const [, name, ipv6, digits = SENTINEL_PORT] = ADDRESS_PATTERN.exec(text) ?? []
-  const [host, port] = [name ?? ipv6, Number(digits)]
-  if (host === undefined || port < 1 || port > 65_535) throw invalidUrl('an invalid sentinel address')
-  return { host, port }
+function parseAddress(text: string): Endpoint {
+  const address = parseServer(text, SENTINEL_PORT)
+  if (address === undefined) throw invalidUrl('an invalid sentinel address')
+  return address
 }
 
 function parseSentinelLogin(query: string): Login {

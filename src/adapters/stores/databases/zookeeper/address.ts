@@ -1,21 +1,17 @@
 /** Parses `zookeeper://user:password@one:2181,two:2181/path`. */
 
-import { CarillonError } from '../../../../errors.ts'
+import type { Endpoint } from '../../../network/addresses.ts'
 import { databaseName } from '../database-server.ts'
 import { splitNamespace } from '../namespace.ts'
-
-export interface ServerAddress {
-  readonly host: string
-  readonly port: number
-}
+import { invalidStore, parseServer, parseUser, type User } from '../store-url.ts'
 
 export interface Address {
   /** The database name for error messages. */
   readonly name: string
-  readonly servers: readonly ServerAddress[]
+  readonly servers: readonly Endpoint[]
   /** The URL's path, followed by the namespace. It does not end with a slash. */
   readonly path: string
-  readonly user: { readonly name: string; readonly password: string } | undefined
+  readonly user: User | undefined
 }
 
 const PORT = 2181
@@ -29,43 +25,22 @@ export function parseZooKeeperUrl(storeUrl: string): Address {
   const { url, namespace } = splitNamespace(storeUrl)
   const [, userInfo, hosts = '', given = '', query] =
     /^zookeeper:\/\/(?:([^/?#]*)@)?([^/?#@]*)(\/[^?#@]*)?(?:\?([^#@]*))?$/i.exec(url) ?? []
-  const servers = hosts.split(',').map(parseServer)
+  const servers = hosts.split(',').map(host => parseServer(host, PORT))
+  if (!servers.every(server => server !== undefined))
+    throw invalidStore(
+      'expected a ZooKeeper URL such as zookeeper://user:password@one:2181,two:2181/path. In a password, encode / ? # as %2F %3F %23',
+    )
   const name = databaseName(storeUrl)
   const path = `${given.replace(/\/+$/, '') || PATH}${namespace === undefined ? '' : `/${namespace}`}`
   if (path.length > PATH_LENGTH_MAX || !/^(?:\/(?!\.\.?(?:\/|$))[\w.-]+)+$/.test(path))
-    throw invalid(
+    throw invalidStore(
       `the path of ${name} must be a znode path of at most ${PATH_LENGTH_MAX} letters, digits or _ . / - characters`,
     )
   if (/^\/zookeeper(?:\/|$)/.test(path))
-    throw invalid(`the path of ${name} is reserved by ZooKeeper. Use another path, such as ${PATH}`)
-  if (query) throw invalid(`${name} has an unknown parameter. The only valid parameter is namespace`)
-  return { name, servers, path, user: userInfo === undefined ? undefined : parseUserInfo(userInfo) }
-}
-
-function parseServer(text: string): ServerAddress {
-  const [, name, ipv6, digits = PORT] = /^(?:([\w.-]+)|\[([\d:.a-f]+)\])(?::(\d+))?$/i.exec(text) ?? []
-  const [host, port] = [name ?? ipv6, Number(digits)]
-  if (host !== undefined && port >= 1 && port <= 65_535) return { host, port }
-  throw invalid(
-    'expected a ZooKeeper URL such as zookeeper://user:password@one:2181,two:2181/path. In a password, encode / ? # as %2F %3F %23',
-  )
-}
-
-function parseUserInfo(text: string): Address['user'] {
-  const [name = '', ...rest] = text.split(':').map(decode)
-  if (name === '' || name.includes(':') || Buffer.byteLength(name) > USER_BYTES_MAX)
-    throw invalid(`the ZooKeeper user name must have 1 to ${USER_BYTES_MAX} bytes and no colon`)
-  return { name, password: rest.join(':') }
-}
-
-function decode(text: string): string {
-  try {
-    return decodeURIComponent(text)
-  } catch {
-    throw invalid('encode % as %25 in the user name and password of the URL')
-  }
-}
-
-function invalid(why: string): CarillonError {
-  return new CarillonError('INVALID', `store: ${why}.`, { field: 'store' })
+    throw invalidStore(`the path of ${name} is reserved by ZooKeeper. Use another path, such as ${PATH}`)
+  if (query) throw invalidStore(`${name} has an unknown parameter. The only valid parameter is namespace`)
+  const user = userInfo === undefined ? undefined : parseUser(userInfo)
+  if (user && (user.name === '' || user.name.includes(':') || Buffer.byteLength(user.name) > USER_BYTES_MAX))
+    throw invalidStore(`the ZooKeeper user name must have 1 to ${USER_BYTES_MAX} bytes and no colon`)
+  return { name, servers, path, user }
 }

@@ -5,10 +5,11 @@
 
 import { CarillonError } from '../../../../errors.ts'
 import { sleep } from '../../../../lib/time/try-again.ts'
+import type { Endpoint } from '../../../network/addresses.ts'
 import { REAL_TIME } from '../../../system/real-time.ts'
 import { DatabaseConfigError, DatabaseTimeoutError, GrowingTimeout } from '../database-server.ts'
 import { missingUserError, type PasswordSource } from '../password.ts'
-import type { Address, ServerAddress } from './address.ts'
+import type { Address } from './address.ts'
 import { FOLDERS, rootOf } from './layout.ts'
 import {
   AUTH_FAILED,
@@ -144,7 +145,7 @@ export class Ensemble {
     const { servers, user } = this.#address
     const login = user && `${user.name}:${(await this.#password?.()) ?? user.password}`
     if (this.#isClosed) throw this.#closedError()
-    const server = servers[this.#connectionCount++ % servers.length] as ServerAddress
+    const server = servers[this.#connectionCount++ % servers.length] as Endpoint
     const session = new Session(this.#zookeeper, server, login, () => this.#timeout.next(performance.now()))
     this.#session = session
     try {

@@ -9,9 +9,8 @@
 
 import type { Socket } from 'node:net'
 import type { ACL, Client, Stat } from 'node-zookeeper-client'
-import { CarillonError } from '../../../../errors.ts'
-import { installCommand } from '../database-server.ts'
-import type { ServerAddress } from './address.ts'
+import type { Endpoint } from '../../../network/addresses.ts'
+import { missingDriver } from '../database-server.ts'
 
 export type ClientPackage = typeof import('node-zookeeper-client')
 
@@ -71,7 +70,7 @@ interface ConnectionManager {
   readonly pendingQueue: ReadonlyArray<{ callback?(error: unknown): void }>
   /** The received bytes that have not been parsed. */
   readonly pendingBuffer: Buffer | null
-  findNextServer(use: (server: ServerAddress) => void): void
+  findNextServer(use: (server: Endpoint) => void): void
   onSocketData(bytes: Buffer): void
 }
 
@@ -79,12 +78,7 @@ type Callback<T> = (error: unknown, result: T) => void
 
 /** Rejects with UNSUPPORTED if the package is not installed. */
 export async function loadClientPackage(): Promise<ClientPackage> {
-  try {
-    return await import('node-zookeeper-client')
-  } catch (cause) {
-    const message = `ZooKeeper storage needs the package node-zookeeper-client. Install it with: ${installCommand('node-zookeeper-client')}`
-    throw new CarillonError('UNSUPPORTED', message, { cause })
-  }
+  return import('node-zookeeper-client').catch(missingDriver('node-zookeeper-client', 'ZooKeeper storage'))
 }
 
 export class Session {
@@ -106,7 +100,7 @@ export class Session {
   /** `login` is `user:password`. The session ends if the server leaves requests unanswered for `timeoutMs()`. */
   constructor(
     zookeeper: ClientPackage,
-    server: ServerAddress,
+    server: Endpoint,
     login: string | undefined,
     timeoutMs: () => number,
   ) {

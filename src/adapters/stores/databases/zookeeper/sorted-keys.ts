@@ -1,6 +1,7 @@
 /** A sorted set of entry keys in memory. ZooKeeper has no range reads, and lists children in no order. */
 
 import { fromLatin1, toLatin1 } from '../../../../lib/bytes.ts'
+import { partitionPoint } from '../../../../lib/collections/partition-point.ts'
 import type { CursorOptions } from '../../../../ports/store.ts'
 import type { SlotArea } from '../records/driver.ts'
 import { keyOf } from './layout.ts'
@@ -37,13 +38,7 @@ export class SortedKeys {
   }
 
   #countBefore(item: string): number {
-    let [low, high] = [0, this.#items.length]
-    while (low < high) {
-      const middle = (low + high) >>> 1
-      if ((this.#items[middle] as string) < item) low = middle + 1
-      else high = middle
-    }
-    return low
+    return partitionPoint(this.#items.length, i => (this.#items[i] as string) < item)
   }
 }
 

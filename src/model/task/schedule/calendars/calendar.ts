@@ -8,6 +8,7 @@
  */
 
 import { CarillonError } from '../../../../errors.ts'
+import { partitionPoint } from '../../../../lib/collections/partition-point.ts'
 import { DAY_MS, localToInstant, type ZoneRules, zoneOf } from '../zone.ts'
 
 /** A set of dates and weekly hours that tasks refer to with `except` or `only`. */
@@ -182,12 +183,7 @@ function timeSetOfSpans(spans: readonly Span[]): TimeSet {
     else if (to > end) edges[edges.length - 1] = to
   }
   return at => {
-    let low = 0
-    for (let high = edges.length; low < high; ) {
-      const middle = (low + high) >>> 1
-      if ((edges[middle] as number) <= at) low = middle + 1
-      else high = middle
-    }
+    const low = partitionPoint(edges.length, i => (edges[i] as number) <= at)
     return {
       isIn: low % 2 === 1,
       from: edges[low - 1] ?? Number.NEGATIVE_INFINITY,

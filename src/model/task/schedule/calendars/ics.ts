@@ -7,6 +7,7 @@
  */
 
 import { CarillonError } from '../../../../errors.ts'
+import { partitionPoint } from '../../../../lib/collections/partition-point.ts'
 import { type IcsDateTime, parseIcsDateTime, parseRule } from '../rrule/rule.ts'
 import { RuleStepper } from '../rrule/stepper.ts'
 import { ianaZoneOf, zoneInPath } from '../windows-zones.ts'
@@ -425,12 +426,7 @@ class EventReader {
         `has the TZID '${tzid.slice(0, 60)}', which is not an IANA time zone and has no VTIMEZONE definition. Use a name like Europe/Paris.`,
       )
     return local => {
-      let low = 0
-      for (let high = changes.length; low < high; ) {
-        const middle = (low + high) >>> 1
-        if (changes[middle]!.local <= local) low = middle + 1
-        else high = middle
-      }
+      const low = partitionPoint(changes.length, i => changes[i]!.local <= local)
       return local - (changes[low - 1]?.offset ?? changes[0]!.before)
     }
   }

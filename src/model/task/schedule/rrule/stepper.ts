@@ -10,6 +10,7 @@
  * Searches stop after SEARCH_DAYS. A rule that never fires therefore takes a few milliseconds and is treated as ended.
  */
 
+import { partitionPoint } from '../../../../lib/collections/partition-point.ts'
 import { civilFromDays, DAY_MS, daysFromCivil, weekdayOf } from '../zone.ts'
 import type { Frequency, Rule } from './rule.ts'
 
@@ -134,12 +135,7 @@ export class RuleStepper {
       (hours[Math.floor(i / inHour) % hours.length] as number) * 3600 +
       (minutes[Math.floor(i / seconds.length) % minutes.length] as number) * 60 +
       (seconds[i % seconds.length] as number)
-    let low = 0
-    for (let high = count; low < high; ) {
-      const middle = (low + high) >>> 1
-      if (timeAt(middle) < from) low = middle + 1
-      else high = middle
-    }
+    const low = partitionPoint(count, i => timeAt(i) < from)
     let first = this.#rule.BYSETPOS === undefined ? low : count
     for (const position of count === 0 ? [] : (this.#rule.BYSETPOS ?? [])) {
       const i = position > 0 ? position - 1 : count + position
