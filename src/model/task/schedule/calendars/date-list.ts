@@ -197,12 +197,27 @@ function parseEntry(
   return { from, to, kind: isDays ? 'days' : zones.has(true) ? 'utc' : 'local', title, categories }
 }
 
-/** The cells around the date that contain text other than a weekday. */
+/**
+ * The cells around the date that contain text other than a weekday. If a delimiter is next to the date, only that character
+ * separates cells, because spreadsheets do not quote the others.
+ */
 function textCellsOf(before: string, after: string): string[] {
   const isQuoted = before.endsWith('"') && after.startsWith('"')
-  const rest = isQuoted ? `${before.slice(0, -1)}\t${after.slice(1)}` : `${before}\t${after}`
-  return (rest.match(/ ?"(?:[^"\t]|"")*"(?= ?(?:[,;\t|]|$))|[^,;\t|]+/g) ?? [])
-    .map(cell => cell.replace(/^[\s"':\u2013\u2014-]+|(?<![\s"'])[\s"']+$/g, '').replaceAll('""', '"'))
+  const [left, right] = isQuoted ? [before.slice(0, -1), after.slice(1)] : [before, after]
+  const beside = left.replace(/ $/, '').slice(-1) + right.replace(/^ /, '').charAt(0)
+  const delimiter =
+    /[;\t|]/.exec(beside)?.[0] ?? (right.startsWith(',') || left.endsWith(',') ? ',' : undefined)
+  if (delimiter !== undefined) return cellsOf([left, right], delimiter)
+  // In a typed line, a comma is part of the title. The parts between the commas can still be selected, as categories.
+  const [cells, parts] = [cellsOf([left, right], ';\t|'), cellsOf([left, right], ',;\t|')]
+  return [...new Set([...cells, ...parts])]
+}
+
+function cellsOf(texts: readonly string[], delimiters: string): string[] {
+  const pattern = new RegExp(` ?"(?:[^"]|"")*"(?= ?(?:[${delimiters}]|$))|[^${delimiters}]+`, 'g')
+  return texts
+    .flatMap(text => text.match(pattern) ?? [])
+    .map(cell => cell.replace(/^[\s"',:\u2013\u2014-]+|(?<![\s"',])[\s"',]+$/g, '').replaceAll('""', '"'))
     .filter(
       cell =>
         /\p{L}/u.test(cell) &&

@@ -121,6 +121,17 @@ describe('choosing events', () => {
     expect(read({ dates, exclude: 'state' }).dates).toEqual(['2030-01-21 King, Jr. Day'])
   })
 
+  test.each([
+    ['2030-01-21;King, Jr. Day;Federal', 'King, Jr. Day'],
+    ['King, Jr. Day\t2030-01-21\tFederal', 'King, Jr. Day'],
+    ['Monday, 21.01.2030;King, Jr. Day;Federal', 'King, Jr. Day'],
+    ['2030-01-21 King Day, Federal', 'King Day, Federal'],
+    ['2030-01-21,Closed; no mail,Federal', 'Closed; no mail'],
+    ['2030-01-21,"King\tDay",Federal', 'King Day'],
+  ])('the title in %j keeps the delimiters of other formats', (dates, title) => {
+    expect(read({ dates, include: 'federal' }).dates).toEqual([`2030-01-21 ${title}`])
+  })
+
   test('a calendar that ends before its file does has a warning', () => {
     const daily = calendarOf(event('DTSTART:20300101', 'RRULE:FREQ=DAILY'))
     expect(read({ ics: daily }).report?.warnings).toEqual([expect.stringContaining('ends on 2034-02-08')])
