@@ -7,6 +7,7 @@
 
 import { AUTO_KEY_PREFIX } from '../api/contracts/constants.ts'
 import { CarillonError } from '../errors.ts'
+import { findInJson } from '../lib/json.ts'
 
 export interface ParsedRequest {
   readonly body?: unknown
@@ -30,19 +31,17 @@ export function* parsedBody({ body, rawBody }: ParsedRequest, headers: Headers):
 }
 
 function rejectUnsafeNumbers(body: unknown): void {
-  const pending: Array<readonly [value: unknown, path: string]> = [[body, '']]
-  for (const [value, path] of pending) {
-    const isNumber = typeof value === 'number' || typeof value === 'bigint'
-    if (isNumber && Math.abs(Number(value)) > Number.MAX_SAFE_INTEGER) {
-      const field = path.replace(/^\./, '') || 'the body'
-      throw new CarillonError(
-        'INVALID',
-        `${field} is too large for an exact JavaScript integer, and the application's body parser may have rounded it (to ${Number(value)}). Send it as a string`,
-        { field },
-      )
-    }
-    if (typeof value !== 'object' || value === null) continue
-    for (const [name, each] of Object.entries(value))
-      pending.push([each, Array.isArray(value) ? `${path}[${name}]` : `${path}.${name}`])
-  }
+  const found = findInJson(
+    body,
+    value =>
+      (typeof value === 'number' || typeof value === 'bigint') &&
+      Math.abs(Number(value)) > Number.MAX_SAFE_INTEGER,
+  )
+  if (found === undefined) return
+  const field = found.path || 'the body'
+  throw new CarillonError(
+    'INVALID',
+    `${field} is too large for an exact JavaScript integer, and the application's body parser may have rounded it (to ${Number(found.value)}). Send it as a string`,
+    { field },
+  )
 }

@@ -32,20 +32,17 @@ function mayLosePrecision(text: string): boolean {
   return false
 }
 
-type Reviver = (this: unknown, key: string, value: unknown, context: { readonly source?: string }) => unknown
-
 /** Parses again with a reviver to locate the imprecise number. This is several times slower than a plain parse. */
 function rejectImpreciseNumber(text: string, what: string): void {
-  let found: { holder: unknown; key: string; written: string } | undefined
-  const reviver: Reviver = function (key, value, { source }) {
-    if (found === undefined && typeof value === 'number' && source !== undefined && !isExactNumber(source))
-      found = { holder: this, key, written: source }
-    return value
-  }
-  const root = { '': JSON.parse(text, reviver as (key: string, value: unknown) => unknown) as unknown }
+  const marked: unknown = JSON.parse(
+    text,
+    (_, value: unknown, { source = '' }: { readonly source?: string } = {}) =>
+      typeof value === 'number' && !isExactNumber(source) ? Symbol(source) : value,
+  )
+  const found = findInJson(marked, value => typeof value === 'symbol')
   if (found === undefined) return
-  const { holder, key, written } = found
-  const path = pathTo(root[''], holder, key)
+  const { path, value } = found
+  const written = (value as symbol).description ?? ''
   const field = path === '' ? what : path
   const shown = written.length <= 60 ? written : `${written.slice(0, 57)}...`
   throw new CarillonError(
@@ -89,18 +86,20 @@ function normalizeNumberLiteral(written: string): string {
     : `${digits.slice(from, to)}e${Number(exponent) - part.length + digits.length - to}`
 }
 
-function pathTo(root: unknown, holder: unknown, key: string): string {
-  const open: Array<readonly [value: unknown, path: string]> = [[root, '']]
-  for (const [value, path] of open) {
-    const isList = Array.isArray(value)
-    const below = (name: string): string =>
-      isList ? `${path}[${name}]` : path === '' ? name : `${path}.${name}`
-    if (value === holder) return below(key)
+/** Returns the outermost value that matches, with its path, such as 'payload.ids[2]'. The path of `root` is ''. */
+export function findInJson(
+  root: unknown,
+  matches: (value: unknown) => boolean,
+): { readonly value: unknown; readonly path: string } | undefined {
+  const open = [{ value: root, path: '' }]
+  for (const { value, path } of open) {
+    if (matches(value)) return { value, path: path.replace(/^\./, '') }
     if (typeof value !== 'object' || value === null) continue
     for (const [name, each] of Object.entries(value))
-      if (typeof each === 'object') open.push([each, below(name)])
+      if (typeof each === 'object' || matches(each))
+        open.push({ value: each, path: Array.isArray(value) ? `${path}[${name}]` : `${path}.${name}` })
   }
-  return ''
+  return undefined
 }
 
 // --- JSON merge patch (RFC 7396). The patch overwrites the fields that it contains, and null removes a field.
@@ -118,6 +117,10 @@ export function applyMergePatch(target: unknown, patch: unknown): unknown {
 /** Excludes arrays and null. */
 export function isObject(value: unknown): value is Record<string, unknown> {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
+}
+
+export function isStringArray(value: unknown): boolean {
+  return Array.isArray(value) && value.every(each => typeof each === 'string')
 }
 
 export function isJson(text: string): boolean {

@@ -14,6 +14,7 @@ import { lookup } from 'node:dns/promises'
 import { isIP, isIPv6 } from 'node:net'
 import { CarillonError } from '../../errors.ts'
 import { redactUrl } from '../../lib/redact.ts'
+import { portOfSlot } from '../stores/slots.ts'
 
 /** A socket's address: an IP address and a port. */
 export interface Endpoint {

@@ -2,6 +2,7 @@
 
 import { fileURLToPath } from 'node:url'
 import { type ContainerSpec, RUNTIMES, type RuntimeName } from '../../adapters/containers/runtime.ts'
+import { isStringArray } from '../../lib/json.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
 import { checkedCallOptions } from '../calls/call-options.ts'
@@ -324,8 +325,4 @@ function parseImageName(at: unknown): string {
 function parseRootFsPath(at: unknown): string {
   if (at instanceof URL && at.protocol === 'file:') return fileURLToPath(at)
   throw invalid('handler', at, 'the file URL of a root file system, like new URL("./root/", import.meta.url)')
-}
-
-function isStringArray(value: unknown): boolean {
-  return Array.isArray(value) && value.every(each => typeof each === 'string')
 }

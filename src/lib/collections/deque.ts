@@ -1,44 +1,30 @@
-/**
- * A FIFO queue on a ring buffer, optionally bounded. It replaces Array.shift(), which moves every item of a long array.
- */
+/** A FIFO queue on a ring buffer. It replaces Array.shift(), which moves every item of a long array. */
 
 const CAPACITY_MIN = 4
 /** A ring up to this size never shrinks, because every bulk call would make it grow again. */
 const RETAINED_CAPACITY_MAX = 4096
 
 export class Deque<T> implements Iterable<T> {
-  /** Maximum number of items. */
-  readonly max: number
   #ring: Array<T | undefined> = new Array(CAPACITY_MIN).fill(undefined)
   #head = 0
   #length = 0
-
-  constructor(max = Number.POSITIVE_INFINITY) {
-    if (!(max >= 0)) throw new RangeError(`max is ${max}`)
-    this.max = max
-  }
 
   get length(): number {
     return this.#length
   }
 
-  /** Appends the item. Returns false without adding it if the queue is full. */
-  push(item: T): boolean {
-    if (this.#length >= this.max) return false
+  push(item: T): void {
     if (this.#length === this.#ring.length) this.#resize(this.#length * 2)
     this.#ring[(this.#head + this.#length) & (this.#ring.length - 1)] = item
     this.#length++
-    return true
   }
 
-  /** Prepends the item, typically to requeue it. Returns false if the queue is full. */
-  unshift(item: T): boolean {
-    if (this.#length >= this.max) return false
+  /** Prepends the item, typically to requeue it. */
+  unshift(item: T): void {
     if (this.#length === this.#ring.length) this.#resize(this.#length * 2)
     this.#head = (this.#head - 1) & (this.#ring.length - 1)
     this.#ring[this.#head] = item
     this.#length++
-    return true
   }
 
   /** Takes the first item; undefined if there is none. */

@@ -10,6 +10,7 @@
  */
 
 import { InvariantError, invariant } from '../../errors.ts'
+import { partitionPoint } from './partition-point.ts'
 
 const chunkLengthMax = 512
 
@@ -223,24 +224,11 @@ export class OrderedMapSnapshot<V> {
 
 /** Index of the last chunk whose first key is <= key; 0 if the key lies before all; -1 if there is no chunk. */
 function chunkIndex<V>(chunks: readonly Chunk<V>[], key: string): number {
-  let low = 0
-  let high = chunks.length
-  while (low < high) {
-    const middle = (low + high) >>> 1
-    if ((chunks[middle]?.keys[0] as string) <= key) low = middle + 1
-    else high = middle
-  }
+  const low = partitionPoint(chunks.length, i => (chunks[i]?.keys[0] as string) <= key)
   return low === 0 ? (chunks.length === 0 ? -1 : 0) : low - 1
 }
 
 /** Index of the first key that is >= key. */
 function lowerBound(keys: readonly string[], key: string): number {
-  let low = 0
-  let high = keys.length
-  while (low < high) {
-    const middle = (low + high) >>> 1
-    if ((keys[middle] as string) < key) low = middle + 1
-    else high = middle
-  }
-  return low
+  return partitionPoint(keys.length, i => (keys[i] as string) < key)
 }

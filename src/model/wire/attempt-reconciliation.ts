@@ -5,6 +5,7 @@
  */
 
 import { type ByteReader, type ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
+import { isStringArray } from '../../lib/json.ts'
 import { isCount, JSON_BYTES_MAX, MESSAGE, parseJson } from './frame.ts'
 
 /**
@@ -129,8 +130,4 @@ export function areRegistrations(registrations: unknown): registrations is reado
     return isCount(session) && [[worker, processIdentity, node], handlers, left, limits].every(isStringArray)
   }
   return Array.isArray(registrations) && registrations.every(isRegistration)
-}
-
-export function isStringArray(names: unknown): boolean {
-  return Array.isArray(names) && names.every(name => typeof name === 'string')
 }

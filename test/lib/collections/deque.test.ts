@@ -38,19 +38,4 @@ describe('Deque', () => {
       { numRuns: 60 },
     )
   })
-
-  test('rejects items when full, and accepts them again after a shift', () => {
-    const deque = new Deque<string>(2)
-    expect([deque.push('a'), deque.push('b'), deque.push('c'), deque.unshift('c')]).toEqual([
-      true,
-      true,
-      false,
-      false,
-    ])
-    expect([...deque]).toEqual(['a', 'b'])
-    deque.shift()
-    expect(deque.push('c')).toBe(true)
-    expect([...deque]).toEqual(['b', 'c'])
-    expect(new Deque<number>(0).push(1)).toBe(false)
-  })
 })
