@@ -96,8 +96,10 @@ async function writeModules(
   await bundle.close()
   const chunks = output.filter(file => file.type === 'chunk')
   for (const chunk of chunks) {
-    const code =
-      options.format === 'esm' ? esModuleOf(chunk, chunks) : withoutIndentation(chunk.fileName, chunk.code)
+    const code = withoutIndentation(
+      chunk.fileName,
+      options.format === 'esm' ? esModuleOf(chunk, chunks) : chunk.code,
+    )
     writeToDist(chunk.fileName, inLatin1(withRuntimeImports(code)))
   }
   return chunks
@@ -163,10 +165,10 @@ function withShortLocalNames({ fileName, code }: OutputChunk): string {
   const codegen = { ...SHORT_LOCAL_NAMES.codegen, legalComments: 'inline' } as const
   const minified = minifySync(fileName, code, { ...SHORT_LOCAL_NAMES, codegen })
   if (minified.errors.length > 0) throw new Error(`Cannot minify ${fileName}: ${minified.errors[0]?.message}`)
-  return withoutIndentation(fileName, minified.code)
+  return minified.code
 }
 
-/** Line breaks stay, because Node.js prints the whole line of an uncaught error. */
+/** Keeps the installation small. Line breaks stay, because Node.js prints the whole line of an uncaught error. */
 function withoutIndentation(fileName: string, code: string): string {
   const flat = code.replace(/^\t+/gm, '')
   const tokensOf = (text: string): string =>
