@@ -6,7 +6,7 @@ import { SEARCH_TEXT_LENGTH_MAX } from '../../model/task/options/content-filter.
 import { SCAN_CURSOR_LENGTH_MAX } from '../../model/wire/bulk.ts'
 import { RETRY_BODY_SCHEMA } from '../retry-failures.ts'
 import { route } from '../route.ts'
-import { CURSOR, cursorParam, orNull, text } from '../schemas/shared.ts'
+import { CURSOR, cursorParam, text } from '../schemas/shared.ts'
 import { view } from '../schemas/views.ts'
 import { TASK_FILTER_PARAMS } from './tasks.ts'
 
