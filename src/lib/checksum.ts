@@ -4,11 +4,9 @@
  * Layout: u32 CRC-32 of the payload (little endian), then the payload (raw bytes or UTF-8 JSON).
  */
 
-import { crc32 } from 'node:zlib'
+import { crc32 as zlibCrc32 } from 'node:zlib'
 import { CarillonError } from '../errors.ts'
 import { ByteReader, CorruptBytes, tryDecode, utf8Of } from './bytes.ts'
-
-export { crc32 }
 
 const CHECKSUM_BYTES = 4
 
@@ -52,4 +50,12 @@ export function parseChecksummedJson<T>(bytes: Uint8Array, what: string, read: (
     const why = cause instanceof Error ? cause.message : String(cause)
     throw new CarillonError('STORE_CORRUPT', `Cannot read ${what}: ${why}`, { cause })
   }
+}
+
+/**
+ * CRC-32 as in zlib (IEEE 802.3), 0 to 2^32-1, continuing from `seed`: synchronous, and over 1 GB/s. It detects damage, not
+ * forgery.
+ */
+export function crc32(bytes: Uint8Array, seed = 0): number {
+  return zlibCrc32(bytes, seed)
 }
