@@ -215,9 +215,11 @@ export class Engine {
       pause: () => this.shutdown.pauseDispatch(),
       running: () => execution.dispatcher.counts().running,
       lateReports: execution.lifecycle.steps.late.reports,
-      resumable: () => execution.dispatcher.countKeptAttempts(),
+      resumable: () => execution.dispatcher.workers.countKeptAttempts(),
       hosted: () =>
-        execution.dispatcher.countKeptAttempts(({ isHosted }, via) => isHosted === true && !via.isRemote),
+        execution.dispatcher.workers.countKeptAttempts(
+          ({ isHosted }, via) => isHosted === true && !via.isRemote,
+        ),
     })
     this.slotHandover.takeOver(this.storage.store.identity)
     await this.#mesh.start()
@@ -467,7 +469,7 @@ export class Engine {
   }
 
   taskMetrics(status: StatusView = this.status): readonly Metric[] {
-    return taskMetrics(status, this.events.totals, this.execution.dispatcher.waitingRuns())
+    return taskMetrics(status, this.events.totals, this.execution.dispatcher.queues.waitingRuns())
   }
 
   queueFigures(): NodeQueues {

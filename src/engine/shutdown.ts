@@ -187,7 +187,7 @@ export class Shutdown {
     // The engine may have failed during the waits.
     if (this.#engine.state === 'leaving') this.#engine.state = 'closing'
     dispatcher.interrupt()
-    const isAnyLeft = dispatcher.countKeptAttempts() > 0
+    const isAnyLeft = dispatcher.workers.countKeptAttempts() > 0
     if (isAnyLeft) execution.takeover.prepareShutdown()
     dispatcher.reconciler.end(isAnyLeft || execution.callPermits.hasKeptPermits)
     turns.requestTurnEnd()
@@ -309,12 +309,12 @@ export class Shutdown {
     const { clock, ports, execution, mesh } = this.#engine
     const { dispatcher } = execution
     const { running } = dispatcher.counts()
-    if (this.#hasStandby) return running - dispatcher.countKeptAttempts()
+    if (this.#hasStandby) return running - dispatcher.workers.countKeptAttempts()
     if (ports.isStandIn !== true && clock.monotonic() < from + JOINT_SHUTDOWN_WINDOW_MS) return running
     const hasSuccessor = mesh?.hasFailoverNode === true
     return (
       running -
-      dispatcher.countKeptAttempts(
+      dispatcher.workers.countKeptAttempts(
         ({ isLeaving, node }, via) =>
           via.isRemote && via.isOpen && isLeaving !== true && (node === undefined || hasSuccessor),
       )

@@ -66,8 +66,8 @@ export class SlotHandover {
   excludeQueuedRuns(): void {
     if (this.servedUntil === undefined) return
     const { dispatcher, lifecycle } = this.#engine.execution
-    for (const name of dispatcher.waitingRuns().keys())
-      for (const run of dispatcher.queuedRuns(name).flat()) {
+    for (const name of dispatcher.queues.waitingRuns().keys())
+      for (const run of dispatcher.queues.ownRuns(name).flat()) {
         const hadWorker = dispatcher.hasWorker(name) || !lifecycle.occurrences.wasOpenedWithoutWorker(run)
         if (hadWorker && !run.isForwarded && run.instant > this.#shutdownAt - SHUTDOWN_DELAY_MS_MAX)
           this.servedUntil = Math.min(this.servedUntil, run.instant - 1)

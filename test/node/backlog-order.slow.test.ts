@@ -308,7 +308,7 @@ test('a FIFO task with a label does not wait for the tenants of another queue', 
   )
   await fill(bed, [{ tenant: 'other', inOrder: true, label: 'gpu' }])
   const { dispatcher, recordCache } = bed.engine.execution
-  expect(dispatcher.waitingRuns().get('work@gpu')).toBe(1)
+  expect(dispatcher.queues.waitingRuns().get('work@gpu')).toBe(1)
   expect(recordCache.orderedTasks.waitingOf('work', 'other')).toBe(0)
   await bed.stop()
 })

@@ -178,7 +178,7 @@ export class Execution implements LifecycleHost {
   }
 
   /** The running attempts of this engine's own tasks. */
-  readonly running = (): LiveRun[] => this.dispatcher.runningRuns().filter(run => !run.isForwarded)
+  readonly running = (): LiveRun[] => this.dispatcher.workers.runningRuns().filter(run => !run.isForwarded)
 
   /** Names the attempts of this engine's tasks that have no connection to a worker. */
   orphanedAttempts(): string[] {
@@ -236,7 +236,7 @@ export class Execution implements LifecycleHost {
         const { dispatcher } = this
         // A freeze does not wait for bulk operations.
         const own = this.running().filter(({ name }) => !isBulkHandler(name))
-        const localBulkRuns = dispatcher
+        const localBulkRuns = dispatcher.workers
           .runningRuns()
           .filter(
             ({ name, handle }) =>
@@ -245,10 +245,10 @@ export class Execution implements LifecycleHost {
         return {
           // Report at least one running attempt while a client may still be running attempts from a failed engine.
           atWorkers: Math.max(
-            dispatcher.localAttemptCount - localBulkRuns.length,
+            dispatcher.workers.localAttemptCount - localBulkRuns.length,
             Number(dispatcher.reconciler.mayHaveAnyUntrackedAttempts),
           ),
-          handedOut: dispatcher.counts().running - (dispatcher.runningRuns().length - own.length),
+          handedOut: dispatcher.counts().running - (dispatcher.workers.runningRuns().length - own.length),
           runs: own.slice(0, RUN_IDS_LISTED_MAX).map(run => this.lifecycle.runId(run)),
         }
       },

@@ -2,7 +2,7 @@
  * The dispatcher sends due runs to workers that announced their handler, as far as credit, limits and gates allow. It knows nothing about
  * tasks: the host decides what an outcome means.
  *
- * A run is in one place at a time (DueRun.place): queued (handler-queues.ts), at a gate, or sent (in-flight-attempts.ts). Workers are
+ * A run is in one place at a time (DueRun.place): queued (handler-queues.ts), at a gate (run-gates.ts), or sent (in-flight-attempts.ts). Workers are
  * chosen round-robin. Remote workers, which are other engines, get only runs that no local worker has room for, and never forwarded runs.
  */
 
@@ -13,7 +13,7 @@ import { isHostQueue } from '../../model/task/hosts/hosts.ts'
 import { EQUAL_WEIGHTS, type PayloadWeigher } from '../../model/task/payload-weight.ts'
 import { handlerOf, processLabelIn } from '../../model/task/policy/policy-text.ts'
 import { isBulkHandler, RESERVED_HANDLERS } from '../../model/task/record-kind.ts'
-import type { AttemptQuery, ClientRegistration } from '../../model/wire/attempt-reconciliation.ts'
+import type { AttemptQuery } from '../../model/wire/attempt-reconciliation.ts'
 import { isCommandQueue } from '../../model/wire/command-allowlist.ts'
 import { encodeHandOverRequest } from '../../model/wire/steps.ts'
 import {
@@ -22,15 +22,15 @@ import {
   outcomeWithoutResult,
 } from '../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { Admission, Limits } from '../limits/limits.ts'
 import { CommandRouter, TOO_MANY_FORBIDDEN_MESSAGE } from './command-router.ts'
 import { DefaultPolicies } from './default-policies.ts'
-import type { DispatcherHost, DueRun, GateDecision, OwnRunsHost, QueueTail, RunGate } from './due-run.ts'
+import type { DispatcherHost, DueRun, OwnRunsHost } from './due-run.ts'
 import { HandlerQueues } from './handler-queues.ts'
 import { InFlightAttempts } from './in-flight-attempts.ts'
+import { type DispatchLimits, QueueLimits } from './queue-limits.ts'
 import { AttemptReconciler, type ReportedAttempt } from './remote/attempt-reconciler.ts'
 import { AttemptRecovery, type RecoveryHost } from './remote/attempt-recovery.ts'
-import { RunCosts } from './run-costs.ts'
+import { type GateLists, RunGates } from './run-gates.ts'
 import type { RunQueue } from './run-queue.ts'
 import {
   type Attempt,
@@ -50,26 +50,9 @@ export interface DispatcherOptions {
   readonly inFlightBytesMax: number
 }
 
-type DispatchLimits = Pick<
-  Limits,
-  | 'setLimit'
-  | 'has'
-  | 'needsCosts'
-  | 'admit'
-  | 'admitUnlessPaused'
-  | 'take'
-  | 'takeRunning'
-  | 'queuePauses'
-  | 'awaitsGrant'
-  | 'isContended'
->
-
-interface DispatcherParts<R extends DueRun> {
+interface DispatcherParts<R extends DueRun> extends GateLists<R> {
   readonly own: OwnRunsHost<R>
   readonly forwarded: DispatcherHost<R>
-  readonly gates: ReadonlyArray<RunGate<R>>
-  /** The gates for runs that other engines own. */
-  readonly forwardedGates: ReadonlyArray<RunGate<R>>
   /** The rate and concurrency limits of handlers. A throttled run stays in the queue. */
   readonly limits?: DispatchLimits | undefined
   /** While this returns false, the queued runs wait. */
@@ -97,49 +80,36 @@ interface DispatcherParts<R extends DueRun> {
 /** The subset of dispatcher methods needed to queue, withdraw and abort runs. */
 export type RunDispatcher<R extends DueRun> = Pick<
   Dispatcher<R>,
-  | 'roomFor'
-  | 'readAheadRoomFor'
-  | 'hasOverflowRoom'
-  | 'isServing'
   | 'defaults'
-  | 'isTenantPaused'
+  | 'roomFor'
+  | 'isServing'
   | 'reclaimsPlace'
-  | 'waiting'
-  | 'ownWaiting'
-  | 'attachTail'
-  | 'detachTail'
-  | 'runsAheadOf'
-  | 'awaitsGrant'
-  | 'isContended'
-  | 'setPriorityFloors'
   | 'hasWorker'
-  | 'withoutWorkerUntil'
   | 'isForbidden'
   | 'forbiddenUntil'
-  | 'hold'
-  | 'release'
   | 'offer'
   | 'withdraw'
   | 'abort'
   | 'sendStepUpdate'
->
+> & {
+  readonly queues: Omit<HandlerQueues<DueRun>, 'add' | 'dequeued' | 'withdraw' | 'serve'>
+  readonly limits: Omit<QueueLimits<DueRun>, 'admit' | 'declare'>
+}
 
 export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   readonly #parts: DispatcherParts<R>
   readonly #clock: Clock
-  readonly #queues: HandlerQueues<R>
   readonly #attempts: InFlightAttempts<R>
   readonly #recovery: AttemptRecovery<R>
-  readonly #costs: RunCosts
+  /** Only the dispatcher adds and removes runs. Other parts count them, and attach the tails of the backlog. */
+  readonly queues: HandlerQueues<R>
+  readonly limits: QueueLimits<R>
   readonly workers: Workers<R>
   readonly defaults = new DefaultPolicies()
   readonly reconciler: AttemptReconciler<R>
   #localWorkersVersion = 0
   #loadVersion = 0
-  /** The number of runs that have reserved worker capacity while they wait for a gate's decision. */
-  #awaitingGateCount = 0
-  /** Runs that a gate has deferred until other runs finish. */
-  readonly #runsDeferredByGates = new Set<R>()
+  readonly #gates: RunGates<R>
   readonly #commands: CommandRouter<R>
   #paused = false
   #isFrozen = false
@@ -159,12 +129,12 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
       onRegistrationsChanged: registrations => parts.recoveryHost?.onRegistrationsChanged(registrations),
     })
     const { workers, reconciler } = this
-    this.#costs = new RunCosts(workers)
-    this.#queues = new HandlerQueues(options.queueMax, parts.weigh ?? EQUAL_WEIGHTS, workers, parts.own)
+    this.limits = new QueueLimits(parts.limits, workers)
+    this.queues = new HandlerQueues(options.queueMax, parts.weigh ?? EQUAL_WEIGHTS, workers, parts.own)
     this.#commands = new CommandRouter({
       clock: ports.clock,
       workers,
-      queues: this.#queues,
+      queues: this.queues,
       isLeaving: () => this.#isLeaving,
       mayHaveRunOn: (node, run) => parts.mayHaveRunOn?.(node, run) === true,
       creditOfAnyWorker: (run, next) => this.#creditForVersion(run, next),
@@ -173,6 +143,18 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
       workers,
       hostOf: run => this.#hostOf(run),
       detach: run => this.#markIdle(run),
+    })
+    this.#gates = new RunGates(parts, {
+      admitted: (credit, run, payloadBytes) => this.#start(credit, run, payloadBytes),
+      rejected: run => {
+        this.#markIdle(run)
+        parts.onRejected(run)
+      },
+      returned: run => {
+        this.#loadVersion++
+        this.queues.add(run, true)
+      },
+      releasePermit: handle => this.#attempts.releasePermit(handle, false),
     })
     this.#recovery = new AttemptRecovery({
       clock: ports.clock,
@@ -195,44 +177,16 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   roomFor(name: string, tenant?: string): number {
     // A bulk operation must not wait behind the backlog that it is meant to cancel.
     if (isBulkHandler(name)) return 1
-    const isStopped = this.#isFrozen || this.#hasPause(name, null) || this.isTenantPaused(name, tenant)
-    return isStopped ? 0 : this.#queues.roomFor(name, tenant)
-  }
-
-  /** True if `pauseQueue()` has paused this particular tenant. */
-  isTenantPaused(name: string, tenant: string | undefined): boolean {
-    return tenant !== undefined && this.#hasPause(name, tenant)
-  }
-
-  /** True if `pauseQueue()` has paused the run's handler or tenant. */
-  isRunPaused(run: DueRun): boolean {
-    const pauses = this.#parts.limits?.queuePauses
-    return (
-      pauses?.isEmpty === false &&
-      pauses.covering(handlerOf(run.name), run.tenant ?? run.reportedTenant) !== undefined
-    )
-  }
-
-  #hasPause(name: string, tenant: string | null): boolean {
-    const pauses = this.#parts.limits?.queuePauses
-    return pauses?.isEmpty === false && pauses.exactly(handlerOf(name), tenant) !== undefined
+    const isStopped =
+      this.#isFrozen || this.limits.hasPause(name, null) || this.limits.isTenantPaused(name, tenant)
+    return isStopped ? 0 : this.queues.roomFor(name, tenant)
   }
 
   /** How many more runs of a handler may be accepted from other engines. */
   forwardedRoomFor(name: string): number {
     const isStopped =
-      this.#isFrozenFor(name) || this.#hasPause(name, null) || this.#parts.isHeldBack?.(name) === true
-    return isStopped ? 0 : this.#queues.forwardedRoomFor(name)
-  }
-
-  /** How much weight of a handler may be offered from its tails, which may exceed the capacity by `extra`. */
-  readAheadRoomFor(name: string, extra: number): number {
-    return this.#queues.readAheadRoomFor(name, extra)
-  }
-
-  /** True if a run may be offered in the turn of the handler's overflow. It may exceed the capacity by `extra`. */
-  hasOverflowRoom(name: string, extra: number): boolean {
-    return this.#queues.hasOverflowRoom(name, extra)
+      this.#isFrozenFor(name) || this.limits.hasPause(name, null) || this.#parts.isHeldBack?.(name) === true
+    return isStopped ? 0 : this.queues.forwardedRoomFor(name)
   }
 
   /** True if the handler has a worker, and dispatching is neither frozen nor paused. */
@@ -240,51 +194,14 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return (
       !this.#isFrozenFor(name) &&
       !this.#paused &&
-      !this.#hasPause(name, null) &&
+      !this.limits.hasPause(name, null) &&
       this.workers.hasHandler(name)
     )
-  }
-
-  /**
-   * Makes the tail's tasks take part in the start order. The caller must count them with `hold`. With `isInTurn`, the
-   * tenant is served in the current turn of the overflow.
-   */
-  attachTail(tail: QueueTail, isInTurn = false): void {
-    this.#queues.attachTail(tail, isInTurn)
-  }
-
-  detachTail(tail: QueueTail): void {
-    this.#queues.detachTail(tail)
-  }
-
-  /** Lists this engine's queued runs of the tail's tenant and priority. */
-  runsAheadOf(tail: QueueTail): DueRun[] {
-    return this.#queues.runsAheadOf(tail)
-  }
-
-  /** True if the tail's tenant is throttled only until a limit's coordinator has answered. */
-  awaitsGrant({ name, tenant }: QueueTail): boolean {
-    return this.#parts.limits?.awaitsGrant(handlerOf(name), tenant) === true
-  }
-
-  /** True if the tail's tenant takes turns with other handlers under a shared limit. */
-  isContended({ name, tenant }: QueueTail): boolean {
-    return this.#parts.limits?.isContended(handlerOf(name), tenant) === true
-  }
-
-  /** Makes this engine's runs wait if their priority is below the floor of their queue. Replaces the earlier floors. */
-  setPriorityFloors(floors: ReadonlyMap<string, number>): void {
-    this.#queues.setPriorityFloors(floors)
   }
 
   /** True if a worker runs this handler, here or at another node. */
   hasWorker(name: string): boolean {
     return this.workers.hasHandler(name)
-  }
-
-  /** If the handler's waiting tasks had no worker at `at`, returns when they got one, or Infinity. In epoch ms. */
-  withoutWorkerUntil(name: string, at: number): number | undefined {
-    return this.#queues.withoutWorkerUntil(name, at)
   }
 
   isForbidden(run: R): boolean {
@@ -295,19 +212,6 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return this.#commands.forbiddenUntil(run)
   }
 
-  /**
-   * Counts a due run that is waiting outside the dispatcher's queue. The count appears in the warning about a handler
-   * that has no worker.
-   */
-  hold(name: string, count = 1): void {
-    this.#queues.hold(name, count)
-  }
-
-  /** Stops counting a run that `hold` counted, because the run is about to be queued or is no longer needed. */
-  release(name: string, count = 1): void {
-    this.#queues.release(name, count)
-  }
-
   /** Queues a run. The next `flush()` that finds a worker with capacity dispatches it. */
   offer(run: R): void {
     if (run.place !== 'idle')
@@ -316,13 +220,13 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
       )
     run.handle = this.#attempts.newHandle()
     this.#loadVersion++
-    this.#queues.add(run, run === this.#attempts.returned)
-    if (this.#needsCosts(run)) this.#costs.add(run)
+    this.queues.add(run, run === this.#attempts.returned)
+    if (this.limits.needsCosts(run)) this.limits.costs.add(run)
   }
 
   /** True while a worker returns the run unstarted to a queue that is being served. The run then needs no room. */
   reclaimsPlace(run: R): boolean {
-    return run === this.#attempts.returned && this.isServing(run.name) && !this.isRunPaused(run)
+    return run === this.#attempts.returned && this.isServing(run.name) && !this.limits.isRunPaused(run)
   }
 
   /** Removes a run that has not been sent yet. Returns false if the run is neither queued nor at a gate. */
@@ -333,11 +237,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#markIdle(run)
     if (queue === undefined) return true
     this.#loadVersion++
-    this.#queues.withdraw(run, queue)
-    if (this.#needsCosts(run)) {
-      this.#costs.remove(run)
+    this.queues.withdraw(run, queue)
+    if (this.limits.needsCosts(run)) {
+      this.limits.costs.remove(run)
       // The tenant's next run may be cheaper.
-      this.#queues.unthrottle(handlerOf(run.name), run.tenant)
+      this.queues.unthrottle(handlerOf(run.name), run.tenant)
     }
     return true
   }
@@ -378,7 +282,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
    * Resumes dispatching for a tenant that a limit had throttled. An undefined `tenant` means the runs without a tenant.
    */
   unthrottle(name: string, tenant: string | undefined): void {
-    this.#queues.unthrottle(name, tenant)
+    this.queues.unthrottle(name, tenant)
     this.#parts.unthrottled?.(name, tenant ?? '')
   }
 
@@ -387,10 +291,10 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#recovery.flush()
     this.reconciler.flush()
     const mayServe =
-      !this.#isFrozen || this.ownWaiting(RESERVED_HANDLERS.bulk) + this.waiting(RESERVED_HANDLERS.bulk) > 0
-    if (!this.#paused && mayServe && this.#parts.mayStart?.() !== false)
-      this.#queues.serve(this.#dispatchFrom)
-    this.#costs.flush()
+      !this.#isFrozen ||
+      this.queues.ownWaiting(RESERVED_HANDLERS.bulk) + this.queues.waiting(RESERVED_HANDLERS.bulk) > 0
+    if (!this.#paused && mayServe && this.#parts.mayStart?.() !== false) this.queues.serve(this.#dispatchFrom)
+    this.limits.costs.flush()
   }
 
   /** Stops dispatching to local workers. Other engines still receive runs. */
@@ -405,32 +309,10 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     for (const worker of this.workers) if (worker.isClient) worker.announceShutdown()
   }
 
-  /** Counts the attempts that outlive this engine, on clients and on other nodes. `isCounted` selects among them. */
-  countKeptAttempts(
-    isCounted: (registration: ClientRegistration, via: WorkerConnection<R>) => boolean = () => true,
-  ): number {
-    let count = 0
-    for (const worker of this.workers) {
-      if (worker.registrations.length === 0) continue
-      for (const attempt of worker.attempts.values()) {
-        const registration = attempt.endedLabel === undefined ? worker.registrationOf(attempt) : undefined
-        if (registration !== undefined && isCounted(registration, worker)) count++
-      }
-    }
-    return count
-  }
-
   /** Stops sending runs to these nodes, and stops waiting for their attempts. */
   setUnreachable(nodes: readonly string[]): void {
     this.workers.setUnreachable(nodes)
     if (!this.reconciler.isEmpty) this.reconciler.update(this.workers)
-  }
-
-  /** The number of attempts that local workers hold or are about to receive. */
-  get localAttemptCount(): number {
-    let count = 0
-    for (const { isRemote, attemptCount } of this.workers) if (!isRemote) count += attemptCount
-    return count
   }
 
   /**
@@ -438,7 +320,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
    * asks for it, for example because of a timeout.
    */
   get unconfirmedForwardedCount(): number {
-    let count = this.#awaitingGateCount
+    let count = this.#gates.awaitingCount
     for (const { isRemote, attempts } of this.workers) {
       if (!isRemote) continue
       for (const { isStarted } of attempts.values()) if (!isStarted) count++
@@ -467,7 +349,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   /** Aborts the running attempts at shutdown, except those that a client or another node keeps. */
   interrupt(): void {
-    for (const run of this.runningRuns()) {
+    for (const run of this.workers.runningRuns()) {
       const holder = this.workers.holderOf(run.handle)
       const attempt = holder?.attempts.get(run.handle)
       if (
@@ -490,28 +372,9 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   }
 
   counts(): { queued: number; running: number; withoutWorker: Array<{ name: string; waiting: number }> } {
-    const queued = this.#queues.queuedCount + this.#runsDeferredByGates.size
-    const running = this.#attempts.count + this.#awaitingGateCount
-    return { queued, running, withoutWorker: this.#queues.withoutWorker() }
-  }
-
-  /** Returns the number of due runs per handler. */
-  waitingRuns(): ReadonlyMap<string, number> {
-    return this.#queues.waitingRuns()
-  }
-
-  /** Lists the runs in one queue that this engine owns, with one list for each priority and tenant. */
-  queuedRuns(name: string): R[][] {
-    return this.#queues.ownRuns(name)
-  }
-
-  /** Returns the runs that workers currently hold. */
-  runningRuns(): R[] {
-    const runs: R[] = []
-    for (const { attempts } of this.workers) {
-      for (const { run, endedLabel } of attempts.values()) if (endedLabel === undefined) runs.push(run)
-    }
-    return runs
+    const queued = this.queues.queuedCount + this.#gates.deferred.size
+    const running = this.#attempts.count + this.#gates.awaitingCount
+    return { queued, running, withoutWorker: this.queues.withoutWorker() }
   }
 
   /** Increments when a local worker sends a hello or disconnects, which may change the set of local handlers. */
@@ -525,29 +388,6 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   }
 
   /**
-   * Counts a handler's due runs that this engine owns. With `tenant`, counts only that tenant's queued runs ('' means
-   * no tenant).
-   */
-  ownWaiting(name: string, tenant?: string): number {
-    return this.#queues.ownWaiting(name, tenant)
-  }
-
-  /** Returns `ownWaiting` for every handler that has waiting runs. */
-  ownWaitingByHandler(): ReadonlyMap<string, number> {
-    return this.#queues.ownWaitingByHandler()
-  }
-
-  /** Counts the queued runs that wait for room among the parked runs. */
-  blocked(name: string): number {
-    return this.#queues.blocked(name)
-  }
-
-  /** Counts a handler's queued runs, except parked runs. */
-  waiting(name: string): number {
-    return this.#queues.waiting(name)
-  }
-
-  /**
    * Adopts an attempt that a worker is already running. `lines` is the number of log lines that this engine has already
    * received. Returns false if the worker is gone or the run is not idle.
    */
@@ -557,7 +397,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     const { limits } = this.#parts
     const handler = handlerOf(run.name)
     this.#attempts.adopt(run)
-    if (!run.isForwarded && limits !== undefined && this.#isLimited(run.name))
+    if (!run.isForwarded && limits !== undefined && this.limits.isLimited(run.name))
       this.#attempts.holdPermit(run.handle, limits.takeRunning(handler, run.tenant ?? ''))
     via.resumeAttempt(run, credit, { ...client, lines })
     return true
@@ -566,8 +406,8 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   /** Makes the running attempts count towards the concurrency limits that were set after they started. */
   countRunningAttempts(): void {
     const { limits } = this.#parts
-    for (const { name, handle, tenant = '', isForwarded } of this.runningRuns()) {
-      if (isForwarded || limits === undefined || !this.#isLimited(name)) continue
+    for (const { name, handle, tenant = '', isForwarded } of this.workers.runningRuns()) {
+      if (isForwarded || limits === undefined || !this.limits.isLimited(name)) continue
       this.#attempts.holdPermit(
         handle,
         limits.takeRunning(handlerOf(name), tenant, this.#attempts.permitOf(handle)),
@@ -624,7 +464,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   }
 
   handlerChanged(name: string): void {
-    this.#costs.invalidate(name)
+    this.limits.costs.invalidate(name)
     if (isCommandQueue(name)) this.allowlistChanged()
     this.#parts.handlerChanged?.(name)
   }
@@ -646,9 +486,9 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     if (this.#isClosing && connection.isClient) connection.announceShutdown()
     for (const name of connection.credits.keys()) {
       this.#declareDefaults(name)
-      this.#declareLimit(name)
-      if (connection.hasHandler(name)) this.#queues.workerAdded(name, this.#clock.now())
-      else this.#queues.workerRemoved(name, this.#clock.now())
+      this.limits.declare(name)
+      if (connection.hasHandler(name)) this.queues.workerAdded(name, this.#clock.now())
+      else this.queues.workerRemoved(name, this.#clock.now())
     }
   }
 
@@ -674,21 +514,13 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     if (!this.reconciler.isEmpty) this.reconciler.update(this.workers)
     for (const name of connection.credits.keys()) {
       this.#declareDefaults(name)
-      this.#declareLimit(name)
-      this.#queues.workerRemoved(name, this.#clock.now())
+      this.limits.declare(name)
+      this.queues.workerRemoved(name, this.#clock.now())
       this.workersChanged(name)
     }
   }
 
   // --- Dispatching
-
-  /**
-   * Passes the rate and concurrency limits that workers declare for the handler to `limits`. A name that targets a
-   * specific process is skipped, because it shares the plain handler's limits.
-   */
-  #declareLimit(name: string): void {
-    if (handlerOf(name) === name) this.#parts.limits?.setLimit(name, this.workers.limitOf(name))
-  }
 
   /** The defaults outlast a handler's last worker, because they also decide about that worker's lost attempts. */
   #declareDefaults(name: string): void {
@@ -709,7 +541,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     const admit =
       limits?.has(handlerOf(name)) === true
         ? (tenant: string, next: DueRun | undefined, missedTurn: number) =>
-            this.#admit(limits, queue, tenant, next, missedTurn)
+            this.limits.admit(queue, tenant, next, missedTurn)
         : undefined
     const hasCommands = isCommandQueue(name)
     for (let count = 0; count < turn; count++) {
@@ -743,89 +575,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return (isNewer && this.workers.creditOfVersion(run.name, version)) || next
   }
 
-  /** The limits of a handler count the runs on the hosts, and not the workflow that starts them. */
-  #isLimited(queue: string): boolean {
-    return this.#parts.limits?.has(handlerOf(queue)) === true && !isFanOutQueue(queue)
-  }
-
-  #needsCosts(run: DueRun): boolean {
-    return !run.isForwarded && this.#parts.limits?.needsCosts(run.name) === true && !isFanOutQueue(run.name)
-  }
-
-  #admit(
-    limits: DispatchLimits,
-    queue: RunQueue<R>,
-    tenant: string,
-    next: DueRun | undefined,
-    missedTurn: number,
-  ): Admission {
-    const handler = handlerOf(queue.name)
-    if (isFanOutQueue(queue.name)) return limits.admitUnlessPaused(handler, tenant)
-    // A paused tenant needs no cost. Waiting for its next task would block the other tenants.
-    if (!limits.needsCosts(queue.name) || limits.queuePauses.covering(handler, tenant) !== undefined)
-      return limits.admit(handler, tenant, queue.ownStartable, undefined, missedTurn)
-    // The cost depends on the payload, so the task must be loaded first. It is then checked again.
-    if (next === undefined) return 'yes'
-    // The runs were queued before the current cost function was declared.
-    if (!this.#costs.has(next)) for (const run of queue.ownRuns().flat()) this.#costs.add(run)
-    const costs = this.#costs.of(next)
-    return costs === undefined
-      ? 'all'
-      : limits.admit(handler, tenant, queue.ownStartable, costs ?? undefined, missedTurn)
-  }
-
   #send(credit: HandlerCredit<R>, run: R): void {
     const { payloadBytes } = run
-    this.#queues.dequeued(run)
+    this.queues.dequeued(run)
     credit.worker.reserve(credit, payloadBytes)
-    this.#passGates(credit, run, payloadBytes, 0)
-  }
-
-  /**
-   * Passes the run through the gates, starting at index `from`. The run starts when every applicable gate has admitted
-   * it.
-   */
-  #passGates(credit: HandlerCredit<R>, run: R, payloadBytes: number, from: number): void {
-    const gates = this.#gatesOf(run)
-    for (let at = from; at < gates.length; at++) {
-      const gate = gates[at] as RunGate<R>
-      if (gate.appliesTo(run)) return this.#consultGate(gate, credit, run, payloadBytes, at + 1)
-    }
-    this.#start(credit, run, payloadBytes)
-  }
-
-  #consultGate(gate: RunGate<R>, credit: HandlerCredit<R>, run: R, payloadBytes: number, next: number): void {
-    const { handle } = run
-    let last: GateDecision | undefined
-    run.place = 'claiming'
-    run.hasEnteredGate = true
-    this.#awaitingGateCount++
-    const answer = (decision: GateDecision): void => {
-      const hasWaited = last === 'later'
-      if (!(last === undefined || (hasWaited && decision !== 'later')))
-        throw new InvariantError(
-          `the check before a run starts decided twice ("${last}", then "${decision}")`,
-        )
-      last = decision
-      // The run may have been withdrawn, or even offered again, while the gate was deciding.
-      const isWanted = run.handle === handle
-      if (!hasWaited) {
-        this.#awaitingGateCount--
-        if (isWanted && decision === true) return this.#passGates(credit, run, payloadBytes, next)
-        credit.worker.unreserve(credit, payloadBytes)
-        this.#attempts.releasePermit(handle, false)
-      }
-      if (!isWanted) return
-      if (decision === false) {
-        this.#markIdle(run)
-        return this.#parts.onRejected(run)
-      }
-      if (decision === 'later') return void this.#runsDeferredByGates.add(run)
-      this.#runsDeferredByGates.delete(run)
-      this.#loadVersion++
-      this.#queues.add(run, true)
-    }
-    gate.enter(run, answer, credit.worker.isRemote || credit.worker.isClient)
+    this.#gates.pass(credit, run, payloadBytes, 0)
   }
 
   #start(credit: HandlerCredit<R>, run: R, payloadBytes: number): void {
@@ -834,7 +588,8 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#hostOf(run).starting(run)
     run.place = 'sent'
     const isAvailable = worker.isOpen && !(worker.wasClient && (this.#isClosing || !worker.acceptsRuns))
-    const isStopped = run.hasEnteredGate && (this.isRunPaused(run) || this.#parts.mayStart?.() === false)
+    const isStopped =
+      run.hasEnteredGate && (this.limits.isRunPaused(run) || this.#parts.mayStart?.() === false)
     const isExcess = this.#commands.takeIsExcess(run)
     if (isAvailable && !isStopped && !isExcess) return this.#attempts.start(run, credit, payloadBytes)
     worker.unreserve(credit, payloadBytes)
@@ -851,14 +606,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     run.place = 'idle'
     run.handle = 0
     run.queue = undefined
-    if (!run.hasEnteredGate) return
-    run.hasEnteredGate = false
-    if (this.#runsDeferredByGates.size > 0) this.#runsDeferredByGates.delete(run)
-    for (const gate of this.#gatesOf(run)) gate.leave(run)
-  }
-
-  #gatesOf(run: R): ReadonlyArray<RunGate<R>> {
-    return run.isForwarded ? this.#parts.forwardedGates : this.#parts.gates
+    if (run.hasEnteredGate) this.#gates.leave(run)
   }
 
   #hostOf(run: R): DispatcherHost<R> {

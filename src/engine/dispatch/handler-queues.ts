@@ -86,7 +86,11 @@ export class HandlerQueues<R extends DueRun> {
     return parked.busyWeight + (this.expectsHosts ? parked.forbiddenWeight : 0) < this.#queueMax / 2
   }
 
-  attachTail(tail: QueueTail, isInTurn: boolean): void {
+  /**
+   * Makes the tail's tasks take part in the start order. The caller must count them with `hold`. With `isInTurn`, the
+   * tenant is served in the current turn of the overflow.
+   */
+  attachTail(tail: QueueTail, isInTurn = false): void {
     const queue = this.#queueOf(tail.name)
     queue.attachTail(tail, isInTurn)
     if (queue.held > 0 && !queue.reportedNoWorker) this.#joinRotation(queue)
@@ -98,10 +102,12 @@ export class HandlerQueues<R extends DueRun> {
     if (!queue.inRotation && !this.#workers.hasHandler(queue.name)) this.#deleteIfEmpty(queue.name)
   }
 
+  /** Lists this engine's queued runs of the tail's tenant and priority. */
   runsAheadOf(tail: QueueTail): R[] {
     return this.#queueOf(tail.name).runsAheadOf(tail)
   }
 
+  /** Makes this engine's runs wait if their priority is below the floor of their queue. Replaces the earlier floors. */
   setPriorityFloors(floors: ReadonlyMap<string, number>): void {
     const names = [...this.#priorityFloors.keys(), ...floors.keys()]
     this.#priorityFloors = floors
@@ -111,13 +117,18 @@ export class HandlerQueues<R extends DueRun> {
     }
   }
 
-  hold(name: string, count: number): void {
+  /**
+   * Counts a due run that is waiting outside the dispatcher's queue. The count appears in the warning about a handler
+   * that has no worker.
+   */
+  hold(name: string, count = 1): void {
     const queue = this.#queueOf(name)
     queue.held += count
     if (!queue.reportedNoWorker) this.#joinRotation(queue)
   }
 
-  release(name: string, count: number): void {
+  /** Stops counting a run that `hold` counted, because the run is about to be queued or is no longer needed. */
+  release(name: string, count = 1): void {
     const queue = this.#queues.get(name)
     if (queue === undefined || queue.held < count)
       throw new InvariantError(
@@ -209,6 +220,7 @@ export class HandlerQueues<R extends DueRun> {
     queue.workerGaps.begin(from)
   }
 
+  /** If the handler's waiting tasks had no worker at `at`, returns when they got one, or Infinity. In epoch ms. */
   withoutWorkerUntil(name: string, at: number): number | undefined {
     const queue = this.#queues.get(name)
     return queue === undefined ? Number.POSITIVE_INFINITY : queue.workerGaps?.endOf(at)
@@ -223,10 +235,12 @@ export class HandlerQueues<R extends DueRun> {
       .filter(({ waiting }) => waiting > 0)
   }
 
+  /** Returns the number of due runs per handler. */
   waitingRuns(): ReadonlyMap<string, number> {
     return new Map([...this.#queues.values()].map(({ name, due }) => [name, due]))
   }
 
+  /** Returns `ownWaiting` for every handler that has waiting runs. */
   ownWaitingByHandler(): Map<string, number> {
     const lengths = new Map<string, number>()
     for (const { name, ownWaiting, held } of this.#queues.values()) {
@@ -236,6 +250,10 @@ export class HandlerQueues<R extends DueRun> {
     return lengths
   }
 
+  /**
+   * Counts a handler's due runs that this engine owns. With `tenant`, counts only that tenant's queued runs ('' means
+   * no tenant).
+   */
   ownWaiting(name: string, tenant?: string): number {
     let waiting = 0
     for (const queue of this.#queues.values()) {
@@ -248,15 +266,18 @@ export class HandlerQueues<R extends DueRun> {
     return waiting
   }
 
+  /** Lists the runs in one queue that this engine owns, with one list for each priority and tenant. */
   ownRuns(name: string): R[][] {
     return this.#queues.get(name)?.ownRuns() ?? []
   }
 
+  /** Counts a handler's queued runs, except parked runs. */
   waiting(name: string): number {
     const queue = this.#queues.get(name)
     return queue === undefined ? 0 : queue.waiting - (queue.parked?.size ?? 0)
   }
 
+  /** Counts the queued runs that wait for room among the parked runs. */
   blocked(name: string): number {
     const queue = this.#queues.get(name)
     return queue?.parked === undefined || this.hasParkingRoom(queue)

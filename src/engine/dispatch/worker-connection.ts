@@ -10,28 +10,24 @@
  * the clients reconnect elsewhere (attempt-reconciler.ts).
  */
 
-import { type ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
+import { type ByteReader, type ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import { HandleMap, LastLookupCachingMap } from '../../lib/collections/fast-maps.ts'
-import { type HandlerLimit, hasComputedCost, isHandlerLimit } from '../../model/task/controls/limits.ts'
-import { type HandlerDefaults, isHandlerDefaults } from '../../model/task/policy/handler-defaults.ts'
+import { type HandlerLimit, hasComputedCost } from '../../model/task/controls/limits.ts'
+import type { HandlerDefaults } from '../../model/task/policy/handler-defaults.ts'
 import { handlerOf } from '../../model/task/policy/policy-text.ts'
 import {
   type AttemptQuery,
   type AttemptReattachment,
-  areRegistrations,
   type ClientRegistration,
   readAttemptReport,
   writeReconciliation,
-  writeResume,
 } from '../../model/wire/attempt-reconciliation.ts'
 import {
   type AnnouncedAllowlists,
-  areAllowlists,
   COMMAND_HANDLER,
   CommandAllowlist,
 } from '../../model/wire/command-allowlist.ts'
-import { ITEMS_PER_MESSAGE_MAX, isCount, MESSAGE } from '../../model/wire/frame.ts'
-import { writeAnnotation } from '../../model/wire/run-annotations.ts'
+import { ITEMS_PER_MESSAGE_MAX, MESSAGE } from '../../model/wire/frame.ts'
 import {
   type RunCostAnswer,
   type RunCostQuery,
@@ -40,10 +36,8 @@ import {
 } from '../../model/wire/run-costs.ts'
 import { STEPS_MESSAGE_BYTES_MAX } from '../../model/wire/steps.ts'
 import {
-  ABORT_REASONS,
   type AbortReason,
   type Hello,
-  type HelloHandler,
   isCancelReason,
   type OutcomeMessage,
   outcomeWithoutResult,
@@ -51,11 +45,11 @@ import {
   SHUTDOWN_HANDLE,
 } from '../../model/wire/worker-protocol.ts'
 import type { DispatcherHost, DueRun, WorkerName } from './due-run.ts'
+import { handlersOfChangedClients, NO_HELLO, parseHello } from './hello.ts'
+import { OutgoingMessages, type RunWriter } from './outgoing-messages.ts'
 
 const HELLO_BYTES_MAX = 4 * 1024 * 1024
 const LINE_BYTES_MAX = 64 * 1024
-/** A new `runs` message is started when the current one reaches this size. */
-const RUNS_MESSAGE_BYTES_MAX = 1024 * 1024
 /** Maximum attempts per worker, regardless of the window that the worker requests. */
 const ATTEMPTS_PER_WORKER_MAX = ITEMS_PER_MESSAGE_MAX
 const ENGINE_ID_PATTERN = /^[0-9a-f]{32}\/\d+$/
@@ -108,7 +102,7 @@ export class Attempt<R extends DueRun> {
   readonly timeoutMs: number
   readonly payloadBytes: number
   /** The offset of the run's message in this turn's buffer. */
-  readonly messageOffset: number
+  messageOffset = 0
   isSent = false
   isStarted = false
   /** Set if the attempt was first dispatched by another engine or over another connection. */
@@ -125,20 +119,13 @@ export class Attempt<R extends DueRun> {
   /** Why the engine has aborted the attempt. A step that finishes afterwards may still have to be compensated. */
   abortReason: AbortReason | undefined = undefined
 
-  constructor(
-    run: R,
-    credit: HandlerCredit<R>,
-    payloadBytes: number,
-    messageOffset: number,
-    timeoutMs: number,
-  ) {
+  constructor(run: R, credit: HandlerCredit<R>, payloadBytes: number, timeoutMs: number) {
     this.run = run
     this.handle = run.handle
     this.credit = credit
     this.number = run.attempt
     this.timeoutMs = timeoutMs
     this.payloadBytes = payloadBytes
-    this.messageOffset = messageOffset
   }
 
   /** A replaced task can name another handler than its running attempt, so the attempt's credit counts too. */
@@ -149,15 +136,10 @@ export class Attempt<R extends DueRun> {
 }
 
 export interface ConnectionHost<R extends DueRun>
-  extends Pick<DispatcherHost<R>, 'progress' | 'log' | 'onStepMessage' | 'onSupersededSteps'> {
-  /** Appends the run's protocol message to `out`. */
-  write(run: R, out: ByteWriter, handle: number, handler: number): void
+  extends RunWriter<R>,
+    Pick<DispatcherHost<R>, 'progress' | 'log' | 'onStepMessage' | 'onSupersededSteps'> {
   /** Returns the timeout of the run's next attempt in ms, or 0. */
   timeoutOf(run: R): number
-  /** Returns the run's computed costs as JSON, if their rate tokens have been taken. */
-  paidCostsOf(run: R): string | undefined
-  /** Returns the time before which the run must start, in epoch ms. */
-  startByOf(run: R): number | undefined
   /** Called when the number of runs that the worker holds has changed. */
   onLoadChanged(): void
   /** Called when the worker's handlers or windows have changed. */
@@ -185,12 +167,7 @@ export class WorkerConnection<R extends DueRun> {
   readonly #credits = new LastLookupCachingMap<string, HandlerCredit<R>>()
   #allowlists: ReadonlyMap<string, CommandAllowlist> | undefined
   #window = 0
-  #wantsEvents = false
-  #wantsTraces = false
-  #wantsTenants = false
-  #wantsMeta = false
-  #wantsRounds = false
-  #supportsCosts = false
+  #hello = NO_HELLO
   /** The callbacks of the unanswered cost queries, by query number. */
   readonly #costQueries = new Map<number, (costs: RunCostAnswer) => void>()
   #lastCostQuery = 0
@@ -198,24 +175,11 @@ export class WorkerConnection<R extends DueRun> {
   /** The number of runs that have reserved capacity while they wait for a gate. */
   #reservedSlots = 0
   #inFlightBytes = 0
-  /** The attempts dispatched in this turn. `#messages` holds their encoded messages in the same order. */
-  #unsentAttempts: Array<Attempt<R>> = []
-  readonly #messages = new ByteWriter(4096)
-  #aborts: Array<{ readonly handle: number; readonly reason: AbortReason }> = []
-  /** The aborted attempts whose steps can no longer reach their owners. The worker learns of them after the aborts. */
-  #abandoned: number[] = []
-  /** Buffered step updates and attempt reconciliation messages. */
-  readonly #updates = new ByteWriter(1024)
+  readonly #outgoing: OutgoingMessages<R>
   #registrations: readonly ClientRegistration[] = []
   /** True if the worker is a client, even if it has withdrawn its registration. */
   wasClient = false
-  hasHello = false
-  /** True if any run dispatched in this turn resumes an attempt. */
-  #hasResumes = false
   #unknownOutcomeCount = 0
-  #reportsStarts = false
-  #supportsStepHandover = false
-  #graceMs: number | undefined
   /**
    * Called when an aborted run exceeds its grace period. The channel's owner sets this callback to close the
    * connection.
@@ -225,12 +189,17 @@ export class WorkerConnection<R extends DueRun> {
   /** Pass `node` if the worker is another node's engine. Any other worker sends its process name in its hello. */
   constructor(host: ConnectionHost<R>, node?: string) {
     this.#host = host
+    this.#outgoing = new OutgoingMessages(host)
     this.isRemote = node !== undefined
     this.#name = { node: node ?? '', worker: '' }
   }
 
   get wantsEvents(): boolean {
-    return this.#wantsEvents
+    return this.#open && this.#hello.events
+  }
+
+  get hasHello(): boolean {
+    return this.#hello !== NO_HELLO
   }
 
   get isOpen(): boolean {
@@ -293,7 +262,7 @@ export class WorkerConnection<R extends DueRun> {
 
   /** How long a run may continue after it is aborted, in ms. Undefined means no limit. */
   get graceMs(): number | undefined {
-    return this.#graceMs
+    return this.#hello.graceMs
   }
 
   get credits(): ReadonlyMap<string, HandlerCredit<R>> {
@@ -373,12 +342,11 @@ export class WorkerConnection<R extends DueRun> {
 
   /** Queues the attempt to be sent at the end of this turn. Credit must already be reserved. */
   start(run: R, credit: HandlerCredit<R>, payloadBytes: number): Attempt<R> {
-    const attempt = new Attempt(run, credit, payloadBytes, this.#messages.position, this.#host.timeoutOf(run))
+    const attempt = new Attempt(run, credit, payloadBytes, this.#host.timeoutOf(run))
     run.by = this.#name
-    this.#host.write(run, this.#messages, attempt.handle, credit.handler)
+    this.#outgoing.addRun(attempt, credit.handler)
     this.#reservedSlots--
     this.#attempts.set(attempt.handle, attempt)
-    this.#unsentAttempts.push(attempt)
     return attempt
   }
 
@@ -388,7 +356,6 @@ export class WorkerConnection<R extends DueRun> {
     const attempt = this.start(run, credit, run.payloadBytes)
     attempt.resume = resume
     attempt.lines = resume.lines
-    this.#hasResumes = true
   }
 
   /**
@@ -398,7 +365,7 @@ export class WorkerConnection<R extends DueRun> {
   abort(attempt: Attempt<R>, label: string, reason: AbortReason): boolean {
     attempt.endedLabel = label
     attempt.abortReason = reason
-    if (attempt.isSent) this.#aborts.push({ handle: attempt.handle, reason })
+    if (attempt.isSent) this.#outgoing.addAbort(attempt.handle, reason)
     else if (this.#attempts.delete(attempt.handle)) this.#releaseCredit(attempt.credit, attempt.payloadBytes)
     return attempt.isSent
   }
@@ -406,7 +373,7 @@ export class WorkerConnection<R extends DueRun> {
   /** Tells a local worker that an aborted attempt has lost its owner. The worker then reports the steps to undo. */
   abandon(handle: number): void {
     if (!this.#open) return
-    this.#abandoned.push(handle)
+    this.#outgoing.addAbandoned(handle)
     const attempt = this.#attempts.get(handle)
     // A client sends no outcome for an abandoned attempt.
     if (attempt !== undefined && this.wasClient) this.#end(attempt, outcomeWithoutResult(handle, 'lost'))
@@ -425,12 +392,12 @@ export class WorkerConnection<R extends DueRun> {
 
   /** Announces this engine's shutdown. A client then switches to another gateway. */
   announceShutdown(): void {
-    if (this.#open) this.#aborts.push({ handle: SHUTDOWN_HANDLE, reason: 'elsewhere' })
+    if (this.#open) this.#outgoing.addAbort(SHUTDOWN_HANDLE, 'elsewhere')
   }
 
   /** Tells a worker of this node to start no further steps. */
   handOverSteps(): void {
-    if (this.#supportsStepHandover && !this.isRemote && !this.isClient) this.announceShutdown()
+    if (this.#hello.handsOver === true && !this.isRemote && !this.isClient) this.announceShutdown()
   }
 
   /** Removes the attempt from this connection without aborting it. */
@@ -441,22 +408,22 @@ export class WorkerConnection<R extends DueRun> {
 
   /** Notifies the client that no engine is tracking the attempt. */
   notifyDetached(handle: number): void {
-    this.#updates.u8(MESSAGE.left)
-    this.#updates.varuint(handle)
+    this.#outgoing.updates.u8(MESSAGE.left)
+    this.#outgoing.updates.varuint(handle)
   }
 
   queryAttempts(query: AttemptQuery): void {
-    writeReconciliation(this.#updates, query)
+    writeReconciliation(this.#outgoing.updates, query)
   }
 
   computesCosts(handler: string): boolean {
-    return this.#open && this.#supportsCosts && hasComputedCost(this.#credits.get(handler)?.limit)
+    return this.#open && this.#hello.costs === true && hasComputedCost(this.#credits.get(handler)?.limit)
   }
 
   /** Calls `answer` once. The answer is null if the connection closes first. */
   askCosts(query: RunCostQuery, answer: (costs: RunCostAnswer) => void): void {
     this.#costQueries.set(++this.#lastCostQuery, answer)
-    writeCostQuery(this.#updates, this.#lastCostQuery, query)
+    writeCostQuery(this.#outgoing.updates, this.#lastCostQuery, query)
   }
 
   #endCostQuery(id: number, costs: RunCostAnswer): void {
@@ -467,40 +434,18 @@ export class WorkerConnection<R extends DueRun> {
 
   /** Sends a workflow step update to the attempt's handler. */
   sendStepUpdate(handle: number, bytes: Uint8Array): void {
-    this.#updates.u8(MESSAGE.news)
-    this.#updates.varuint(handle)
-    this.#updates.lenBytes(bytes)
+    this.#outgoing.updates.u8(MESSAGE.news)
+    this.#outgoing.updates.varuint(handle)
+    this.#outgoing.updates.lenBytes(bytes)
   }
 
-  /** Appends this turn's runs, step updates and aborts. `out` borrows the runs until the next run is dispatched. */
   takeOutgoing(out: ByteWriter): void {
-    if (this.#unsentAttempts.length > 0) {
-      if (this.#wantsTraces) this.#writeTraces(out)
-      this.#writeAnnotations(out)
-      if (this.#hasResumes) this.#writeResumes(out)
-      this.#writeRuns(out)
-    }
-    if (this.#updates.position > 0) {
-      out.bytes(this.#updates.view())
-      this.#updates.reset()
-    }
-    if (this.#aborts.length + this.#abandoned.length === 0) return
-    for (const { handle, reason } of this.#aborts) {
-      out.u8(MESSAGE.abort)
-      out.varuint(handle)
-      out.u8(ABORT_REASONS.indexOf(reason))
-    }
-    for (const handle of this.#abandoned) {
-      out.u8(MESSAGE.left)
-      out.varuint(handle)
-    }
-    this.#aborts = []
-    this.#abandoned = []
+    this.#outgoing.take(out, this.#hello)
   }
 
   /** Returns true if the worker may have invoked the attempt's handler. */
   mayHaveBegun({ isSent, isStarted, resume }: Attempt<R>): boolean {
-    return resume !== undefined || (isSent && (isStarted || !this.#reportsStarts))
+    return resume !== undefined || (isSent && (isStarted || this.#hello.tellsStarts !== true))
   }
 
   /** Called when the channel has closed. Safe to call twice. */
@@ -508,7 +453,6 @@ export class WorkerConnection<R extends DueRun> {
     if (!this.#open) return
     this.#open = false
     this.#window = 0
-    this.#wantsEvents = false
     for (const id of this.#costQueries.keys()) this.#endCostQuery(id, null)
     this.#host.closed(this, death)
   }
@@ -518,77 +462,7 @@ export class WorkerConnection<R extends DueRun> {
     this.#registrations = []
     this.#credits.clear()
     this.#attempts.clear()
-    this.#unsentAttempts = []
-    this.#messages.reset()
-    this.#updates.reset()
-    this.#aborts = []
-    this.#abandoned = []
-  }
-
-  #writeTraces(out: ByteWriter): void {
-    for (const { run, handle, endedLabel } of this.#unsentAttempts) {
-      const trace = endedLabel === undefined ? run.trace : undefined
-      if (trace === undefined) continue
-      out.u8(MESSAGE.trace)
-      out.varuint(handle)
-      out.ascii(trace)
-    }
-  }
-
-  #writeAnnotations(out: ByteWriter): void {
-    for (const { run, handle, endedLabel } of this.#unsentAttempts) {
-      if (endedLabel !== undefined) continue
-      if (this.#wantsTenants) writeAnnotation(out, MESSAGE.tenant, handle, run.reportedTenant)
-      if (this.#wantsMeta) writeAnnotation(out, MESSAGE.meta, handle, run.meta)
-      if (this.#wantsRounds && run.earlierAttempts)
-        writeAnnotation(out, MESSAGE.earlierAttempts, handle, String(run.earlierAttempts))
-      if (this.#wantsRounds)
-        writeAnnotation(out, MESSAGE.startBy, handle, this.#host.startByOf(run)?.toString())
-      if (this.#supportsCosts) writeAnnotation(out, MESSAGE.paidCosts, handle, this.#host.paidCostsOf(run))
-    }
-  }
-
-  #writeResumes(out: ByteWriter): void {
-    this.#hasResumes = false
-    for (const { handle, endedLabel, resume } of this.#unsentAttempts)
-      if (endedLabel === undefined && resume !== undefined) writeResume(out, handle, resume)
-  }
-
-  #writeRuns(out: ByteWriter): void {
-    const starting = this.#unsentAttempts
-    const end = this.#messages.position
-    const bytes = this.#messages.view()
-    for (let first = 0; first < starting.length; ) {
-      const from = (starting[first] as Attempt<R>).messageOffset
-      let next = first
-      let dropped = 0
-      let to = from
-      while (
-        next < starting.length &&
-        next - first < ITEMS_PER_MESSAGE_MAX &&
-        to - from < RUNS_MESSAGE_BYTES_MAX
-      ) {
-        const attempt = starting[next] as Attempt<R>
-        if (attempt.endedLabel === undefined) attempt.isSent = true
-        else dropped++
-        to = starting[++next]?.messageOffset ?? end
-      }
-      if (next - first > dropped) {
-        out.u8(MESSAGE.runs)
-        out.varuint(next - first - dropped)
-        if (dropped === 0) out.borrow(bytes.subarray(from, to))
-        else for (let i = first; i < next; i++) this.#writeUnlessEnded(out, bytes, i, end)
-      }
-      first = next
-    }
-    this.#unsentAttempts = []
-    this.#messages.reset()
-  }
-
-  #writeUnlessEnded(out: ByteWriter, bytes: Uint8Array, at: number, end: number): void {
-    const attempt = this.#unsentAttempts[at] as Attempt<R>
-    if (attempt.endedLabel === undefined)
-      out.slice(bytes, attempt.messageOffset, this.#unsentAttempts[at + 1]?.messageOffset ?? end)
+    this.#outgoing.clear()
   }
 
   #onHello(hello: Hello): void {
@@ -622,16 +496,7 @@ export class WorkerConnection<R extends DueRun> {
     const worker = this.isRemote && ENGINE_ID_PATTERN.test(name) ? '' : name
     if (worker !== this.#name.worker) this.#name = { node: this.#name.node, worker }
     this.#window = Math.min(hello.window, ATTEMPTS_PER_WORKER_MAX)
-    this.hasHello = true
-    this.#wantsEvents = hello.events
-    this.#wantsTraces = hello.traces === true
-    this.#wantsTenants = hello.tenants === true
-    this.#wantsMeta = hello.meta === true
-    this.#wantsRounds = hello.rounds === true
-    this.#supportsCosts = hello.costs === true
-    this.#reportsStarts = hello.tellsStarts === true
-    this.#supportsStepHandover = hello.handsOver === true
-    this.#graceMs = hello.graceMs
+    this.#hello = hello
     this.#registrations = hello.seats ?? []
     this.wasClient ||= this.isClient
     if (hello.commands !== undefined || this.#allowlists !== undefined) this.#setAllowlists(hello.commands)
@@ -703,45 +568,6 @@ export class WorkerConnection<R extends DueRun> {
   }
 }
 
-/** Returns the handlers of the clients that only one list contains. A peer engine's hello shows a deploy only there. */
-function handlersOfChangedClients(
-  before: readonly ClientRegistration[],
-  after: readonly ClientRegistration[] = [],
-): string[] {
-  const earlier = new Set(before.map(({ worker }) => worker))
-  const later = new Set(after.map(({ worker }) => worker))
-  return [...before, ...after]
-    .filter(({ worker, node }) => node === undefined && earlier.has(worker) !== later.has(worker))
-    .flatMap(({ handlers }) => handlers)
-}
-
 function isTimestamp(at: number): boolean {
   return at >= 0 && at <= TIMESTAMP_MAX
-}
-
-function parseHello(text: string): Hello {
-  let hello: Partial<Hello> | null
-  try {
-    hello = JSON.parse(text) as Partial<Hello> | null
-  } catch (cause) {
-    throw new CorruptBytes("a worker's hello message is not valid JSON", { cause })
-  }
-  const { handlers, window, events, graceMs, seats = [] } = hello ?? {}
-  const areHandlers = Array.isArray(handlers) && handlers.every(isHandler)
-  if (!areHandlers || !isCount(window) || typeof events !== 'boolean') {
-    throw new CorruptBytes("a worker's hello message has an invalid handlers, window or events field")
-  }
-  if (graceMs !== undefined && !isCount(graceMs))
-    throw new CorruptBytes(`a worker's hello message has the invalid grace period ${graceMs}`)
-  if (!areRegistrations(seats)) throw new CorruptBytes('a hello message has invalid client registrations')
-  if (hello?.commands !== undefined && !areAllowlists(hello.commands))
-    throw new CorruptBytes('a hello message has invalid command allowlists')
-  return hello as Hello
-}
-
-function isHandler(handler: Partial<HelloHandler> | null): boolean {
-  const { name, window, gone, limit, version = 1, number = 1 } = handler ?? {}
-  if (handler?.defaults !== undefined && !isHandlerDefaults(handler.defaults)) return false
-  if ((limit !== undefined && !isHandlerLimit(limit)) || !isCount(version) || !isCount(number)) return false
-  return typeof name === 'string' && isCount(window) && (gone === undefined || typeof gone === 'boolean')
 }

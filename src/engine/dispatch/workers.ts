@@ -77,6 +77,37 @@ export class Workers<R extends DueRun> {
     list.splice(list.indexOf(worker), 1)
   }
 
+  /** Returns the runs that workers currently hold. */
+  runningRuns(): R[] {
+    const runs: R[] = []
+    for (const { attempts } of this) {
+      for (const { run, endedLabel } of attempts.values()) if (endedLabel === undefined) runs.push(run)
+    }
+    return runs
+  }
+
+  /** Counts the attempts that outlive this engine, on clients and on other nodes. `isCounted` selects among them. */
+  countKeptAttempts(
+    isCounted: (registration: ClientRegistration, via: WorkerConnection<R>) => boolean = () => true,
+  ): number {
+    let count = 0
+    for (const worker of this) {
+      if (worker.registrations.length === 0) continue
+      for (const attempt of worker.attempts.values()) {
+        const registration = attempt.endedLabel === undefined ? worker.registrationOf(attempt) : undefined
+        if (registration !== undefined && isCounted(registration, worker)) count++
+      }
+    }
+    return count
+  }
+
+  /** The number of attempts that local workers hold or are about to receive. */
+  get localAttemptCount(): number {
+    let count = 0
+    for (const { isRemote, attemptCount } of this) if (!isRemote) count += attemptCount
+    return count
+  }
+
   /** Returns the worker that holds the attempt with this handle. */
   holderOf(handle: number): WorkerConnection<R> | undefined {
     const holds = ({ attempts }: WorkerConnection<R>): boolean => attempts.has(handle)

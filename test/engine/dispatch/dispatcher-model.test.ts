@@ -120,7 +120,7 @@ class Ledger {
     expect(limited.length, 'within the limit of the gate').toBeLessThanOrEqual(LIMIT)
     // Pending claims of withdrawn runs still count as running.
     expect(counts.running).toBe(places.sent + this.claims.length)
-    expect(new Set(dispatcher.runningRuns())).toEqual(
+    expect(new Set(dispatcher.workers.runningRuns())).toEqual(
       new Set(this.runs.filter(({ place }) => place === 'sent')),
     )
     for (const { worker, window, windows } of this.peers) {

@@ -140,7 +140,7 @@ describe('Dispatcher: assigning runs to workers', () => {
     bed.turn(worker)
     expect(bed.dispatcher.roomFor('a')).toBe(8)
     expect(bed.dispatcher.counts()).toEqual({ queued: 6, running: 4, withoutWorker: [] })
-    expect(bed.dispatcher.runningRuns().map(run => run.id)).toEqual(['a1', 'a2', 'a3', 'a4'])
+    expect(bed.dispatcher.workers.runningRuns().map(run => run.id)).toEqual(['a1', 'a2', 'a3', 'a4'])
   })
 
   test('a later hello adds handlers and changes windows', () => {
@@ -572,8 +572,8 @@ describe('Dispatcher: workers connecting and disconnecting', () => {
     const bed = new DispatcherFixture()
     const { dispatcher } = bed
     const without = () => dispatcher.counts().withoutWorker
-    dispatcher.hold('a')
-    dispatcher.hold('a')
+    dispatcher.queues.hold('a')
+    dispatcher.queues.hold('a')
     dispatcher.flush()
     bed.offer(1, 'a')
     dispatcher.flush()
@@ -583,9 +583,9 @@ describe('Dispatcher: workers connecting and disconnecting', () => {
     expect(bed.turn(worker)).toEqual(['a1'])
     worker.close()
     dispatcher.flush()
-    dispatcher.release('a')
+    dispatcher.queues.release('a')
     expect(without()).toEqual([{ name: 'a', waiting: 1 }])
-    dispatcher.release('a')
+    dispatcher.queues.release('a')
     expect(without()).toEqual([])
     expect(bed.calls.filter(([what]) => what.startsWith('no worker'))).toEqual([
       ['no worker 2', 'a'],
@@ -678,7 +678,7 @@ describe('Dispatcher: local and remote workers', () => {
     remote.outcome(first.handle, 'lost')
     expect(ends(bed.calls)).toEqual(['lost a1'])
     expect(remote.connection.freeCapacity).toBe(4)
-    expect(bed.dispatcher.runningRuns().map(({ id }) => id)).toEqual(['a2'])
+    expect(bed.dispatcher.workers.runningRuns().map(({ id }) => id)).toEqual(['a2'])
   })
 
   test('local capacity excludes remote workers', () => {

@@ -107,9 +107,9 @@ test.each([true, false])(
       for (const id of IDS) await stayer.schedule({ id, name: 'long', guarantee: 'at-most-once' })
       await db.sleep(2000)
       const { dispatcher } = leaver.host.instance.engine.execution
-      const count = dispatcher.countKeptAttempts.bind(dispatcher)
+      const count = dispatcher.workers.countKeptAttempts.bind(dispatcher)
       // The engine does not know a run that waits to be resumed by its new owner.
-      if (!isKnown) dispatcher.countKeptAttempts = isHosted => (isHosted === undefined ? count() : 0)
+      if (!isKnown) dispatcher.workers.countKeptAttempts = isHosted => (isHosted === undefined ? count() : 0)
       await drain(leaver)
       await leaver.call(api => api.closed)
       leaver.host.exit()

@@ -128,7 +128,7 @@ test('commands for busy hosts stay in the backlog beyond the cap, and all of the
   for (const command of ['slow a', 'slow b']) await schedule(45, { command })
   await mesh.clock.advanceBy(5000)
   for (const { engine } of mesh.nodes)
-    expect(engine.execution.dispatcher.queuedRuns('command').flat().length).toBeLessThan(20)
+    expect(engine.execution.dispatcher.queues.ownRuns('command').flat().length).toBeLessThan(20)
   await mesh.clock.advanceBy(950_000)
   expect(ran.sort()).toEqual([...Array(45).fill('slow a on 0'), ...Array(45).fill('slow b on 1')])
 })

@@ -50,14 +50,7 @@ export interface ForwardedRunsOptions {
 export type LocalDispatcher = RunDispatcher<ForwardedRun> &
   Pick<
     Dispatcher<ForwardedRun>,
-    | 'localVersion'
-    | 'loadVersion'
-    | 'waiting'
-    | 'blocked'
-    | 'forwardedRoomFor'
-    | 'isRunPaused'
-    | 'resume'
-    | 'leaveWithClient'
+    'localVersion' | 'loadVersion' | 'forwardedRoomFor' | 'resume' | 'leaveWithClient'
   > & {
     attach(node: string): LinkEnd
     readonly workers: Pick<
@@ -153,7 +146,8 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   pausesChanged(): void {
     const dispatcher = this.#parts.dispatcher()
     this.#mustAnnounceNow = true
-    for (const run of this.#allRuns()) if (isWaiting(run) && dispatcher.isRunPaused(run)) this.#returnRun(run)
+    for (const run of this.#allRuns())
+      if (isWaiting(run) && dispatcher.limits.isRunPaused(run)) this.#returnRun(run)
   }
 
   stop(): void {
@@ -209,7 +203,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
       dispatcher.forwardedRoomFor(run.name) > 0
     ) {
       this.#scheduleQueueCheck()
-      if (dispatcher.isRunPaused(run)) return void this.#pausedRuns.add(run)
+      if (dispatcher.limits.isRunPaused(run)) return void this.#pausedRuns.add(run)
       return dispatcher.offer(run)
     }
     // This node cannot accept the run. Send its current capacity along with the rejection, or the owner would
@@ -451,7 +445,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
       const windows = new Map<string, number>()
       for (const [name, load] of loads) {
         // Blocked runs do not compete for a worker. Two nodes that wait for each other would otherwise accept no run.
-        const waiting = dispatcher.waiting(name) - dispatcher.blocked(name)
+        const waiting = dispatcher.queues.waiting(name) - dispatcher.queues.blocked(name)
         const queueRoom = dispatcher.forwardedRoomFor(name)
         const held = link.inFlightCountOf(name)
         const lacksWorker = !dispatcher.workers.hasHandlerOn(link.node, name)

@@ -36,8 +36,8 @@ export function localQueues(
   now: number,
 ): LocalQueues {
   const isWanted = (queue: string): boolean => handlers.includes(handlerOf(queue))
-  const queues = [...dispatcher.waitingRuns().keys()].filter(isWanted)
-  const queued = queues.flatMap(queue => dispatcher.queuedRuns(queue)) as LiveRun[][]
+  const queues = [...dispatcher.queues.waitingRuns().keys()].filter(isWanted)
+  const queued = queues.flatMap(queue => dispatcher.queues.ownRuns(queue)) as LiveRun[][]
   const started = running().filter(({ name }) => isWanted(name))
   const lanes = new Map<string, { lane: QueueLane & { count: number }; runs: readonly LiveRun[] }>()
   /** `count` includes the tasks that have not reached the dispatcher. */
@@ -107,7 +107,7 @@ export function localQueues(
       if (!(lane instanceof Overflow)) return behindRuns(laneKey(lane.name, lane), index)
       const { queue, tenant = '' } = definition
       const { priority } = lane
-      return dispatcher.isTenantPaused(queue, tenant)
+      return dispatcher.limits.isTenantPaused(queue, tenant)
         ? { lane: { queue, priority, tenant, count: index + 1 }, index }
         : behindRuns(laneKey(queue, { priority, tenant: '' }), index)
     },

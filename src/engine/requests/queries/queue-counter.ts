@@ -50,7 +50,7 @@ export class QueueCounter {
   }
 
   #lengths(): ReadonlyMap<string, number> | undefined {
-    return this.#isLoading ? undefined : this.#parts.queues.dispatcher.ownWaitingByHandler()
+    return this.#isLoading ? undefined : this.#parts.queues.dispatcher.queues.ownWaitingByHandler()
   }
 
   #count(ranges: ReadonlySet<number> | undefined): NodeQueues {
@@ -101,7 +101,7 @@ export class QueueCounter {
       const name = handlerOf(queue)
       if (at < (since.get(name) ?? NEVER)) since.set(name, at)
     }
-    for (const queue of dispatcher.waitingRuns().keys()) {
+    for (const queue of dispatcher.queues.waitingRuns().keys()) {
       for (const { list } of recordCache.backlog.lanesOf(queue))
         if (list.size > 0) observe(queue, list.queuedSince)
       for (const { queuedSince } of recordCache.backlog.overflowsOf(queue)) observe(queue, queuedSince)

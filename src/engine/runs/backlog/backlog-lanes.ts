@@ -222,11 +222,11 @@ export class Lanes {
     this.taskCount += by
     // An open lane, or a lane that lacks stored tasks, can be empty in between.
     if (by > 0 && lane.size === by && this.#hasStarted) this.requestRefill(lane)
-    if (by > 0) return dispatcher.hold(lane.name, by)
+    if (by > 0) return dispatcher.queues.hold(lane.name, by)
     if (lane.size === 0 && lane.overflow !== undefined) lane.overflow.laneEmptied(lane)
     else if (lane.size === 0 && this.lacksTasks(lane)) this.#emptied.add(lane)
     else if (lane.size === 0) this.#remove(lane)
-    dispatcher.release(lane.name, -by)
+    dispatcher.queues.release(lane.name, -by)
   }
 
   /** Returns true if the handler and priority may have another ordinary lane. */
@@ -238,7 +238,7 @@ export class Lanes {
   }
 
   attach(lane: Lane, isInTurn = false): void {
-    this.#parts.dispatcher().attachTail(lane, isInTurn)
+    this.#parts.dispatcher().queues.attachTail(lane, isInTurn)
     this.requestRefill(lane)
   }
 
@@ -291,7 +291,7 @@ export class Lanes {
     this.count--
     if (this.count === 0 && this.taskCount !== 0)
       throw new InvariantError(`the backlog has no lane, but counts ${this.taskCount} tasks`)
-    if (this.#hasStarted && lane.isNamed) this.#parts.dispatcher().detachTail(lane)
+    if (this.#hasStarted && lane.isNamed) this.#parts.dispatcher().queues.detachTail(lane)
     this.requests.delete(lane)
     this.#emptied.delete(lane)
     // The dispatcher may be waiting for this lane.

@@ -210,9 +210,9 @@ export class Overflow implements QueueTail, LaneSource {
   #resized(by: number): void {
     const dispatcher = this.#parts.dispatcher()
     this.#parts.totals.tasks += by
-    if (by > 0) return dispatcher.hold(this.name, by)
+    if (by > 0) return dispatcher.queues.hold(this.name, by)
     if (this.list.size === 0) this.update()
-    dispatcher.release(this.name, -by)
+    dispatcher.queues.release(this.name, -by)
   }
 
   // --- Passes
@@ -287,8 +287,8 @@ export class Overflow implements QueueTail, LaneSource {
   #setAttached(isAttached: boolean): void {
     if (isAttached === this.#isAttached) return
     this.#isAttached = isAttached
-    if (isAttached) this.#parts.dispatcher().attachTail(this)
-    else this.#parts.dispatcher().detachTail(this)
+    if (isAttached) this.#parts.dispatcher().queues.attachTail(this)
+    else this.#parts.dispatcher().queues.detachTail(this)
     this.#parts.requestTurnEnd()
   }
 
@@ -331,7 +331,8 @@ export class Overflow implements QueueTail, LaneSource {
 
   laneThrottled(lane: OpenLane, isThrottled: boolean): void {
     this.#change(lane, { isThrottled })
-    if (!isThrottled || this.#parts.dispatcher().isContended(lane)) return void this.#throttled.delete(lane)
+    if (!isThrottled || this.#parts.dispatcher().limits.isContended(lane))
+      return void this.#throttled.delete(lane)
     const max = Math.min(THROTTLED_LANES_MAX, this.#parts.lanesMax * RESIDENTS_PER_LANE)
     this.#throttled.add(lane)
     while (this.#throttled.size > Math.max(1, max))
@@ -345,9 +346,9 @@ export class Overflow implements QueueTail, LaneSource {
       if (this.#open.get(hash) !== lane || !lane.isThrottled || this.#throttled.has(lane)) return
       const dispatcher = this.#parts.dispatcher()
       // The page is incomplete while the lane is loading or deleting a task.
-      if (page.entries.length < lane.size || dispatcher.awaitsGrant(lane))
+      if (page.entries.length < lane.size || dispatcher.limits.awaitsGrant(lane))
         return void this.#throttled.add(lane)
-      const runs = dispatcher.runsAheadOf(lane) as LiveRun[]
+      const runs = dispatcher.queues.runsAheadOf(lane) as LiveRun[]
       void this.list.holdCount(hash, !this.#continued.has(lane) && this.#lists.excessMax === 0)
       for (const entry of page.entries) this.#addToList(hash, entry, true, page.tagOf(entry))
       this.#parked.add(hash)

@@ -99,11 +99,11 @@ export class BacklogReader {
   #roomFor({ name, lastWeight }: Lane): number {
     const { store, dispatcher } = this.#parts
     if (store.isOverloaded) return 0
-    const room = dispatcher().readAheadRoomFor(name, this.#readAheadMax)
+    const room = dispatcher().queues.readAheadRoomFor(name, this.#readAheadMax)
     if (!this.#parts.lanes.isCatchingUp) return room
     return Math.min(
       room,
-      this.#readAheadMax * SCAN_READ_AHEAD_FRACTION - dispatcher().waiting(name) * lastWeight,
+      this.#readAheadMax * SCAN_READ_AHEAD_FRACTION - dispatcher().queues.waiting(name) * lastWeight,
     )
   }
 
@@ -118,7 +118,7 @@ export class BacklogReader {
       if (room <= 0) return
       const isDry = lane.list.size === 0 && lane.overflow?.mayFill(lane) === false
       // At its next turn, the dispatcher demands the lane's first task, which lists the lane again.
-      if (isDry || this.#parts.dispatcher().isTenantPaused(lane.name, lane.tenant))
+      if (isDry || this.#parts.dispatcher().limits.isTenantPaused(lane.name, lane.tenant))
         this.#parts.lanes.requests.delete(lane)
       else if (lane.loading === 0 && !this.#take(lane, room, batch)) unread++
     }
@@ -166,7 +166,10 @@ export class BacklogReader {
     const record = store.inMemory(idOfEntry(entry))
     if (lane.list.at(0) === entry) {
       const isStale = record === undefined || lane.overflow?.tryName(lane, record.definition) !== true
-      if (isStale || (lane.at(0) === entry && dispatcher().hasOverflowRoom(lane.name, this.#readAheadMax))) {
+      if (
+        isStale ||
+        (lane.at(0) === entry && dispatcher().queues.hasOverflowRoom(lane.name, this.#readAheadMax))
+      ) {
         lane.addLoading(1)
         return this.#admit(lane, lists.shift(lane.list, 1).map(idOfEntry))
       }

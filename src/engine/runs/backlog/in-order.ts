@@ -71,7 +71,7 @@ interface OrderedTasksParts {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   /** Returns the current time in epoch ms. */
   readonly now: () => number
-  readonly dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release' | 'setPriorityFloors'>
+  readonly dispatcher: () => Pick<RunDispatcher<LiveRun>, 'queues'>
   /** Passes a newly active record to the run lifecycle. */
   readonly adopt: (record: LiveRecord) => void
   /** Takes the record's queued runs out of the dispatcher. */
@@ -376,7 +376,7 @@ export class OrderedTasks {
         floors.set(level.queue, Math.max(level.priority, floors.get(level.queue) ?? level.priority))
     }
     this.#hasFloors = floors.size > 0
-    this.#parts.dispatcher().setPriorityFloors(floors)
+    this.#parts.dispatcher().queues.setPriorityFloors(floors)
   }
 
   /** Requires no more than the loader looks ahead, because the clock may have been set back since the task became due. */
@@ -469,8 +469,8 @@ export class OrderedTasks {
 
   #count(queue: string, by: number): void {
     this.#waiting += by
-    if (by > 0) this.#parts.dispatcher().hold(queue, by)
-    else this.#parts.dispatcher().release(queue, -by)
+    if (by > 0) this.#parts.dispatcher().queues.hold(queue, by)
+    else this.#parts.dispatcher().queues.release(queue, -by)
   }
 
   async #loadAndAdopt(wanted: ReadonlyMap<string, Activation>): Promise<void> {

@@ -18,8 +18,8 @@ export function moveToBacklog(
   }: { readonly dispatcher: Dispatcher<LiveRun | ForwardedRun>; readonly lifecycle: Lifecycle },
   { name, tenant }: QueuePause,
 ): void {
-  const queues = [...dispatcher.waitingRuns().keys()].filter(queue => handlerOf(queue) === name)
-  for (const run of queues.flatMap(queue => dispatcher.queuedRuns(queue).flat())) {
+  const queues = [...dispatcher.queues.waitingRuns().keys()].filter(queue => handlerOf(queue) === name)
+  for (const run of queues.flatMap(queue => dispatcher.queues.ownRuns(queue).flat())) {
     if (!run.isForwarded && (tenant === null || run.tenant === tenant)) returnToBacklog(lifecycle, run)
   }
 }

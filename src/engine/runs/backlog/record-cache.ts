@@ -182,7 +182,7 @@ export class RecordCache {
 
   /** Counts the waiting tasks of a handler, or of one of its tenants. A tenant's count is exact only during `withCountsOf`. */
   waitingOf(name: string, tenant?: string): number {
-    const queued = this.#parts.lifecycle.dispatcher.ownWaiting(name, tenant)
+    const queued = this.#parts.lifecycle.dispatcher.queues.ownWaiting(name, tenant)
     if (tenant === undefined) return queued
     return (
       queued + this.orderedTasks.waitingOf(name, tenant) + this.backlog.overflowCounts.waitingOf(name, tenant)
@@ -371,7 +371,7 @@ export class RecordCache {
     // Without a worker, the lane also holds the schedules that already have their one open run.
     const isBehindLane = this.backlog.mayPrecede(definition) && (!recurring || dispatcher.hasWorker(queue))
     if (!isBehindLane && dispatcher.roomFor(queue, tenant) > 0) return true
-    if (this.backlog.isTurnOf(record) && !dispatcher.isTenantPaused(queue, tenant)) return true
+    if (this.backlog.isTurnOf(record) && !dispatcher.limits.isTenantPaused(queue, tenant)) return true
     // In its lane, a returned run would follow the tasks that have been read ahead.
     if (record.runs.some(run => dispatcher.reclaimsPlace(run))) return true
     // A task whose runs are all queued or running needs no room.

@@ -136,7 +136,7 @@ export function createOccurrences(lifecycle: FeatureLifecycle): Occurrences {
     queuePauseEnd: (name, tenant) => context.host.limits.queuePauses.endOf(name, tenant),
     limitPauseMs: (name, tenant) => context.host.limits.pauseEndMs(name, tenant),
     hasWorker: name => lifecycle.dispatcher.hasWorker(name),
-    withoutWorkerUntil: (name, at) => lifecycle.dispatcher.withoutWorkerUntil(name, at),
+    withoutWorkerUntil: (name, at) => lifecycle.dispatcher.queues.withoutWorkerUntil(name, at),
     ownedSince: range =>
       Math.max(context.now() - context.ownership().ownedForMs(range), context.host.recordCache.startedAt),
     isUnscanned: record => context.host.recordCache.isUnscanned(record),

@@ -48,7 +48,7 @@ class Ledger {
     for (const bed of [owner, helper]) {
       const { queued, running } = bed.dispatcher.counts()
       expect(queued).toBeGreaterThanOrEqual(0)
-      expect(running).toBe(bed.dispatcher.runningRuns().length)
+      expect(running).toBe(bed.dispatcher.workers.runningRuns().length)
     }
     for (const { id } of this.third.held.values()) expect(id, 'no run is handed on').toMatch(/^other/)
     for (const worker of helperWorkers) {
@@ -281,7 +281,7 @@ function drain(ledger: Ledger): void {
 function checkWindows({ helper, connection, windows }: ForwardingWorld): void {
   for (const [name, { window, used }] of helper.dispatcher.workers.localLoads()) {
     const held = connection?.credits.get(name)?.usage.used ?? 0
-    const load = { window, used, waiting: helper.dispatcher.waiting(name), held }
+    const load = { window, used, waiting: helper.dispatcher.queues.waiting(name), held }
     const announced = windows[name]
     // A closing engine announces a window of zero.
     if (announced !== 0)

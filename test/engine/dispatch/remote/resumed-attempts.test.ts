@@ -10,5 +10,5 @@ test("a shutdown leaves a just resumed attempt with another node's client, befor
   dispatcher.resume(run, { via: link.connection, state: 'left', client: { worker: 'client', number: 1 } })
   dispatcher.interrupt()
   expect(calls).toEqual([])
-  expect(dispatcher.countKeptAttempts()).toBe(1)
+  expect(dispatcher.workers.countKeptAttempts()).toBe(1)
 })
