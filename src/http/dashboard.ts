@@ -10,7 +10,7 @@ import { loadEmbeddedFiles } from '../adapters/system/embedded-files.ts'
 import type { MemberApi } from '../api/contracts/access.ts'
 import type { SignInKind } from './contract.ts'
 
-/** The built dashboard, which is used even when the node runs from source. */
+/** The built dashboard of a source checkout. The package has only the embedded copy. */
 const DASHBOARD_FILE = new URL('../../dist/page/index.html', import.meta.url)
 
 interface DashboardResponse {
