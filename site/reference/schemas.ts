@@ -35,8 +35,9 @@ function schemasText(): string {
   /** Refers to the listed types by name, and inlines all other types. */
   function convert(key: string, value: unknown): unknown {
     if (key === 'description' && typeof value === 'string') return value.replace(/\{@link (\w+) ?\}/g, '`$1`')
-    // A `@default` tag holds prose, which is not a valid value.
-    if (key === 'default') return undefined
+    // The tags `@default` and `@deprecated` hold prose, which is not a valid value of these keywords.
+    if (key === 'default' && typeof value !== 'object') return undefined
+    if (key === 'deprecated' && typeof value === 'string') return true
     if (typeof value !== 'object' || value === null) return value
     const { $ref, ...own } = value as Definition
     if ($ref === undefined) return normalized(value)

@@ -812,8 +812,11 @@ export interface StatusView extends StatusCounts {
    * shutting down. `mesh.ready` reports whether enough other members are reachable.
    */
   readonly ready: boolean
-  /** @deprecated Use `ready`. */
-  /** Deprecated alias of ready. */
+  /**
+   * An alias of `ready`.
+   *
+   * @deprecated Use `ready`.
+   */
   readonly takesWork: boolean
   /** The reason why the node is not accepting new tasks. */
   readonly refusal?: string
