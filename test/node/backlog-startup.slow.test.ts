@@ -3,6 +3,7 @@
 import { describe, expect, test, vi } from 'vitest'
 import { below, pickOf, SeededRandom } from '../../sim/seeded-random.ts'
 import { DueScans } from '../../src/engine/runs/backlog/due-scans.ts'
+import { OrderedTasks } from '../../src/engine/runs/backlog/in-order.ts'
 import { fill, record, removeLaneIndex, restart, started, times } from './backlog-fixture.ts'
 import { NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
@@ -350,24 +351,28 @@ test('a FIFO backlog starts in order during the scan', async () => {
   await bed.stop()
 })
 
-test.each([1, 50])('the checks per FIFO queue do not grow with the queues of %i handlers', async handlers => {
-  const checksPerQueue = []
-  for (const queues of [1000, 5000]) {
-    const bed = new NodeFixture(SHORT_SEGMENTS)
-    await bed.start()
-    const queueOf = i => ({ name: `work-${i % handlers}`, tenant: `t${i % queues}` })
-    const tasks = times(3 * queues, i => ({ ...queueOf(i), inOrder: true, payload: i }))
-    await fill(bed, tasks)
-    using checks = vi.spyOn(DueScans.prototype, 'cursorHasMore')
-    await restart(bed, 'shutdown', 0, undefined, 60_000)
-    const payloads = times(handlers, i => record(bed, `work-${i}`))
-    await bed.clock.advanceBy(30_000)
-    const byQueue = Map.groupBy(payloads.flat(), payload => payload % queues)
-    expect(byQueue).toEqual(new Map(times(queues, i => [i, [i, i + queues, i + 2 * queues]])))
-    checksPerQueue.push(checks.mock.calls.length / queues)
-    await bed.stop()
-  }
-  expect(checksPerQueue[1]).toBeLessThan(2 * checksPerQueue[0])
+test.each([
+  ['one handler', 1, SHORT_SEGMENTS],
+  ['50 handlers', 50, SHORT_SEGMENTS],
+  ['the journal', 1, {}],
+])('a turn after a restart checks few of the FIFO queues of %s', async (_, handlers, options) => {
+  const queues = 3000
+  const bed = new NodeFixture(options)
+  await bed.start()
+  const queueOf = i => ({ name: `work-${i % handlers}`, tenant: `t${i % queues}` })
+  await fill(
+    bed,
+    times(3 * queues, i => ({ ...queueOf(i), inOrder: true, payload: i })),
+  )
+  using checks = vi.spyOn(DueScans.prototype, 'cursorHasMore')
+  using turns = vi.spyOn(OrderedTasks.prototype, 'next')
+  await restart(bed, 'shutdown', 0, undefined, 60_000)
+  const payloads = times(handlers, i => record(bed, `work-${i}`))
+  await bed.clock.advanceBy(30_000)
+  const byQueue = Map.groupBy(payloads.flat(), payload => payload % queues)
+  expect(byQueue).toEqual(new Map(times(queues, i => [i, [i, i + queues, i + 2 * queues]])))
+  expect(checks.mock.calls.length / turns.mock.calls.length).toBeLessThan(queues / 10)
+  await bed.stop()
 })
 
 test('a waiting limit counts the tasks that the scan has yet to find', async () => {

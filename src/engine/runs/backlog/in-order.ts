@@ -50,7 +50,7 @@ import { idOfEntry, stampOfEntry, timeOfEntry } from './queue-entry.ts'
 import { QueuedList, requeueTagOf } from './queued-list.ts'
 import { SequencePager } from './sequence-pager.ts'
 import type { SequenceName } from './sequence-pages.ts'
-import { SequenceReads } from './sequence-reads.ts'
+import { SequenceWaits } from './sequence-waits.ts'
 import { TimedReloads } from './timed-reloads.ts'
 
 interface OrderedTasksParts {
@@ -100,7 +100,10 @@ export class OrderedTasks {
   readonly #earliestTimer: EarliestTimer
   /** The sequences whose next task is being read after a restart or a takeover. */
   readonly #catchingUp = new Set<FifoSequence>()
-  readonly #reads: SequenceReads
+  /** Grouped by queue and priority, so that an admitted sequence keeps the priority floor of the waiting ones in place. */
+  readonly #cursorWaits: SequenceWaits
+  /** Grouped by range, because the scan advances each range separately. */
+  readonly #scanWaits: SequenceWaits
   #hasFloors = false
   readonly pager: SequencePager
   /** The number of active tasks whose records are being read. */
@@ -113,17 +116,22 @@ export class OrderedTasks {
     this.#parts = parts
     this.#earliestTimer = new EarliestTimer(parts.clock, parts.requestTurnEnd)
     this.#sleepers = new TimedReloads(parts)
-    this.#reads = new SequenceReads(sequence => {
+    const wake = (sequence: FifoSequence): void => {
       this.#sequencesToAdvance.add(sequence)
       parts.requestTurnEnd()
-    })
+    }
+    this.#cursorWaits = new SequenceWaits(wake)
+    this.#scanWaits = new SequenceWaits(wake)
     this.pager = new SequencePager(Math.floor(inMemoryMax / 2), {
       ...parts,
       sequences: this.#sequences,
       advance: sequence => this.#sequencesToAdvance.add(sequence),
-      mustAdvance: sequence => this.#sequencesToAdvance.has(sequence) || this.#reads.isWaiting(sequence),
+      mustAdvance: sequence =>
+        this.#sequencesToAdvance.has(sequence) ||
+        this.#cursorWaits.isWaiting(sequence) ||
+        this.#scanWaits.isWaiting(sequence),
       isComplete: (range, at) =>
-        this.#reads.waitingCount === 0 &&
+        this.#cursorWaits.waitingCount === 0 &&
         !parts.horizon.isScanning(range) &&
         parts.scans.isWithinReach(range, this.#dueBound(at)),
       count: (queue, by) => this.#count(queue, by),
@@ -361,7 +369,7 @@ export class OrderedTasks {
     this.pager.releaseBlockedCallers()
     if (this.#sequencesToAdvance.size > 0) this.#activate()
     if (this.#hasFloors || this.#catchingUp.size > 0) this.#setFloors()
-    this.pager.resumeScanned(this.#loading)
+    if (this.#cursorWaits.waitingCount === 0) this.pager.resumeScanned(this.#loading)
     this.#scheduleWakeTimer()
     this.#sleepers.check()
   }
@@ -393,9 +401,14 @@ export class OrderedTasks {
     return first === undefined ? undefined : 'scan'
   }
 
-  /** Requests the sequence's next tasks from its cursor. Returns false if the sequence must wait for admission. */
-  #request(sequence: FifoSequence): boolean {
-    if (!this.#reads.admit(sequence)) return false
+  /** Returns true if the next turn must check the sequence again. Otherwise, its admission wakes it. */
+  #waitFor(reader: 'cursor' | 'scan', sequence: FifoSequence): boolean {
+    const { level, range } = sequence
+    if (reader === 'scan') {
+      this.#catchingUp.delete(sequence)
+      return this.#scanWaits.admit(sequence, range)
+    }
+    if (!this.#cursorWaits.admit(sequence, `${level?.priority} ${level?.queue}`)) return false
     this.#parts.scans.requestSequence(sequence)
     this.#catchingUp.add(sequence)
     return true
@@ -415,14 +428,10 @@ export class OrderedTasks {
       const first = firstWaitingEntry(sequence)
       const hasRoom = sequence.active.length < ((first ?? sequence.level)?.width ?? 1)
       const awaited = hasRoom ? this.#awaitedReader(sequence, first) : undefined
-      if (awaited === 'cursor') {
-        if (this.#request(sequence)) notRead.add(sequence)
-        continue
-      }
-      this.#reads.release(sequence)
-      if (awaited === 'scan') {
-        this.#catchingUp.delete(sequence)
-        notRead.add(sequence)
+      if (awaited !== 'cursor') this.#cursorWaits.release(sequence)
+      if (awaited !== 'scan') this.#scanWaits.release(sequence)
+      if (awaited !== undefined) {
+        if (this.#waitFor(awaited, sequence)) notRead.add(sequence)
         continue
       }
       if (first === undefined && sequence.active.length === 0) this.#forget(sequence)
@@ -533,7 +542,8 @@ export class OrderedTasks {
 
   #forget(sequence: FifoSequence): void {
     this.#sequencesToAdvance.delete(sequence)
-    this.#reads.release(sequence)
+    this.#cursorWaits.release(sequence)
+    this.#scanWaits.release(sequence)
     this.pager.forgotten(sequence)
     if (this.#sequences.get(sequence.key) === sequence) this.#sequences.delete(sequence.key)
     const ofRange = this.#sequencesByRange.get(sequence.range)
