@@ -45,8 +45,8 @@ function readArguments(): { steps: readonly Step[] } & Omit<SuiteOptions, 'requi
     }
     if (!/^\d+$/.test(values.slowest))
       throw new Error(`--slowest is "${values.slowest}". Expected a whole number.`)
-    const defaults = values.all ? PARTS : ['quick']
-    const names = positionals.length > 0 ? positionals : defaults
+    const named = [...positionals, ...(values.all ? PARTS : [])]
+    const names = named.length > 0 ? named : ['quick']
     return {
       steps: stepsNamed(names),
       keepGoing: values['keep-going'],

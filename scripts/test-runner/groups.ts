@@ -5,21 +5,19 @@
 
 export interface Group {
   readonly name: string
-  /** The tests that CI runs. Some of them have more cases in a complete run (test/support/matrix.ts). */
+  /** The tests that CI runs. A group whose tools CI does not install has none. Some tests have more cases in a complete run (test/support/matrix.ts). */
   readonly short: readonly string[]
   /** The tests that a complete run adds. These patterns may also match the short tests. */
   readonly rest: readonly string[]
 }
 
+const RELEASED_DATABASES = 'test/released/0.3.0/databases.*'
+
 export const GROUPS: readonly Group[] = [
-  { name: 'mongodb', short: ['test/conformance/mongodb*'], rest: ['test/**/mongodb*', 'crash:mongodb*'] },
-  { name: 'etcd', short: ['test/conformance/etcd*'], rest: ['test/**/etcd*', 'crash:etcd*'] },
-  { name: 'cassandra', short: ['test/released/0.3.0/databases.*'], rest: ['test/**/cassandra*'] },
-  {
-    name: 'zookeeper',
-    short: ['test/**/zookeeper-format.*'],
-    rest: ['test/**/zookeeper*', 'crash:zookeeper*'],
-  },
+  { name: 'mongodb', short: [], rest: ['test/**/mongodb*', 'crash:mongodb*', RELEASED_DATABASES] },
+  { name: 'etcd', short: [], rest: ['test/**/etcd*', 'crash:etcd*', RELEASED_DATABASES] },
+  { name: 'cassandra', short: [], rest: ['test/**/cassandra*', RELEASED_DATABASES] },
+  { name: 'zookeeper', short: [], rest: ['test/**/zookeeper*', 'crash:zookeeper*'] },
   {
     name: 'redis-failover',
     short: ['test/**/redis-{sentinel,cluster}.*'],
@@ -30,7 +28,7 @@ export const GROUPS: readonly Group[] = [
     short: ['test/pack/{install,prepare}.*'],
     rest: ['test/pack/{jest,next,runtimes,toolchains,vitest}.*'],
   },
-  { name: 'windows', short: ['windows:checks'], rest: ['windows:unit'] },
+  { name: 'windows', short: [], rest: ['windows:*'] },
   { name: 'frameworks', short: ['test/integrations/frameworks/**'], rest: [] },
   { name: 'containers', short: ['test/cli/deploy/deploy.*'], rest: ['test/containers/**'] },
   {

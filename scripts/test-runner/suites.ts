@@ -133,9 +133,9 @@ export function stepsNamed(names: readonly string[]): Step[] {
 /** Returns the parts that contain a long test, which is a file or a step. */
 function partsOf(test: string): string[] {
   const matches = (pattern: string): boolean => posix.matchesGlob(test, pattern)
-  const group = GROUPS.find(({ short, rest }) => short.some(matches) || rest.some(matches))
-  if (group === undefined) return ['core']
-  return group.short.some(matches) ? ['core', group.name] : [group.name]
+  const groups = GROUPS.filter(({ short, rest }) => short.some(matches) || rest.some(matches))
+  const isCore = groups.length === 0 || groups.some(({ short }) => short.some(matches))
+  return [...(isCore ? ['core'] : []), ...groups.map(({ name }) => name)]
 }
 
 function stepOf(file: string): string {

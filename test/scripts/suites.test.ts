@@ -22,14 +22,19 @@ describe('the suites and groups', () => {
     expect(filesOf(...PARTS).sort()).toEqual(files)
   })
 
-  test.each(GROUPS)('give CI a short test of $name', ({ name, short, rest }) => {
+  test.each(GROUPS)('find the tests of $name', ({ name, short, rest }) => {
     const unmatched = (patterns: readonly string[], part: string) => {
       const tests = [...filesOf(part), ...stepsOf([part]).map(step => step.name)]
       return patterns.filter(pattern => !tests.some(each => posix.matchesGlob(each, pattern)))
     }
-    expect(short).not.toEqual([])
     expect(unmatched(short, 'core')).toEqual([])
     expect(unmatched([...short, ...rest], name)).toEqual([])
+  })
+
+  test('leave out of CI only the groups whose tools CI does not install', () => {
+    const omitted = GROUPS.filter(({ short }) => short.length === 0).map(({ name }) => name)
+    expect(omitted).toEqual(['mongodb', 'etcd', 'cassandra', 'zookeeper', 'windows'])
+    expect(stepsOf(['core']).flatMap(({ needs = [] }) => needs)).not.toContain('wine')
   })
 
   test('order only files that exist', () => {

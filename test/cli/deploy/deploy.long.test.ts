@@ -14,6 +14,7 @@ import { textOf } from '../../readme/pages.ts'
 import { Chromium, chromiumPath } from '../../support/chromium.ts'
 import { holds, signIn } from '../../support/dashboard-helpers.ts'
 import { freePort } from '../../support/free-port.ts'
+import { isShortRun } from '../../support/matrix.ts'
 import { ENV, Processes, run, type Variables } from './processes.ts'
 import { createProject } from './project.ts'
 
@@ -118,7 +119,7 @@ test.runIf(chromiumPath)(
   },
 )
 
-test.runIf(has('docker-compose'))(
+test.runIf(!isShortRun && has('docker-compose'))(
   'Compose accepts the file, and each node announces its published port',
   async () => {
     const { services } = JSON.parse(await run(project, ['docker-compose', 'config', '--format', 'json'])) as {
@@ -135,7 +136,7 @@ test.runIf(has('docker-compose'))(
   },
 )
 
-describe.runIf(has('helm'))('the chart', () => {
+describe.runIf(!isShortRun && has('helm'))('the chart', () => {
   const helm = (command: string, values: string) =>
     run(project, ['helm', ...command.split(' '), './chart', '--namespace=shop', `--set=${values}`], {
       ...ENV,

@@ -5,6 +5,7 @@ import type { DatabaseStore } from '../../../../src/adapters/stores/databases/da
 import { databaseStore } from '../../../../src/adapters/stores/databases/kinds.ts'
 import { put, textAt } from '../../../conformance/database.ts'
 import { EtcdServer, hasEtcd } from '../../../support/etcd-server.ts'
+import { isShortRun } from '../../../support/matrix.ts'
 import { hasMongo, MongoServer } from '../../../support/mongo-server.ts'
 import { hasRedis, RedisServer } from '../../../support/redis-server.ts'
 
@@ -44,7 +45,7 @@ test.runIf(hasRedis)('Redis', async () => {
   })
 })
 
-test.runIf(hasEtcd)('etcd', async () => {
+test.runIf(!isShortRun && hasEtcd)('etcd', async () => {
   const server = await EtcdServer.start({ flags: { 'bcrypt-cost': 4 } })
   onTestFinished(() => server.stop())
   const member = await server.leader()
@@ -60,7 +61,7 @@ test.runIf(hasEtcd)('etcd', async () => {
   })
 })
 
-test.runIf(hasMongo)('MongoDB', async () => {
+test.runIf(!isShortRun && hasMongo)('MongoDB', async () => {
   const server = await MongoServer.start({ hasUsers: true })
   onTestFinished(() => server.stop())
   await server.command({ createUser: 'root', pwd: FIRST, roles: ['root'] })
