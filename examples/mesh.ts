@@ -16,7 +16,7 @@ import { machine } from '../src/cli/machine.ts'
 import { UpReport } from '../src/cli/up/up-report.ts'
 import { CarillonError } from '../src/errors.ts'
 import { parseDuration } from '../src/model/task/schedule/duration.ts'
-import type { EngineEvent } from '../src/model/wire/calls.ts'
+import type { EngineEvent } from '../src/model/wire/engine-event.ts'
 import { ExampleNode, type LogEntry } from './example-node.ts'
 
 const SIZE = 3

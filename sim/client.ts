@@ -8,7 +8,8 @@
  */
 
 import type { RunView } from '../src/model/task/views.ts'
-import type { CallRequest, CallResponses, EngineEvent } from '../src/model/wire/calls.ts'
+import type { CallRequest, CallResponses } from '../src/model/wire/calls.ts'
+import type { EngineEvent } from '../src/model/wire/engine-event.ts'
 import { SCHEDULE_STATUS } from '../src/model/wire/frame.ts'
 import type { Random } from '../src/ports/random.ts'
 import type { WorkerChannel } from '../src/ports/worker-channel.ts'

@@ -158,4 +158,4 @@ export type {
   Verdict,
 } from './model/task/views.ts'
 export type { AuditEntry, AuditPage } from './model/wire/audit.ts'
-export type { EngineEvent } from './model/wire/calls.ts'
+export type { EngineEvent } from './model/wire/engine-event.ts'

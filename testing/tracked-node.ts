@@ -9,7 +9,7 @@ import type { CalendarCalls } from '../src/api/settings/calendars.ts'
 import type { CallOptions, Handler, Node, Task } from '../src/api/types.ts'
 import type { RunHistory, RunsFilter } from '../src/model/task/options/run-filter.ts'
 import { readCalendar } from '../src/model/task/schedule/calendars/read.ts'
-import type { EngineEvent } from '../src/model/wire/calls.ts'
+import type { EngineEvent } from '../src/model/wire/engine-event.ts'
 
 interface CallTracker {
   /** Tracks a call, advancing virtual time until it settles. */

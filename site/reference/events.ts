@@ -12,7 +12,7 @@ const UNIONS = [
     text: '`node.watch()`, `carillon watch` and `GET /v1/events` report these events from every node in the mesh.',
   },
   {
-    file: join(import.meta.dirname, '../../src/model/wire/calls.ts'),
+    file: join(import.meta.dirname, '../../src/model/wire/engine-event.ts'),
     name: 'EngineEvent',
     heading: 'Local events: `node.on()`',
     text: '`node.on(type, listener)` reports these events for one node only.',

@@ -52,7 +52,9 @@ import type {
   BackupSnapshotSet,
   PendingNotices,
 } from '../model/wire/backup.ts'
-import type { CallFields, CallResponses, ForgottenStore, TaskFilter } from '../model/wire/calls.ts'
+import type { TaskFilter } from '../model/wire/calls/listings.ts'
+import type { ForgottenStore } from '../model/wire/calls/node.ts'
+import type { CallFields, CallResponses } from '../model/wire/calls.ts'
 import type { CopiedRuns, RunFilter } from '../model/wire/history.ts'
 import { type RunsPerMinute, runsPerMinute } from '../model/wire/runs-per-minute.ts'
 import { auditQueryOf } from './audit/audit-query.ts'

@@ -2,7 +2,8 @@
 
 import { defer, setTimer } from '../adapters/system/native-time.ts'
 import { CarillonError } from '../errors.ts'
-import { type EngineEvent, encodeRangeSet } from '../model/wire/calls.ts'
+import type { EngineEvent } from '../model/wire/engine-event.ts'
+import { encodeRangeSet } from '../model/wire/range-set.ts'
 import { BaseClient, type BaseClientOptions, type BaseClientParts } from './base-client.ts'
 import type { HttpServer, MountedApi } from './contracts/server.ts'
 import { createDashboardHandler } from './dashboard-handler.ts'

@@ -10,7 +10,7 @@ import type { Policy } from '../model/task/policy/policy.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import type { Dependencies } from '../model/task/schedule/when.ts'
 import type { DrainView } from '../model/task/views.ts'
-import type { EngineEvent } from '../model/wire/calls.ts'
+import type { EngineEvent } from '../model/wire/engine-event.ts'
 import type { Role } from './contracts/access.ts'
 import type {
   Alerts,

@@ -72,7 +72,7 @@ import type {
   BackupSnapshotSet,
   PendingNotices,
 } from '../model/wire/backup.ts'
-import type { ForgottenStore } from '../model/wire/calls.ts'
+import type { ForgottenStore } from '../model/wire/calls/node.ts'
 import type { MeshEvent } from '../model/wire/events.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
 import { TASKS_PER_REQUEST_MAX } from './contract.ts'

@@ -30,7 +30,9 @@ import type {
   BackupSnapshotSet,
   PendingNotices,
 } from '../model/wire/backup.ts'
-import type { CallFields, CallResponses, EngineEvent, TaskFilter } from '../model/wire/calls.ts'
+import type { TaskFilter } from '../model/wire/calls/listings.ts'
+import type { CallFields, CallResponses } from '../model/wire/calls.ts'
+import type { EngineEvent } from '../model/wire/engine-event.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
 import type { RunsPerMinute } from '../model/wire/runs-per-minute.ts'
 import type { EventSource } from './event-streams.ts'

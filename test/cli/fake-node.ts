@@ -26,7 +26,7 @@ import type {
   TaskView,
 } from '../../src/model/task/views.ts'
 import type { AuditPage } from '../../src/model/wire/audit.ts'
-import type { ForgottenStore } from '../../src/model/wire/calls.ts'
+import type { ForgottenStore } from '../../src/model/wire/calls/node.ts'
 import type { EventFilter, MeshEvent } from '../../src/model/wire/events.ts'
 
 /** 2026-11-27T12:00:00Z, a Friday. */

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { ROLES, type Role } from '../../src/api/contracts/access.ts'
 import { ROUTES } from '../../src/http/routes.ts'
-import type { EngineEvent } from '../../src/model/wire/calls.ts'
+import type { EngineEvent } from '../../src/model/wire/engine-event.ts'
 import { type Answer, ApiFixture } from './api-fixture.ts'
 
 let bed: ApiFixture

@@ -16,7 +16,7 @@ import { LocalNode } from '../../src/api/local-node.ts'
 import type { Handler, Node } from '../../src/api/types.ts'
 import { DEFAULT_OPTIONS, type EngineOptions } from '../../src/engine/config.ts'
 import { Engine } from '../../src/engine/engine.ts'
-import type { EngineEvent } from '../../src/model/wire/calls.ts'
+import type { EngineEvent } from '../../src/model/wire/engine-event.ts'
 import type { Inbox } from '../../src/ports/inbox.ts'
 import { settledWithin } from '../support/settled.ts'
 

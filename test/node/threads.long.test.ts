@@ -6,7 +6,7 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { createNode } from '../../src/api/create-node.ts'
 import type { Node } from '../../src/api/types.ts'
 import type { RunView } from '../../src/model/task/views.ts'
-import type { EngineEvent } from '../../src/model/wire/calls.ts'
+import type { EngineEvent } from '../../src/model/wire/engine-event.ts'
 import { checkLatencyInSoak } from '../support/latency.ts'
 
 /** Tests the behaviour that needs real threads and real time. */

@@ -85,7 +85,7 @@ test('the API page names the file that declares each type', () => {
 
 test('each event has a section', () => {
   const events = matches(
-    textOf('src/model/wire/calls.ts') + textOf('src/model/wire/events.ts'),
+    textOf('src/model/wire/engine-event.ts') + textOf('src/model/wire/events.ts'),
     /readonly type: '([\w-]+)'/g,
   )
   expect(events).toContain('missed')

@@ -6,7 +6,8 @@
 import { ByteReader, ByteWriter } from '../../src/lib/bytes.ts'
 import { readDefinition } from '../../src/model/task/change.ts'
 import type { Definition } from '../../src/model/task/definition.ts'
-import type { CallRequest, EngineEvent } from '../../src/model/wire/calls.ts'
+import type { CallRequest } from '../../src/model/wire/calls.ts'
+import type { EngineEvent } from '../../src/model/wire/engine-event.ts'
 import { MESSAGE, SCHEDULE_STATUS, type ScheduleStatus, type WireError } from '../../src/model/wire/frame.ts'
 import {
   ABORT_REASONS,

@@ -23,11 +23,11 @@ import {
   type CallRequest,
   type CallResponses,
   type ChangeRequest,
-  type EngineEvent,
   isTaskRequest,
   type Method,
   type MethodOf,
 } from '../../model/wire/calls.ts'
+import type { EngineEvent } from '../../model/wire/engine-event.ts'
 import {
   fromWireError,
   JSON_BYTES_MAX,

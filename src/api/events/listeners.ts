@@ -2,7 +2,7 @@
 
 import { inEmptyContext } from '../../adapters/system/async-context.ts'
 import { microtask } from '../../lib/time/microtask.ts'
-import type { EngineEvent } from '../../model/wire/calls.ts'
+import type { EngineEvent } from '../../model/wire/engine-event.ts'
 import type { ClientEvents, NodeEvents } from '../types.ts'
 
 export const NODE_EVENTS: Readonly<Record<keyof NodeEvents, true>> = {

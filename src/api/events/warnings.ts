@@ -7,7 +7,8 @@ import { discardedText } from '../../model/task/failures/discarded.ts'
 import { MissingReplicaMonitor } from '../../model/task/monitoring/missing-replicas.ts'
 import { heldAdvice } from '../../model/task/steps/held.ts'
 import type { StatusView, TaskView } from '../../model/task/views.ts'
-import type { CallResponses, EngineEvent } from '../../model/wire/calls.ts'
+import type { CallResponses } from '../../model/wire/calls.ts'
+import type { EngineEvent } from '../../model/wire/engine-event.ts'
 
 /** Receives one log line, without a trailing newline. */
 export type Log = (line: string) => void

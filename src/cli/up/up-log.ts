@@ -5,7 +5,7 @@
 
 import { type Logger, pino, stdTimeFunctions } from 'pino'
 import type { RunView } from '../../model/task/views.ts'
-import type { EngineEvent } from '../../model/wire/calls.ts'
+import type { EngineEvent } from '../../model/wire/engine-event.ts'
 
 interface UpLogOptions {
   /** Logs only warnings and errors. */

@@ -1,7 +1,7 @@
 /** Builds the services that answer calls. */
 
 import { isBulkHandler } from '../../model/task/record-kind.ts'
-import { decodeRangeSet } from '../../model/wire/calls.ts'
+import { decodeRangeSet } from '../../model/wire/range-set.ts'
 import { CostQueries } from '../limits/cost-queries.ts'
 import { AttemptCalls } from '../requests/attempt-calls.ts'
 import { AuditLog } from '../requests/audit-log.ts'

@@ -11,7 +11,8 @@ import { CarillonError, InvariantError, invariant } from '../../errors.ts'
 import { ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import { handlerOf } from '../../model/task/policy/policy-text.ts'
 import type { StatusView } from '../../model/task/views.ts'
-import type { CallRequest, EngineEvent } from '../../model/wire/calls.ts'
+import type { CallRequest } from '../../model/wire/calls.ts'
+import type { EngineEvent } from '../../model/wire/engine-event.ts'
 import {
   JSON_BYTES_MAX,
   MESSAGE,

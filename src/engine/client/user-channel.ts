@@ -4,12 +4,8 @@ import type { CarillonError } from '../../errors.ts'
 import { ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import { decodeCall } from '../../model/task/compatibility-codec.ts'
 import type { StatusView } from '../../model/task/views.ts'
-import {
-  type CallRequest,
-  type CallResponses,
-  callDefinitionOf,
-  type EngineEvent,
-} from '../../model/wire/calls.ts'
+import { type CallRequest, type CallResponses, callDefinitionOf } from '../../model/wire/calls.ts'
+import type { EngineEvent } from '../../model/wire/engine-event.ts'
 import {
   ITEMS_PER_MESSAGE_MAX,
   JSON_BYTES_MAX,

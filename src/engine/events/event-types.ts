@@ -2,7 +2,7 @@
  * The events that an engine records. Add a new event to InternalEvent, or to EngineEvent if clients should receive it.
  */
 
-import type { EngineEvent } from '../../model/wire/calls.ts'
+import type { EngineEvent } from '../../model/wire/engine-event.ts'
 import type { MemberView, StoreId } from '../../protocols/membership/view.ts'
 
 export type RecordedEvent = EngineEvent | InternalEvent

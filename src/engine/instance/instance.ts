@@ -5,7 +5,8 @@
 
 import { CarillonError, invariant, SHUTTING_DOWN_TEXT } from '../../errors.ts'
 import { sleep, waitUntil } from '../../lib/time/try-again.ts'
-import type { CallRequest, CallResponses, EngineEvent } from '../../model/wire/calls.ts'
+import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
+import type { EngineEvent } from '../../model/wire/engine-event.ts'
 import { wireError } from '../../model/wire/frame.ts'
 import type { InstanceState } from '../../model/wire/instances.ts'
 import { VERSION } from '../../package-version.ts'

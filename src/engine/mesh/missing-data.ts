@@ -10,7 +10,9 @@
 
 import { CarillonError } from '../../errors.ts'
 import { generatedAt } from '../../lib/id-generator.ts'
-import { type CallRequest, decodeRangeSet, type MissingDataChecks } from '../../model/wire/calls.ts'
+import type { MissingDataChecks } from '../../model/wire/calls/mesh-calls.ts'
+import type { CallRequest } from '../../model/wire/calls.ts'
+import { decodeRangeSet } from '../../model/wire/range-set.ts'
 import type { MemberView } from '../../protocols/membership/view.ts'
 import { responsesNeeded } from '../../protocols/replication/range/quorum-round.ts'
 import type { RangeReplica } from '../../protocols/replication/range/range-replica.ts'

@@ -8,12 +8,8 @@
 
 import { isCarillonError } from '../../errors.ts'
 import { waitUntil } from '../../lib/time/try-again.ts'
-import {
-  type CallRequest,
-  type CallResponses,
-  decodeRangeSet,
-  encodeRangeSet,
-} from '../../model/wire/calls.ts'
+import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
+import { decodeRangeSet, encodeRangeSet } from '../../model/wire/range-set.ts'
 import type { LiveRun } from '../runs/live-run.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { ask, type Peers } from './peers/ask.ts'

@@ -15,7 +15,8 @@ import type {
   AuditQuery,
   StoredAuditEntry,
 } from '../../model/wire/audit.ts'
-import type { CallResponses, MeshCalls, PeerRequest } from '../../model/wire/calls.ts'
+import type { MeshCalls, PeerRequest } from '../../model/wire/calls/mesh-calls.ts'
+import type { CallResponses } from '../../model/wire/calls.ts'
 import type { PeerMethod } from '../../model/wire/responses.ts'
 import type { EngineContext } from '../runs/context.ts'
 import type { AuditStore } from '../store/audit-store.ts'

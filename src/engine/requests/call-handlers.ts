@@ -1,14 +1,10 @@
 /** Maps each call method to the service that computes its response. */
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
-import {
-  type CallRequest,
-  type CallResponses,
-  decodeRangeSet,
-  type MeshRequest,
-  type Method,
-} from '../../model/wire/calls.ts'
+import type { MeshRequest } from '../../model/wire/calls/mesh-calls.ts'
+import type { CallRequest, CallResponses, Method } from '../../model/wire/calls.ts'
 import { CAPABILITIES } from '../../model/wire/capabilities.ts'
+import { decodeRangeSet } from '../../model/wire/range-set.ts'
 import { childStateOf, parentStateOf } from '../runs/steps/family-states.ts'
 import { pauseAging } from '../store/requests/request-log.ts'
 import { parentRoleOf } from './actions/relatives.ts'

@@ -1,7 +1,8 @@
 /** The services that answer calls, and the engine parts that they depend on. assembly/call-services.ts builds them. */
 
 import type { StatusView } from '../../model/task/views.ts'
-import type { CallRequest, CallResponses, FreezeCalls, TasksRequest } from '../../model/wire/calls.ts'
+import type { FreezeCalls } from '../../model/wire/calls/mesh-calls.ts'
+import type { CallRequest, CallResponses, TasksRequest } from '../../model/wire/calls.ts'
 import type { PermitsRequest, PermitsResponse } from '../../model/wire/limits.ts'
 import type { SettingName } from '../../model/wire/settings.ts'
 import type { DueRun } from '../dispatch/due-run.ts'

@@ -11,12 +11,8 @@ import { isStrict } from '../../model/task/policy/policy.ts'
 import { isBulkHandler } from '../../model/task/record-kind.ts'
 import { mismatchBeingRechecked, NOTE, noteOf } from '../../model/task/steps/notes.ts'
 import { deadRunOf, isTaskFinished } from '../../model/task/transitions.ts'
-import {
-  type CallRequest,
-  type CallResponses,
-  callDefinitionOf,
-  type MeshCalls,
-} from '../../model/wire/calls.ts'
+import type { MeshCalls } from '../../model/wire/calls/mesh-calls.ts'
+import { type CallRequest, type CallResponses, callDefinitionOf } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Events } from '../events/events.ts'
 import type { CommitLog, LogPosition } from '../runs/commit-log.ts'

@@ -11,7 +11,7 @@ import { retainedIncidents } from '../../model/task/monitoring/process-incident.
 import { isRunEnd } from '../../model/task/states.ts'
 import { mergeHeldRuns } from '../../model/task/steps/held.ts'
 import type { LimitView, MeshView, RunView, StatusView, StoreTold, TaskView } from '../../model/task/views.ts'
-import type { PeerTaskReports } from '../../model/wire/calls.ts'
+import type { PeerTaskReports } from '../../model/wire/calls/mesh-calls.ts'
 import { mergeWorkers } from '../dispatch/worker-views.ts'
 
 /** `open` means that the run has not finished, or that too few replicas responded to tell. */

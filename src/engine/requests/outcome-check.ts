@@ -6,7 +6,8 @@
  * The query travels behind the client's outcomes, and its response travels behind any request to send an outcome again.
  */
 
-import type { CallRequest, MeshCalls } from '../../model/wire/calls.ts'
+import type { MeshCalls } from '../../model/wire/calls/mesh-calls.ts'
+import type { CallRequest } from '../../model/wire/calls.ts'
 import type { MemberView } from '../../protocols/membership/view.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
 import type { AttemptReconciler } from '../dispatch/remote/attempt-reconciler.ts'

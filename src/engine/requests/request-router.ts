@@ -6,14 +6,14 @@
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import { isBuiltInQueue } from '../../model/task/record-kind.ts'
+import type { TaskFilter } from '../../model/wire/calls/listings.ts'
 import {
   type CallRequest,
   callDefinitionOf,
-  type EngineEvent,
   isTaskRequest,
-  type TaskFilter,
   type TaskRequest,
 } from '../../model/wire/calls.ts'
+import type { EngineEvent } from '../../model/wire/engine-event.ts'
 import type { OwnedRanges } from '../../model/wire/frame.ts'
 import type { CopiedRuns, RunFilter } from '../../model/wire/history.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'

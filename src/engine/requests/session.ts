@@ -8,7 +8,8 @@ import { ByteReader, CorruptBytes } from '../../lib/bytes.ts'
 import { FrameWriter } from '../../lib/frame-writer.ts'
 import { readDefinition } from '../../model/task/change.ts'
 import type { Definition } from '../../model/task/definition.ts'
-import { type CallRequest, type EngineEvent, validateRequest } from '../../model/wire/calls.ts'
+import { type CallRequest, validateRequest } from '../../model/wire/calls.ts'
+import type { EngineEvent } from '../../model/wire/engine-event.ts'
 import {
   ITEMS_PER_MESSAGE_MAX,
   JSON_BYTES_MAX,

@@ -17,7 +17,7 @@ import {
   varuint,
 } from '../../lib/layout.ts'
 import { EarliestTimer } from '../../lib/time/earliest-timer.ts'
-import type { KnownVoters } from '../../model/wire/calls.ts'
+import type { KnownVoters } from '../../model/wire/calls/peers.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import { EPOCH_STEPS_LAYOUT, type EpochResult, type EpochStep, Epochs } from './epochs.ts'

@@ -7,7 +7,7 @@ import { GatewayClient } from '../../../src/engine/client/gateway-client.ts'
 import { AppOutbox } from '../../../src/engine/client/user-channel.ts'
 import { Session } from '../../../src/engine/requests/session.ts'
 import { ByteReader } from '../../../src/lib/bytes.ts'
-import type { EngineEvent } from '../../../src/model/wire/calls.ts'
+import type { EngineEvent } from '../../../src/model/wire/engine-event.ts'
 import { JSON_BYTES_MAX, MESSAGE } from '../../../src/model/wire/frame.ts'
 import type { WorkerChannel, WorkerChannelEvents } from '../../../src/ports/worker-channel.ts'
 

@@ -3,7 +3,7 @@ import { EngineCalls } from '../../../src/api/calls/calls.ts'
 import { EngineLink } from '../../../src/api/calls/engine-link.ts'
 import { CarillonError, isCarillonError } from '../../../src/errors.ts'
 import type { DefinitionInput } from '../../../src/model/task/definition.ts'
-import type { EngineEvent } from '../../../src/model/wire/calls.ts'
+import type { EngineEvent } from '../../../src/model/wire/engine-event.ts'
 import { channelPair } from '../../support/channel-pair.ts'
 import { FakeEngine } from '../../support/fake-engine.ts'
 

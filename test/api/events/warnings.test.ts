@@ -6,7 +6,7 @@ import {
   Warnings,
 } from '../../../src/api/events/warnings.ts'
 import type { StatusView } from '../../../src/model/task/views.ts'
-import type { EngineEvent } from '../../../src/model/wire/calls.ts'
+import type { EngineEvent } from '../../../src/model/wire/engine-event.ts'
 
 let lines: string[]
 let heard: Set<string>

@@ -3,7 +3,7 @@
 import { expect, test } from 'vitest'
 import { isOpenRemotely, remoteResult, remoteRuns } from '../../../src/engine/requests/merge-responses.ts'
 import type { RunView, TaskView } from '../../../src/model/task/views.ts'
-import type { KnownTask } from '../../../src/model/wire/calls.ts'
+import type { KnownTask } from '../../../src/model/wire/calls/peers.ts'
 
 const run = (scheduledAt: number, state: RunView['state'], task = 't'): RunView =>
   ({ id: `${task}@${scheduledAt}`, task, state, scheduledAt }) as RunView

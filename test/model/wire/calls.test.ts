@@ -7,10 +7,10 @@ import {
   type CallRequest,
   type CallResponses,
   type ChangeRequest,
-  type EngineEvent,
   isTaskRequest,
   validateRequest,
 } from '../../../src/model/wire/calls.ts'
+import type { EngineEvent } from '../../../src/model/wire/engine-event.ts'
 import { name, runs } from '../../support/tasks.ts'
 
 const change = fc.record({

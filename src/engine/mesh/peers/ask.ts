@@ -2,7 +2,8 @@
 
 import { CarillonError, isCarillonError } from '../../../errors.ts'
 import { tryDecode } from '../../../lib/bytes.ts'
-import type { CallRequest, CallResponses, PeerRequest, PeerResponses } from '../../../model/wire/calls.ts'
+import type { PeerRequest, PeerResponses } from '../../../model/wire/calls/mesh-calls.ts'
+import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
 import { parseJson } from '../../../model/wire/frame.ts'
 import { type PeerMethod, RESPONSES } from '../../../model/wire/responses.ts'
 import type { Shape } from '../../../model/wire/shapes.ts'

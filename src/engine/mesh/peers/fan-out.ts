@@ -8,18 +8,17 @@ import { CorruptBytes } from '../../../lib/bytes.ts'
 import { backoffMs, sleep } from '../../../lib/time/try-again.ts'
 import type { FreezeState } from '../../../model/task/controls/freeze.ts'
 import type { StatusView } from '../../../model/task/views.ts'
-import {
-  type CallRequest,
-  type CallResponses,
-  encodeRangeSet,
-  type MissingDataChecks,
-  type PeerCalls,
-  type PeerFreezeStates,
-  type PeerRequest,
-  type PeerResponses,
-  type PeerRunNotes,
-  type PeerTaskReports,
-} from '../../../model/wire/calls.ts'
+import type {
+  MissingDataChecks,
+  PeerCalls,
+  PeerFreezeStates,
+  PeerRequest,
+  PeerResponses,
+  PeerRunNotes,
+  PeerTaskReports,
+} from '../../../model/wire/calls/mesh-calls.ts'
+import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
+import { encodeRangeSet } from '../../../model/wire/range-set.ts'
 import type { PeerMethod } from '../../../model/wire/responses.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import { ask, askAll, type Peers } from './ask.ts'

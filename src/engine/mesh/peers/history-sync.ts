@@ -8,8 +8,9 @@
 
 import { isCarillonError } from '../../../errors.ts'
 import { CorruptBytes, toBase64 } from '../../../lib/bytes.ts'
-import { type CallRequest, encodeRangeSet } from '../../../model/wire/calls.ts'
+import type { CallRequest } from '../../../model/wire/calls.ts'
 import type { CopiedRuns, EncodedNotes } from '../../../model/wire/history.ts'
+import { encodeRangeSet } from '../../../model/wire/range-set.ts'
 import type { Timer } from '../../../ports/clock.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import type { HistoryTransfer } from '../../store/history/history-transfer.ts'

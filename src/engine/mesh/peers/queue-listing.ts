@@ -6,7 +6,7 @@
 
 import { isCarillonError } from '../../../errors.ts'
 import type { CollectedQueues, NodeQueues, QueueFigures } from '../../../model/task/controls/queues.ts'
-import { encodeRangeSet } from '../../../model/wire/calls.ts'
+import { encodeRangeSet } from '../../../model/wire/range-set.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import { ask } from './ask.ts'
 import type { RangeFanOutParts } from './fan-out.ts'

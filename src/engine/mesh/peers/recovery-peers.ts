@@ -1,7 +1,7 @@
 /** Provides the state of other members to crash recovery (engine/runs/crashes/crash-recovery.ts). */
 
 import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
-import type { MeshCalls } from '../../../model/wire/calls.ts'
+import type { MeshCalls } from '../../../model/wire/calls/mesh-calls.ts'
 import type { Membership } from '../../../protocols/membership/membership.ts'
 import type { RecoveryPeers } from '../../runs/crashes/crash-recovery.ts'
 

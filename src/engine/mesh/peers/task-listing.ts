@@ -10,13 +10,9 @@ import { CarillonError, isCarillonError, isTransientError, TRANSIENT_REMOTE_CODE
 import { CorruptBytes } from '../../../lib/bytes.ts'
 import { backoffMs, sleep } from '../../../lib/time/try-again.ts'
 import type { TaskView } from '../../../model/task/views.ts'
-import {
-  type CallResponses,
-  decodeRangeSet,
-  encodeRangeSet,
-  type TaskFilter,
-  type TasksRequest,
-} from '../../../model/wire/calls.ts'
+import type { TaskFilter } from '../../../model/wire/calls/listings.ts'
+import type { CallResponses, TasksRequest } from '../../../model/wire/calls.ts'
+import { decodeRangeSet, encodeRangeSet } from '../../../model/wire/range-set.ts'
 import { cursorOf, LAST_ID, parseTaskCursor } from '../../requests/queries/queries.ts'
 import type { RecordKey } from '../../store/indexes/index-reader.ts'
 import { askWithSize, type Peers } from './ask.ts'

@@ -3,7 +3,7 @@
 import { CarillonError } from '../../../errors.ts'
 import { waitUntil } from '../../../lib/time/try-again.ts'
 import type { StrictView } from '../../../model/task/views.ts'
-import type { KnownVoters } from '../../../model/wire/calls.ts'
+import type { KnownVoters } from '../../../model/wire/calls/peers.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { EpochHolder } from '../../../protocols/consensus/epoch-holder.ts'
 import type { EpochService } from '../../../protocols/consensus/epoch-service.ts'

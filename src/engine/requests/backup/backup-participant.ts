@@ -12,7 +12,8 @@ import {
   type NodeSnapshot,
   RETAINED_TASKS_BACKUP,
 } from '../../../model/wire/backup.ts'
-import type { CallResponses, MeshCalls } from '../../../model/wire/calls.ts'
+import type { MeshCalls } from '../../../model/wire/calls/mesh-calls.ts'
+import type { CallResponses } from '../../../model/wire/calls.ts'
 import type { Clock, Timer } from '../../../ports/clock.ts'
 import type { Events } from '../../events/events.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'

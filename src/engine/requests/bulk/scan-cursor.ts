@@ -2,7 +2,7 @@
 
 import { CarillonError } from '../../../errors.ts'
 import { tryDecode } from '../../../lib/bytes.ts'
-import { decodeRangeSet, encodeRangeSet } from '../../../model/wire/calls.ts'
+import { decodeRangeSet, encodeRangeSet } from '../../../model/wire/range-set.ts'
 
 export interface ScanPosition {
   readonly finishedRanges: ReadonlySet<number>

@@ -26,7 +26,8 @@ import {
   isLaterFreeze,
   type Thawed,
 } from '../../../model/task/controls/freeze.ts'
-import type { CallResponses, FreezeCalls, MeshCalls } from '../../../model/wire/calls.ts'
+import type { FreezeCalls, MeshCalls } from '../../../model/wire/calls/mesh-calls.ts'
+import type { CallResponses } from '../../../model/wire/calls.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import { FREEZE_KEY } from '../../store/keys.ts'

@@ -17,7 +17,8 @@ import {
   type QueueControl,
 } from '../../../model/task/controls/queue-controls.ts'
 import { coverChange } from '../../../model/task/controls/temporary-changes.ts'
-import type { CallResponses, MeshCalls } from '../../../model/wire/calls.ts'
+import type { MeshCalls } from '../../../model/wire/calls/mesh-calls.ts'
+import type { CallResponses } from '../../../model/wire/calls.ts'
 import type { Clock, Timer } from '../../../ports/clock.ts'
 import { QUEUE_CONTROLS_KEY } from '../../store/keys.ts'
 import { ValueWriter, type ValueWriterParts } from '../../store/value-writer.ts'

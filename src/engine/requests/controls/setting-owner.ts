@@ -12,7 +12,8 @@ import { PAYLOAD_BYTES_MAX } from '../../../model/task/json-value.ts'
 import { TaskRecord } from '../../../model/task/record.ts'
 import { INSTANT_MAX } from '../../../model/task/schedule/instant.ts'
 import { replaceDefinition, setPaused } from '../../../model/task/transitions.ts'
-import type { CallRequest, CallResponses, MeshCalls } from '../../../model/wire/calls.ts'
+import type { MeshCalls } from '../../../model/wire/calls/mesh-calls.ts'
+import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
 import {
   applyEntryChange,
   mergeSettings,

@@ -23,7 +23,7 @@ import {
 } from '../../../model/task/schedule/when.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
 import type { Explanation, Reason, StatusView } from '../../../model/task/views.ts'
-import type { FreezeCalls } from '../../../model/wire/calls.ts'
+import type { FreezeCalls } from '../../../model/wire/calls/mesh-calls.ts'
 import type { RecordedEvent } from '../../events/event-types.ts'
 import type { Events } from '../../events/events.ts'
 import type { QueuePauses } from '../../limits/queue-pauses.ts'

@@ -6,19 +6,15 @@ import { originalIdOf } from '../../../model/task/failures/moved-dead-letters.ts
 import { idsOfKey } from '../../../model/task/ids/derived-ids.ts'
 import { deadRunOf } from '../../../model/task/transitions.ts'
 import type { AttemptView, RunCount, RunLine, RunView } from '../../../model/task/views.ts'
-import {
-  type CallRequest,
-  type CallResponses,
-  decodeRangeSet,
-  type MeshCalls,
-  type PeerRunNotes,
-} from '../../../model/wire/calls.ts'
+import type { MeshCalls, PeerRunNotes } from '../../../model/wire/calls/mesh-calls.ts'
+import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
 import type {
   EncodedNotes,
   RunCountsResponse,
   RunFilter,
   RunNotesReport,
 } from '../../../model/wire/history.ts'
+import { decodeRangeSet } from '../../../model/wire/range-set.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import { historyRunView } from '../../runs/views.ts'
 import {

@@ -2,7 +2,8 @@
 
 import type { FoundRun, RunSearchPage } from '../../../model/task/search.ts'
 import { parsedPayload } from '../../../model/task/task-label.ts'
-import { type CallFields, decodeRangeSet } from '../../../model/wire/calls.ts'
+import type { CallFields } from '../../../model/wire/calls.ts'
+import { decodeRangeSet } from '../../../model/wire/range-set.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { LiveRun } from '../../runs/live-run.ts'
 import { endedRunView } from '../../runs/views.ts'

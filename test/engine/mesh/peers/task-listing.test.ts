@@ -5,7 +5,7 @@ import { VirtualClock } from '../../../../sim/virtual-clock.ts'
 import type { LinkResponder, PeerLink } from '../../../../src/engine/mesh/peers/links.ts'
 import { MeshTaskListing } from '../../../../src/engine/mesh/peers/task-listing.ts'
 import { CarillonError } from '../../../../src/errors.ts'
-import { encodeRangeSet } from '../../../../src/model/wire/calls.ts'
+import { encodeRangeSet } from '../../../../src/model/wire/range-set.ts'
 
 let clock: VirtualClock
 let answers: Array<(asker: LinkResponder) => void>
