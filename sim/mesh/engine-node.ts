@@ -5,7 +5,8 @@
 
 import { Engine } from '../../src/engine/engine.ts'
 import type { RecordedEvent } from '../../src/engine/events/event-types.ts'
-import { Mesh, type MeshOptions } from '../../src/engine/mesh/mesh.ts'
+import { Mesh } from '../../src/engine/mesh/mesh.ts'
+import type { MeshOptions } from '../../src/engine/mesh/mesh-contract.ts'
 import type { RangeInspection } from '../../src/engine/mesh/ranges/range-inspection.ts'
 import { RUN_HISTORY_DEFAULTS } from '../../src/engine/store/history/options.ts'
 import { isCarillonError } from '../../src/errors.ts'

@@ -3,7 +3,7 @@
  * schedule. The plan is plain data that depends only on the seed, mix, minutes and nodes.
  */
 
-import type { MeshOptions } from '../../src/engine/mesh/mesh.ts'
+import type { MeshOptions } from '../../src/engine/mesh/mesh-contract.ts'
 import type { Random } from '../../src/ports/random.ts'
 import { quorumOf, type TimingProfile } from '../../src/protocols/membership/timings.ts'
 import { IDLE_TIMEOUT_MS, LAN, type LinkConditions, WAN } from '../network/link.ts'

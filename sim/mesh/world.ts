@@ -3,7 +3,7 @@
  * must agree on one view in bounded time, settle, and shut down gracefully. run.ts then runs the checkers.
  */
 
-import type { MeshOptions } from '../../src/engine/mesh/mesh.ts'
+import type { MeshOptions } from '../../src/engine/mesh/mesh-contract.ts'
 import { streamOf } from '../../src/ports/random.ts'
 import { DEFAULT_MEMBERSHIP_OPTIONS } from '../../src/protocols/membership/options.ts'
 import { suspicionMsMax, suspicionMsMin, TIMINGS } from '../../src/protocols/membership/timings.ts'

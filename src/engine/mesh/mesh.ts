@@ -11,111 +11,47 @@ import { BusyOwnerError } from '../../model/wire/busy-owner-error.ts'
 import type { MeshCalls, MeshRequest } from '../../model/wire/calls/mesh-calls.ts'
 import type { KnownVoters } from '../../model/wire/calls/peers.ts'
 import type { CallResponses } from '../../model/wire/calls.ts'
-import type { Clock } from '../../ports/clock.ts'
-import { type Random, streamOf } from '../../ports/random.ts'
-import type { WorkerChannel } from '../../ports/worker-channel.ts'
+import { streamOf } from '../../ports/random.ts'
 import { Membership } from '../../protocols/membership/membership.ts'
-import type { MembershipOptions } from '../../protocols/membership/options.ts'
 import { TIMINGS } from '../../protocols/membership/timings.ts'
 import type { MemberView, StoreId } from '../../protocols/membership/view.ts'
 import { RelayNetwork, type RelayPorts } from '../../protocols/relay/relay-network.ts'
-import type { ForwardedRuns } from '../dispatch/remote/forwarded-runs.ts'
-import type { RecordedEvent } from '../events/event-types.ts'
-import type { Events } from '../events/events.ts'
-import type { CallServices } from '../requests/call-services.ts'
-import type { CalendarCache } from '../requests/controls/calendars.ts'
-import type { Freeze } from '../requests/controls/freeze.ts'
-import type { QueueControls } from '../requests/controls/queue-controls.ts'
-import type { RequestRouter } from '../requests/request-router.ts'
-import type { FollowUps } from '../requests/schedule/follow-ups.ts'
 import type { LiveRun } from '../runs/live-run.ts'
-import { StrictRuns, type StrictRunsParts } from '../runs/strict/strict-runs.ts'
-import type { Takeover } from '../runs/takeover.ts'
+import { StrictRuns } from '../runs/strict/strict-runs.ts'
 import { pauseAging } from '../store/requests/request-log.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import type { OpenedStore } from '../store/task-store-contract.ts'
 import { AutoForget } from './auto-forget.ts'
-import { Departure, type DepartureHost } from './departure.ts'
+import { Departure } from './departure.ts'
 import { membersToForget } from './drain.ts'
+import { memberEventsBetween } from './member-events.ts'
+import type { MeshHost, MeshOptions, MeshPorts } from './mesh-contract.ts'
 import { MissingData } from './missing-data.ts'
 import { routeNetworkEvents } from './network-events.ts'
 import { NodeNames } from './node-names.ts'
 import { ownershipMismatchError, ownershipModeOf, rangeCountMismatchError } from './ownership-mode.ts'
 import { MeshBulkScan } from './peers/bulk-scan.ts'
-import { PeerChannels, type SessionKind } from './peers/channels.ts'
+import { PeerChannels } from './peers/channels.ts'
 import { type ClockSkews, WRONG_CLOCK, wrongClockMessage } from './peers/clock-skew.ts'
 import { OtherNodes, RangeFanOut } from './peers/fan-out.ts'
-import { Forwarder, type ForwarderOptions } from './peers/forwarder.ts'
+import { Forwarder } from './peers/forwarder.ts'
 import { HistoryListing } from './peers/history-listing.ts'
 import { HistorySync } from './peers/history-sync.ts'
 import { createLimitsMesh, type LimitsMeshAdapter } from './peers/limits.ts'
-import { type LinkLimits, PeerLinks } from './peers/links.ts'
+import { PeerLinks } from './peers/links.ts'
 import { reachableOwner } from './peers/owner-lookup.ts'
-import { PeerStatus, type PeerStatusOptions } from './peers/peer-status.ts'
+import { PeerStatus } from './peers/peer-status.ts'
 import { QueueListing } from './peers/queue-listing.ts'
 import { MeshSearch } from './peers/search.ts'
 import { MeshTaskListing } from './peers/task-listing.ts'
 import { VersionGate } from './peers/version-gate.ts'
 import { missingMajority } from './ranges/majority.ts'
 import type { Placement } from './ranges/placement/placement.ts'
-import { Ranges, type RangesOptions } from './ranges/ranges.ts'
+import { Ranges } from './ranges/ranges.ts'
 import { MeshRejection, Readiness } from './readiness.ts'
 import { abandonLostCommits, recover } from './recovery.ts'
 import { ReplicaCatchUp } from './replica-catch-up.ts'
 import { ReplicaLocator } from './replica-locator.ts'
 import { meshView, type RingParts, ringView } from './status.ts'
-
-export interface MeshOptions extends Omit<MembershipOptions, 'ranges'> {
-  /**
-   * With `spread`, each range has its own owner. With `single`, one node owns all tasks and the others are hot
-   * standbys. Defaults to the stored mode.
-   */
-  readonly ownership: 'spread' | 'single' | undefined
-  /**
-   * Members that are `gone` for this long are removed once the mesh is healthy without them. If undefined, only an
-   * operator removes members.
-   */
-  readonly forgetAfterMs?: number | undefined
-  /** Which sides of a partition change named tasks and advance workflows. Defaults to `majority`. */
-  readonly partitions?: 'majority' | 'available' | undefined
-  readonly tasks: RangesOptions
-  /** `link` limits the pending calls to each node. */
-  readonly requests: ForwarderOptions & PeerStatusOptions & { readonly link: LinkLimits }
-}
-
-interface MeshPorts {
-  readonly clock: Clock
-  readonly random: Random
-  readonly network: RelayNetwork
-  readonly events: Events
-}
-
-/** The parts of the engine that the mesh depends on. */
-interface MeshHost extends DepartureHost {
-  readonly takeover: Takeover
-  readonly strictParts: StrictRunsParts
-  readonly followUps: FollowUps
-  readonly requestRouter: RequestRouter
-  readonly services: CallServices
-  readonly forwardedRuns: ForwardedRuns
-  /** The node's display name. */
-  readonly name: string | undefined
-  readonly queueControls: Pick<QueueControls, 'joined' | 'merge'>
-  readonly calendars: Pick<CalendarCache, 'announced'>
-  readonly freeze: Pick<
-    Freeze,
-    'joined' | 'admissionWrite' | 'receiveState' | 'awaitsMeshState' | 'waitsForWord'
-  >
-  /** The state in which the store was found at startup. */
-  readonly started: OpenedStore
-  /** Whether synced writes survive a restart. */
-  readonly durable: boolean
-  /** Called when a peer opens a session with this engine. */
-  readonly attach: (node: string, kind: SessionKind, channel: WorkerChannel) => void
-  readonly uncorrectedClock: Clock
-  /** Sets the offset that the engine adds to a wrong system clock, ms. */
-  readonly correctClock: (byMs: number) => void
-}
 
 /** The longest time that a `ready` call waits. The caller may repeat the call. */
 const READY_WAIT_MS_MAX = 10_000
@@ -168,48 +104,13 @@ export class Mesh implements MeshCalls {
     this.#ports = ports
     this.#store = store
     this.#host = host
-    const { clock, random, network, events } = ports
-    const { meta, actor } = store.identity
+    const { clock, network, events } = ports
+    const { meta } = store.identity
     this.name = host.name
     this.names = new NodeNames(network.self, host.name)
     if (options.ownership !== undefined && options.ownership !== ownershipModeOf(meta.ranges))
       throw ownershipMismatchError(ownershipModeOf(meta.ranges))
-    this.membership = new Membership(
-      {
-        clock,
-        random: streamOf(random, 'membership'),
-        network,
-        store: store.shared,
-        checkVersion: (node, done) => this.versionGate.checkBeforeJoin(node, this.channels, done),
-        replicaSets: () => this.ranges.replicaSets,
-        admissionWrite: () => host.freeze.admissionWrite,
-      },
-      { ...options, ranges: meta.ranges },
-      {
-        node: network.self,
-        store: meta.store as StoreId,
-        boot: meta.boot,
-        startId: hexOf(actor.startId),
-        journalSeq: () => store.journal.syncedSeq,
-      },
-      {
-        viewChanged: view => this.#viewChanged(view),
-        suspected: store => events.record({ type: 'suspected', store }),
-        refuted: store => events.record({ type: 'refuted', store }),
-        founded: ({ meshId }) => events.record({ type: 'founded', meshId }),
-        refused: (code, line) => {
-          // If the mesh has removed this member, prepare to rejoin after a restart. With `forgetAfter`, also stop the
-          // node so that its supervisor restarts it, because no operator is involved.
-          const message =
-            code === 'REMOVED' ? this.departure.removed(line, this.#autoForget !== undefined) : line
-          this.#rejections.set(code, message)
-          this.#meshRejection.recordReason(message)
-          events.record({ type: 'refused', code, line: message })
-        },
-        rolledBack: line => this.departure.rolledBack(line),
-        failed,
-      },
-    )
+    this.membership = this.#createMembership(options)
     this.versionGate = new VersionGate((node, line) => {
       this.membership.reject(node, line)
       events.record({ type: 'refused', code: 'OTHER_VERSION', line })
@@ -223,34 +124,7 @@ export class Mesh implements MeshCalls {
     })
     this.channels = new PeerChannels(network, { opened: host.attach })
     this.strictRuns = new StrictRuns(host.strictParts)
-    this.ranges = new Ranges(
-      {
-        clock,
-        random: streamOf(random, 'ranges'),
-        network,
-        store,
-        takeover: host.takeover,
-        strictRuns: this.strictRuns,
-        followUps: host.followUps,
-        durable: host.durable,
-        probeMs: TIMINGS[options.profile].probeMs,
-        prefersAvailability: options.partitions === 'available',
-        ping: id => this.membership.ping(id as StoreId),
-        meshId: () => this.membership.meshId,
-        founders: () => this.membership.founders,
-        markAlive: node => this.membership.markAlive(node),
-        exchangeViews: id => this.membership.exchangeViews(id as StoreId),
-        askForVoters: () => this.#peerStatus.pollWhileMissing(),
-        detectClockJump: () => this.clockSkews.detectJump(),
-        mayBegin: () => this.clockSkews.isCompared() && this.#meshRejection.exclusionReason === undefined,
-        isRemoved: id => this.membership.isRemoved(id as StoreId),
-        events,
-        requestTurnEnd,
-        failed,
-      },
-      options.tasks,
-      host.started,
-    )
+    this.ranges = this.#createRanges(options)
     this.#replicas = new ReplicaLocator(this.membership, this.ranges)
     this.departure = new Departure(
       {
@@ -309,30 +183,7 @@ export class Mesh implements MeshCalls {
       },
       requests.link,
     )
-    this.#peerStatus = new PeerStatus(
-      {
-        clock: host.uncorrectedClock,
-        corrected: host.correctClock,
-        links: () => this.links.all,
-        members: () => this.nodes,
-        wasSet: () => this.ranges.replication?.revalidateOwnership(),
-        statusChanged: wrongByMs => this.#onClockStatusChanged(wrongByMs),
-        answered: (node, status) => {
-          const { group, name, freeze, capabilities, queueControls = [] } = status
-          this.names.learn(node, name)
-          if (!this.versionGate.admit(node, capabilities)) return
-          this.ranges.voters.learn(group)
-          this.ranges.transport.versionAccepted(node)
-          // The freeze state lets a new member start runs, so the pauses must come first.
-          host.queueControls.merge(queueControls)
-          host.freeze.receiveState(freeze)
-          if (status.hasCalendars === true) host.calendars.announced()
-          host.services.audit.peerResponded(node, this.links.get(node))
-        },
-        isMissing: () => host.freeze.awaitsMeshState || this.ranges.voters.needsUpdates,
-      },
-      requests,
-    )
+    this.#peerStatus = this.#createPeerStatus(options)
     this.clockSkews = this.#peerStatus.clockSkews
     const { services, requestRouter: router } = host
     const rejection = (): string | undefined => this.#meshRejection.why
@@ -420,6 +271,109 @@ export class Mesh implements MeshCalls {
         rejectionMs: requests.callDeadlineMs,
         isAdoptable: options.isAdoptable,
       },
+    )
+  }
+
+  #createMembership(options: MeshOptions): Membership {
+    const { clock, random, network, events } = this.#ports
+    const { store, freeze, failed } = this.#host
+    const { meta, actor } = store.identity
+    return new Membership(
+      {
+        clock,
+        random: streamOf(random, 'membership'),
+        network,
+        store: store.shared,
+        checkVersion: (node, done) => this.versionGate.checkBeforeJoin(node, this.channels, done),
+        replicaSets: () => this.ranges.replicaSets,
+        admissionWrite: () => freeze.admissionWrite,
+      },
+      { ...options, ranges: meta.ranges },
+      {
+        node: network.self,
+        store: meta.store as StoreId,
+        boot: meta.boot,
+        startId: hexOf(actor.startId),
+        journalSeq: () => store.journal.syncedSeq,
+      },
+      {
+        viewChanged: view => this.#viewChanged(view),
+        suspected: store => events.record({ type: 'suspected', store }),
+        refuted: store => events.record({ type: 'refuted', store }),
+        founded: ({ meshId }) => events.record({ type: 'founded', meshId }),
+        refused: (code, line) => {
+          // If the mesh has removed this member, prepare to rejoin after a restart. With `forgetAfter`, also stop the
+          // node so that its supervisor restarts it, because no operator is involved.
+          const message =
+            code === 'REMOVED' ? this.departure.removed(line, this.#autoForget !== undefined) : line
+          this.#rejections.set(code, message)
+          this.#meshRejection.recordReason(message)
+          events.record({ type: 'refused', code, line: message })
+        },
+        rolledBack: line => this.departure.rolledBack(line),
+        failed,
+      },
+    )
+  }
+
+  #createRanges(options: MeshOptions): Ranges {
+    const { clock, random, network, events } = this.#ports
+    const { store, takeover, followUps, durable, started, requestTurnEnd, failed } = this.#host
+    return new Ranges(
+      {
+        clock,
+        random: streamOf(random, 'ranges'),
+        network,
+        store,
+        takeover,
+        strictRuns: this.strictRuns,
+        followUps,
+        durable,
+        probeMs: TIMINGS[options.profile].probeMs,
+        prefersAvailability: options.partitions === 'available',
+        ping: id => this.membership.ping(id as StoreId),
+        meshId: () => this.membership.meshId,
+        founders: () => this.membership.founders,
+        markAlive: node => this.membership.markAlive(node),
+        exchangeViews: id => this.membership.exchangeViews(id as StoreId),
+        askForVoters: () => this.#peerStatus.pollWhileMissing(),
+        detectClockJump: () => this.clockSkews.detectJump(),
+        mayBegin: () => this.clockSkews.isCompared() && this.#meshRejection.exclusionReason === undefined,
+        isRemoved: id => this.membership.isRemoved(id as StoreId),
+        events,
+        requestTurnEnd,
+        failed,
+      },
+      options.tasks,
+      started,
+    )
+  }
+
+  #createPeerStatus({ requests }: MeshOptions): PeerStatus {
+    const host = this.#host
+    return new PeerStatus(
+      {
+        clock: host.uncorrectedClock,
+        corrected: host.correctClock,
+        links: () => this.links.all,
+        members: () => this.nodes,
+        wasSet: () => this.ranges.replication?.revalidateOwnership(),
+        statusChanged: wrongByMs => this.#onClockStatusChanged(wrongByMs),
+        answered: (node, status) => {
+          const { group, name, freeze, capabilities, queueControls = [] } = status
+          this.names.learn(node, name)
+          if (!this.versionGate.admit(node, capabilities)) return
+          this.ranges.voters.learn(group)
+          this.ranges.transport.versionAccepted(node)
+          // The freeze state lets a new member start runs, so the pauses must come first.
+          host.queueControls.merge(queueControls)
+          host.freeze.receiveState(freeze)
+          if (status.hasCalendars === true) host.calendars.announced()
+          host.services.audit.peerResponded(node, this.links.get(node))
+        },
+        isMissing: () => host.freeze.awaitsMeshState || this.ranges.voters.needsUpdates,
+      },
+      requests,
     )
   }
 
@@ -659,19 +613,4 @@ export class Mesh implements MeshCalls {
     if (this.#wrongClockWarning !== undefined)
       this.#ports.events.record({ type: 'refused', code: WRONG_CLOCK, line: this.#wrongClockWarning })
   }
-}
-
-type MemberEvent = Extract<RecordedEvent, { type: 'member' }>
-
-/** Returns a `member` event for each difference between two views. */
-function memberEventsBetween(before: MemberView | undefined, view: MemberView): MemberEvent[] {
-  const events: MemberEvent[] = []
-  const known = new Map(before?.stores.map(each => [each.store, each]))
-  for (const { store, node, state, addresses } of view.stores) {
-    if (known.get(store)?.state !== state) events.push({ type: 'member', node, store, state, addresses })
-    known.delete(store)
-  }
-  for (const { store, node, addresses } of known.values())
-    events.push({ type: 'member', node, store, state: 'removed', addresses })
-  return view.isKeptOnce === true ? events.map(event => ({ ...event, role: 'scheduler' })) : events
 }
