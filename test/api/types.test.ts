@@ -16,6 +16,7 @@ import type {
   TaskOptions,
   TasksOf,
 } from '../../src/api/types.ts'
+import { defineHandler, type PayloadSchema } from '../../src/index.ts'
 
 const handlers = {
   mail: async (run: Run<{ to: string; copies?: number }>) => ({ sent: run.payload.to }),
@@ -114,6 +115,16 @@ describe('schedule', () => {
     await node.schedule({ name: 'loose' })
     await node.schedule({ name: 'elsewhere' })
     expect(asked.splice(0)).toHaveLength(7)
+  })
+
+  test("takes the input type of a payload schema, and gives the handler the schema's output type", () => {
+    const work = async (points: PayloadSchema<{ x: string }, { x: number }>) => {
+      const checked = defineHandler({ payload: points }, run => run.payload.x)
+      const typed = node as unknown as Node<{ checked: typeof checked }>
+      return (await typed.schedule({ name: 'checked', payload: { x: '5' } })).result()
+    }
+    expectTypeOf(work).returns.resolves.toEqualTypeOf<number>()
+    expect(work).toBeTypeOf('function')
   })
 
   test('accepts tasks with an untyped payload', async () => {

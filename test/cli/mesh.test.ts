@@ -122,6 +122,13 @@ test('drain fails on timeout or if the node stops responding', async () => {
   expect(JSON.parse(dead.err).error.code).toBe('UNREACHABLE')
 })
 
+test('recover requires --i-accept-duplicates, and prints the lost nodes', async () => {
+  const refused = await carillon(['recover'])
+  expect([refused.code, refused.err]).toEqual([2, expect.stringContaining('--i-accept-duplicates')])
+  const { code, out } = await carillon(['recover', '--i-accept-duplicates', '--json'])
+  expect([code, out]).toEqual([0, '{"missed":["12D3-lost"]}\n'])
+})
+
 test('forget prints the removed member or the reason for rejection', async () => {
   const { out } = await carillon(['forget', 'abcdefgh'])
   expect(out).toBe(`removed member ${'b'.repeat(32)} (node abcdefgh) from the mesh\n`)

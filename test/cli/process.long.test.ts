@@ -105,6 +105,10 @@ describe.concurrent('startup errors are one line without a stack trace', () => {
     return cli
   }
 
+  test('a CARILLON_STORE that is not a URL', async () => {
+    await refused(['up', '--http', 'off'], 2, /not a URL/, { env: { CARILLON_STORE: 'nonsense' } })
+  })
+
   test('a data directory in use', async () => {
     const data = join(folder, 'in-use')
     const node = await createNode({ dataDir: data })
@@ -306,6 +310,39 @@ describe.concurrent('up', () => {
       .map(line => JSON.parse(line) as { type: string })
     expect(lines.map(({ type }) => type)).toEqual(['started', 'run', 'stopping', 'stopped'])
     expect(lines[1]).toMatchObject({ run: { task: 't', state: 'completed', result: 5 } })
+  })
+
+  test('with --json reports its addresses and the outcome of each crontab line', async () => {
+    const crontab = join(folder, 'crontab-json')
+    await writeFile(crontab, '0 9 1 1 * echo report\n61 * * * * echo never\n')
+    const cli = new Cli(['up', '--memory', '--http', '127.0.0.1:0', '--crontab', crontab, '--json'])
+    await cli.says('"type":"started"')
+    await cli.says('"type":"crontab"')
+    cli.process.kill('SIGTERM')
+    await cli.code()
+    const lines = cli.out.trim().split('\n')
+    const eventOf = (type: string) => lines.map(line => JSON.parse(line)).find(each => each.type === type)
+    expect(eventOf('started')).toMatchObject({
+      dataDir: null,
+      address: null,
+      url: expect.stringMatching(/^http:\/\/127\.0\.0\.1:\d+$/),
+      pid: cli.process.pid,
+    })
+    expect(eventOf('crontab')).toMatchObject({
+      lines: [{ line: 1, verdict: 'added', nextAt: expect.any(Number) }],
+      notTaken: [{ line: 2, reason: expect.any(String) }],
+      removed: [],
+    })
+  })
+
+  test('with --log-format json prints only log records', async () => {
+    const cli = new Cli(['up', '--memory', '--http', 'off', '--log-format', 'json'])
+    await cli.says('"type":"started"')
+    cli.process.kill('SIGTERM')
+    await cli.code()
+    const text = expect.any(String)
+    for (const line of cli.out.trim().split('\n'))
+      expect(JSON.parse(line)).toMatchObject({ level: text, time: text, msg: text, pid: cli.process.pid })
   })
 
   test('syncs tasks with its crontab, runs @reboot on each start and reloads on SIGHUP', async () => {

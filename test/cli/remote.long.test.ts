@@ -179,6 +179,7 @@ describe('the commands and a real node', () => {
     const api = (await findApi(data))!
     expect((await cli(['ls', '--url', api.url], { CARILLON_TOKEN: api.token })).code).toBe(0)
     expect((await cli(['ls'], { CARILLON_URL: api.url, CARILLON_DATA: data })).code).toBe(0)
+    expect((await cli(['ls', '--url', api.url, '--token-file', join(data, 'TOKEN')], {})).code).toBe(0)
     const wrong = await cli(['ls', '--url', api.url], { CARILLON_TOKEN: 'wrong-wrong-wrong-wrong' })
     expect(wrong.code).toBe(3)
     expect(wrong.err).toMatch(/^carillon: [^\n]*token[^\n]*\n$/)

@@ -37,6 +37,12 @@ test('an alert is set, listed without its secret, tested and removed', async () 
   expect((await bed.request('POST', '/v1/alerts/ops/test')).status).toBe(404)
 })
 
+test('testing an alert that cannot be delivered rejects with ALERT_FAILED', async () => {
+  // The node allows no commands.
+  await bed.node.alerts.set('ops', { command: 'true' })
+  await expect(bed.node.alerts.test('ops')).rejects.toMatchObject({ code: 'ALERT_FAILED' })
+})
+
 test.each([
   [{}, 'url'],
   [{ url: 'ftp://127.0.0.1/x' }, 'url'],

@@ -41,6 +41,14 @@ const PREFLIGHT = {
   'access-control-request-headers': 'authorization,content-type',
 }
 
+test('POST /v1/token returns a join token', async () => {
+  const node = await start([])
+  await node.ready()
+  const { url, token } = node.http!
+  const answer = await call(url, '/v1/token?ttl=1h', { authorization: `Bearer ${token}` }, 'POST')
+  expect(await answer.json()).toEqual({ token: expect.stringMatching(/^crl1\./) })
+})
+
 describe("a node's dashboard", () => {
   test('discovers the other nodes and can call them after its node stops', async () => {
     const first = await start([])

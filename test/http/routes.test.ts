@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
 import { openApiOf } from '../../src/http/openapi.ts'
 import { ROUTES } from '../../src/http/routes.ts'
 import { compile } from '../../src/lib/json-schema.ts'
@@ -138,6 +138,28 @@ describe('the routes of /v1', () => {
     expect((await bed.request('GET', '/v1/runs?task=')).body.error?.field).toBe('task')
   })
 
+  test('paginate the run history, and filter it by manual retries', async () => {
+    for (const id of ['past:1', 'past:2', 'past:3']) {
+      await answer('POST', '/v1/tasks', { id, name: 'double', payload: 1 })
+      await answer('GET', `/v1/tasks/${id}/result?wait=30s`)
+    }
+    const first = await answer('GET', '/v1/runs?task=past&limit=2')
+    const after = encodeURIComponent(String(first.after))
+    const rest = await answer('GET', `/v1/runs?task=past&limit=2&after=${after}`)
+    expect([first.runs, rest.runs, rest.after]).toMatchObject([[{}, {}], [{}], null])
+    expect(await answer('GET', '/v1/runs?task=past&retried=true')).toEqual({ runs: [], after: null })
+  })
+
+  test('explain an occurrence that is given as a timestamp or in epoch milliseconds', async () => {
+    await answer('POST', '/v1/tasks', { id: 'yearly', name: 'double', cron: '0 0 1 1 *' })
+    const at = Date.UTC(2050, 0, 1)
+    const path = '/v1/tasks/yearly/explain'
+    expect(await answer('GET', `${path}?at=2050-01-01T00:00:00Z`)).toMatchObject({ verdict: 'will-run', at })
+    expect(await answer('GET', `${path}?at=${at + 5000}`)).toMatchObject({ verdict: 'will-not-run' })
+    expect((await bed.request('GET', `${path}?at=soon`)).body.error?.code).toBe('INVALID')
+    expect((await bed.request('GET', '/v1/tasks/nobody/explain')).status).toBe(404)
+  })
+
   test('retry a failed run', async () => {
     await answer('POST', '/v1/tasks', { id: 'f', name: 'fail', retry: false })
     const first = await answer('GET', '/v1/tasks/f/result?wait=5s')
@@ -178,6 +200,7 @@ describe('the routes of /v1', () => {
     await answer('POST', '/v1/tasks', { id: 't', name: 'talk', payload: 'world' })
     await answer('GET', '/v1/tasks/t/result?wait=5s')
     expect(await answer('GET', '/v1/tasks/t/logs')).toMatchObject({ logs: [{ line: 'hello world' }] })
+    expect(await answer('GET', '/v1/tasks/nobody/logs')).toEqual({ logs: [] })
   })
 
   test('return 202 for an unfinished run and support long polling', async () => {
@@ -215,6 +238,31 @@ describe('the routes of /v1', () => {
       handlers: ['approve', 'double', 'fail', 'hold', 'talk'],
     })
   })
+})
+
+test('a broadcast returns the task of each process', async () => {
+  const own = await ApiFixture.open()
+  onTestFinished(() => own.close())
+  own.node.handle('clear', () => undefined, { broadcast: true })
+  // The engine learns of the handler asynchronously.
+  await expect
+    .poll(async () => (await own.request('POST', '/v1/broadcast', { name: 'clear' })).body)
+    .toEqual({ tasks: [{ id: expect.any(String), name: 'clear', status: 'created', copies: 1 }] })
+})
+
+test.each([
+  ['GET', '/v1/ring'],
+  ['POST', '/v1/token'],
+  ['POST', '/v1/drain'],
+  ['POST', '/v1/forget?who=0123456789'],
+  ['POST', '/v1/recover?acceptDuplicates=true'],
+])('a standalone node rejects %s %s with CONFLICT', async (method, path) => {
+  const { status, body } = await bed.request(method, path)
+  expect([status, body.error?.code]).toEqual([409, 'CONFLICT'])
+})
+
+test('a recovery without acceptDuplicates is rejected', async () => {
+  expect((await bed.request('POST', '/v1/recover')).status).toBe(400)
 })
 
 test('no two routes are the same', () => {

@@ -26,6 +26,12 @@ describe('request validation', () => {
     expect(await response.json()).toMatchObject({ error: { code: 'UNAUTHORIZED' } })
   })
 
+  test('accepts a lowercase scheme, and ends the response with a newline', async () => {
+    const headers = { authorization: `bearer ${bed.token}` }
+    const response = await fetch(`${bed.url}/v1/status`, { headers })
+    expect([response.status, (await response.text()).at(-1)]).toEqual([200, '\n'])
+  })
+
   test('rejects an unauthenticated request without reading its body', async () => {
     const text = await bed.raw(
       `POST /v1/tasks HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: 1000000000\r\n\r\n{`,

@@ -76,6 +76,21 @@ describe.each([
       expect(await bed.done(bed.node.runs('a'))).toMatchObject([{ state: 'cancelled' }])
     })
 
+    test('makes assertOwned() reject with NOT_OWNER', async () => {
+      const answers: string[] = []
+      bed.handle('careful', async run => {
+        await run.assertOwned()
+        answers.push('owned')
+        await bed.sleep(5000)
+        await run.assertOwned().catch(error => answers.push(error.code))
+      })
+      await bed.done(bed.node.schedule({ id: 'a', name: 'careful' }))
+      await bed.clock.advanceBy(1000)
+      await bed.done(bed.node.cancel('a'))
+      await bed.until(7000)
+      expect(answers).toEqual(['owned', 'NOT_OWNER'])
+    })
+
     test('emits its event only after the disk sync', async () => {
       let syncsWhenTold: number | undefined
       bed.node.on('run', () => {

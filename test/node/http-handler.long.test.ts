@@ -85,6 +85,14 @@ test('a run sends a signed POST with its idempotency key, and the response is it
   expect(createHmac('sha256', SECRET).update(`${at}\n${key}\n${fence}\n${body}`).digest('hex')).toBe(mac)
 })
 
+test('a request names the scheduled time and the tenant, and has no fence for at-least-once', async () => {
+  answer = json
+  const run = await ran({ tenant: 'Ann B' })
+  const [{ headers }] = received as [Received]
+  expect(headers['carillon-scheduled-at']).toBe(new Date(run.scheduledAt).toISOString())
+  expect([headers['carillon-tenant'], headers['carillon-fence']]).toEqual(['Ann%20B', undefined])
+})
+
 test('text and empty responses are valid results', async () => {
   answer = status(200, { 'content-type': 'text/plain' }, 'done')
   expect((await ran()).result).toBe('done')

@@ -231,6 +231,17 @@ describe('follow-up tasks', () => {
     expect(new Set(bed.entered.map(each => each.key)).size).toBe(31)
   })
 
+  test('fail the run with TOO_MANY beyond 1,000', async () => {
+    bed.handle('parent', run => {
+      for (let i = 0; i < 1001; i++) run.schedule({ name: 'quick' })
+    })
+    const task = await bed.done(bed.node.schedule({ name: 'parent', retry: false }))
+    await expect(bed.done(task.result())).rejects.toMatchObject({
+      code: 'RUN_FAILED',
+      cause: { code: 'TOO_MANY' },
+    })
+  })
+
   test('are rejected after the handler has finished', async () => {
     const late: unknown[] = []
     bed.handle('parent', run => {
@@ -305,3 +316,17 @@ describe('task queries', () => {
 function assertNever(): never {
   throw new Error('do not touch')
 }
+
+test('off() removes only the given listener', async () => {
+  const heard: string[] = []
+  const removed = () => heard.push('removed')
+  bed.node.on('run', () => heard.push('kept'))
+  bed.node.on('run', removed).off('run', removed)
+  await bed.done(bed.node.schedule({ name: 'quick' }))
+  await bed.clock.advanceBy(1000)
+  expect(heard).toEqual(['kept'])
+})
+
+test('preview() returns five occurrences by default', () => {
+  expect(bed.node.preview({ cron: '0 9 * * *', tz: 'Europe/Paris' })).toHaveLength(5)
+})

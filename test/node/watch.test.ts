@@ -64,6 +64,15 @@ test('watch() reports retries, failures and missing handlers', async () => {
     })
 })
 
+test('watch() reports an attempt that finishes after its timeout', async () => {
+  bed.handle('slow', () => bed.sleep(200))
+  const events = watched({ types: ['late-end'] })
+  await bed.until(60)
+  await bed.done(bed.node.schedule({ name: 'slow', id: 's', timeout: 50, retry: false }))
+  await bed.until(1000)
+  expect(events).toMatchObject([{ task: 's', attempt: 1, ended: 'completed' }])
+})
+
 test('watch() reports only events that match the filter', async () => {
   const ofMail = watched({ name: 'mail' })
   const ends = watched({ types: ['run'], tag: 'eu' })

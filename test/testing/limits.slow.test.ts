@@ -93,6 +93,17 @@ test('a per-tenant limit applies together with the overall limit', async () => {
   }
 })
 
+test('the status lists the overall and the per-tenant limit of a handler', async () => {
+  const mesh = await meshOf()
+  const overall = { rate: '100/m', waiting: 50 }
+  mesh.node.handle('work', () => undefined, { limit: [overall, { concurrency: 2, per: 'tenant' }] })
+  await mesh.advance('1s')
+  expect((await mesh.node.status()).limits).toMatchObject([
+    { name: 'work', rate: '100/m', waitingMax: 50, running: 0, waiting: 0 },
+    { name: 'work', per: 'tenant', concurrency: 2 },
+  ])
+})
+
 test('explain reports a run that waits for a concurrency limit', async () => {
   const mesh: TestMesh = await meshOf({ nodes: 1 })
   mesh.node.handle('work', () => mesh.sleep('1h'), { limit: { concurrency: 1 } })

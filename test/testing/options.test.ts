@@ -29,6 +29,7 @@ test.each<[string, unknown[], RegExp]>([
   ['logs', ['id', { limit: 5 }], /^limit is not a known option/],
   ['status', [{ verbose: true }], /^verbose is not a known option/],
   ['token', [{ expires: '5m' }], /^expires is not a known option. Valid options: ttl, signal/],
+  ['recover', [{}], /^acceptDuplicates is /],
   ['close', [{ timeout: 5 }], /^timeout is not a known option: write graceMs/],
 ])('%s(%o) is rejected', async (method, given, message) => {
   const call = async (): Promise<unknown> => node[method]?.(...given)

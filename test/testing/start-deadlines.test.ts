@@ -37,3 +37,9 @@ describe.each([
     expect(await mesh.node.runs(id)).toMatchObject([{ state: 'completed' }, { state: 'missed' }])
   })
 })
+
+test('result() rejects with RUN_MISSED if the run misses its deadline', async () => {
+  const mesh = await startMesh(1)
+  const task = await mesh.node.schedule({ name: 'nobody', startWithin: '10s' })
+  await expect(mesh.until(task.result())).rejects.toMatchObject({ code: 'RUN_MISSED' })
+})

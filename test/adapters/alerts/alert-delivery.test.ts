@@ -68,6 +68,11 @@ test.runIf(isPosix)(
   },
 )
 
+test.runIf(isPosix)('an alert command receives the kind of the alert in its environment', async () => {
+  const command = 'test "$CARILLON_ALERT_KIND" = failed'
+  await expect(deliverAlert({ command }, message('x'), true)).resolves.toBeUndefined()
+})
+
 test.runIf(isPosix)('a command that the node does not allow is not run', async () => {
   await expect(deliverAlert({ command: 'true' }, message('x'), false)).rejects.toThrow('not allowed')
   await expect(deliverAlert({ command: 'true' }, message('x'), ['false'])).rejects.toThrow('not allowed')

@@ -44,6 +44,15 @@ test('each mesh flag sets its option', () => {
   })
 })
 
+test('--ownership, --own-token-only, --profile and --durability set their options', () => {
+  const plain = { listen: ':7400', profile: 'economy', durability: 'interval' }
+  expect(meshOptions({ ...plain, ownership: 'single', ownTokenOnly: true }, {})).toEqual({
+    ...plain,
+    mesh: { ownership: 'single' },
+    http: { ownTokenOnly: true },
+  })
+})
+
 test('--network, --replicas and --weight set their options', () => {
   expect(meshOptions({ listen: ':7400', network: 'wan', replicas: '2', weight: '5' }, {})).toEqual({
     listen: ':7400',

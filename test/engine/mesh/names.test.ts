@@ -34,6 +34,8 @@ test('a dead node keeps its name and can be forgotten by name', async () => {
   expect(await namesAt(bed, first)).toEqual(['web.1', 'web.2', 'web.3'])
   expect(told).toEqual(['web.3 away'])
   expect(await bed.done(first.api.forget('web.3'))).toMatchObject([{ node: 'n2' }])
+  await bed.advance(2000)
+  expect(told.at(-1)).toMatch(/ removed$/)
 })
 
 test('explain shows the node name, and runs can be filtered by it', async () => {

@@ -51,6 +51,14 @@ describe('an HTTP worker', () => {
     expect(await end({ lease: run.lease, result: { done: true } })).toMatchObject({ done: 1 })
   })
 
+  test('fetches a labelled run as handler@label, with its tenant and fence', async () => {
+    const task = { id: 'drawing', name: 'draw', label: 'gpu', tenant: 'acme' }
+    await bed.node.schedule({ ...task, guarantee: 'exactly-once' })
+    const [run] = await fetchRuns(['draw@gpu'])
+    expect(run).toMatchObject({ task: 'drawing', tenant: 'acme', fence: expect.any(String) })
+    expect(await end({ lease: run.lease })).toMatchObject({ done: 1 })
+  })
+
   test('fetches and completes runs in batches of at most the requested size', async () => {
     const tasks = await bed.node.schedule(
       Array.from({ length: 250 }, (_, i) => ({ name: i % 2 === 0 ? 'even' : 'odd', payload: i })),
