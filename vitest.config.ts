@@ -36,7 +36,7 @@ export default defineConfig({
       deps: {
         external: [
           new RegExp(`^${rootPattern}/(?:src|sim|testing)/`),
-          /\/test\/testing\/steps-(?:sleeps|wrapped)\./,
+          /\/test\/testing\/steps\/steps-(?:sleeps|wrapped)\./,
         ],
       },
     },

@@ -33,7 +33,7 @@ export const GROUPS: readonly Group[] = [
   { name: 'containers', short: ['test/cli/deploy/deploy.*'], rest: ['test/containers/**'] },
   {
     name: 'shared-databases',
-    short: ['test/node/{database-mesh,failover}.*', 'test/soak/deploy.*'],
+    short: ['test/node/*/{database-mesh,failover}.*', 'test/soak/deploy.*'],
     rest: [],
   },
   {
@@ -43,14 +43,14 @@ export const GROUPS: readonly Group[] = [
   },
   {
     name: 'workers',
-    short: ['test/node/isolated-workers.*'],
-    rest: ['test/node/{mixed-workers,preloads,watchdog}.*'],
+    short: ['test/node/*/isolated-workers.*'],
+    rest: ['test/node/*/{mixed-workers,preloads,watchdog}.*'],
   },
-  { name: 'discovery', short: ['test/node/two-meshes.*'], rest: ['test/node/{lan,wrong-secret}.*'] },
+  { name: 'discovery', short: ['test/node/*/two-meshes.*'], rest: ['test/node/*/{lan,wrong-secret}.*'] },
   {
     name: 'backups',
     short: ['test/cli/backup/{backup,scheduler-change}.long.*'],
-    rest: ['test/cli/backup/consistent-cut.*', 'test/node/database-copy.*'],
+    rest: ['test/cli/backup/consistent-cut.*', 'test/node/*/database-copy.*'],
   },
   { name: 'imports', short: ['test/cli/imports/databases.*'], rest: ['test/cli/imports/key-mappings.*'] },
   { name: 'python', short: ['test/pack/python.*'], rest: ['test/python/**'] },
@@ -68,8 +68,8 @@ export const GROUPS: readonly Group[] = [
   },
   {
     name: 'workflow-deploys',
-    short: ['test/testing/steps-deploys.*'],
-    rest: ['test/testing/steps-capacity.*'],
+    short: ['test/testing/steps/steps-deploys.*'],
+    rest: ['test/testing/steps/steps-capacity.*'],
   },
   { name: 'combinations', short: ['test/testing/{combinations,operator-actions}.*'], rest: [] },
 ]

@@ -7,13 +7,13 @@ import { BaseSequencer, type TestSpecification } from 'vitest/node'
  * Running several of those together starves the servers.
  */
 export const SLOWEST_FILES = [
-  'testing/steps-deploys',
+  'testing/steps/steps-deploys',
   'sim/mesh/scenarios',
   'sim/mutants',
   'engine/client/worlds',
   'sim/mesh/world',
   'engine/client/rolling-restart',
-  'node/strict-sleep',
+  'node/runs/strict-sleep',
 ].map(name => `test/${name}.long.test.ts`)
 
 export class SlowestFirstSequencer extends BaseSequencer {

@@ -26,9 +26,9 @@ const EXCLUSIVE_FILES: readonly string[] = [
   // These files start many nodes in concurrent tests.
   'cli/process',
   'cli/up/three-hosts',
-  'node/database-mesh',
-  'node/failover',
-  'node/instances',
+  'node/databases/database-mesh',
+  'node/databases/failover',
+  'node/databases/instances',
   // These files start busy detached processes. Linux gives each such process as much CPU time as a whole step (step.ts).
   'cli/deploy/deploy',
   'containers/chart',

@@ -2,7 +2,7 @@
  * Executes a bulk operation as a durable loop (docs/internals/bulk.md).
  *
  * Invariant: a task is changed only after a committed checkpoint lists it with its version. An attempt that repeats the
- * checkpoint sends the same preconditions, so it changes no task twice. Tested by test/testing/bulk.slow.test.ts.
+ * checkpoint sends the same preconditions, so it changes no task twice. Tested by test/testing/operations/bulk.slow.test.ts.
  */
 
 import { type CarillonError, isCarillonError, TRANSIENT_REMOTE_CODES } from '../../errors.ts'

@@ -6,7 +6,7 @@
  * an attempt.
  *
  * Invariant: an at-most-once run is never resent after a request that may have reached the service. Tested by
- * test/node/http-handler.long.test.ts.
+ * test/node/handlers/http-handler.long.test.ts.
  */
 
 import { createHmac } from 'node:crypto'

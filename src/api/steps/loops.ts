@@ -4,7 +4,7 @@
  * Invariant: every item before a stored checkpoint has been processed. Any checkpoint may therefore win a merge between
  * replicas. A page starts only after the previous page's checkpoint is committed, so a crash repeats at most one page.
  * An iterator cannot distinguish `break` from `throw`, so the item that ends a loop early does not count as processed.
- * Tested by test/testing/loops.slow.test.ts.
+ * Tested by test/testing/steps/loops.slow.test.ts.
  */
 
 import { AsyncLocalStorage } from 'node:async_hooks'

@@ -5,7 +5,7 @@
  *
  * Invariant: an unchanged handler is never blocked, wherever an attempt was interrupted. One parallel branch may reach
  * a new step before the others have replayed theirs. The new step therefore waits, for a time based on the handler's
- * observed work outside of steps. Tested by test/testing/steps-held.slow.test.ts and the simulator.
+ * observed work outside of steps. Tested by test/testing/steps/steps-held.slow.test.ts and the simulator.
  */
 
 import type { StepEntry, StepKind } from '../../model/task/steps/entries.ts'

@@ -4,7 +4,7 @@
  *
  * Invariant: a rate token is used only after a snapshot that counts it is on the coordinator's disk, and has reached
  * half of the other live nodes. Otherwise, a crash just after a burst would allow the same burst again. Tested by
- * test/testing/limit-restarts.slow.test.ts.
+ * test/testing/limits/limit-restarts.slow.test.ts.
  *
  * While the coordinator's storage is blocked, the disk of another node counts instead. One full disk must not stop a
  * limit in the whole mesh. A restarted node therefore sends its stored snapshots even if no handler declares a limit yet.

@@ -4,7 +4,7 @@
  *
  * Invariant: an entry is listed as long as one reachable node stores it. A new entry is sent to all live members. A
  * member that is new, has reconnected or has missed an entry is offered the whole log. A listing merges the logs of all
- * members, and names those that did not respond. Tested by test/testing/audit.test.ts.
+ * members, and names those that did not respond. Tested by test/testing/operations/audit.test.ts.
  */
 
 import { CarillonError } from '../../errors.ts'

@@ -3,7 +3,7 @@
  * generation usually wins a merge, but an uncommitted creation must not erase a committed task.
  *
  * Changes arrive in causal order, and an id changes its guarantee only after its task has finished. An at-least-once generation that
- * meets an unfinished strict one is therefore concurrent with it, and is discarded. Tested by: test/engine/mesh/strict-precedence.slow.test.ts.
+ * meets an unfinished strict one is therefore concurrent with it, and is discarded. Tested by: test/engine/mesh/strict/strict-precedence.slow.test.ts.
  */
 
 import type { Change } from './change.ts'

@@ -1,4 +1,4 @@
-/** Tests which slots are taken over, and by which node. See test/node/failover.long.test.ts for real processes. */
+/** Tests which slots are taken over, and by which node. See test/node/databases/failover.long.test.ts for real processes. */
 
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
 import { Failover, isSlotAbandoned, takeoverRankOf } from '../../../src/adapters/failover/failover.ts'

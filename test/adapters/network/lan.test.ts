@@ -1,6 +1,6 @@
 /**
  * Tests MdnsLan with a fake link and a virtual clock. For real packets, see multicast.test.ts and
- * test/node/lan.long.test.ts.
+ * test/node/mesh/lan.long.test.ts.
  */
 
 import fc from 'fast-check'

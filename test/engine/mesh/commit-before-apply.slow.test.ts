@@ -4,7 +4,13 @@ import { describe, expect, test } from 'vitest'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import type { EpochHolder } from '../../../src/protocols/consensus/epoch-holder.ts'
 import { BEGAN_AT, type FixtureNode, RANGES } from './fixture.ts'
-import { AT_MOST_ONCE, EXACTLY_ONCE, type FixtureHandlers, idsOf, StrictFixture } from './strict-fixture.ts'
+import {
+  AT_MOST_ONCE,
+  EXACTLY_ONCE,
+  type FixtureHandlers,
+  idsOf,
+  StrictFixture,
+} from './strict/strict-fixture.ts'
 
 const TASK = { id: 't', name: 'work', ...EXACTLY_ONCE } as const
 const NEIGHBOR = idsOf('n', 200).find(id => rangeOf(id, RANGES) === rangeOf('t', RANGES)) as string

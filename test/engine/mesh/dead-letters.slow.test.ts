@@ -2,7 +2,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
 import { listed } from '../../node/fixture.ts'
 import type { MeshFixtureOptions } from './fixture.ts'
-import { EXACTLY_ONCE, idsOf, StrictFixture } from './strict-fixture.ts'
+import { EXACTLY_ONCE, idsOf, StrictFixture } from './strict/strict-fixture.ts'
 
 const IDS = idsOf('t', 60)
 

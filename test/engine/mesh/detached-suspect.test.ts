@@ -2,7 +2,7 @@
 
 import { expect, test } from 'vitest'
 import { restore } from '../../../src/engine/requests/backup/restore.ts'
-import { EXACTLY_ONCE, StrictFixture } from './strict-fixture.ts'
+import { EXACTLY_ONCE, StrictFixture } from './strict/strict-fixture.ts'
 
 test.each([
   ['its node', 90_000, [1, 2, 3]],

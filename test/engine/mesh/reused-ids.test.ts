@@ -3,7 +3,7 @@
 import { expect, test, vi } from 'vitest'
 import { OtherNodes } from '../../../src/engine/mesh/peers/fan-out.ts'
 import { QuorumContact } from '../../../src/engine/mesh/ranges/quorum-contact.ts'
-import { EXACTLY_ONCE, StrictFixture } from './strict-fixture.ts'
+import { EXACTLY_ONCE, StrictFixture } from './strict/strict-fixture.ts'
 
 test('cancel() does not return false if only an outdated replica responds', async () => {
   const bed = await StrictFixture.start({ report: () => undefined })

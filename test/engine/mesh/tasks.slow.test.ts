@@ -4,7 +4,7 @@ import { afterEach, describe, expect, test } from 'vitest'
 import type { RangeInspection } from '../../../src/engine/mesh/ranges/range-inspection.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { BEGAN_AT, type FixtureNode, MeshFixture, RANGES } from './fixture.ts'
-import { withoutRelays } from './without-relays.ts'
+import { withoutRelays } from './partitions/without-relays.ts'
 
 let bed: MeshFixture
 

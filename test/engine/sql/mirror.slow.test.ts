@@ -9,7 +9,7 @@ import { sleep } from '../../../src/lib/time/try-again.ts'
 import type { Clock } from '../../../src/ports/clock.ts'
 import type { SqlRow, SqlTables } from '../../../src/ports/sql-tables.ts'
 import { RANGES } from '../mesh/fixture.ts'
-import { EXACTLY_ONCE, StrictFixture } from '../mesh/strict-fixture.ts'
+import { EXACTLY_ONCE, StrictFixture } from '../mesh/strict/strict-fixture.ts'
 
 class FakeDatabase {
   readonly tasks = new Map<string, SqlRow>()

@@ -11,7 +11,7 @@
  * - All nodes are queried twice. A member that the second round misses was admitted after all members knew of the
  *   freeze.
  *
- * Tested by test/testing/freeze.long.test.ts, test/engine/mesh/freeze.test.ts and the simulator's `freeze` checker.
+ * Tested by test/testing/operations/freeze.long.test.ts, test/engine/mesh/freeze.test.ts and the simulator's `freeze` checker.
  */
 
 import { CarillonError, isTransientStoreError } from '../../../errors.ts'

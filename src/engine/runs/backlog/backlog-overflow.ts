@@ -8,7 +8,7 @@
  * were throttled last stay open without counting as resident, because many waits are short. The other throttled
  * tenants are *parked*: their entries and queued runs return to the list, and passes skip them until they are unthrottled.
  *
- * Invariants, tested by test/node/backlog-tenants.slow.test.ts:
+ * Invariants, tested by test/node/backlog/backlog-tenants.slow.test.ts:
  * - An entry is in its tenant's open lane if it is not above the lane's `until`. Otherwise it is in the list.
  * - A tenant with entries in the list is in `#continued` or `#parked`, or a current or requested pass will reach it.
  */

@@ -2,7 +2,7 @@
  * The due tasks that wait behind the dispatcher's queues. Each has an entry in a lane (backlog-lanes.ts), so its record
  * can leave memory. A task that finds room in the dispatcher and no lane ahead of it never gets an entry.
  *
- * Invariants, tested by test/node/backlog-order.slow.test.ts:
+ * Invariants, tested by test/node/backlog/backlog-order.slow.test.ts:
  * - A due task of an owned range is in memory, has an entry, or has yet to be read by the due loader.
  * - A task has at most one entry, and a change to the task removes it. The lanes therefore count the waiting tasks.
  *

@@ -2,7 +2,7 @@
  * Limits the number of FIFO sequences in memory. Applications often use one tenant for each order or user, so a backlog
  * can have as many sequences as tasks. Beyond the limit, sequences move to pages in the store (sequence-pages.ts).
  *
- * Invariants, tested by test/node/in-order-paging.slow.test.ts:
+ * Invariants, tested by test/node/backlog/in-order-paging.slow.test.ts:
  * - A sequence is in memory or in a page, but never in both. While a range has pages, a lookup therefore precedes the
  *   creation of each sequence. Changes to the sequence wait for the lookup, and are then applied in order.
  * - A sequence leaves memory only after the records of all its tasks. Loading one of those records starts a lookup.

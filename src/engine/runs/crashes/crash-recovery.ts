@@ -4,7 +4,7 @@
  *
  * This gate commits a suspect's start together with its stage, and clears the suspicion if the attempt survives.
  *
- * Invariants, tested by test/testing/poison.slow.test.ts and test/engine/mesh/false-poison.long.test.ts:
+ * Invariants, tested by test/testing/crashes/poison.slow.test.ts and test/engine/mesh/false-poison.long.test.ts:
  * - A run fails as poison only if its process died while the run was the only suspect executing there.
  * - A run that shares its process reaches the limit for lost attempts only in an isolated attempt.
  * - A member that is only unreachable has not died. A verdict needs its restart, its removal or a witness of its crash.

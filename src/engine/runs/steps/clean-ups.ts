@@ -6,12 +6,12 @@
  *
  * Invariant: a cleanup does not start while the cancelled attempt is still executing a step on this node, and it
  * includes that step. Otherwise, a payment that completed just after the cancellation would not be refunded. Tested by
- * test/testing/steps-cancelled.slow.test.ts.
+ * test/testing/steps/steps-cancelled.slow.test.ts.
  *
  * A run that fails without finishing its rollback gets a cleanup task too, which retries the rollback with backoff.
  *
  * Invariant: a completed step belongs either to the failed run or to its cleanup task. Otherwise, a manual retry could
- * ship an order whose payment the cleanup refunds. Tested by test/testing/steps-rollback.test.ts.
+ * ship an order whose payment the cleanup refunds. Tested by test/testing/steps/steps-rollback.test.ts.
  */
 
 import { ByteReader, ByteWriter, utf8Of } from '../../../lib/bytes.ts'

@@ -5,7 +5,7 @@
  * After the members change, each waiting parent asks its children again, and each open child asks whether its parent is
  * open. The owner of a range repeats this with backoff, until no member can have changes that it lacks. The questions
  * write nothing unless the other task has ended. A restart begins a new check, so no progress is stored. Tested by
- * test/engine/mesh/family-check.slow.test.ts.
+ * test/engine/mesh/steps/family-check.slow.test.ts.
  */
 
 import { isCarillonError, isTransientStoreError } from '../../../errors.ts'

@@ -5,7 +5,7 @@
  * Every node that sees a late step reports it, because the owner may never receive the step through replication.
  * Replication never adds the steps of a superseded strict attempt, or of a generation that has lost a merge.
  *
- * Tested by test/engine/mesh/late-steps.slow.test.ts.
+ * Tested by test/engine/mesh/steps/late-steps.slow.test.ts.
  */
 
 import { CALL_KINDS } from '../../../model/task/steps/entries.ts'

@@ -4,7 +4,7 @@
  * Invariant: a chunk is written before the entry that references it, so every replica with the entry has the chunk. A
  * chunk is deleted only when a sweep finds that neither the run nor its cleanups reference it. A sweep is a notice that
  * is committed with the run's end or restart, so a crash cannot leak chunks. Tested by
- * test/testing/steps-capacity.long.test.ts.
+ * test/testing/steps/steps-capacity.long.test.ts.
  */
 
 import { utf8Of } from '../../../lib/bytes.ts'

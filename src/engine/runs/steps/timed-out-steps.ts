@@ -3,7 +3,7 @@
  *
  * Invariant: either the run's rollback or one reporting worker undoes the step. A run that can still be rolled back
  * stores the result. After the rollback, a finished cleanup task records which report may undo the step.
- * Tested by test/testing/steps-timed-out.test.ts.
+ * Tested by test/testing/steps/steps-timed-out.test.ts.
  */
 
 import { CarillonError } from '../../../errors.ts'

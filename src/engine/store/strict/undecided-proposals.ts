@@ -3,7 +3,7 @@
  * Any later owner may apply them, and several owners may do so concurrently.
  *
  * Invariant: only the process that proposed the end of a strict run emits its event, and only once. Tested by
- * test/engine/mesh/strict-events.test.ts.
+ * test/engine/mesh/strict/strict-events.test.ts.
  */
 
 import type { Run } from '../../../model/task/record.ts'

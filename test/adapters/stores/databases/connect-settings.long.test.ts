@@ -1,4 +1,4 @@
-/** Tests namespaces, mesh names and password rotation. PostgreSQL is in test/node/database-environments.long.test.ts. */
+/** Tests namespaces, mesh names and password rotation. PostgreSQL is in test/node/databases/database-environments.long.test.ts. */
 
 import { expect, onTestFinished, test } from 'vitest'
 import type { DatabaseStore } from '../../../../src/adapters/stores/databases/database-store.ts'

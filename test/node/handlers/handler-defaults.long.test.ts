@@ -1,0 +1,38 @@
+/** Handler defaults and queue pauses reach the engine from every kind of worker. */
+
+import { expect, onTestFinished, test } from 'vitest'
+import { createClient, createNode } from '../../../src/index.ts'
+import { ApiFixture } from '../../http/api-fixture.ts'
+
+const FILE = new URL('../../support/rate-limited-handler.ts', import.meta.url)
+const retry = { kind: 'immediate', max: 2 } as const
+
+test('a thread and a client declare defaults, and a client pauses a queue', async () => {
+  const secret = 'a-secret-for-the-handler-defaults-test'
+  await using node = await createNode({ listen: '127.0.0.1:0', mesh: { secret, expect: 1 }, log: false })
+  await using client = await createClient({ join: [String(node.address)], mesh: { secret } })
+  await node.handle('thread', FILE, { run: 'thread', concurrency: 1, retry })
+  await client.handle('client', FILE, { retry })
+  await client.pauseQueue('client')
+  const [first, second] = await node.schedule([{ name: 'thread' }, { name: 'client' }])
+  await expect(first.result()).rejects.toThrow('after 2 attempts')
+  expect((await client.explain(second.id)).reasons[0].code).toBe('paused')
+  await client.resumeQueue('client')
+  await expect(second.result()).rejects.toThrow('after 2 attempts')
+})
+
+test('an HTTP worker declares defaults', async () => {
+  const api = await ApiFixture.open({ log: false })
+  onTestFinished(() => api.close())
+  const task = await api.node.schedule({ name: 'resize' })
+  const fetchWith = (defaults: object) =>
+    api.request('POST', '/v1/worker/fetch', { worker: 'w', handlers: ['resize'], defaults: [defaults] })
+  for (const wrong of [
+    { handler: 'other' },
+    { handler: 'resize', retry: 0 },
+    { handler: 'resize', timeout: 'x' },
+  ])
+    expect((await fetchWith(wrong)).status).toBe(400)
+  for (let i = 0; i < 2; i++) await fetchWith({ handler: 'resize', retry, timeout: 50 })
+  await expect(task.result()).rejects.toThrow('after 2 attempts: the handler did not end within 50 ms')
+})
