@@ -54,7 +54,7 @@ export function meshSettings(options: CreateNodeOptions<Handlers>): MeshSettings
       "join requires listen, so that other nodes can connect to this node. Set listen: '0.0.0.0:7400', or use createClient() if this process should not store tasks.",
       { field: 'listen' },
     )
-  if (listen === DATABASE && options.store !== undefined) checkDatabaseOnly(options)
+  if (listen === DATABASE) checkDatabaseOnly(options)
   const entry = parseJoinSettings(join, mesh)
   if (options.store !== undefined && join.length === 0 && mesh.expect !== undefined)
     throw invalid(
@@ -113,8 +113,14 @@ function forgetAfterMsOf({ forgetAfter }: MeshOptions): number | undefined {
   )
 }
 
-/** Rejects network addresses for nodes that communicate only through their database. */
-function checkDatabaseOnly({ join, advertise }: CreateNodeOptions<Handlers>): void {
+/** Nodes that communicate only through their database need that database, and have no network addresses. */
+function checkDatabaseOnly({ store, join, advertise }: CreateNodeOptions<Handlers>): void {
+  if (store === undefined)
+    throw new CarillonError(
+      'INVALID',
+      `listen: '${DATABASE}' requires store. Set store to the database's URL.`,
+      { field: 'store' },
+    )
   for (const [field, value] of Object.entries({ join, advertise }))
     if (value !== undefined)
       throw invalid(

@@ -57,3 +57,7 @@ test('CARILLON_PREVIOUS_SECRET adds the old secret, as text or as the contents o
     'CARILLON_PREVIOUS_SECRET is a string of 5 characters',
   )
 })
+
+test("listen: 'database' without a store is rejected, instead of being resolved as a host name", () => {
+  expect(() => meshSettings({ listen: 'database' })).toThrow("listen: 'database' requires store")
+})
