@@ -221,6 +221,13 @@ async function ask(method, ...args) {
 }
 let at = 0
 
+/** A deferred call needs no scheduler. Its caller waits for the task, so that the load cannot outgrow a slow scheduler. */
+async function schedule(task) {
+  const { id, status } = await ask('schedule', task)
+  if (status === 'deferred') await ask('task', id)
+  return id
+}
+
 const acknowledged = new Set()
 const parents = new Set()
 const cancelled = []
@@ -231,7 +238,7 @@ async function user(first) {
     const name = i % 10 === 3 ? 'parent' : 'work'
     const payload = { ms: i % 7 === 0 ? 300 : 0 }
     const task = { key: `order-${i}`, name, payload, ...(i % 2 === 0 ? { after: (i % 40) * 50 } : {}) }
-    const { id } = await ask('schedule', task)
+    const id = await schedule(task)
     acknowledged.add(id)
     if (name === 'parent') parents.add(id)
     else if (i % 5 === 0) results.push(ask('run', task))
@@ -250,7 +257,7 @@ async function strictUser(guarantee) {
     // The slow attempts are still running when their node closes or is killed.
     const payload = { ms: i % 3 === 0 ? 1200 : 0, hasStep: guarantee === 'exactly-once' && i % 2 === 0 }
     const task = { key: `${guarantee}-${i}`, name: 'strict', guarantee, payload, after: (i % 5) * 300 }
-    const { id } = await ask('schedule', task)
+    const id = await schedule(task)
     strictTasks.push({ id, guarantee, outcome: ask('outcome', id) })
     await sleep(50)
   }
