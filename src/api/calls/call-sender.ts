@@ -2,7 +2,7 @@
 
 import type { TaskCallSequencer } from '../../engine/requests/call-order.ts'
 import { isCarillonError } from '../../errors.ts'
-import { wireMethod } from '../../model/task/compatibility-codec.ts'
+import { requestIdMethod } from '../../model/task/compatibility-codec.ts'
 import { checkId } from '../../model/task/options/validate.ts'
 import {
   CALLS,
@@ -83,7 +83,7 @@ export class CallSender {
     const { signal, requestId } = checkedChangeOptions(options)
     checkId(id)
     const request =
-      requestId === undefined ? undefined : hashRequestId(requestId, wireMethod(method, fields), [id])
+      requestId === undefined ? undefined : hashRequestId(requestId, requestIdMethod(method, fields), [id])
     const isAutoKey = requestId === undefined || requestId.startsWith(AUTO_KEY_PREFIX)
     // A bulk operation's cancellation has a precondition, and is about a task that exists.
     const isCancel = method === 'cancel' && !('ifUnchanged' in fields)

@@ -12,7 +12,6 @@ import { CarillonError, isCarillonError, withCallerStack } from '../../errors.ts
 import { type ByteReader, ByteWriter, hexOf } from '../../lib/bytes.ts'
 import { rangeOf } from '../../lib/hash.ts'
 import { IdGenerator } from '../../lib/id-generator.ts'
-import { encodeCall } from '../../model/task/compatibility-codec.ts'
 import { CALLER_BYTES, type DefinitionInput, writeDefinition } from '../../model/task/definition.ts'
 import { hashText } from '../../model/task/ids/derived-ids.ts'
 import { isInHashSlot, parseRunId } from '../../model/task/ids/ids.ts'
@@ -494,7 +493,7 @@ export class EngineCalls implements LinkUser {
       if (mayDefer) this.#messages.u8(MESSAGE.deferrable)
       this.#messages.u8(MESSAGE.call)
       this.#messages.varuint(call)
-      this.#messages.utf8(encodeCall(request))
+      this.#messages.utf8(JSON.stringify(request))
       this.#link.flushSoon()
     })
   }

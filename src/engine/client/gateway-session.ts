@@ -5,7 +5,6 @@
 
 import { CarillonError } from '../../errors.ts'
 import { ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
-import { encodeCall } from '../../model/task/compatibility-codec.ts'
 import type { CallRequest } from '../../model/wire/calls.ts'
 import { JSON_BYTES_MAX, MESSAGE, readScheduled } from '../../model/wire/frame.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
@@ -89,7 +88,7 @@ export class GatewaySession {
   writeCall(call: number, request: CallRequest): void {
     this.out.u8(MESSAGE.call)
     this.out.varuint(call)
-    this.out.utf8(encodeCall(request))
+    this.out.utf8(JSON.stringify(request))
   }
 
   /** When the gateway went silent while an internal call was pending, or undefined if no timed call is pending. */

@@ -45,21 +45,17 @@ export function decodeHandlerName(name: string): string {
 
 export const POISON_FENCE = 2
 
-// --- The `retry` call has three names on the wire.
+// --- The `retry` call has two further names.
 
-/** The name of a call on the wire. Request ids are derived from this name, so a call repeated after an upgrade is still deduplicated. */
-export function wireMethod(method: string, fields: object): string {
+/** The name from which a call's request ID is derived. It cannot change, because a call may be repeated after an upgrade. */
+export function requestIdMethod(method: string, fields: object): string {
   if (method !== 'retry') return method
   const { payload, from, asItIs } = fields as Record<string, unknown>
   if (from !== undefined || asItIs !== undefined) return 'retry-steps'
   return payload === undefined ? 'retry' : 'redrive'
 }
 
-export function encodeCall(request: { readonly method: string }): string {
-  const method = wireMethod(request.method, request)
-  return JSON.stringify(method === request.method ? request : { ...request, method })
-}
-
+/** Version 0.6.1 sends a retry under these names. */
 export function decodeCall<Request extends { readonly method?: unknown }>(request: Request): Request {
   const isAlias = request.method === 'redrive' || request.method === 'retry-steps'
   return isAlias ? { ...request, method: 'retry' } : request

@@ -9,7 +9,6 @@
 import type { CarillonError } from '../../../errors.ts'
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
 import { EarliestTimer } from '../../../lib/time/earliest-timer.ts'
-import { encodeCall } from '../../../model/task/compatibility-codec.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import { type CallRequest, callDefinitionOf } from '../../../model/wire/calls.ts'
 import { JSON_BYTES_MAX, MESSAGE, parseJson, readError, readScheduled } from '../../../model/wire/frame.ts'
@@ -192,7 +191,7 @@ export class PeerLink {
   #write(call: number, request: CallRequest): void {
     this.#out.u8(MESSAGE.call)
     this.#out.varuint(call)
-    this.#out.utf8(encodeCall(request))
+    this.#out.utf8(JSON.stringify(request))
     this.#afterWrite()
   }
 

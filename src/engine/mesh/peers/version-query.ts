@@ -1,7 +1,6 @@
 /** Asks a node whether its version is supported. The connection handshake does not carry the version. */
 
 import { ByteReader, ByteWriter, tryDecode } from '../../../lib/bytes.ts'
-import { encodeCall } from '../../../model/task/compatibility-codec.ts'
 import { isSupportedPeer } from '../../../model/wire/capabilities.ts'
 import { JSON_BYTES_MAX, MESSAGE, parseJson, readOwnedRanges } from '../../../model/wire/frame.ts'
 import type { WorkerChannel } from '../../../ports/worker-channel.ts'
@@ -24,7 +23,7 @@ export function queryVersion(channel: WorkerChannel, done: (support: VersionSupp
   const out = new ByteWriter(64)
   out.u8(MESSAGE.call)
   out.varuint(1)
-  out.utf8(encodeCall({ method: 'clock' }))
+  out.utf8(JSON.stringify({ method: 'clock' }))
   channel.send(out.take())
 }
 
