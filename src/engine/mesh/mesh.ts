@@ -363,7 +363,7 @@ export class Mesh implements MeshCalls {
           const { group, name, freeze, capabilities, queueControls = [] } = status
           this.names.learn(node, name)
           if (!this.versionGate.admit(node, capabilities)) return
-          this.ranges.voters.learn(group)
+          this.ranges.voters.learn(node, group)
           this.ranges.transport.versionAccepted(node)
           // The freeze state lets a new member start runs, so the pauses must come first.
           host.queueControls.merge(queueControls)

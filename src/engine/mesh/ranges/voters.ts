@@ -37,6 +37,8 @@ export class Voters {
   readonly #parts: VotersParts
   readonly #options: VotersOptions
   #view: MemberView | undefined
+  /** The nodes that have passed the version gate or have sent a Raft message. Only they get Raft messages and count as live candidates. */
+  readonly #raftNodes = new Set<string>()
   /** When each retirement may be announced again, in monotonic ms. */
   readonly #announceAt = { stopping: Number.NEGATIVE_INFINITY, leaving: Number.NEGATIVE_INFINITY }
 
@@ -50,6 +52,8 @@ export class Voters {
   }
 
   viewChanged(view: MemberView): void {
+    const nodes = new Set(view.stores.map(({ node }) => node))
+    for (const { node } of this.#view?.stores ?? []) if (!nodes.has(node)) this.#raftNodes.delete(node)
     this.#view = view
   }
 
@@ -97,17 +101,28 @@ export class Voters {
     return waitUntil(clock, isDone, { pauseMs: this.#options.pollMs, forMs: limitMs })
   }
 
-  /** Records the Raft voters that a node reported. */
-  learn(known: KnownVoters | null | undefined): void {
+  /** Records the Raft voters that a node reported. `known` is undefined if the node's version has no Raft. */
+  learn(node: string, known: KnownVoters | null | undefined): void {
     if (known) this.#epochs?.group.learn(known)
+    this.#setSupportsRaft(node, known !== undefined)
+  }
+
+  #setSupportsRaft(node: string, isIn: boolean): void {
+    if (isIn === this.#raftNodes.has(node)) return
+    if (isIn) this.#raftNodes.add(node)
+    else this.#raftNodes.delete(node)
+    this.#epochs?.viewChanged()
+    this.#parts.requestTurnEnd()
   }
 
   send(to: string, bytes: Uint8Array): void {
+    if (!this.#raftNodes.has(this.#nodeOf(to))) return
     this.#parts.transport.send(to, { type: 'group', range: 0, bytes })
     this.#parts.requestTurnEnd()
   }
 
   receive(from: string, bytes: Uint8Array): void {
+    this.#setSupportsRaft(this.#nodeOf(from), true)
     this.#epochs?.receive(from, bytes)
   }
 
@@ -117,7 +132,7 @@ export class Voters {
       store,
       boot,
       zone,
-      isLive: state === 'live',
+      isLive: state === 'live' && (node === self || this.#raftNodes.has(node)),
       isGone: state === 'gone',
       isConnected: node === self || this.#parts.transport.isConnected(store),
     }))
