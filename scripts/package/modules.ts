@@ -1,7 +1,7 @@
 /** Bundles the ES modules and the CommonJS entry points. Dependencies and peer dependencies stay external. */
 
 import { globSync } from 'node:fs'
-import { basename, join } from 'node:path'
+import { join } from 'node:path'
 import {
   type CodeSplittingGroup,
   type OutputChunk,
@@ -10,7 +10,6 @@ import {
   rolldown,
 } from 'rolldown'
 import { minifySync } from 'rolldown/utils'
-import { withConstantBindings } from './constant-bindings.ts'
 import {
   COMMANDS,
   dependencies,
@@ -24,7 +23,6 @@ import {
   THREADS,
   writeToDist,
 } from './layout.ts'
-import { ordinaryMembers } from './ordinary-members.ts'
 import { crossRealmChecks, importAsRequire, optionalImports, ownPlaces } from './plugins.ts'
 
 /** The startup paths that must load quickly, by name. See `filesOfStarts`. */
@@ -38,14 +36,12 @@ const STARTS = {
 }
 /** Pairs of startup paths that get their own chunk, because they share much code that no other path needs. */
 const PAIRS = ['user-worker', 'engine-client']
-/** The chunks whose code runs for every task. */
-const HOT_CHUNKS = ['engine', 'user', ...PAIRS, 'shared', 'base', 'mesh']
 
 /** A chunk with a smaller share of Carillon's own code gets shorter local names, which keeps the installation small. */
 const OWN_SHARE_MAX = 0.1
 
 export function writeEsModules(): Promise<OutputChunk[]> {
-  const plugins = [...ownPlaces('esm'), optionalImports(Object.keys(peerDependencies)), ordinaryMembers()]
+  const plugins = [...ownPlaces('esm'), optionalImports(Object.keys(peerDependencies))]
   return writeModules([...ENTRIES, ...THREADS, ...COMMANDS], plugins, {
     format: 'esm',
     entryFileNames: '[name].js',
@@ -96,25 +92,11 @@ async function writeModules(
   await bundle.close()
   const chunks = output.filter(file => file.type === 'chunk')
   for (const chunk of chunks) {
-    const code = withoutIndentation(
-      chunk.fileName,
-      options.format === 'esm' ? esModuleOf(chunk, chunks) : chunk.code,
-    )
+    const isShortened = options.format === 'esm' && isThirdParty(chunk)
+    const code = withoutIndentation(chunk.fileName, isShortened ? withShortLocalNames(chunk) : chunk.code)
     writeToDist(chunk.fileName, inLatin1(withRuntimeImports(code)))
   }
   return chunks
-}
-
-function esModuleOf(chunk: OutputChunk, all: readonly OutputChunk[]): string {
-  if (isThirdParty(chunk)) return withShortLocalNames(chunk)
-  if (!isHot(chunk)) return chunk.code
-  const hotFiles = all.filter(isHot).map(({ fileName }) => basename(fileName))
-  return withConstantBindings(chunk.fileName, chunk.code, source => hotFiles.includes(basename(source)))
-}
-
-/** A chunk without modules only repeats the exports of another chunk. */
-function isHot({ name, isEntry, moduleIds }: OutputChunk): boolean {
-  return !isEntry && moduleIds.length > 0 && HOT_CHUNKS.includes(name)
 }
 
 /**

@@ -8,7 +8,6 @@ import { readFileSync, renameSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { build, type Plugin } from 'rolldown'
-import { ordinaryMembers } from '../package/ordinary-members.ts'
 import { ROOT } from './step.ts'
 
 const folder = process.env.TEST_THREAD_BUNDLE
@@ -30,7 +29,7 @@ await build({
   input: ['engine', 'client', 'instance'].map(name => join(ROOT, `src/adapters/threads/${name}-thread.ts`)),
   platform: 'node',
   external: Object.keys({ ...dependencies, ...peerDependencies }).map(name => new RegExp(`^${name}(/|$)`)),
-  plugins: [sourceUrls, ordinaryMembers()],
+  plugins: [sourceUrls],
   output: {
     dir: partial,
     entryFileNames: '[name].mjs',
