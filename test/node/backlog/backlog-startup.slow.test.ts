@@ -100,6 +100,19 @@ describe.each(['shutdown', 'crash'])('after a %s', how => {
       await bed.stop()
     })
 
+    test('a few inOrder tasks among more sequences of their own handler than fit in memory', async () => {
+      const bed = await started()
+      const ordinary = times(1500, i => ({ payload: 'plain', inOrder: true, tenant: `t${i}` }))
+      const urgents = times(20, i => urgent('urgent', `u${i}`))
+      await fill(bed, [...urgents, ...ordinary, ...urgents, ...plain(1000)])
+      await restart(bed, how)
+      const work = record(bed)
+      await bed.clock.advanceBy(120_000)
+      // The last urgent task waits for its predecessor, so the worker can get one other task first.
+      expect([work.lastIndexOf('urgent'), work.length]).toEqual([40, 2540])
+      await bed.stop()
+    })
+
     test('an inOrder task while the sequences do not fit in memory', async () => {
       const bed = await started()
       await fill(

@@ -38,7 +38,7 @@ export interface FifoSequence {
   readonly range: number
   /** See `indexPrefixOf`. */
   indexPrefix: ByteString | undefined
-  /** The queue name, the width and the highest priority of the latest tasks. Undefined after a return from a page. */
+  /** The queue name, the width and the highest priority of the latest tasks. */
   level: (Pick<SequenceEntry, 'queue' | 'width'> & { readonly priority: number }) | undefined
   /** The number of pending reads of active tasks' records. */
   loading: number

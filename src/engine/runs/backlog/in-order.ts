@@ -130,10 +130,9 @@ export class OrderedTasks {
         this.#sequencesToAdvance.has(sequence) ||
         this.#cursorWaits.isWaiting(sequence) ||
         this.#scanWaits.isWaiting(sequence),
+      isInLongWait: sequence => this.#cursorWaits.isInLongWait(sequence),
       isComplete: (range, at) =>
-        this.#cursorWaits.waitingCount === 0 &&
-        !parts.horizon.isScanning(range) &&
-        parts.scans.isWithinReach(range, this.#dueBound(at)),
+        !parts.horizon.isScanning(range) && parts.scans.isWithinReach(range, this.#dueBound(at)),
       count: (queue, by) => this.#count(queue, by),
       create: name => this.#create(name),
       forget: sequence => this.#forget(sequence),
@@ -369,6 +368,7 @@ export class OrderedTasks {
     this.pager.releaseBlockedCallers()
     if (this.#sequencesToAdvance.size > 0) this.#activate()
     if (this.#hasFloors || this.#catchingUp.size > 0) this.#setFloors()
+    // A sequence that returned now could only join the wait, and leave again.
     if (this.#cursorWaits.waitingCount === 0) this.pager.resumeScanned(this.#loading)
     this.#scheduleWakeTimer()
     this.#sleepers.check()

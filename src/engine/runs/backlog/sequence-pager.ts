@@ -23,6 +23,8 @@ interface SequencePagerParts extends SequencePagesParts {
   readonly advance: (sequence: FifoSequence) => void
   /** Returns true if the sequence may be able to activate a task. */
   readonly mustAdvance: (sequence: FifoSequence) => boolean
+  /** Returns true if many other sequences will get their reads first. */
+  readonly isInLongWait: (sequence: FifoSequence) => boolean
   readonly create: (name: SequenceName) => FifoSequence
   readonly forget: (sequence: FifoSequence) => void
   readonly admits: (record: LiveRecord, now: number) => boolean
@@ -277,7 +279,7 @@ export class SequencePager implements ListCompanion {
   }
 
   #pageOut(): void {
-    const { lists, mustAdvance, isComplete, forget } = this.#parts
+    const { lists, mustAdvance, isInLongWait, isComplete, forget } = this.#parts
     const busyLists = lists.listsWithDeletions()
     for (const sequence of this.#candidates) {
       if (!this.#isOverLimit()) return
@@ -285,8 +287,8 @@ export class SequencePager implements ListCompanion {
       if (tails.some(({ list }) => busyLists.has(list))) continue
       const advanceAt = mustAdvance(sequence) ? firstTimeOf(sequence) : undefined
       // A sequence that can advance does so first. Otherwise it could move in and out forever.
-      const isIdle =
-        loading === 0 && !this.#pins.has(key) && (advanceAt === undefined || !isComplete(range, advanceAt))
+      const canAdvance = advanceAt !== undefined && isComplete(range, advanceAt) && !isInLongWait(sequence)
+      const isIdle = loading === 0 && !this.#pins.has(key) && !canAdvance
       const tryEvict = (id: string): boolean => this.#tryEvict(id)
       if (this.#isSpent(sequence)) forget(sequence)
       else if (

@@ -28,7 +28,7 @@ export interface SequencePagesParts {
 
 export type SequenceName = Pick<FifoSequence, 'key' | 'range'>
 
-export interface Page {
+export interface Page extends Pick<FifoSequence, 'level'> {
   readonly active: readonly string[]
   readonly waiting: readonly SequenceEntry[]
   readonly reached: readonly string[]
@@ -81,7 +81,7 @@ export class SequencePages {
   /** Moves the sequence to a page. With `advanceAt`, `takeScanned` returns it once the scan has passed that time. */
   write(sequence: FifoSequence, advanceAt: number | undefined): void {
     const { lists } = this.#parts
-    const { range, active, waiting, reached, tails } = sequence
+    const { range, level, active, waiting, reached, tails } = sequence
     const pages = this.#ranges.get(range) ?? { keyPrefix: lists.reservePrefix(), count: 0, queues: new Map() }
     this.#ranges.set(range, pages)
     const oldest = new Map<string, number>()
@@ -95,6 +95,7 @@ export class SequencePages {
     }
     this.#count(pages, sequence, 1)
     const page: Page = {
+      level,
       active,
       waiting: [...waiting.values()],
       reached: [...reached],
@@ -113,9 +114,10 @@ export class SequencePages {
   }
 
   /** Fills an empty sequence from its page, and deletes the page. */
-  restore(sequence: FifoSequence, { active, waiting, reached, tails, queuedTimes }: Page): void {
+  restore(sequence: FifoSequence, { level, active, waiting, reached, tails, queuedTimes }: Page): void {
     const { lists, count } = this.#parts
     const pages = this.#ranges.get(sequence.range) as RangePages
+    sequence.level = level
     sequence.active.push(...active)
     for (const entry of waiting) sequence.waiting.set(entry.id, entry)
     sequence.order = new Heap([...waiting], compare)

@@ -53,6 +53,12 @@ export class SequenceWaits {
     return this.#groupOf.get(sequence)?.waiting.has(sequence) === true
   }
 
+  /** Returns true if the sequence waits in a group with at least the average number of waiting sequences. */
+  isInLongWait(sequence: FifoSequence): boolean {
+    const waiting = this.#groupOf.get(sequence)?.waiting
+    return waiting?.has(sequence) === true && waiting.size * this.#groups.size >= this.waitingCount
+  }
+
   release(sequence: FifoSequence): void {
     const group = this.#groupOf.get(sequence)
     if (group === undefined) return
