@@ -2,6 +2,8 @@
 
 import {
   type Document,
+  isAlias,
+  isCollection,
   isNode,
   isPair,
   isScalar,
@@ -38,7 +40,7 @@ export interface YamlDialect {
   readonly isYaml11?: boolean
 }
 
-/** The number of values that aliases may add to a document. The limit prevents a "billion laughs" attack. */
+/** The number of values that aliases may add to a file. The limit prevents a "billion laughs" attack. */
 const ALIASED_VALUES_MAX = 1_000_000
 
 /** The parser's own YAML 1.1 schema would also read `12:30` as a number, which Kubernetes does not. */
@@ -116,6 +118,7 @@ export function parseYaml(text: string, { hasFunctionTags, isYaml11 }: YamlDiale
       ),
     ],
   })
+  let valuesLeft = ALIASED_VALUES_MAX + text.length
   return documents.map(document => {
     const [error] = document.errors
     if (error !== undefined) {
@@ -126,14 +129,37 @@ export function parseYaml(text: string, { hasFunctionTags, isYaml11 }: YamlDiale
       return { error: { line, message: `${cause}. ${advice}`.trim() } }
     }
     try {
+      valuesLeft -= expandedSize(document)
+      if (valuesLeft < 0) throw new Error('The aliases in this file expand to too many values')
       const warnings = check(document, text, lineAt)
-      const value: unknown = document.toJS({ maxAliasCount: ALIASED_VALUES_MAX })
-      return { value: withoutSuspects(value, warnings, ALIASED_VALUES_MAX + text.length), warnings }
+      const value: unknown = document.toJS({ maxAliasCount: -1 })
+      return { value: withoutSuspects(value, warnings), warnings }
     } catch (error) {
       // The parser reports invalid aliases and merge keys without a position.
       return { error: { line: lineAt(document.range[0]), message: `${(error as Error).message}.` } }
     }
   })
+}
+
+/** Counts the values that the document has once its aliases and merge keys are expanded. */
+function expandedSize({ contents }: Document.Parsed): number {
+  /** An anchor has no size until its value has ended. */
+  const anchors = new Map<string, number | undefined>()
+  const sizeOf = (node: unknown): number => {
+    if (isPair(node)) return Math.max(sizeOf(node.key), sizeOf(node.value))
+    if (isAlias(node)) {
+      if (anchors.has(node.source) && anchors.get(node.source) === undefined)
+        throw new Error(`The value &${node.source} contains itself`)
+      return anchors.get(node.source) ?? 1
+    }
+    const anchor = isNode(node) ? node.anchor : undefined
+    if (anchor !== undefined) anchors.set(anchor, undefined)
+    const items: unknown[] = isCollection(node) ? node.items : []
+    const size = items.reduce((sum: number, item) => sum + sizeOf(item), 1)
+    if (anchor !== undefined) anchors.set(anchor, size)
+    return size
+  }
+  return sizeOf(contents)
 }
 
 type Doubt = Pick<YamlWarning, 'kind' | 'message'>
@@ -161,10 +187,6 @@ function check(document: Document.Parsed, text: string, lineAt: (offset?: number
   )
   const looksLikeJson = /^\s*\{/.test(text)
   visit(document, {
-    Alias(_, { source }, ancestors) {
-      if (ancestors.some(each => isNode(each) && each.anchor === source))
-        throw new Error(`The value &${source} contains itself`)
-    },
     Map(_, { items, flow }, ancestors) {
       const path = ancestors.filter(isPair).map(({ key }) => String(key))
       const names = new Set<unknown>()
@@ -195,10 +217,8 @@ function check(document: Document.Parsed, text: string, lineAt: (offset?: number
 }
 
 /** Copies a parsed value, and adds the warnings of its suspects to `warnings`. */
-function withoutSuspects(root: unknown, warnings: YamlWarning[], countMax: number): unknown {
-  let count = 0
+function withoutSuspects(root: unknown, warnings: YamlWarning[]): unknown {
   const copy = (value: unknown, path: readonly string[]): unknown => {
-    if (++count > countMax) throw new Error('The aliases in this file expand to too many values')
     if (value instanceof Suspect) {
       warnings.push({ ...value.warning, path })
       return value.value

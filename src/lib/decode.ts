@@ -28,7 +28,7 @@ export function textOfBytes(bytes: Uint8Array, what: string, encoding = 'utf-8')
     const [valid = ''] = new TextDecoder(encoding).decode(bytes).split('\ufffd', 1)
     throw encodingError(what, `line ${valid.split('\n').length} has an invalid byte`)
   }
-  if (text.includes('\0'))
+  if (text.slice(0, 2).includes('\0'))
     throw encodingError(what, 'it has NUL characters, like UTF-16 without a byte order mark')
   return text
 }

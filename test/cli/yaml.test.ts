@@ -72,9 +72,19 @@ test.each<[string, string | RegExp]>([
 test('an anchor may have any number of aliases, but may not expand exponentially', async () => {
   expect((await read(`- &a { b: 1 }\n${'- *a\n'.repeat(12_000)}`))[0]).toHaveLength(12_001)
   const levels = Array.from({ length: 40 }, (_, i) => `- &a${i + 1} [*a${i}, *a${i}]\n`)
-  await expect(read(`- &a0 x\n${levels.join('')}`)).rejects.toThrow('Excessive alias count')
-  // The parser does not count empty lists.
+  await expect(read(`- &a0 x\n${levels.join('')}`)).rejects.toThrow('too many values')
   await expect(read(`- &a0 []\n${levels.join('')}`)).rejects.toThrow('too many values')
+})
+
+test('the limit on aliases covers all documents of a file, and merge keys', async () => {
+  const levels = Array.from({ length: 16 }, (_, i) => `- &a${i + 1} [*a${i}, *a${i}]\n`)
+  const document = `---\n- &a0 x\n${levels.join('')}`
+  expect(await read(document)).toHaveLength(1)
+  await expect(read(document.repeat(1000))).rejects.toThrow('too many values')
+  const keys = Array.from({ length: 10_000 }, (_, i) => `k${i}: 1`)
+  await expect(read(`- &big { ${keys.join(', ')} }\n${'- <<: *big\n'.repeat(10_000)}`)).rejects.toThrow(
+    'too many values',
+  )
 })
 
 test("another tool's file is read as that tool reads it", async () => {
