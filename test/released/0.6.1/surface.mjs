@@ -23,7 +23,10 @@ const REMOVED = [
   'carillon schedule --anyway',
 ]
 
-await checkSurface(
-  import.meta.dirname,
-  REMOVED.map(name => `${name} is gone`),
-)
+/** The OpenAPI document describes these response fields more exactly than in 0.6.1. Their values have not changed. */
+const NARROWED = [
+  'GET /v1/tasks/{id} 200 application/json:.isUntold can no longer be boolean',
+  'GET /v1/tasks/{id} 200 application/json:.policy.guarantee can no longer be string',
+]
+
+await checkSurface(import.meta.dirname, [...REMOVED.map(name => `${name} is gone`), ...NARROWED])

@@ -294,8 +294,8 @@ async function writeSnapshot(file) {
   process.exit(0)
 }
 
-/** `removed` lists the losses that the changelog gives an upgrade step for. */
-export async function checkSurface(directory, removed) {
+/** `accepted` lists the losses that are intended. */
+export async function checkSurface(directory, accepted) {
   const file = join(directory, 'surface.json')
   if (isWriting) return writeSnapshot(file)
   for (const [name, old] of Object.entries(JSON.parse(await readFile(file, 'utf8'))))
@@ -304,7 +304,7 @@ export async function checkSurface(directory, removed) {
       const all = Array.isArray(old)
         ? old.filter(each => !now.includes(each)).map(each => `${each} is gone`)
         : lossesOf(old, now)
-      const losses = all.filter(loss => !removed.includes(loss))
+      const losses = all.filter(loss => !accepted.includes(loss))
       if (losses.length > 0)
         throw new Error(
           losses.slice(0, 20).join('; ') + (losses.length > 20 ? `; and ${losses.length - 20} more` : ''),
