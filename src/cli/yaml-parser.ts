@@ -1,10 +1,10 @@
 /** Parses YAML into JSON values with the `yaml` package, and lists the places where a value may differ from what its author meant. */
 
 import {
+  Alias,
   type Document,
   isAlias,
   isCollection,
-  isNode,
   isPair,
   isScalar,
   LineCounter,
@@ -14,6 +14,7 @@ import {
   type Tags,
   visit,
   YAMLMap,
+  type YAMLSeq,
 } from 'yaml'
 import { isExactNumber, isObject } from '../lib/json.ts'
 
@@ -129,7 +130,7 @@ export function parseYaml(text: string, { hasFunctionTags, isYaml11 }: YamlDiale
       return { error: { line, message: `${cause}. ${advice}`.trim() } }
     }
     try {
-      valuesLeft -= expandedSize(document)
+      valuesLeft -= linkAliases(document)
       if (valuesLeft < 0) throw new Error('The aliases in this file expand to too many values')
       const warnings = check(document, text, lineAt)
       const value: unknown = document.toJS({ maxAliasCount: -1 })
@@ -141,23 +142,28 @@ export function parseYaml(text: string, { hasFunctionTags, isYaml11 }: YamlDiale
   })
 }
 
-/** Counts the values that the document has once its aliases and merge keys are expanded. */
-function expandedSize({ contents }: Document.Parsed): number {
+/** Links each alias to its anchor. Returns the number of values that the document has once they are expanded. */
+function linkAliases({ contents }: Document.Parsed): number {
   /** An anchor has no size until its value has ended. */
-  const anchors = new Map<string, number | undefined>()
+  const anchors = new Map<string, { readonly node: Scalar | YAMLMap | YAMLSeq; size?: number }>()
   const sizeOf = (node: unknown): number => {
     if (isPair(node)) return Math.max(sizeOf(node.key), sizeOf(node.value))
     if (isAlias(node)) {
-      if (anchors.has(node.source) && anchors.get(node.source) === undefined)
+      const anchor = anchors.get(node.source)
+      // The parser would search the whole document for each alias.
+      const aliasResolveCache = anchor === undefined ? [] : [anchor.node]
+      node.resolve = (document, context) =>
+        Alias.prototype.resolve.call(node, document, context && { ...context, aliasResolveCache })
+      if (anchor !== undefined && anchor.size === undefined)
         throw new Error(`The value &${node.source} contains itself`)
-      return anchors.get(node.source) ?? 1
+      return anchor?.size ?? 1
     }
-    const anchor = isNode(node) ? node.anchor : undefined
-    if (anchor !== undefined) anchors.set(anchor, undefined)
+    if (!isScalar(node) && !isCollection(node)) return 1
+    const anchor: { readonly node: typeof node; size?: number } = { node }
+    if (node.anchor !== undefined) anchors.set(node.anchor, anchor)
     const items: unknown[] = isCollection(node) ? node.items : []
-    const size = items.reduce((sum: number, item) => sum + sizeOf(item), 1)
-    if (anchor !== undefined) anchors.set(anchor, size)
-    return size
+    anchor.size = items.reduce((sum: number, item) => sum + sizeOf(item), 1)
+    return anchor.size
   }
   return sizeOf(contents)
 }

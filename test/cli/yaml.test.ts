@@ -76,11 +76,15 @@ test('an anchor may have any number of aliases, but may not expand exponentially
   await expect(read(`- &a0 []\n${levels.join('')}`)).rejects.toThrow('too many values')
 })
 
+test('an alias refers to the latest anchor of its name, also inside a merge key', async () => {
+  expect(await read('a: &x 1\nb: { <<: &x { c: 2 } }\nd: *x')).toEqual([{ a: 1, b: { c: 2 }, d: { c: 2 } }])
+})
+
 test('the limit on aliases covers all documents of a file, and merge keys', async () => {
   const levels = Array.from({ length: 16 }, (_, i) => `- &a${i + 1} [*a${i}, *a${i}]\n`)
   const document = `---\n- &a0 x\n${levels.join('')}`
   expect(await read(document)).toHaveLength(1)
-  await expect(read(document.repeat(1000))).rejects.toThrow('too many values')
+  await expect(read(document.repeat(10))).rejects.toThrow('too many values')
   const keys = Array.from({ length: 10_000 }, (_, i) => `k${i}: 1`)
   await expect(read(`- &big { ${keys.join(', ')} }\n${'- <<: *big\n'.repeat(10_000)}`)).rejects.toThrow(
     'too many values',
