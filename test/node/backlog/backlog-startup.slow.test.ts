@@ -104,12 +104,12 @@ describe.each(['shutdown', 'crash'])('after a %s', how => {
       const bed = await started()
       const ordinary = times(1500, i => ({ payload: 'plain', inOrder: true, tenant: `t${i}` }))
       const urgents = times(20, i => urgent('urgent', `u${i}`))
-      await fill(bed, [...urgents, ...ordinary, ...urgents, ...plain(1000)])
+      await fill(bed, [...urgents, ...ordinary, ...times(10, () => urgents).flat(), ...plain(1000)])
       await restart(bed, how)
       const work = record(bed)
       await bed.clock.advanceBy(120_000)
       // The last urgent task waits for its predecessor, so the worker can get one other task first.
-      expect([work.lastIndexOf('urgent'), work.length]).toEqual([40, 2540])
+      expect([work.lastIndexOf('urgent'), work.length]).toEqual([220, 2720])
       await bed.stop()
     })
 
