@@ -319,8 +319,11 @@ async function openOne(release, [kind, end, after, source], folder) {
   group('blocked runs resume with ignoreStepChanges, or with a matching handler', async () => {
     try {
       deploy({ changed: handlersOf('second').changed })
+      // `retry()` rejects while the run is being rechecked, so the next recheck must not be imminent.
       const isHeld = async () =>
-        (await node.runs('held:as-it-is')).some(({ state, held }) => state === 'waiting' && held)
+        (await node.runs('held:as-it-is')).some(
+          ({ state, held, wakeAt }) => state === 'waiting' && held && wakeAt > Date.now() + 1000,
+        )
       await until(isHeld, 'the run is held')
       await node.retry('held:as-it-is', { ignoreStepChanges: true })
       same(await resultOf('held:as-it-is'), ['new', 'went'])
