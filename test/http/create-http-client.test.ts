@@ -1,8 +1,9 @@
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createServer, request as httpRequest, type Server } from 'node:http'
+import { createRequire, isBuiltin } from 'node:module'
 import type { AddressInfo } from 'node:net'
-import { join, posix } from 'node:path'
+import { join, posix, relative } from 'node:path'
 import { afterAll, afterEach, beforeAll, describe, expect, expectTypeOf, test } from 'vitest'
 import type { Task } from '../../src/api/types.ts'
 import { createHttpClient } from '../../src/http/index.ts'
@@ -212,8 +213,10 @@ test('the HTTP client uses no Node.js APIs', () => {
     expect(source, path).not.toMatch(/\b(?:Buffer|process|setImmediate)\s*[.(]/)
     for (const { specifier, typeOnly } of importsOf(source)) {
       if (typeOnly) continue
-      expect(specifier, path).toMatch(/^\./)
-      const target = posix.join(posix.dirname(path), specifier)
+      expect(isBuiltin(specifier), `${path} imports ${specifier}`).toBe(false)
+      const target = specifier.startsWith('.')
+        ? posix.join(posix.dirname(path), specifier)
+        : relative(ROOT, createRequire(import.meta.url).resolve(specifier))
       if (!seen.has(target)) waiting.push(target)
       seen.add(target)
     }
