@@ -29,8 +29,7 @@ function servedUntil({ instant, hadWorker, hostStoppedAt = undefined }) {
       recordTimers: { nextDueAt: NOW + 500 },
       lifecycle: { occurrences: { wasOpenedWithoutWorker: () => !hadWorker } },
       dispatcher: {
-        waitingRuns: () => new Map([['work', 1]]),
-        queuedRuns: () => [[run]],
+        queues: { waitingRuns: () => new Map([['work', 1]]), ownRuns: () => [[run]] },
         hasWorker: () => false,
       },
     },
