@@ -5,7 +5,7 @@
  * - A tenant whose rate is used up becomes *dormant*. It makes no request until shortly before a token is free.
  * - An allowance that only remembers recent starts moves them into the snapshot (usage-log.ts), and is deleted.
  *
- * Invariants, tested by test/engine/limits/many-tenants.test.ts and limits-model.long.test.ts:
+ * Invariants, tested by test/engine/limits/many-tenants.slow.test.ts and limits-model.long.test.ts:
  * - A new allowance continues with the starts of the deleted one. A coordinator replaces its count of this process's
  *   starts with the allowance's first report, so a start that is missing there would be granted again.
  * - A dormant tenant is woken before a token becomes free, and when its limit changes.
