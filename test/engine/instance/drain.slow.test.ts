@@ -79,7 +79,7 @@ test('a draining scheduler that hears late from a moved client leaves the attemp
     await db.sleep(1000)
     const { execution, turns } = leaver.host.instance.engine
     const { dispatcher } = execution
-    const onAttemptList = dispatcher.onAttemptList.bind(dispatcher)
+    const onAttemptList = dispatcher.onAttemptList.bind(dispatcher.workers)
     vi.spyOn(dispatcher, 'onAttemptList').mockImplementation((...report) => {
       void leaver.host.process.run(async () => {
         // The new owner resumes the attempts in this time.

@@ -95,12 +95,18 @@ export function shown(value: unknown): unknown {
 /** Returns the decoded value, or 'refused' if the codec rejects the bytes. */
 export function verdictOf(codec: Codec, bytes: Uint8Array): unknown {
   try {
-    return shown(codec.read(bytes))
+    return shown(withRecordedType(codec.read(bytes)))
   } catch (error) {
     const { name, code } = error as { name: string; code?: string }
     if (name === 'CorruptBytes' || code === 'INVALID') return 'refused'
     throw error
   }
+}
+
+/** The recording has the earlier names of two replication messages. The bytes contain no names. */
+function withRecordedType(value) {
+  const type = { deliver: 'relay', delivered: 'relayed' }[value?.type]
+  return type === undefined ? value : { ...value, type }
 }
 
 /** Hashes the decode results for extended, truncated and mutated versions of the bytes. */

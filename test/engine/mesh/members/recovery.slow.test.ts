@@ -93,8 +93,8 @@ test('a commit does not count as lost while its owner is catching up', async () 
 test.each([
   ['unreachable', [], /^Cannot recover yet: n1 did not respond/],
   ['unreachable', ['n2'], /^The recovery is incomplete: n1 did not respond/],
-  ['rejected', [], /^Cannot recover yet: n1 rejected .* 0\.5\.0/],
-  ['rejected', ['n2'], /^The recovery is incomplete: n1 rejected .* 0\.5\.0/],
+  ['rejected', [], /^Cannot recover yet: n1 rejected the request/],
+  ['rejected', ['n2'], /^The recovery is incomplete: n1 rejected the request/],
 ])('recover() names an owner that is %s (lost voters: %j)', async (outcome, missed, message) => {
   const clock = new VirtualClock({ wallMs: 0 })
   const responses = { responses: new Map(), unreachable: [], rejected: [], [outcome]: ['n1'] }
