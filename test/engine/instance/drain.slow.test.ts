@@ -79,7 +79,7 @@ test('a draining scheduler that hears late from a moved client leaves the attemp
     await db.sleep(1000)
     const { execution, turns } = leaver.host.instance.engine
     const { dispatcher } = execution
-    const onAttemptList = dispatcher.onAttemptList.bind(dispatcher.workers)
+    const onAttemptList = dispatcher.onAttemptList.bind(dispatcher)
     vi.spyOn(dispatcher, 'onAttemptList').mockImplementation((...report) => {
       void leaver.host.process.run(async () => {
         // The new owner resumes the attempts in this time.
@@ -107,7 +107,7 @@ test.each([true, false])(
       for (const id of IDS) await stayer.schedule({ id, name: 'long', guarantee: 'at-most-once' })
       await db.sleep(2000)
       const { dispatcher } = leaver.host.instance.engine.execution
-      const count = dispatcher.workers.countKeptAttempts.bind(dispatcher)
+      const count = dispatcher.workers.countKeptAttempts.bind(dispatcher.workers)
       // The engine does not know a run that waits to be resumed by its new owner.
       if (!isKnown) dispatcher.workers.countKeptAttempts = isHosted => (isHosted === undefined ? count() : 0)
       await drain(leaver)
