@@ -120,3 +120,27 @@ test.each([
     expect(db.ran).toEqual([0, 1, 2, 3])
   }),
 )
+
+test.each([1200, 2100, 2600])(
+  "a standby's calls outlast an outage of %i ms that affects only the scheduler",
+  outageMs =>
+    onSharedDatabase(async db => {
+      const scheduler = await db.node()
+      const standby = await db.node()
+      await standby.schedule({ id: 'old', name: 'work', after: '1h' })
+      scheduler.host.connection.interrupt('refused')
+      const own = scheduler.schedule({ id: 'own', name: 'work', after: '1h' }).catch(() => undefined)
+      await db.sleep(200)
+      const outcomes = standby.call(api =>
+        Promise.all([
+          api.schedule({ id: 'new', name: 'work', after: '1h' }).then(({ status }) => status),
+          api.cancel('new'),
+          api.cancel('old'),
+        ]),
+      )
+      await db.sleep(outageMs - 200)
+      scheduler.host.connection.restore()
+      expect(await outcomes).toEqual(['created', true, true])
+      await own
+    }),
+)

@@ -1,7 +1,7 @@
 /**
  * Makes a session's calls about tasks wait for a pass over the deferred calls. Any process may have deferred a call
  * without this engine's knowledge, so only a read of the inbox shows that no earlier call exists. The gate stays open on
- * a database where no process has had the `defer` option.
+ * a database where no process has had the `defer` option, except while the engine reconnects to the database.
  */
 
 import { type CarillonError, isCarillonError } from '../../../errors.ts'
@@ -33,7 +33,7 @@ interface HeldCall {
   readonly route: () => void
   /** Called if an earlier deferred call about one of the tasks cannot be executed. */
   readonly onFailure: (error: CarillonError) => void
-  /** How long the call waits for the engine to reconnect to the database. Changes do not wait. */
+  /** How long the call waits for the engine to reconnect to the database. */
   readonly outageMs: number
   /** In monotonic ms. */
   readonly since: number
@@ -72,12 +72,13 @@ export class InboxGate implements SessionHost {
   schedule(session: Session, call: number, definitions: readonly Definition[], mark: number): void {
     const route = (): void => this.#parts.router.schedule(session, call, definitions, mark)
     this.#received(session, definitions)
+    const reject = (error: CarillonError): void =>
+      this.#parts.router.rejectChange(session, call, { method: 'schedule', definitions, mark }, error)
+    if (this.#isAhead(session)) return this.#holdForReconnect(session, definitions, route, reject)
     if (!this.#applies(session) || this.#isUnreachable) return route()
     // A bulk operation reads the inbox itself, and must start even if the deferred calls are stuck.
     if (definitions.every(task => isPlainTask(task) || isBulkHandler(task.name))) return route()
-    this.#hold(session, definitions, route, error =>
-      this.#parts.router.rejectChange(session, call, { method: 'schedule', definitions, mark }, error),
-    )
+    this.#hold(session, definitions, route, reject)
   }
 
   call(session: Session, call: number, request: CallRequest): void {
@@ -85,13 +86,15 @@ export class InboxGate implements SessionHost {
     if (request.method === 'forget' && request.sessionAt !== undefined)
       this.#beganAt.set(session, request.sessionAt)
     if (request.method === 'cancel') this.#received(session, [request])
-    if (!this.#applies(session)) return route()
+    const isAhead = this.#isAhead(session)
+    if (!isAhead && !this.#applies(session)) return route()
     const tasks = isTaskRequest(request) ? [request] : []
-    if (isTaskChange(request))
-      this.#hold(session, tasks, route, error =>
-        this.#parts.router.rejectChange(session, call, request, error),
-      )
-    else if (!this.#needsPass(request)) route()
+    if (isTaskChange(request)) {
+      const reject = (error: CarillonError): void =>
+        this.#parts.router.rejectChange(session, call, request, error)
+      if (isAhead) this.#holdForReconnect(session, tasks, route, reject)
+      else this.#hold(session, tasks, route, reject)
+    } else if (!this.#needsPass(request)) route()
     else if (TASK_QUERIES.has(request.method)) this.#holdQuery(session, call, tasks, route)
     else this.#hold(session, tasks, route, route)
   }
@@ -129,6 +132,11 @@ export class InboxGate implements SessionHost {
     return this.#parts.store.writesBlockedBy?.code === 'STORE_UNREACHABLE'
   }
 
+  /** Returns true if another process may have reconnected to the database before this engine. */
+  #isAhead(session: Session): boolean {
+    return this.#isUnreachable && session.options.direct !== true && !isOwn(session)
+  }
+
   #needsPass(request: CallRequest): boolean {
     if (request.method === 'forget' && request.receipt === 0) return false
     // These two must follow the held calls. The gateway client's pings forget call 0.
@@ -145,14 +153,23 @@ export class InboxGate implements SessionHost {
    * only if the engine's own process asks about a task in memory.
    */
   #holdQuery(session: Session, call: number, tasks: HeldCall['tasks'], route: () => void): void {
-    const { store, clock } = this.#parts
-    const { remote, isInstance, isHosted } = session.options
-    const isOwn = isHosted === true || (remote !== true && isInstance !== true)
+    const { store } = this.#parts
     const readsMemory = (): boolean =>
-      isOwn && tasks.every(({ id }) => store.inMemory(toTaskId(id)) !== undefined)
+      isOwn(session) && tasks.every(({ id }) => store.inMemory(toTaskId(id)) !== undefined)
     if (this.#isUnreachable && readsMemory()) return route()
     const onFailure = (error: CarillonError): void =>
       error.code === 'STORE_UNREACHABLE' && !readsMemory() ? session.refuse(call, error) : route()
+    this.#holdForReconnect(session, tasks, route, onFailure)
+  }
+
+  /** Like `#hold`, but the call outlasts a short outage. */
+  #holdForReconnect(
+    session: Session,
+    tasks: HeldCall['tasks'],
+    route: () => void,
+    onFailure: HeldCall['onFailure'],
+  ): void {
+    const { store, clock } = this.#parts
     const held = this.#hold(session, tasks, route, onFailure, store.options.journal.fullPatienceMs)
     if (this.#isUnreachable) clock.setTimer(held.outageMs, () => this.#failIfUnreachable(held))
   }
@@ -200,8 +217,10 @@ export class InboxGate implements SessionHost {
     for (const held of this.#held.slice(0, count)) {
       const { session, tasks, since } = held
       if (!session.isOpen) continue
-      const keys = error === undefined ? [] : tasks.flatMap(orderKeysOf)
-      const reason = reasons === undefined ? error : reasonFor(keys, reasons)
+      const keys = error === undefined && !this.#isUnreachable ? [] : tasks.flatMap(orderKeysOf)
+      // The pass can succeed before the failed write has been repeated.
+      const outage = held.outageMs > 0 && this.#isUnreachable ? this.#parts.store.writesBlockedBy : undefined
+      const reason = (reasons === undefined ? error : reasonFor(keys, reasons)) ?? outage
       const follows =
         tasks.length === 0
           ? waiting.some(earlier => earlier.session === session)
@@ -223,6 +242,10 @@ export class InboxGate implements SessionHost {
     this.#held = this.#held.filter(({ session }) => session.isOpen)
     for (const held of this.#held) if (held.isBlocked) held.pass = this.#nextPass()
   }
+}
+
+function isOwn({ options: { remote, isInstance, isHosted } }: Session): boolean {
+  return isHosted === true || (remote !== true && isInstance !== true)
 }
 
 /** Returns how long the call waits behind a deferred call that has failed for this reason. */
