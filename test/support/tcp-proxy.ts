@@ -31,9 +31,12 @@ export class TcpProxy {
       this.#near.add(near)
       for (const event of ['end', 'error', 'close']) near.once(event, () => this.#near.delete(near))
       // Count on first data, because a new connection can be seen before the close of the connection that it replaces.
-      near.once('data', () => {
-        this.connectionsMax = Math.max(this.connectionsMax, this.#near.size)
-      })
+      // That close can be in the same poll as the data, in either order, if the old connection had unread bytes.
+      near.once('data', () =>
+        setImmediate(() => {
+          this.connectionsMax = Math.max(this.connectionsMax, this.#near.size)
+        }),
+      )
       for (const [socket, other] of [
         [near, far],
         [far, near],
