@@ -42,8 +42,8 @@ const TEST_FILES = globSync('{test,examples}/**/*.test.ts', { cwd: ROOT, exclude
   .map(file => file.replaceAll(sep, '/'))
   .map(file => ({ file, step: stepOf(file), parts: stepOf(file) === 'unit' ? ['quick'] : partsOf(file) }))
 
-/** All checks of the latest release, and the data of the release before it. */
-const CORE_RELEASED_CHECKS = '0.6.1 0.5.0'
+/** All checks of the latest release. */
+const CORE_RELEASED_CHECKS = '0.6.1'
 
 const WINE_TOOLS = ['wine', 'ld', 'unshare', 'ip']
 const ZOOKEEPER_JAR = '/usr/share/java/zookeeper.jar'

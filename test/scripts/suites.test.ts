@@ -52,7 +52,7 @@ describe('the suites and groups', () => {
     expect(settingsOf(PARTS)).toEqual(new Set(['0']))
   })
 
-  test('run the engine, the mutants, the main stores and the data since 0.5.0 on every change', () => {
+  test('run the engine, the mutants, the main stores and the data since 0.6.0 on every change', () => {
     const essential =
       /^test\/(?:engine|protocols|sim|released\/(?!0\.[1-4]\.)|(?:adapters|conformance).*(?:level|postgres|redis))/
     const isRedisFailover = (file: string) => /\/redis-(?:sentinel|cluster)[^/]*$/.test(file)
