@@ -39,7 +39,10 @@ export const outbox: Benchmark = {
       ).relayOutbox
     const server = await PostgresServer.start({ fsync: true })
     const waiting = new Map<unknown, () => void>()
-    const node = await createNode({ handlers: { work: ({ payload }) => waiting.get(payload)?.() } })
+    const node = await createNode({
+      store: 'memory',
+      handlers: { work: ({ payload }) => waiting.get(payload)?.() },
+    })
     const subjects = Object.entries(relays).map(([name, relay]): Subject => {
       const url = server.database()
       const app = new pg.Pool({ connectionString: url, max: WRITERS, idleTimeoutMillis: 0 })

@@ -96,7 +96,7 @@ async function withStore(
   name: StoreName,
   use: (newPlace: () => Promise<Place>) => Promise<void>,
 ): Promise<void> {
-  if (name === 'memory') return use(async () => ({}))
+  if (name === 'memory') return use(async () => ({ store: 'memory' }))
   if (name === 'directory') {
     const parent = freshDir()
     let count = 0

@@ -74,7 +74,7 @@ export const watchdog: Benchmark = {
       }
     }
     const handlers: typeof BLOCKERS = { ...BLOCKERS, innocent }
-    const node = await createNode({ watchdog: '1s', log: false, handlers })
+    const node = await createNode({ store: 'memory', watchdog: '1s', log: false, handlers })
     await node.schedule([{ name: 'innocent' }, { name: 'innocent' }])
     let named = 0
     let misnamed = 0

@@ -63,7 +63,7 @@ export const workers: Benchmark = {
 }
 
 async function measured({ name, open }: Place, n: number): Promise<BenchmarkResult> {
-  const node = await createNode({ http: '127.0.0.1:0', log: false })
+  const node = await createNode({ store: 'memory', http: '127.0.0.1:0', log: false })
   const from = performance.now()
   const close = await open(node)
   const startMs = performance.now() - from

@@ -59,7 +59,7 @@ async function price(run: Run): Promise<void> {
   ;(run.attempt === 1 ? older : newer).resolve()
 }
 
-const node = await createNode({ handlers: { pay, ship, price }, log: false })
+const node = await createNode({ store: 'memory', handlers: { pay, ship, price }, log: false })
 await guardTables(node, db)
 await (await node.schedule({ name: 'pay' })).result()
 await (await node.schedule({ name: 'ship', retry: { base: '10ms' } })).result()

@@ -18,6 +18,7 @@ const { port } = service.address() as AddressInfo
 
 const file = new URL('./primes.ts', import.meta.url)
 const node = await createNode({
+  store: 'memory',
   handlers: {
     here: handlerAt<Primes>(file),
     'in-a-thread': handlerAt<Primes>(file, { run: 'thread', concurrency: 2, memoryMb: 256 }),

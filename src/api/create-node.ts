@@ -49,11 +49,11 @@ import {
   parseMaxMemory,
   parseRetention,
   startupFreeze,
-  storeUrl,
   urlOfSlot,
   watchdogSettings,
 } from './options/node-options.ts'
 import { type CreateNodeOptions, checkNodeShape } from './options/options.ts'
+import { storageOf, withStorageAdvice } from './options/storage-options.ts'
 import { closeOnSignals } from './process-signals.ts'
 import { HandlerWorkers, startThread } from './thread.ts'
 import type { DeferredIf, Handlers, Node, NoHandlers } from './types.ts'
@@ -65,8 +65,7 @@ widenThreadPool()
  * Starts a node, which stores tasks and runs their handlers when the tasks are due. The scheduler runs in a
  * worker thread, and handlers run in the calling thread by default.
  *
- * Set `dataDir` or `store` to persist tasks. Without either option, a standalone node loses its tasks when
- * the process exits.
+ * The node stores its tasks in `./carillon-data`, unless you set `dataDir` or `store`.
  * @throws `INVALID` if an option is invalid.
  * @throws `STORE_LOCKED` if another process is using the data directory or the database, or if all `slots`
  * are in use.
@@ -91,11 +90,17 @@ export async function createNode<
   checkOptions(options)
   const substitute = substituteFor(options)
   if (substitute !== undefined) return substitute as Node<H>
-  return (await startNode(withEnvironment(options, process.env))) as unknown as Node<H>
+  const node = await startNode({ ...withEnvironment(options, process.env), ...storageOf(options) }).catch(
+    error => {
+      throw withStorageAdvice(error, options)
+    },
+  )
+  return node as unknown as Node<H>
 }
 
+/** `options.store` is a database URL or undefined. Without it and `dataDir`, the node stores its tasks in memory. */
 async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNode> {
-  const store = storeUrl(options)
+  const { store } = options
   const storePassword = checkedStorePassword(options)
   const sql = checkedSql(options.sql, store)
   const address = parseListen(options.http, 'http')
@@ -167,10 +172,6 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
     if (process.pid === 1 && spawnsProcesses(options))
       log(
         'Node.js is running as PID 1 and does not reap the background processes of commands and handlers, so zombie processes will accumulate. Start the container with --init (`init: true` in Compose).',
-      )
-    if (store === undefined && options.dataDir === undefined && Object.hasOwn(options, 'dataDir'))
-      log(
-        'dataDir is undefined, so tasks are stored in memory only and are lost on exit. Set dataDir to persist them.',
       )
     const warning = unusedTokenWarning(options, process.env)
     if (warning !== undefined) log(warning)

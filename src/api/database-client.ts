@@ -5,8 +5,9 @@ import { CarillonError } from '../errors.ts'
 import type { Log } from './events/warnings.ts'
 import { withEnvironment } from './options/environment.ts'
 import { meshSettings } from './options/mesh-options.ts'
-import { checkedStorePassword, encryptionKeys, storeUrl } from './options/node-options.ts'
+import { checkedStorePassword, encryptionKeys } from './options/node-options.ts'
 import type { CreateClientOptions } from './options/options.ts'
+import { checkedDatabaseUrl } from './options/storage-options.ts'
 import { startThread } from './thread.ts'
 import type { Handlers } from './types.ts'
 
@@ -24,7 +25,7 @@ export function startDatabaseClient(
         field: 'join',
       },
     )
-  const store = storeUrl({ store: options.store })
+  const store = checkedDatabaseUrl(options.store)
   const storePassword = checkedStorePassword(options)
   const mesh = meshSettings({ store, listen: DATABASE, mesh: { name: options.mesh?.name } })
   const data = {

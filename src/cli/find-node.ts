@@ -11,7 +11,7 @@ import { existsSync } from 'node:fs'
 import { readdir, readFile, stat } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
-import { slotPath } from '../adapters/stores/slots.ts'
+import { DEFAULT_DATA_DIR, slotPath } from '../adapters/stores/slots.ts'
 import { textOfFile } from '../lib/decode.ts'
 import { redactUrl } from '../lib/redact.ts'
 import { CliError, EXIT, usageError } from './arguments.ts'
@@ -20,7 +20,6 @@ import type { MeshJoinOptions, RemoteNode } from './remote.ts'
 
 /** The default HTTP address of `carillon up`. */
 export const DEFAULT_HTTP_ADDRESS = '127.0.0.1:7410'
-export const DEFAULT_DATA_DIR = './carillon-data'
 const TIMEOUT_MS = 30_000
 /** A node that opened its data directory less than this long ago may still be starting its HTTP API. */
 const API_STARTUP_MS = 10_000

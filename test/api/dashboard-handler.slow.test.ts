@@ -5,7 +5,7 @@ import { carillon } from '../../src/integrations/frameworks/fastify.ts'
 const statusRequest = (path: string) => new Request(`http://app.test${path}/v1/status`)
 
 test('node.dashboard() serves the API until closeDashboard() is called', async () => {
-  await using node = await createNode()
+  await using node = await createNode({ store: 'memory' })
   const handler = node.dashboard({ path: '/jobs', authorize: () => 'viewer' })
   expect((await handler(statusRequest('/jobs'))).status).toBe(200)
   node.closeDashboard()

@@ -145,7 +145,7 @@ describe.runIf(hasPostgres)('a client on a database', () => {
   test('rejects defer without a shared database', async () => {
     const store = await server.database()
     const starts = [
-      createNode({ defer: true }),
+      createNode({ store: 'memory', defer: true }),
       createNode({ store, defer: true }),
       createClient({ join: ['127.0.0.1:1'], defer: true }),
     ]

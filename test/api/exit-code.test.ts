@@ -21,7 +21,13 @@ async function killable<T>(start: () => Promise<T>): Promise<[T, () => Promise<v
 test('a failed node fails the process and its health check, until sharedNode() replaces it', async () => {
   onTestFinished(() => void Reflect.deleteProperty(globalThis, Symbol.for('carillon.node')))
   const copy = (said: string) =>
-    sharedNode({ signals: true, monitor: '127.0.0.1:0', log: false, handlers: { say: () => said } })
+    sharedNode({
+      store: 'memory',
+      signals: true,
+      monitor: '127.0.0.1:0',
+      log: false,
+      handlers: { say: () => said },
+    })
   const [stale, fresh] = [copy('old'), copy('new')]
   const [first, kill] = await killable(stale)
   await fresh()
@@ -36,7 +42,7 @@ test('a failed node fails the process and its health check, until sharedNode() r
 })
 
 test('an application that uses `closed` keeps control of its exit code', async () => {
-  const [{ closed }, kill] = await killable(() => createNode({ log: false }))
+  const [{ closed }, kill] = await killable(() => createNode({ store: 'memory', log: false }))
   await kill()
   await expect(closed).rejects.toMatchObject({ code: 'ENGINE_STOPPED' })
   expect(process.exitCode).toBe(0)

@@ -10,7 +10,11 @@ test('the node warns once per unknown calendar, long before the task is due', as
     run.schedule({ name: 'sms', after: '1d', only: 'ofice' })
     run.schedule({ name: 'sms', cron: '0 9 1 1 *', except: String(run.payload) })
   }
-  const node = await createNode({ handlers: { order, sms: () => undefined }, log: line => lines.push(line) })
+  const node = await createNode({
+    store: 'memory',
+    handlers: { order, sms: () => undefined },
+    log: line => lines.push(line),
+  })
   onTestFinished(() => node.close())
   await node.calendars.set('office', { hours: 'mon-fri' })
   const named = (): string[] =>

@@ -55,7 +55,7 @@ test.runIf(canUnshare)(
     const program = `import { readdirSync, readFileSync } from 'node:fs'
     import { createNode, handlerAt } from '${INDEX}'
     const obedient = handlerAt(new URL('${new URL('../support/obedient.ts', import.meta.url)}'), { run: 'process' })
-    const node = await createNode({ handlers: { obedient } })
+    const node = await createNode({ store: 'memory', handlers: { obedient } })
     await (await node.schedule({ name: 'obedient', payload: { do: 'exit' } })).result().catch(() => undefined)
     await node.close()
     const states = readdirSync('/proc').filter(name => /^[0-9]+$/.test(name))

@@ -56,11 +56,14 @@ test.each([
 })
 
 test.each<[string, () => unknown]>([
-  ['http.url', () => createNode({ http: { listen: '127.0.0.1:0', url: SECRET_URL } })],
-  ['a long password', () => createNode({ http: `https://ops:${'hunter2'.repeat(30)}@jobs.invalid` })],
-  ['join', () => createNode({ listen: '127.0.0.1:0', join: [SECRET_URL] })],
+  ['http.url', () => createNode({ store: 'memory', http: { listen: '127.0.0.1:0', url: SECRET_URL } })],
+  [
+    'a long password',
+    () => createNode({ store: 'memory', http: `https://ops:${'hunter2'.repeat(30)}@jobs.invalid` }),
+  ],
+  ['join', () => createNode({ store: 'memory', listen: '127.0.0.1:0', join: [SECRET_URL] })],
   ['a URL in place of the options', () => createNode(SECRET_URL as never)],
-  ['a nested secret', () => createNode({ mesh: [{ secret: 'hunter2' }] as never })],
+  ['a nested secret', () => createNode({ store: 'memory', mesh: [{ secret: 'hunter2' }] as never })],
   ['the URL of a client', () => createHttpClient({ url: [SECRET_URL], token: '' })],
   ['a webhook without a scheme', () => parseAlertOptions({ url: 'hooks.invalid/services/hunter2' })],
 ])('the error for %s hides the secret', async (_, act) => {
@@ -110,7 +113,11 @@ test("a webhook's credentials are sent as Basic authentication, and no error or 
   onTestFinished(() => void hook.close())
   const host = `127.0.0.1:${(hook.address() as AddressInfo).port}`
   const log = vi.fn()
-  const node = await createNode({ log, handlers: { sync: () => Promise.reject(new Error(SECRET_URL)) } })
+  const node = await createNode({
+    store: 'memory',
+    log,
+    handlers: { sync: () => Promise.reject(new Error(SECRET_URL)) },
+  })
   onTestFinished(() => node.close())
   await node.alerts.set('ops', { url: `http://ops:a%40b%@${host}/path`, on: ['dead'] })
   await expect(node.alerts.test('ops')).rejects.toThrow(`http://${host} answered with HTTP 500`)

@@ -2,6 +2,7 @@
 
 import { existsSync, openSync, writeSync } from 'node:fs'
 import { createNode, type Run } from '../../src/index.ts'
+import { inMemoryByDefault } from '../support/in-memory.ts'
 import '../support/bundled-threads.ts'
 
 const { retriesFile, ...options } = JSON.parse(process.argv[2] as string)
@@ -16,5 +17,7 @@ function send({ payload }: Run<{ order: number; card?: string }>): void {
   else throw new Error(`The template for order ${payload.order} is missing`)
 }
 
-const node = await createNode({ ...options, log: false, handlers: { invoice: send, receipt: send } })
+const node = await createNode(
+  inMemoryByDefault({ ...options, log: false, handlers: { invoice: send, receipt: send } }),
+)
 console.log(JSON.stringify({ url: node.http?.url, address: node.address }))

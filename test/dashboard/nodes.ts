@@ -14,6 +14,7 @@ import { createNode, type Handlers, type Node, type Run } from '../../src/index.
 import { Chromium, chromiumPath } from '../support/chromium.ts'
 import { checkCount, click, expectAccessible, holds, signIn, write } from '../support/dashboard-helpers.ts'
 import { freePort } from '../support/free-port.ts'
+import { inMemoryByDefault } from '../support/in-memory.ts'
 import { eventually } from '../support/loopback-nodes.ts'
 import '../support/bundled-threads.ts'
 
@@ -191,11 +192,13 @@ async function untilApisAreKnown(url: string, count: number): Promise<void> {
 }
 
 async function start(options: Parameters<typeof createNode<Handlers>>[0]): Promise<Node<Handlers>> {
-  const node = await createNode<Handlers>({
-    ...options,
-    http: { listen: '127.0.0.1:0', token: TOKEN },
-    handlers,
-  })
+  const node = await createNode<Handlers>(
+    inMemoryByDefault({
+      ...options,
+      http: { listen: '127.0.0.1:0', token: TOKEN },
+      handlers,
+    }),
+  )
   open.push(node)
   return node
 }

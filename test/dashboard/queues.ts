@@ -26,6 +26,7 @@ const MARKUP = '<img src=x>'
 assert.ok(chromiumPath, 'Install Chromium to run this test.')
 await buildPage()
 const node = await createNode({
+  store: 'memory',
   http: '127.0.0.1:0',
   log: false,
   handlers: { mail: () => Promise.reject(new Error(MARKUP)) },

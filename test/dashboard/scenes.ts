@@ -108,6 +108,7 @@ async function trouble(page: Chromium): Promise<void> {
 
 async function blockedEventLoop(page: Chromium): Promise<void> {
   await using node = await createNode({
+    store: 'memory',
     http: { listen: '127.0.0.1:0', token: SCENE_TOKEN },
     watchdog: '1s',
     log: false,
@@ -124,6 +125,7 @@ async function blockedEventLoop(page: Chromium): Promise<void> {
 /** The overview shows an upcoming task and a failing task, although neither is among the first 1,000 tasks. */
 async function manyTasks(page: Chromium): Promise<void> {
   await using node = await createNode({
+    store: 'memory',
     http: { listen: '127.0.0.1:0', token: SCENE_TOKEN },
     log: false,
     handlers: { mail: () => Promise.reject(new Error('down')) },

@@ -12,7 +12,12 @@ const rows = (count: number): string => `document.querySelectorAll('tbody td.id'
 
 assert.ok(chromiumPath, 'Install Chromium to run this test.')
 await buildPage()
-const node = await createNode({ http: '127.0.0.1:0', keep: { runs: 40 }, handlers: { mail: () => MARKUP } })
+const node = await createNode({
+  store: 'memory',
+  http: '127.0.0.1:0',
+  keep: { runs: 40 },
+  handlers: { mail: () => MARKUP },
+})
 const page = await Chromium.open(chromiumPath)
 try {
   const task = { name: 'mail', payload: { customer: 'cust-5' } } as const

@@ -65,6 +65,7 @@ async function workflowAxis(): Promise<void> {
 assert.ok(chromiumPath, 'Chromium is not installed')
 await buildPage()
 const node = await createNode({
+  store: 'memory',
   http: '127.0.0.1:0',
   handlers: { export: exportRows, order, pack },
   log: false,

@@ -4,6 +4,7 @@ import { connect } from 'node:net'
 import type { CreateNodeOptions } from '../../src/api/options/options.ts'
 import type { Handlers, Node } from '../../src/api/types.ts'
 import { createNode } from '../../src/index.ts'
+import { inMemoryByDefault } from '../support/in-memory.ts'
 
 export interface Answer {
   readonly status: number
@@ -28,20 +29,22 @@ export class ApiFixture {
 
   static async open(options: CreateNodeOptions<Handlers> = {}): Promise<ApiFixture> {
     const held: Array<() => void> = []
-    const node = await createNode<Handlers>({
-      http: '127.0.0.1:0',
-      handlers: {
-        double: run => run.payload * 2,
-        fail: () => {
-          throw new Error('it failed')
+    const node = await createNode<Handlers>(
+      inMemoryByDefault({
+        http: '127.0.0.1:0',
+        handlers: {
+          double: run => run.payload * 2,
+          fail: () => {
+            throw new Error('it failed')
+          },
+          // Runs until it is released.
+          hold: () => new Promise<void>(resolve => held.push(resolve)),
+          approve: run => run.waitFor('approved'),
+          talk: run => run.log('hello', run.payload),
         },
-        // Runs until it is released.
-        hold: () => new Promise<void>(resolve => held.push(resolve)),
-        approve: run => run.waitFor('approved'),
-        talk: run => run.log('hello', run.payload),
-      },
-      ...options,
-    })
+        ...options,
+      }),
+    )
     return new ApiFixture(node, held)
   }
 

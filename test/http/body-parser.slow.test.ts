@@ -19,7 +19,7 @@ const PARSERS = {
 }
 
 async function startApp(parse: (bytes: Buffer) => object) {
-  const node = await createNode({ log: false })
+  const node = await createNode({ store: 'memory', log: false })
   const page = node.dashboard({ token: TOKEN })
   const limit = { bytes: 4000 }
   const server = createServer(async (request, response) => {

@@ -13,7 +13,7 @@ interface Told {
 
 /** A cluster worker that starts a node on each port it receives and reports the result. */
 const WORKER = `import { createNode } from ${JSON.stringify(import.meta.resolve('../../src/index.ts'))}
-process.on('message', http => createNode({ http }).then(
+process.on('message', http => createNode({ store: 'memory', http }).then(
   node => process.send(node.http),
   error => process.send({ code: error.code }),
 ))

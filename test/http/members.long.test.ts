@@ -5,6 +5,7 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import type { MemberApi } from '../../src/api/contracts/access.ts'
 import { apiUrls, urlOfSlot } from '../../src/api/options/node-options.ts'
 import { type CreateNodeOptions, createNode, type Handlers } from '../../src/index.ts'
+import { inMemoryByDefault } from '../support/in-memory.ts'
 import { eventually, LoopbackNodes, SECRET } from '../support/loopback-nodes.ts'
 
 let all: LoopbackNodes
@@ -21,11 +22,13 @@ const start = async (
   more: CreateNodeOptions<Handlers> = {},
 ) =>
   all.add(
-    await createNode({
-      ...{ listen: '127.0.0.1:0', join, http, network: 'local', handlers: { beat: () => 'ok' } },
-      mesh: { secret: SECRET },
-      ...more,
-    }),
+    await createNode(
+      inMemoryByDefault({
+        ...{ listen: '127.0.0.1:0', join, http, network: 'local', handlers: { beat: () => 'ok' } },
+        mesh: { secret: SECRET },
+        ...more,
+      }),
+    ),
   )
 
 const call = (url: string, path: string, headers: Record<string, string>, method = 'GET') =>
@@ -177,7 +180,7 @@ test('an invalid http.url is rejected before startup', async () => {
     'https://a.example.com/carillon',
     'https://me@a.example.com',
   ])
-    await expect(createNode({ http: { listen: '127.0.0.1:0', url } })).rejects.toThrow(
+    await expect(createNode({ store: 'memory', http: { listen: '127.0.0.1:0', url } })).rejects.toThrow(
       /http\.url is .* without a path/,
     )
 })

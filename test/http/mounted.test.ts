@@ -16,7 +16,7 @@ let node: Node
 const logged: string[] = []
 
 beforeAll(async () => {
-  node = await createNode({ log: line => logged.push(line) })
+  node = await createNode({ store: 'memory', log: line => logged.push(line) })
 })
 afterAll(() => node.close())
 afterEach(() => void vi.unstubAllEnvs())
@@ -201,7 +201,7 @@ test('a missing path option is explained in the response', async () => {
 })
 
 test("closing the node ends the dashboard's event streams", async () => {
-  const own = await createNode()
+  const own = await createNode({ store: 'memory' })
   const ask = await serve(own.dashboard({ path: '/jobs', authorize: byCookie }))
   const events = await ask('/v1/events', as('bob'))
   await own.close()
@@ -210,7 +210,7 @@ test("closing the node ends the dashboard's event streams", async () => {
 })
 
 test("closeDashboard() lets the application's server close while the node keeps running", async () => {
-  await using own = await createNode({ handlers: { two: () => 2 } })
+  await using own = await createNode({ store: 'memory', handlers: { two: () => 2 } })
   const server = createServer(own.dashboard({ authorize: () => 'viewer' })).listen(0, '127.0.0.1')
   await once(server, 'listening')
   const stream = await fetch(`http://127.0.0.1:${(server.address() as AddressInfo).port}/v1/events`)

@@ -360,12 +360,14 @@ describe('opening and closing', () => {
     const taken = createServer().listen(0, '127.0.0.1')
     await new Promise(resolve => taken.once('listening', resolve))
     const { port } = taken.address() as { port: number }
-    await expect(createNode({ http: `127.0.0.1:${port}` })).rejects.toMatchObject({
+    await expect(createNode({ store: 'memory', http: `127.0.0.1:${port}` })).rejects.toMatchObject({
       code: 'LISTEN_FAILED',
       message: `The HTTP API cannot listen on 127.0.0.1:${port}: the port is already in use. Stop the other process, or choose another port (\`carillon up --http 0\` picks a free port).`,
     })
     await new Promise(resolve => taken.close(resolve))
-    await expect(createNode({ http: '192.0.2.1:0' })).rejects.toMatchObject({ code: 'LISTEN_FAILED' })
+    await expect(createNode({ store: 'memory', http: '192.0.2.1:0' })).rejects.toMatchObject({
+      code: 'LISTEN_FAILED',
+    })
   })
 
   test.each([
@@ -379,15 +381,23 @@ describe('opening and closing', () => {
     'a b:1',
     '',
   ])('the address %j is rejected as an invalid http option', async http => {
-    await expect(createNode({ http })).rejects.toMatchObject({ code: 'INVALID', field: 'http' })
+    await expect(createNode({ store: 'memory', http })).rejects.toMatchObject({
+      code: 'INVALID',
+      field: 'http',
+    })
   })
 
   test('a custom token is accepted unless it is too short', async () => {
-    await expect(createNode({ http: { listen: '127.0.0.1:0', token: 'short' } })).rejects.toMatchObject({
+    await expect(
+      createNode({ store: 'memory', http: { listen: '127.0.0.1:0', token: 'short' } }),
+    ).rejects.toMatchObject({
       code: 'INVALID',
       field: 'http.token',
     })
-    await using node = await createNode({ http: { listen: '127.0.0.1:0', token: 'a-secret-of-my-own' } })
+    await using node = await createNode({
+      store: 'memory',
+      http: { listen: '127.0.0.1:0', token: 'a-secret-of-my-own' },
+    })
     expect(node.http?.token).toBe('a-secret-of-my-own')
   })
 
@@ -419,7 +429,7 @@ describe('opening and closing', () => {
 
 test('a trailing newline is trimmed from the token', async () => {
   const token = 'a-token-of-many-characters'
-  const node = await createNode({ http: { listen: '127.0.0.1:0', token: `${token}\n` } })
+  const node = await createNode({ store: 'memory', http: { listen: '127.0.0.1:0', token: `${token}\n` } })
   try {
     expect(node.http?.token).toBe(token)
     const headers = { authorization: `Bearer ${token}` }

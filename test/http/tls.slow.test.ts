@@ -56,7 +56,7 @@ test('the API serves TLS and reloads a renewed certificate', async () => {
 })
 
 test('a missing, invalid or mismatched TLS file is named in the error', async () => {
-  const refused = (http: object) => createNode({ http: { listen: '127.0.0.1:0', ...http } })
+  const refused = (http: object) => createNode({ store: 'memory', http: { listen: '127.0.0.1:0', ...http } })
   const right = { cert: given('first.cert.pem'), key: given('first.key.pem') }
   const wrong = join(folder, 'wrong.pem')
   writeFileSync(wrong, 'nonsense')

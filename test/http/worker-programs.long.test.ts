@@ -62,7 +62,7 @@ function startWorker(node: Node, program: string, ...args: string[]): ChildProce
 }
 
 async function alone(): Promise<Node> {
-  const node = await createNode({ http: '127.0.0.1:0', log: false })
+  const node = await createNode({ store: 'memory', http: '127.0.0.1:0', log: false })
   nodes.push(node)
   return node
 }
@@ -86,7 +86,13 @@ describe('a worker in Python', () => {
 
   test.runIf(HAS_PYTHON)('gets the runs of a whole mesh from any of its nodes', async () => {
     const address = `127.0.0.1:${await freePort()}`
-    const options = { http: '127.0.0.1:0', log: false, network: 'local', mesh: { secret: SECRET } } as const
+    const options = {
+      store: 'memory',
+      http: '127.0.0.1:0',
+      log: false,
+      network: 'local',
+      mesh: { secret: SECRET },
+    } as const
     const first = await createNode({ ...options, listen: address })
     nodes.push(first)
     const second = await createNode({ ...options, listen: '127.0.0.1:0', join: [address] })

@@ -106,7 +106,7 @@ describe('processes with only a secret and join: local', { timeout: 600_000 }, (
 
 describe('local discovery rejects', () => {
   const refused = (options: object, field: string, message: string): Promise<void> =>
-    expect(createNode(options)).rejects.toMatchObject({
+    expect(createNode({ store: 'memory', ...options })).rejects.toMatchObject({
       code: 'INVALID',
       field,
       message: expect.stringContaining(message),

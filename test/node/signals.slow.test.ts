@@ -22,7 +22,7 @@ const wait = async () => {
   await new Promise(resolve => setTimeout(resolve, ${handlerMs}))
   console.log('ended')
 }
-const node = await createNode({ signals: true, handlers: { wait } })
+const node = await createNode({ store: 'memory', signals: true, handlers: { wait } })
 node.closed.then(() => console.log('closed'))
 ${more}
 await node.schedule({ name: 'wait' })`

@@ -128,7 +128,7 @@ import { DatabaseSync } from 'node:sqlite'
 import { createNode } from 'carillon'
 import { enqueue, relayOutbox, type SqlTag } from 'carillon/outbox'
 const db = new DatabaseSync(':memory:')
-await relayOutbox(await createNode(), db)
+await relayOutbox(await createNode({ store: 'memory' }), db)
 const { id }: { id: string } = await enqueue(db, { name: 'mail', payload: 1 })
 const run: SqlTag = (parts, ...values) => [parts.join(id), values]
 await enqueue(run, [{ name: 'mail', key: 'a' }])
@@ -143,7 +143,7 @@ import { sharedNode } from 'carillon/shared'
 const handlers = { half: async (run: { payload: number }) => run.payload / 2 }
 await carillon({}, { handlers, dashboard: { authorize: request => request.user.role } } satisfies CarillonPluginOptions)
 CarillonModule.forRootAsync({ inject: ['dir'], useFactory: (dataDir: string) => ({ dataDir, handlers }) })
-const node: Carillon<typeof handlers> = await sharedNode({ handlers })()
+const node: Carillon<typeof handlers> = await sharedNode({ store: 'memory', handlers })()
 // @ts-expect-error: that handler takes a number
 await node.schedule({ name: 'half', payload: 'a word' })
 `,
@@ -153,7 +153,7 @@ import { DatabaseSync } from 'node:sqlite'
 import { createNode, type Run } from 'carillon'
 import { compareAndSet, fetchOnce, guardTables, latest, once, type SqlTag } from 'carillon/guard'
 const db = new DatabaseSync(':memory:')
-await guardTables(await createNode(), db)
+await guardTables(await createNode({ store: 'memory' }), db)
 export async function pay(run: Run, sql: SqlTag): Promise<void> {
   const isNew: boolean = once(db, run)
   const isLatest: Promise<boolean> = latest(sql, run, 'price')
@@ -169,7 +169,7 @@ export async function pay(run: Run, sql: SqlTag): Promise<void> {
 import { createNode } from 'carillon'
 // @ts-expect-error: a data directory is a path
 await createNode({ dataDir: 5 })
-const node = await createNode({ handlers: { half: async (run: { payload: number }) => run.payload / 2 } })
+const node = await createNode({ store: 'memory', handlers: { half: async (run: { payload: number }) => run.payload / 2 } })
 // @ts-expect-error: that handler takes a number
 await node.schedule({ name: 'half', payload: 'a word' })
 `,

@@ -39,7 +39,7 @@ describe.runIf(hasPython('ensurepip'))('the Python client in the packed package'
   })
 
   test('runs a task to its result with a worker key', async () => {
-    const node = await createNode({ http: '127.0.0.1:0', log: false })
+    const node = await createNode({ store: 'memory', http: '127.0.0.1:0', log: false })
     onTestFinished(() => node.close({ graceMs: 0 }))
     const { key } = await node.keys.add({ name: 'python', role: 'worker' })
     const env = { CARILLON_URL: node.http?.url, CARILLON_TOKEN: key }

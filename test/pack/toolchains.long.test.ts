@@ -85,7 +85,7 @@ describe('an esbuild bundle', () => {
     await outputOf(tools, ['esbuild', 'features.cjs', ...flags])
     await writeFile(
       join(folder, 'main.cjs'),
-      "require('./features.js').useFeatures({}).then(() => console.log('ok'))",
+      "require('./features.js').useFeatures({ store: 'memory' }).then(() => console.log('ok'))",
     )
     expect(await outputOf(folder, ['node', 'main.cjs'])).toBe('ok')
   })

@@ -20,7 +20,7 @@ describe.runIf(hasPython('unittest'))('the Python client', () => {
   let node: Node
 
   beforeAll(async () => {
-    node = await createNode({ log: false })
+    node = await createNode({ store: 'memory', log: false })
     const api = node.dashboard({ path: '/jobs', token: TOKEN })
     app.on('request', (request, response) =>
       request.url?.startsWith('/jobs/')

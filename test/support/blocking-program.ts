@@ -4,6 +4,7 @@ import { createHook } from 'node:async_hooks'
 import { spawnSync } from 'node:child_process'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createNode } from '../../src/index.ts'
+import { inMemoryByDefault } from './in-memory.ts'
 import './bundled-threads.ts'
 
 function spin(): never {
@@ -25,47 +26,49 @@ function waitNearOverflow(frames: number): void {
   descend()
 }
 
-const node = await createNode({
-  watchdog: '1s',
-  http: { listen: '127.0.0.1:0', token: 'a-token-that-only-this-test-knows' },
-  ...JSON.parse(process.argv[2] as string),
-  handlers: {
-    endless: async () => {
-      await sleep(1)
-      spin()
+const node = await createNode(
+  inMemoryByDefault({
+    watchdog: '1s',
+    http: { listen: '127.0.0.1:0', token: 'a-token-that-only-this-test-knows' },
+    ...JSON.parse(process.argv[2] as string),
+    handlers: {
+      endless: async () => {
+        await sleep(1)
+        spin()
+      },
+      leak: async () => {
+        const rows: number[][] = []
+        for (;;) {
+          rows.push(new Array(250_000).fill(0.5))
+          await sleep(50)
+        }
+      },
+      stop: () => {
+        console.log('stopping')
+        process.kill(process.pid, 'SIGSTOP')
+      },
+      deep: async () => {
+        for (const frames of [100, 400, 500, 600]) {
+          waitNearOverflow(frames)
+          await sleep(20)
+        }
+        process.exit(typeof new Error().stack === 'string' ? 7 : 8)
+      },
+      native: async () => {
+        await sleep(1)
+        spawnSync('sleep', ['2.5'])
+      },
+      nativeWithAsyncHooks: async () => {
+        createHook({ before: () => undefined }).enable()
+        await sleep(1)
+        spawnSync('sleep', ['2.5'])
+      },
+      wait: () => void spawnSync('sleep', ['2']),
+      exit: () => {
+        spawnSync('sleep', ['1'])
+        process.exit(7)
+      },
     },
-    leak: async () => {
-      const rows: number[][] = []
-      for (;;) {
-        rows.push(new Array(250_000).fill(0.5))
-        await sleep(50)
-      }
-    },
-    stop: () => {
-      console.log('stopping')
-      process.kill(process.pid, 'SIGSTOP')
-    },
-    deep: async () => {
-      for (const frames of [100, 400, 500, 600]) {
-        waitNearOverflow(frames)
-        await sleep(20)
-      }
-      process.exit(typeof new Error().stack === 'string' ? 7 : 8)
-    },
-    native: async () => {
-      await sleep(1)
-      spawnSync('sleep', ['2.5'])
-    },
-    nativeWithAsyncHooks: async () => {
-      createHook({ before: () => undefined }).enable()
-      await sleep(1)
-      spawnSync('sleep', ['2.5'])
-    },
-    wait: () => void spawnSync('sleep', ['2']),
-    exit: () => {
-      spawnSync('sleep', ['1'])
-      process.exit(7)
-    },
-  },
-})
+  }),
+)
 console.log(JSON.stringify({ url: node.http?.url }))

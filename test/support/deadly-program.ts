@@ -3,6 +3,7 @@
 import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createNode, type Run } from '../../src/index.ts'
+import { inMemoryByDefault } from './in-memory.ts'
 import type { Report } from './node-process.ts'
 import './bundled-threads.ts'
 
@@ -12,13 +13,15 @@ async function afterGate({ payload }: Run<string>, delayMs: number): Promise<voi
   await sleep(delayMs)
 }
 
-const node = await createNode({
-  ...JSON.parse(process.argv[2] as string),
-  handlers: {
-    'is-killed': (run: Run<string>) => afterGate(run, 500).then(() => process.kill(process.pid, 'SIGKILL')),
-    slow: (run: Run<string>) => afterGate(run, 1500).then(() => process.pid),
-  },
-})
+const node = await createNode(
+  inMemoryByDefault({
+    ...JSON.parse(process.argv[2] as string),
+    handlers: {
+      'is-killed': (run: Run<string>) => afterGate(run, 500).then(() => process.kill(process.pid, 'SIGKILL')),
+      slow: (run: Run<string>) => afterGate(run, 1500).then(() => process.pid),
+    },
+  }),
+)
 setInterval(async () => {
   const { mesh, store } = await node.status()
   const live = mesh?.stores.filter(({ state }) => state === 'live').length

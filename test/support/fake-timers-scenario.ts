@@ -20,7 +20,7 @@ export async function useWithFakeTimers(): Promise<string[]> {
   await mesh.close()
 
   const lines: string[] = []
-  const node = await createNode({ handlers, log: line => lines.push(line) })
+  const node = await createNode({ store: 'memory', handlers, log: line => lines.push(line) })
   node.handle('insert', (runs: readonly Run[]) => runs.map(() => 'inserted'), {
     batch: { max: 10, wait: 10 },
   })

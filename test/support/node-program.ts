@@ -1,6 +1,7 @@
 /** A node process that takes its options as JSON and prints its status five times per second (see node-process.ts). */
 
 import { createNode } from '../../src/index.ts'
+import { inMemoryByDefault } from './in-memory.ts'
 import type { Report } from './node-process.ts'
 import './bundled-threads.ts'
 
@@ -15,7 +16,7 @@ function fail(error: unknown): void {
 }
 
 try {
-  const node = await createNode(JSON.parse(process.argv[2] as string))
+  const node = await createNode(inMemoryByDefault(JSON.parse(process.argv[2] as string)))
   node.closed.catch(error => {
     fail(error)
     process.exit()

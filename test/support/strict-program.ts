@@ -7,6 +7,7 @@
 import { existsSync, openSync, writeSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createNode, isCarillonError, type Run } from '../../src/index.ts'
+import { inMemoryByDefault } from './in-memory.ts'
 import type { StrictTask } from './strict-checker.ts'
 import './bundled-threads.ts'
 
@@ -15,19 +16,21 @@ const file = openSync(story, 'a')
 /** Writes each line in one synchronous call, because the processes share the file. */
 const note = (...words: readonly (string | undefined)[]): void => void writeSync(file, `${words.join(' ')}\n`)
 
-const node = await createNode({
-  ...options,
-  concurrency: 1000,
-  handlers: {
-    work: async (run: Run<{ id: string; ms: number }>) => {
-      note('starts', run.payload.id, run.fence)
-      await sleep(run.payload.ms)
-      while (run.payload.id.includes('-long-') && existsSync(`${story}.hold`)) await sleep(20)
-      note('ends', run.payload.id, run.fence)
-      return run.fence
+const node = await createNode(
+  inMemoryByDefault({
+    ...options,
+    concurrency: 1000,
+    handlers: {
+      work: async (run: Run<{ id: string; ms: number }>) => {
+        note('starts', run.payload.id, run.fence)
+        await sleep(run.payload.ms)
+        while (run.payload.id.includes('-long-') && existsSync(`${story}.hold`)) await sleep(20)
+        note('ends', run.payload.id, run.fence)
+        return run.fence
+      },
     },
-  },
-})
+  }),
+)
 
 /**
  * Schedules the task and waits for its outcome. Rejected and unanswered calls are retried. The task has a key, because

@@ -9,6 +9,9 @@
 
 import { join } from 'node:path'
 
+/** The data directory of a node that names no storage, in the library and in the daemon. */
+export const DEFAULT_DATA_DIR = './carillon-data'
+
 export function slotPath(dataDir: string, slot: number): string {
   return join(dataDir, `slot-${slot}`)
 }

@@ -45,7 +45,7 @@ export function meshSettings(options: CreateNodeOptions<Handlers>): MeshSettings
     throw invalid(
       'slots',
       options.slots,
-      'dataDir or store to be set as well, because slots is the number of nodes that share a data directory or a database',
+      "this option to be omitted with store: 'memory', because slots is the number of nodes that share a data directory or a database",
     )
   // Other nodes must be able to connect, so that they can forward requests for this node's ranges.
   if (listen === undefined)

@@ -5,7 +5,7 @@ import { LoopDelay } from '../../adapters/monitoring/loop-delay.ts'
 import type { MonitorSettings } from '../../adapters/monitoring/monitor.ts'
 import type { Endpoint } from '../../adapters/network/addresses.ts'
 import { dialableAddresses } from '../../adapters/network/own-addresses.ts'
-import { DATABASE_KINDS, databaseKindOf } from '../../adapters/stores/databases/kinds.ts'
+import { databaseKindOf } from '../../adapters/stores/databases/kinds.ts'
 import { portOfSlot } from '../../adapters/stores/slots.ts'
 import { inEmptyContext } from '../../adapters/system/async-context.ts'
 import { BUDGET_BYTES_MIN } from '../../adapters/system/memory-budget.ts'
@@ -79,45 +79,6 @@ export function checkedLimits(
   // Resolve the handlers' limit names and costs now, before the engine thread starts.
   new DeclaredLimits(entries, handlers)
   return entries
-}
-
-const SUPPORTED_DATABASES_TEXT = DATABASE_KINDS.map(({ name, schemes }) => `${name} (${schemes[0]}://)`).join(
-  ', ',
-)
-const EXPECTED_STORE_TEXT = `a database URL like 'postgres://user@host:5432/name'. Supported databases: ${SUPPORTED_DATABASES_TEXT}`
-
-/**
- * Validates the `store` option, and returns undefined if the node uses no database. Errors show only the URL's scheme,
- * because the URL may contain a password. Throws INVALID.
- */
-export function storeUrl(options: CreateNodeOptions<Handlers>): string | undefined {
-  const { dataDir } = options
-  const store: unknown = options.store
-  if (store === undefined) {
-    // An explicit undefined is probably an unset variable. Falling back to memory would silently lose tasks.
-    if (Object.hasOwn(options, 'store') && dataDir === undefined)
-      throw invalidStoreError(
-        `undefined. If the value comes from an environment variable, check that the variable is set. Expected ${EXPECTED_STORE_TEXT}`,
-      )
-    return undefined
-  }
-  if (typeof store !== 'string')
-    throw invalidStoreError(`of type ${typeof store}. Expected ${EXPECTED_STORE_TEXT}`)
-  const url = store.trim()
-  const [, scheme] = /^([a-z][a-z\d+.-]*):\/\//i.exec(url) ?? []
-  if (scheme === undefined)
-    throw invalidStoreError(`not a URL (the value is not shown). Expected ${EXPECTED_STORE_TEXT}`)
-  if (databaseKindOf(url) === undefined)
-    throw invalidStoreError(`a URL with the unsupported scheme ${scheme}. Expected ${EXPECTED_STORE_TEXT}`)
-  if (dataDir !== undefined)
-    throw invalidStoreError(
-      'set together with dataDir. A node stores its tasks in one place, so remove one of the two options',
-    )
-  return url
-}
-
-function invalidStoreError(what: string): CarillonError {
-  return new CarillonError('INVALID', `store is ${what}.`, { field: 'store' })
 }
 
 /** Validates the `storePassword` option. Throws INVALID, without revealing the value. */

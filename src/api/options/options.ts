@@ -27,14 +27,17 @@ import type { Handlers, NamedLimits } from '../types.ts'
 /** Options for `createNode()`. */
 export interface CreateNodeOptions<H> {
   /**
-   * The directory in which the node stores its tasks. Without `dataDir` or `store`, the node keeps its data
-   * in memory and loses the data when the process exits.
+   * The directory in which the node stores its tasks. Each node needs its own directory. `undefined` is rejected
+   * unless `store` is set, because it usually comes from a missing environment variable.
+   * @default './carillon-data', unless `store` is set.
    */
   readonly dataDir?: string | undefined
   /**
    * The URL of a database in which to store tasks, such as `'postgres://user:password@host:5432/name'` or
    * `'redis://host:6379'`. For Redis Sentinel, use `'redis+sentinel://a,b,c/mymaster'`. Install the database's
    * driver, such as `pg`, yourself. Cannot be combined with `dataDir`.
+   *
+   * With `'memory'`, the node stores nothing on disk and loses its tasks when the process exits.
    */
   readonly store?: string | undefined
   /**
@@ -598,7 +601,7 @@ const WORKER_OPTIONS = {
 export const NODE_SCHEMA = object(
   {
     dataDir: Type.String({ minLength: 1, description: 'a path' }),
-    // Validated in node-options.ts, whose errors do not reveal the password.
+    // Validated in storage-options.ts and node-options.ts, whose errors do not reveal the password.
     store: Type.Unknown(),
     storePassword: Type.Unknown(),
     sql: FLAG,

@@ -6,6 +6,7 @@
 
 import { closeSync, openSync } from 'node:fs'
 import { basename } from 'node:path'
+import { DEFAULT_DATA_DIR } from '../../adapters/stores/slots.ts'
 import { addToAllowlist } from '../../api/handlers/announced-commands.ts'
 import { redact } from '../../lib/redact.ts'
 import { printable } from '../../lib/text.ts'
@@ -29,7 +30,6 @@ import {
   type LoadedCrontab,
   readCrontab,
 } from '../crontab/read-crontab.ts'
-import { DEFAULT_DATA_DIR } from '../find-node.ts'
 import { formatDuration, relativeText, wallClockText } from '../texts.ts'
 import type { TaskCalls } from './daemon.ts'
 import { findDuplicateCommands, findNewerChange } from './shared-crontab.ts'

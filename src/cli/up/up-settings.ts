@@ -10,6 +10,7 @@ import { parseKeys, withEnvironment } from '../../api/options/environment.ts'
 import { meshSettings, parseJoinSettings } from '../../api/options/mesh-options.ts'
 import { checkApiUrl, parseListen } from '../../api/options/node-options.ts'
 import type { CreateNodeOptions } from '../../api/options/options.ts'
+import { checkedDatabaseUrl, MEMORY } from '../../api/options/storage-options.ts'
 import type { Handlers, LimitOptions, NamedLimits } from '../../api/types.ts'
 import { omitUndefined } from '../../lib/omit-undefined.ts'
 import { usageError } from '../arguments.ts'
@@ -59,7 +60,8 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
   if (isWorker) checkWorkerFlags(flags)
   if (flags.has('--memory') && flags.has('--data'))
     throw usageError('--memory cannot be combined with --data.')
-  const store = isWorker ? undefined : databaseUrlOf(context)
+  const url = isWorker ? undefined : databaseUrlOf(context)
+  const store = url === undefined ? undefined : checkedDatabaseUrl(url)
   const dataDir = isWorker || flags.has('--memory') || store !== undefined ? undefined : dataDirOf(context)
   const graceMs = flags.duration('--grace') ?? DEFAULT_SHUTDOWN_GRACE_MS
   if (graceMs > 86_400_000) throw usageError(`--grace is '${flags.text('--grace')}'. Expected at most 24h.`)
@@ -120,7 +122,7 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
         omitUndefined({
           ...common,
           dataDir,
-          store,
+          store: flags.has('--memory') ? MEMORY : store,
           monitor,
           encryption: await encryptionOf(context),
           http: listen && omitUndefined({ listen, ...(options.http as object) }),

@@ -205,7 +205,7 @@ describe('a node with keys', () => {
     [{ keys: [A, undefined] }, 'encryption.keys[1]'],
     [{ keys: [A.slice(1)] }, 'encryption.keys[0]'],
   ])('rejects %j without revealing a key', async (encryption, field) => {
-    await expect(createNode({ encryption: encryption as never })).rejects.toMatchObject({
+    await expect(createNode({ store: 'memory', encryption: encryption as never })).rejects.toMatchObject({
       ...{ code: 'INVALID', field },
       message: expect.not.stringContaining('aaaa'),
     })

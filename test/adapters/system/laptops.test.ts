@@ -103,7 +103,7 @@ test('on Windows, advice is quoted for cmd.exe, and an imported command for a PO
 })
 
 test("a handler's registration warns if a heap flag overrides its thread's memoryMb", async () => {
-  const node = await createNode()
+  const node = await createNode({ store: 'memory' })
   onTestFinished(() => node.close())
   const file = pathToFileURL(join(dir, 'job.mjs'))
   fs.writeFileSync(file, 'export default () => 1')

@@ -51,7 +51,7 @@ test.each([
   ['CARILLON_METRICS_TOKEN', 'hunter2'],
 ])('%s=%s fails the start, and the error names only the variable', async (name, value) => {
   vi.stubEnv(name, value)
-  await expect(createNode({ http: listen, monitor: listen })).rejects.toThrow(
+  await expect(createNode({ store: 'memory', http: listen, monitor: listen })).rejects.toThrow(
     new RegExp(`^${name}(?!.*hunter2)`),
   )
 })
@@ -75,7 +75,7 @@ test('an access key in CARILLON_TOKEN does not become an admin token', async () 
   const key = `crk_${'k'.repeat(43)}`
   vi.stubEnv('CARILLON_TOKEN', key)
   const log = vi.fn()
-  const node = await createNode({ http: listen, log })
+  const node = await createNode({ store: 'memory', http: listen, log })
   onTestFinished(() => node.close())
   const request = new Request(`${node.http?.url}/v1/keys`, { headers: { authorization: `Bearer ${key}` } })
   expect((await fetch(request)).status).toBe(401)

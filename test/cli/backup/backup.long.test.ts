@@ -26,6 +26,7 @@ async function meshOf(size: number, mesh: MeshOptions = {}): Promise<[Node<Handl
     const node = await createNode<Handlers>({
       ...{ handlers, log: false, http: '127.0.0.1:0', listen: '127.0.0.1:0', keep: { runs: 10_000 } },
       ...{
+        store: 'memory',
         mesh: { secret: SECRET, ...mesh },
         join: nodes.slice(0, 1).map(({ address }) => address as string),
       },

@@ -12,7 +12,7 @@ import { carillon, type Ran } from '../fake-node.ts'
 export async function realNode(
   handlers: Handlers,
 ): Promise<{ node: Node<Handlers>; cli: (...argv: string[]) => Promise<Ran> }> {
-  const node = await createNode<Handlers>({ http: '127.0.0.1:0', handlers, log: false })
+  const node = await createNode<Handlers>({ store: 'memory', http: '127.0.0.1:0', handlers, log: false })
   onTestFinished(() => node.close({ graceMs: 0 }))
   const env = { CARILLON_URL: node.http?.url ?? '', CARILLON_TOKEN: node.http?.token ?? '' }
   const sleep = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, Math.min(ms, 10)))

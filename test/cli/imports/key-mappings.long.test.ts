@@ -35,7 +35,7 @@ async function jobsRunBy({ send, work }: Queue, firstFails: boolean): Promise<st
 async function carillonQueue(options: Partial<TaskOptions>): Promise<Queue> {
   let current: Handler
   const job = (run: Run<string>) => current(run.payload)
-  const node = await createNode({ log: false, concurrency: 1, handlers: { job } })
+  const node = await createNode({ store: 'memory', log: false, concurrency: 1, handlers: { job } })
   onTestFinished(() => node.close())
   await node.pauseQueue('job')
   const open = async () =>

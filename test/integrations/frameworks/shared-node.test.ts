@@ -14,7 +14,7 @@ afterEach(async () => {
 })
 
 test('sharedNode starts lazily, and all copies of a module share one node', async () => {
-  const copies = [sharedNode(), sharedNode()]
+  const copies = [sharedNode({ store: 'memory' }), sharedNode({ store: 'memory' })]
   expect(global[STARTED]).toBeUndefined()
   expect(new Set(await Promise.all([...copies, ...copies].map(get => get()))).size).toBe(1)
 })
@@ -22,7 +22,7 @@ test('sharedNode starts lazily, and all copies of a module share one node', asyn
 test('the handlers of the newest module copy win, even if an older copy is called again', async () => {
   const lines: string[] = []
   const copy = (said: string, concurrency = 5) =>
-    sharedNode({ handlers: { say: () => said }, concurrency, log: line => lines.push(line) })
+    sharedNode({ store: 'memory', handlers: { say: () => said }, concurrency, log: line => lines.push(line) })
   const say = async (get: ReturnType<typeof copy>) => (await (await get()).schedule({ name: 'say' })).result()
   const first = copy('old')
   expect([await say(first), await say(copy('new')), await say(first)]).toEqual(['old', 'new', 'new'])

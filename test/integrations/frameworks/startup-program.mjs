@@ -40,7 +40,13 @@ const Dependent = providerOf('dependent')
 Reflect.defineMetadata('design:paramtypes', ['request'], Dependent)
 const config = { module: class Config {}, providers: [Plain], exports: [Plain] }
 const app = await start({
-  imports: [CarillonModule.forRootAsync({ imports: [config], inject: [Plain], useFactory: () => ({ log }) })],
+  imports: [
+    CarillonModule.forRootAsync({
+      imports: [config],
+      inject: [Plain],
+      useFactory: () => ({ store: 'memory', log }),
+    }),
+  ],
   controllers: [providerOf('controller')],
   providers: [
     Plain,
@@ -67,7 +73,10 @@ await assert.rejects(app.resolve('request'), /Mailer has a @Handler.*singleton/)
 await app.close()
 
 // A failed start must close the node, or this process would never exit.
-const twice = start({ imports: [CarillonModule.forRoot()], providers: [Plain, providerOf('plain')] })
+const twice = start({
+  imports: [CarillonModule.forRoot({ store: 'memory' })],
+  providers: [Plain, providerOf('plain')],
+})
 await assert.rejects(twice, /@Handler\('plain'\) is on both/)
 assert.throws(() => Handler('mail', { concurrency: 0 }), { code: 'INVALID', field: 'concurrency' })
 assert.throws(() => Handler('mail')(Plain), /an instance method/)

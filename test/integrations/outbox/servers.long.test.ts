@@ -18,7 +18,7 @@ const handlers = { mail: (run: { payload: unknown }): void => void ran.push(run.
 let node: Pick<Node, 'schedule' | 'closed' | 'close' | 'cancel'>
 
 beforeAll(async () => {
-  node = await createNode({ handlers })
+  node = await createNode({ store: 'memory', handlers })
 })
 
 afterAll(() => node.close())

@@ -27,7 +27,7 @@ beforeEach(async () => {
   file = new DatabaseSync(path)
   ran.length = 0
   lines.length = 0
-  node = await createNode({ handlers: { mail: run => void ran.push(run.payload) } })
+  node = await createNode({ store: 'memory', handlers: { mail: run => void ran.push(run.payload) } })
 })
 
 afterEach(async () => {
@@ -246,6 +246,7 @@ test('relayOutbox rejects a single connection in place of a pool', async () => {
 test('relayOutbox works with an HTTP client', async () => {
   const handlers = { mail: (run: Run): void => void ran.push(run.payload) }
   await using far = await createNode({
+    store: 'memory',
     http: { listen: '127.0.0.1:0', token: 'a-secret-of-my-own' },
     handlers,
   })

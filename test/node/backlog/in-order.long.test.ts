@@ -6,9 +6,10 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, onTestFinished, test } from 'vitest'
 import { createNode, type Node, type Run } from '../../../src/index.ts'
+import { inMemoryByDefault } from '../../support/in-memory.ts'
 
 async function start(options: Parameters<typeof createNode>[0]): Promise<Node> {
-  const node = await createNode({ log: false, ...options })
+  const node = await createNode(inMemoryByDefault({ log: false, ...options }))
   onTestFinished(() => node.close({ graceMs: 0 }))
   return node
 }

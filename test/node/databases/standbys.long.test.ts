@@ -63,7 +63,12 @@ describe.runIf(hasPostgres)('instances on PostgreSQL', { timeout: 240_000 }, () 
     const store = server.database()
     await start(store, TCP)
     const standby = await start(store, TCP)
-    const stranger = await createNode({ ...TCP, join: [standby.address as string], log: false })
+    const stranger = await createNode({
+      ...TCP,
+      store: 'memory',
+      join: [standby.address as string],
+      log: false,
+    })
     onTestFinished(() => stranger.close({ graceMs: 0 }))
     const refusals = async () => (await stranger.status()).mesh?.refusals
     const line = expect.stringContaining('is a standby')

@@ -23,7 +23,7 @@ beforeAll(() => {
 })
 
 beforeEach(async () => {
-  node = await createNode({ log: false })
+  node = await createNode({ store: 'memory', log: false })
 })
 
 afterEach(() => node.close({ graceMs: 0 }))
@@ -124,7 +124,7 @@ describe.runIf(canRunContainers())('a handler in a container', () => {
     const program = `
       const { createNode, handlerAt } = await import(${JSON.stringify(new URL('../../../src/index.ts', import.meta.url))})
       const options = { run: 'container', runtime: 'runc', command: ['/bin/sleep', '600'] }
-      const node = await createNode({ handlers: { long: handlerAt(new URL(${JSON.stringify(root)}), options) } })
+      const node = await createNode({ store: 'memory', handlers: { long: handlerAt(new URL(${JSON.stringify(root)}), options) } })
       await node.schedule({ name: 'long' })`
     const child = spawn(process.execPath, ['--input-type=module', '--eval', program], { stdio: 'inherit' })
     await eventually(() => containers().length === 1, 'it runs')

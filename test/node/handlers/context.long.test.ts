@@ -29,7 +29,7 @@ test.each([[[]], [['--no-async-context-frame']]])(
       context.run('ann', async () => {
         const { createNode } = require('./src/index.ts')
         const slow = run => new Promise(done => { run.signal.onabort = () => done(look()) })
-        const node = await createNode({ log: false, handlers: { look, slow } })
+        const node = await createNode({ store: 'memory', log: false, handlers: { look, slow } })
         const tasks = await node.schedule([{ name: 'look' }, { name: 'look' }, { name: 'slow', timeout: 1, retry: 1 }])
         await Promise.allSettled(tasks.map(task => task.result()))
         await node.close()
@@ -42,6 +42,7 @@ test.each([[[]], [['--no-async-context-frame']]])(
 
 test("a client's handler gets the tenant, the meta and the client's middleware", async () => {
   await using node = await createNode({
+    store: 'memory',
     listen: '127.0.0.1:0',
     mesh: { secret: SECRET, expect: 1 },
     log: false,
@@ -59,7 +60,7 @@ test("a client's handler gets the tenant, the meta and the client's middleware",
 
 test('an outbox task has its own meta, and none from the request that started the relay', async () => {
   const context = new AsyncLocalStorage<Meta>()
-  await using node = await createNode({ meta: () => context.getStore() })
+  await using node = await createNode({ store: 'memory', meta: () => context.getStore() })
   const seen = new Promise(resolve => node.handle('job', run => resolve(run.meta)))
   const db = new DatabaseSync(':memory:')
   const relay = await context.run({ user: 'ann' }, () => relayOutbox(node, db))
@@ -106,7 +107,7 @@ test('meta reaches HTTP handlers and shell commands', async () => {
     response.end(decodeURIComponent(String(request.headers['carillon-meta'])))
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')
-  await using node = await createNode({ commands: true })
+  await using node = await createNode({ store: 'memory', commands: true })
   await node.handle('post', new URL(`http://127.0.0.1:${(server.address() as AddressInfo).port}`), {
     run: 'http',
   })
@@ -134,7 +135,7 @@ test('a loop that a client began keeps its position and meta through backup and 
     }
     return run.meta
   }
-  const options = { http: { listen: '127.0.0.1:0' }, log: false } as const
+  const options = { store: 'memory', http: { listen: '127.0.0.1:0' }, log: false } as const
   await using source = await createNode({
     ...options,
     listen: '127.0.0.1:0',

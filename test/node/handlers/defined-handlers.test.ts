@@ -40,6 +40,7 @@ let node: Node
 
 beforeAll(async () => {
   node = (await createNode({
+    store: 'memory',
     log: false,
     handlers: {
       mail,

@@ -9,7 +9,12 @@ const retry = { kind: 'immediate', max: 2 } as const
 
 test('a thread and a client declare defaults, and a client pauses a queue', async () => {
   const secret = 'a-secret-for-the-handler-defaults-test'
-  await using node = await createNode({ listen: '127.0.0.1:0', mesh: { secret, expect: 1 }, log: false })
+  await using node = await createNode({
+    store: 'memory',
+    listen: '127.0.0.1:0',
+    mesh: { secret, expect: 1 },
+    log: false,
+  })
   await using client = await createClient({ join: [String(node.address)], mesh: { secret } })
   await node.handle('thread', FILE, { run: 'thread', concurrency: 1, retry })
   await client.handle('client', FILE, { retry })

@@ -37,7 +37,7 @@ beforeEach(async () => {
     answer(one, response, received.length)
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')
-  node = await createNode({ log: false })
+  node = await createNode({ store: 'memory', log: false })
   await node.handle('resize', url(), {
     run: 'http',
     secret: SECRET,

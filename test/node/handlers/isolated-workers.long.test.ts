@@ -39,7 +39,7 @@ async function ran(order: Order, options: Partial<TaskOptions> = {}): Promise<Ru
 
 describe.each(['thread', 'process'] as const)('a handler in a %s', run => {
   beforeEach(async () => {
-    node = await createNode({ log: false })
+    node = await createNode({ store: 'memory', log: false })
     await node.handle('obedient', FILE, { run, concurrency: 2, grace: 300, memoryMb: 128 })
   })
 
@@ -65,7 +65,7 @@ describe.each(['thread', 'process'] as const)('a handler in a %s', run => {
   test('is aborted on timeout, and terminated only if it ignores the signal', async () => {
     // On a busy machine, the cooperative handler needs a longer grace period.
     await node.close({ graceMs: 0 })
-    node = await createNode({ log: false })
+    node = await createNode({ store: 'memory', log: false })
     await node.handle('obedient', FILE, { run, concurrency: 2, grace: 2000 })
     const late: unknown[] = []
     node.on('late-end', ({ ended }) => void late.push(ended))
@@ -136,7 +136,7 @@ describe.each(['thread', 'process'] as const)('a handler in a %s', run => {
       ),
     )
     const handlers = { wrong: handlerAt(place('throws.mjs'), { run }) }
-    await expect(createNode({ log: false, handlers })).rejects.toMatchObject({
+    await expect(createNode({ store: 'memory', log: false, handlers })).rejects.toMatchObject({
       code: 'INVALID',
       field: 'handler',
     })
@@ -145,7 +145,7 @@ describe.each(['thread', 'process'] as const)('a handler in a %s', run => {
 
 test('handlerAt runs a file inline by default, and rejects invalid locations and options', async () => {
   const obedient = handlerAt<typeof import('../../support/obedient.ts')>(FILE)
-  node = (await createNode({ log: false, handlers: { obedient } })) as unknown as Node
+  node = (await createNode({ store: 'memory', log: false, handlers: { obedient } })) as unknown as Node
   expect((await ran({ do: 'answer' })).result).toMatchObject({
     place: { pid: process.pid, isMainThread: true },
   })

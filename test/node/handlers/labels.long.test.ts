@@ -11,7 +11,7 @@ async function nodeWith(
   act: (run: Run) => unknown = () => undefined,
 ): Promise<Node> {
   const node = await createNode({
-    ...{ log: false, labels, concurrency: 2, listen: '127.0.0.1:0', network: 'local' },
+    ...{ store: 'memory', log: false, labels, concurrency: 2, listen: '127.0.0.1:0', network: 'local' },
     ...{ join: joins === undefined ? [] : [joins], mesh: { secret: SECRET } },
     handlers: {
       work: defineHandler({ broadcast: true }, (run: Run) => {

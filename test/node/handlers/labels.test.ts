@@ -11,7 +11,7 @@ test('all labels of a handler share its concurrency, and labels work in threads'
   let running = 0
   let most = 0
   const node = await createNode({
-    ...{ log: false, labels: ['a', 'b'] },
+    ...{ store: 'memory', log: false, labels: ['a', 'b'] },
     handlers: {
       slow: async () => {
         most = Math.max(most, ++running)
@@ -38,21 +38,34 @@ test('all labels of a handler share its concurrency, and labels work in threads'
 })
 
 test('an invalid label is rejected', async () => {
-  const twice = await createNode({ log: false, labels: ['a', 'a'], handlers: { one: () => 1 } })
+  const twice = await createNode({
+    store: 'memory',
+    log: false,
+    labels: ['a', 'a'],
+    handlers: { one: () => 1 },
+  })
   onTestFinished(() => twice.close({ graceMs: 0 }))
   await expect(twice.schedule({ name: 'one', label: 'a b' })).rejects.toMatchObject({
     code: 'INVALID',
     field: 'label',
   })
   expect(await (await twice.schedule({ name: 'one', label: 'a' })).result()).toBe(1)
-  await expect(createNode({ labels: ['a@b'] })).rejects.toMatchObject({ code: 'INVALID' })
+  await expect(createNode({ store: 'memory', labels: ['a@b'] })).rejects.toMatchObject({ code: 'INVALID' })
 })
 
 test('the name of a node is a label that the status does not list', async () => {
-  const node = await createNode({ log: false, nodeName: 'web-1', labels: ['eu'], handlers: { one: () => 1 } })
+  const node = await createNode({
+    store: 'memory',
+    log: false,
+    nodeName: 'web-1',
+    labels: ['eu'],
+    handlers: { one: () => 1 },
+  })
   onTestFinished(() => node.close({ graceMs: 0 }))
   for (const label of ['web-1', 'node:web-1', 'node:web-1/eu'])
     expect(await (await node.schedule({ name: 'one', label })).result()).toBe(1)
   expect((await node.status()).handlers).toEqual(['one', 'one@eu'])
-  await expect(createNode({ labels: ['node:web-2'] })).rejects.toMatchObject({ code: 'INVALID' })
+  await expect(createNode({ store: 'memory', labels: ['node:web-2'] })).rejects.toMatchObject({
+    code: 'INVALID',
+  })
 })

@@ -40,7 +40,7 @@ beforeEach(async () => {
     request.once('end', () => response.end('done'))
   }).listen(0, '127.0.0.1')
   await once(service, 'listening')
-  node = await createNode({ http: '127.0.0.1:0', log: false })
+  node = await createNode({ store: 'memory', http: '127.0.0.1:0', log: false })
   root = mkdtempSync(join(tmpdir(), 'carillon-root-'))
 })
 

@@ -7,6 +7,7 @@ import { createNode } from '../../../src/api/create-node.ts'
 import type { Node } from '../../../src/api/types.ts'
 import type { RunView } from '../../../src/model/task/views.ts'
 import type { EngineEvent } from '../../../src/model/wire/engine-event.ts'
+import { inMemoryByDefault } from '../../support/in-memory.ts'
 import { checkLatencyInSoak } from '../../support/latency.ts'
 
 /** Tests the behaviour that needs real threads and real time. */
@@ -28,7 +29,7 @@ async function started(
   options: Parameters<typeof createNode>[0] = {},
 ): Promise<{ node: Node; thread: Thread }> {
   const made = new Promise<Thread>(resolve => process.once('worker', resolve))
-  const node = await createNode(options)
+  const node = await createNode(inMemoryByDefault(options))
   nodes.push(node)
   return { node, thread: await made }
 }

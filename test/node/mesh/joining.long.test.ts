@@ -114,7 +114,7 @@ describe('a join token', () => {
   })
 
   test('cannot be created by a standalone node or last longer than a week', async () => {
-    const alone = all.add(await createNode({ handlers: { work: (_: Run<unknown>) => '' } }))
+    const alone = all.add(await createNode({ store: 'memory', handlers: { work: (_: Run<unknown>) => '' } }))
     await expect(alone.token()).rejects.toMatchObject({ code: 'CONFLICT' })
     await expect(alone.token({ ttl: '8d' })).rejects.toMatchObject({ code: 'INVALID', field: 'ttl' })
   })

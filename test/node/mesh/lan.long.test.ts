@@ -36,7 +36,7 @@ test.each([
   [{ listen: '127.0.0.1:0', join: ['mdns'] }, 'mesh.secret', 'Set the same mesh.secret on all nodes'],
   [{ listen: '127.0.0.1:0', join: ['mdns:7400'] }, 'join[0]', '"mdns" without a port'],
 ])('the options %j are rejected with a remedy', async (options, field, message) => {
-  await expect(createNode(options)).rejects.toMatchObject({
+  await expect(createNode({ store: 'memory', ...options })).rejects.toMatchObject({
     code: 'INVALID',
     field,
     message: expect.stringContaining(message),

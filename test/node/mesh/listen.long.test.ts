@@ -37,7 +37,7 @@ function portOf(address: string | undefined): number {
 }
 
 test('a node without a configured port falls back to a free port and advertises it', async () => {
-  const node = all.add(await createNode({ listen: '127.0.0.1', mesh, network: 'local' }))
+  const node = all.add(await createNode({ store: 'memory', listen: '127.0.0.1', mesh, network: 'local' }))
   expect(node.address).toMatch(/^127\.0\.0\.1:\d+$/)
   expect(portOf(node.address)).not.toBe(DEFAULT_PORT)
   const own = (await node.status()).mesh?.stores.map(({ addresses }) => addresses)
@@ -53,7 +53,7 @@ test.each([
   ['has told others where it is', { listen: '127.0.0.1', advertise: 'a.example' }],
 ])('a node that %s fails with LISTEN_FAILED and leaks no thread', async (_, options) => {
   const thread = new Promise<Thread>(resolve => process.once('worker', resolve))
-  await expect(createNode({ ...options, mesh })).rejects.toMatchObject({
+  await expect(createNode({ store: 'memory', ...options, mesh })).rejects.toMatchObject({
     code: 'LISTEN_FAILED',
     message: expect.stringContaining(`127.0.0.1:${DEFAULT_PORT}: EADDRINUSE`),
   })
@@ -62,7 +62,7 @@ test.each([
 })
 
 test('a standalone node has no address', async () => {
-  const alone = all.add(await createNode())
+  const alone = all.add(await createNode({ store: 'memory' }))
   expect(alone.address).toBeUndefined()
 })
 

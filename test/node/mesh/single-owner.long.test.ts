@@ -15,6 +15,7 @@ afterEach(() => all.close())
 const start = async (join: readonly string[], mesh = {}) =>
   all.add(
     await createNode({
+      store: 'memory',
       listen: '127.0.0.1:0',
       join,
       mesh: { secret: SECRET, ownership: 'single', ...mesh },
@@ -55,6 +56,7 @@ test('a node with a different mesh.ownership is rejected with the reason', async
   const first = await start([])
   const other = all.add(
     await createNode({
+      store: 'memory',
       listen: '127.0.0.1:0',
       join: [first.address as string],
       mesh: { secret: SECRET },

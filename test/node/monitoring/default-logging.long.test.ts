@@ -18,7 +18,7 @@ const fails = (): never => {
 }
 
 test('permanent failures and a missing handler are logged once', async () => {
-  const node = await createNode({ log, handlers: { fails } })
+  const node = await createNode({ store: 'memory', log, handlers: { fails } })
   nodes.push(node as unknown as Node)
   const tasks = await node.schedule([1, 2, 3].map(() => ({ name: 'fails', retry: false }) as const))
   await Promise.all(tasks.map(task => expect(task.result()).rejects.toMatchObject({ code: 'RUN_FAILED' })))
@@ -31,7 +31,7 @@ test('permanent failures and a missing handler are logged once', async () => {
 })
 
 test('a failure is not logged if a listener receives it', async () => {
-  const node = await createNode({ log, handlers: { fails } })
+  const node = await createNode({ store: 'memory', log, handlers: { fails } })
   nodes.push(node as unknown as Node)
   const heard = new Promise(resolve => node.on('failing', resolve))
   await node.schedule({ name: 'fails', retry: false })
@@ -44,6 +44,7 @@ test.each([
   ['economy', 'at-most-once'],
 ] as const)('in a mesh, the %s profile defaults to %s without a warning', async (profile, guarantee) => {
   const node = await createNode({
+    store: 'memory',
     log,
     profile,
     listen: '127.0.0.1:0',
@@ -57,5 +58,8 @@ test.each([
 })
 
 test('the log option rejects true', async () => {
-  await expect(createNode({ log: true as never })).rejects.toMatchObject({ code: 'INVALID', field: 'log' })
+  await expect(createNode({ store: 'memory', log: true as never })).rejects.toMatchObject({
+    code: 'INVALID',
+    field: 'log',
+  })
 })

@@ -7,9 +7,10 @@ import { Worker } from 'node:worker_threads'
 import { parser } from '@prometheus-io/lezer-promql'
 import { expect, onTestFinished, test } from 'vitest'
 import { type CreateNodeOptions, createNode, type Handlers, type Node } from '../../../src/index.ts'
+import { inMemoryByDefault } from '../../support/in-memory.ts'
 
 async function started(options: CreateNodeOptions<Handlers>): Promise<Node> {
-  const node = await createNode({ log: false, monitor: '127.0.0.1:0', ...options })
+  const node = await createNode(inMemoryByDefault({ log: false, monitor: '127.0.0.1:0', ...options }))
   onTestFinished(() => node.close({ graceMs: 0 }))
   return node as unknown as Node
 }

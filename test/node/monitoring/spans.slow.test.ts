@@ -24,7 +24,7 @@ afterAll(async () => {
 })
 
 async function started(options: CreateNodeOptions<Handlers>): Promise<Node<Handlers>> {
-  const node = await createNode<Handlers>({ log: false, ...options })
+  const node = await createNode<Handlers>({ store: 'memory', log: false, ...options })
   onTestFinished(() => node.close({ graceMs: 0 }))
   return node
 }

@@ -35,7 +35,12 @@ test('the run events that wait for a blocked event loop stay within the memory b
   const file = join(folder, 'large.mjs')
   writeFileSync(file, HANDLER)
   const large = handlerAt(pathToFileURL(file), { run: 'thread', concurrency: 1 })
-  await using node = await createNode({ maxMemory: BUDGET_BYTES, handlers: { large }, log: false })
+  await using node = await createNode({
+    store: 'memory',
+    maxMemory: BUDGET_BYTES,
+    handlers: { large },
+    log: false,
+  })
   let receivedBytes = 0
   node.on('run', event => {
     receivedBytes += JSON.stringify(event).length

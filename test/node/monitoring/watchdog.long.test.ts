@@ -94,7 +94,9 @@ test('a handler that returns directly after a native call is named each time, an
     await meet()
     spawnSync('sleep', ['2.5'])
   }
-  const node = nodes.add(await createNode({ watchdog: '1s', log: false, handlers: { innocent, native } }))
+  const node = nodes.add(
+    await createNode({ store: 'memory', watchdog: '1s', log: false, handlers: { innocent, native } }),
+  )
   for (const count of [1, 2]) {
     gate = Promise.withResolvers()
     for (const name of ['innocent', 'native', 'innocent'] as const) await node.schedule({ name })
@@ -148,7 +150,9 @@ test.each<[string, () => Promise<unknown>]>([
       ),
   ],
 ])('a handler is named for a block in %s', async (_, timed) => {
-  const node = nodes.add(await createNode({ watchdog: '1s', log: false, handlers: { timed } }))
+  const node = nodes.add(
+    await createNode({ store: 'memory', watchdog: '1s', log: false, handlers: { timed } }),
+  )
   await node.schedule({ name: 'timed' })
   await expect.poll(() => latestText(node)).toMatch(/^Handler timed blocked/)
 })
@@ -171,7 +175,9 @@ test.each<[string, (batch: PromiseWithResolvers<void>) => () => Promise<void>]>(
   ],
 ])('a handler is not named for a shared timeout %s', async (_, prepare) => {
   const innocent = prepare(Promise.withResolvers())
-  const node = nodes.add(await createNode({ watchdog: '1s', log: false, handlers: { innocent } }))
+  const node = nodes.add(
+    await createNode({ store: 'memory', watchdog: '1s', log: false, handlers: { innocent } }),
+  )
   await node.schedule({ name: 'innocent' })
   await expect.poll(() => latestText(node)).toMatch(/^Unidentified code blocked .* at parse/)
 })
@@ -192,7 +198,9 @@ test('a handler is not named for a shared timer that it created', async () => {
     timer ??= setInterval(() => queue.pop()?.(), 10)
     return new Promise(() => undefined)
   }
-  const node = nodes.add(await createNode({ watchdog: '1s', log: false, handlers: { innocent } }))
+  const node = nodes.add(
+    await createNode({ store: 'memory', watchdog: '1s', log: false, handlers: { innocent } }),
+  )
   await node.schedule({ name: 'innocent' })
   queue.push(parse)
   await expect.poll(() => latestText(node)).toMatch(/^Unidentified code blocked .* at parse/)

@@ -14,7 +14,7 @@ async function failOnceMore(node: Node): Promise<void> {
 test.each(['thread', 'process'] as const)(
   'RateLimitError, backoff and circuitBreaker apply in a %s',
   async run => {
-    const node = await createNode({ log: false })
+    const node = await createNode({ store: 'memory', log: false })
     onTestFinished(() => node.close({ graceMs: 0 }))
     const errors: Error[] = []
     const backoff = (attempt: number, error: Error) => errors.push(error) > 0 && attempt < 10 && 0
@@ -29,7 +29,12 @@ test.each(['thread', 'process'] as const)(
 
 test("RateLimitError, backoff and circuitBreaker apply to a client's batch handler", async () => {
   const secret = 'a-secret-for-the-backing-off-tests'
-  await using node = await createNode({ listen: '127.0.0.1:0', mesh: { secret, expect: 1 }, log: false })
+  await using node = await createNode({
+    store: 'memory',
+    listen: '127.0.0.1:0',
+    mesh: { secret, expect: 1 },
+    log: false,
+  })
   await using client = await createClient({ join: [String(node.address)], mesh: { secret } })
   const errors: Error[] = []
   const backoff = (attempt: number, error: Error) => errors.push(error) > 0 && attempt < 10 && 0

@@ -7,7 +7,7 @@ test('labelled and unlabelled runs share the limit of their handler', async () =
   let running = 0
   let most = 0
   const node = await createNode({
-    ...{ log: false, labels: ['gpu'], limits: { work: { concurrency: 2 } } },
+    ...{ store: 'memory', log: false, labels: ['gpu'], limits: { work: { concurrency: 2 } } },
     handlers: {
       work: async () => {
         most = Math.max(most, ++running)

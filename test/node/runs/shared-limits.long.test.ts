@@ -6,7 +6,7 @@ const FILE = new URL('../../support/limited-step.ts', import.meta.url)
 const POLL = { timeout: 60_000 }
 
 test.each(['thread', 'process'] as const)('cost functions and step limits apply in a %s', async run => {
-  const node = await createNode({ log: false, limits: { steps: { rate: '1/h' } } })
+  const node = await createNode({ store: 'memory', log: false, limits: { steps: { rate: '1/h' } } })
   onTestFinished(() => node.close({ graceMs: 0 }))
   const factor = 2
   await node.handle('work', FILE, { run, concurrency: 1, limit: { rate: '10/h', cost: n => factor * n } })
@@ -18,7 +18,11 @@ test.each(['thread', 'process'] as const)('cost functions and step limits apply 
 })
 
 test('a retry of fetchOnce waits for the limit of its step', async () => {
-  const node = await createNode({ log: false, limits: { partner: { rate: '1/h', concurrency: 1 } } })
+  const node = await createNode({
+    store: 'memory',
+    log: false,
+    limits: { partner: { rate: '1/h', concurrency: 1 } },
+  })
   onTestFinished(() => node.close({ graceMs: 0 }))
   let requests = 0
   const fetch = async () => new Response(null, { status: ++requests === 1 ? 502 : 200 })
@@ -36,8 +40,8 @@ test('a retry of fetchOnce waits for the limit of its step', async () => {
 test('createNode resolves limit names in any order, and rejects an unknown name', async () => {
   const user = defineHandler({ limit: 'partner' }, () => 0)
   const owner = defineHandler({ limit: { name: 'partner', rate: '5/s' } }, () => 0)
-  await expect(createNode({ handlers: { user } })).rejects.toThrow('Unknown limit "partner"')
-  const node = await createNode({ log: false, handlers: { user, owner } })
+  await expect(createNode({ store: 'memory', handlers: { user } })).rejects.toThrow('Unknown limit "partner"')
+  const node = await createNode({ store: 'memory', log: false, handlers: { user, owner } })
   onTestFinished(() => node.close())
   await (await node.schedule({ name: 'user' })).result()
   expect((await node.status()).limits).toMatchObject([{ name: 'partner', handlers: ['owner', 'user'] }])

@@ -65,7 +65,7 @@ describe('the slots of a data directory', () => {
   test('require listen and a dataDir that no single node has used', async () => {
     const mesh = { listen: '127.0.0.1:0', mesh: { secret: 'what only these processes know' } }
     await expect(createNode({ dataDir: directory, slots: 2 })).rejects.toMatchObject({ field: 'listen' })
-    await expect(createNode({ ...mesh, slots: 2 })).rejects.toMatchObject({ field: 'slots' })
+    await expect(createNode({ ...mesh, store: 'memory', slots: 2 })).rejects.toMatchObject({ field: 'slots' })
     const own = join(directory, 'own')
     await mkdir(own)
     await writeFile(join(own, 'FORMAT'), '{"format":1,"product":"carillon"}\n')

@@ -4,6 +4,8 @@ import { join } from 'node:path'
 import { fits, freeAddress, group, load, runGroups, same, unpackBaseline } from '../shared/kit.mjs'
 
 const versions = { released: await load(join(unpackBaseline(), 'dist/index.js')), current: await load() }
+/** The released version uses memory by default, and rejects `store: 'memory'`. */
+const inMemory = { released: {}, current: { store: 'memory' } }
 const mesh = { secret: 'the secret of the join check' }
 
 for (const [founder, joiner] of [
@@ -12,12 +14,17 @@ for (const [founder, joiner] of [
 ])
   group(`a ${joiner} node and a ${joiner} client join a ${founder} mesh`, async () => {
     const listen = await freeAddress()
-    const first = await versions[founder].createNode({ mesh, listen, log: false })
+    const first = await versions[founder].createNode({ ...inMemory[founder], mesh, listen, log: false })
     const task = await first.schedule({ name: 'echo', payload: 7 })
     const options = { mesh, join: [listen], log: false }
     const client = await versions[joiner].createClient(options)
     const handlers = { echo: run => run.payload }
-    const second = await versions[joiner].createNode({ ...options, listen: await freeAddress(), handlers })
+    const second = await versions[joiner].createNode({
+      ...inMemory[joiner],
+      ...options,
+      listen: await freeAddress(),
+      handlers,
+    })
     fits(await client.result(task.id), { result: 7 }, 'the run')
     same((await first.status()).mesh.stores.length, 2, 'the number of members')
     for (const each of [client, second, first]) await each.close()

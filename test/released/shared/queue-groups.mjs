@@ -71,7 +71,11 @@ export function groupsBeforeDeploy({ nodes, node, kind, source, isSoon, expected
     group("a new backup keeps a finished run's steps", async () => {
       const { createNode } = await load()
       const file = join(scratch, 'new.carillon')
-      const other = await createNode({ http: { listen: '127.0.0.1:0', token: TOKEN }, log: false })
+      const other = await createNode({
+        store: 'memory',
+        http: { listen: '127.0.0.1:0', token: TOKEN },
+        log: false,
+      })
       await carillon(['backup', file], node.http.url)
       await carillon(['restore', file, '--yes'], other.http.url)
       const runs = await other.runs(EVERY_HOST.id).finally(() => other.close())

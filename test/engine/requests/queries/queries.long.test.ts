@@ -67,7 +67,7 @@ test('a listing of running tasks does not show a skipped occurrence as the next 
     started.resolve()
     return finish.promise
   }
-  await using node = await createNode({ handlers: { work } })
+  await using node = await createNode({ store: 'memory', handlers: { work } })
   await node.schedule({ id: 'yearly', name: 'work', cron: '0 0 1 1 *', tz: 'UTC', start: '2090-06-01' })
   await node.trigger('yearly')
   await started.promise

@@ -21,8 +21,8 @@ for (const path of Object.keys(require('carillon/package.json').exports)) {
 
 const payload = { '~standard': { version: 1, vendor: 'test', validate: text => ({ value: Number(text) }) } }
 const double = cjs.defineHandler({ payload }, run => run.step('double', () => run.payload * 2))
-const node = await sharedNode({ handlers: { double } })()
-assert.equal(await require('carillon/shared').sharedNode()(), node)
+const node = await sharedNode({ store: 'memory', handlers: { double } })()
+assert.equal(await require('carillon/shared').sharedNode({ store: 'memory' })(), node)
 assert.equal(await (await node.schedule({ name: 'double', payload: '21' })).result(), 42)
 await assert.rejects(node.schedule({ name: 'double', after: 'soon' }), error =>
   cjs.isCarillonError(error, 'INVALID'),

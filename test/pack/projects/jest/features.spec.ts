@@ -3,10 +3,10 @@ import { createNode } from 'carillon'
 
 const { useFeatures } = require('./features.cjs')
 
-test('features that load on demand work in the sandbox', () => useFeatures({}))
+test('features that load on demand work in the sandbox', () => useFeatures({ store: 'memory' }))
 
 test('values cross the boundary of the sandbox in both directions', async () => {
-  const node = await createNode({ handlers: { echo: run => run.payload } })
+  const node = await createNode({ store: 'memory', handlers: { echo: run => run.payload } })
   try {
     // structuredClone() creates its result outside the sandbox.
     const options = { name: 'echo', at: new Date(), payload: { ids: [1] }, meta: { user: 'ada' } } as const

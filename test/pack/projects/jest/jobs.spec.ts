@@ -28,7 +28,11 @@ test('a real node runs functions and handler files', async () => {
 })
 
 test('an error from Node.js keeps its code, although it belongs to another realm', async () => {
-  const node = await createNode({ log: false, handlers: { read: () => readFile('missing', 'utf8') } })
+  const node = await createNode({
+    store: 'memory',
+    log: false,
+    handlers: { read: () => readFile('missing', 'utf8') },
+  })
   try {
     const task = await node.schedule({ name: 'read', guarantee: 'at-most-once' })
     await expect(task.result()).rejects.toThrow()

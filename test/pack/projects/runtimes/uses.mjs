@@ -18,7 +18,11 @@ const resultOf = async (node, task) => (await node.schedule({ retry: false, ...t
 const echo = async node => assert.equal(await resultOf(node, { name: 'echo', payload: LONG }), LONG)
 
 async function withNode(options, use) {
-  const node = await createNode({ handlers, ...options })
+  const node = await createNode({
+    ...(options.dataDir === undefined && { store: 'memory' }),
+    handlers,
+    ...options,
+  })
   try {
     await use(node)
   } finally {

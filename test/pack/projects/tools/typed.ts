@@ -9,7 +9,10 @@ export { sharedNode } from 'carillon/shared'
 export { createTestMesh } from 'carillon/testing'
 
 async function main(): Promise<void> {
-  const node = await createNode({ handlers: { double: (run: Run<number>) => run.payload * 2 } })
+  const node = await createNode({
+    store: 'memory',
+    handlers: { double: (run: Run<number>) => run.payload * 2 },
+  })
   const task = await node.schedule({ name: 'double', payload: 21 })
   // @ts-expect-error The result is a number. This line would compile if the types resolved to `any`.
   const result: string = await task.result()

@@ -6,7 +6,7 @@ const { createTestMesh } = await import('carillon/testing')
 const handlers = { double: run => run.payload * 2 }
 
 test('a real node runs a task', async () => {
-  const node = await createNode({ handlers, log: false })
+  const node = await createNode({ store: 'memory', handlers, log: false })
   const task = await node.schedule({ name: 'double', payload: 21 })
   expect(await task.result()).toBe(42)
   await node.close()

@@ -44,9 +44,15 @@ async function started(store: string, options: CreateNodeOptions = {}) {
   return node
 }
 
-test.for([{}, { store: 'redis://127.0.0.1:1' }])('sql is rejected with %o', async options => {
-  await expect(createNode({ ...options, sql: true })).rejects.toMatchObject({ code: 'INVALID', field: 'sql' })
-})
+test.for([{}, { store: 'memory' }, { store: 'redis://127.0.0.1:1' }])(
+  'sql is rejected with %o',
+  async options => {
+    await expect(createNode({ ...options, sql: true })).rejects.toMatchObject({
+      code: 'INVALID',
+      field: 'sql',
+    })
+  },
+)
 
 describe.runIf(hasPostgres && hasPgBouncer)('SQL views', { timeout: 240_000 }, () => {
   let server: PostgresServer

@@ -4,7 +4,7 @@ import { sharedNode } from 'carillon/shared'
 const { defineHandler } = require('carillon')
 
 const getNode = sharedNode({
-  dataDir: process.env.DATA_DIR,
+  ...(process.env.DATA_DIR ? { dataDir: process.env.DATA_DIR } : { store: 'memory' }),
   handlers: { double: defineHandler({}, run => run.payload * 2) },
 })
 
