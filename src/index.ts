@@ -56,6 +56,7 @@ export type {
   ChildrenOptions,
   DeployOptions,
   KeptResult,
+  NotJson,
   SleepOptions,
   StepContext,
   StepOptions,

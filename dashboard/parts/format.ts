@@ -143,12 +143,14 @@ export function shortJson(value: unknown, lengthMax = 200): string {
 export function resultText({
   error,
   result,
+  resultError = '',
 }: {
   readonly error?: { readonly message: string } | undefined
   readonly result?: unknown
+  readonly resultError?: string
 }): string {
   if (error !== undefined) return error.message
   const report = hostReportOf({ result })
   if (report !== undefined) return hostSummary(report)
-  return result == null ? '' : shortJson(result, 120)
+  return result == null ? resultError : shortJson(result, 120)
 }

@@ -111,6 +111,12 @@ export function RunDetails({
         {report === undefined && result !== undefined && result !== null && (
           <TitledJson title="Result" value={result} />
         )}
+        {run.resultError !== undefined && (
+          <>
+            <h3>Result</h3>
+            <p>{run.resultError}</p>
+          </>
+        )}
         {report === undefined && error !== undefined && state !== 'skipped' && state !== 'missed' && (
           <>
             <h3>Error</h3>

@@ -90,6 +90,8 @@ class Client:
         while (run := self._call("GET", f"/v1/tasks/{quote(id, safe='')}/result", deadline=deadline)["run"]) is None:
             if time.monotonic() >= deadline:
                 raise TimeoutError(f'"{id}" did not finish within {timeout} s. The task was not cancelled.')
+        if "resultError" in run:
+            raise CarillonError("NO_RESULT", f"Cannot read the result of run {run['id']}. {run['resultError']}")
         if run["state"] == "completed":
             return run.get("result")
         error = run.get("error")

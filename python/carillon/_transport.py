@@ -15,7 +15,19 @@ from ._errors import CarillonError, TransientError
 
 def to_json(value: object) -> str:
     """Raises TypeError or ValueError for a value that JSON cannot represent, including NaN."""
-    return json.dumps(value, allow_nan=False, separators=(",", ":"))
+    text = json.dumps(value, allow_nan=False, separators=(",", ":"))
+    # json.dumps() silently turns other keys into strings.
+    pending = [value]
+    while pending:
+        part = pending.pop()
+        if isinstance(part, dict):
+            for key in part:
+                if not isinstance(key, str):
+                    raise TypeError(f"The key {key!r} is not a string. Convert it with str().")
+            pending.extend(part.values())
+        elif isinstance(part, (list, tuple)):
+            pending.extend(part)
+    return text
 
 
 class Transport:

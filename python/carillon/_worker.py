@@ -299,6 +299,10 @@ class Worker:
         elif "result" in (batch[0].outcome or {}):
             batch[0].outcome = _invalid_result_outcome(response.message)
             self._send_outcomes(batch)
+        elif cause := (batch[0].outcome or {}).get("resultError"):
+            # A node of version 0.6.1 does not know the field.
+            batch[0].outcome = {"error": {"message": f"The result cannot be stored: {cause}", "retryable": False}}
+            self._send_outcomes(batch)
         else:
             raise response
 
@@ -324,8 +328,8 @@ def _result_outcome(result: object) -> dict[str, Any]:
 
 
 def _invalid_result_outcome(cause: str) -> dict[str, Any]:
-    message = f"The handler completed, but its result cannot be stored as JSON: {cause}"
-    return {"error": {"name": "CarillonError", "message": message, "retryable": False}}
+    """The handler has done its work, so the run completes. Only reading its result fails."""
+    return {"resultError": cause[:1000] or "unknown cause"}
 
 
 def _error_outcome(error: BaseException) -> dict[str, Any]:

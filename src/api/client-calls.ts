@@ -1,11 +1,9 @@
 /** The methods of nodes and clients that need no local state. Each validates its arguments and sends requests to the engine. */
 
-import { CarillonError } from '../errors.ts'
 import { isQueueFilter } from '../model/task/bulk.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../model/task/controls/freeze.ts'
 import { type QueueList, toQueueList } from '../model/task/controls/queues.ts'
 import { idsOfKey } from '../model/task/ids/derived-ids.ts'
-import { PAYLOAD_BYTES_MAX } from '../model/task/json-value.ts'
 import type { RunForecast } from '../model/task/monitoring/run-forecast.ts'
 import { checkContentFilter } from '../model/task/options/content-filter.ts'
 import { checkStepName, serializeMessage } from '../model/task/options/invalid-input.ts'
@@ -25,6 +23,7 @@ import {
   invalid,
 } from '../model/task/options/schema.ts'
 import { checkId } from '../model/task/options/validate.ts'
+import { checkHasResult } from '../model/task/run-result.ts'
 import { parseDuration } from '../model/task/schedule/duration.ts'
 import { readInstant, readPastInstant } from '../model/task/schedule/instant.ts'
 import { checkZone } from '../model/task/schedule/zone.ts'
@@ -125,7 +124,7 @@ export class ClientCalls {
   }
 
   async result(id: string, options?: CallOptions): Promise<RunView> {
-    return (await this.#sender.query('result', { id }, options)).run
+    return checkHasResult((await this.#sender.query('result', { id }, options)).run)
   }
 
   async *tasks(filter: TasksFilter = {}): AsyncGenerator<TaskView> {
@@ -256,7 +255,7 @@ export class ClientCalls {
   }
 
   async send(id: string, name: string, value?: unknown, options?: ChangeOptions): Promise<string> {
-    const message = { name: checkStepName(name, 'name'), value: serializeValue(value) }
+    const message = { name: checkStepName(name, 'name'), value: serializeMessage(value) }
     return (await this.#sender.change('send', { id, ...message }, options)).run
   }
 
@@ -356,15 +355,6 @@ export class ClientCalls {
   async restoreHistory(copy: CopiedRuns, options?: CallOptions): Promise<void> {
     await this.#sender.query('restore-history', { copy }, options)
   }
-}
-
-/** Serializes a message or payload as JSON. Throws INVALID if it is too large. */
-export function serializeValue(value: unknown): string {
-  const text = serializeMessage(value)
-  const bytes = Buffer.byteLength(text)
-  if (bytes <= PAYLOAD_BYTES_MAX) return text
-  const why = `value is ${bytes} bytes as JSON, which exceeds the limit of ${PAYLOAD_BYTES_MAX}. Store large data elsewhere and send a reference to it.`
-  throw new CarillonError('INVALID', why, { field: 'value' })
 }
 
 function checkedSearch<Filter extends TaskSearchFilter | RunsFilter>(filter: Filter): Filter {

@@ -3,15 +3,15 @@
 import { CarillonError, isCarillonError } from '../errors.ts'
 import { applyMergePatch } from '../lib/json.ts'
 import { parseRunId } from '../model/task/ids/ids.ts'
+import { PAYLOAD_BYTES_MAX, serializeJson } from '../model/task/json-value.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { checkId } from '../model/task/options/validate.ts'
 import type { Precondition } from '../model/wire/bulk.ts'
 import type { CallRequest, CallResponses } from '../model/wire/calls.ts'
 import { checkedCallOptions } from './calls/call-options.ts'
 import type { CallSender } from './calls/call-sender.ts'
-import { serializeValue } from './client-calls.ts'
 import type { CallOptions, RetryChange, RetryPlan, RetryRunOptions } from './contracts/common-calls.ts'
-import { changesPayload } from './contracts/retry.ts'
+import { changesPayload, toJsonChange } from './contracts/retry.ts'
 import type { HandlerRegistry } from './handlers/handler-registry.ts'
 import type { ChangeOptions } from './types.ts'
 
@@ -81,6 +81,7 @@ export function checkRetryOptions({
     throw new CarillonError('INVALID', 'payload and merge cannot be combined. Pass only one of them.', {
       field: 'merge',
     })
+  toJsonChange({ payload, merge })
   if (from !== undefined && (typeof from !== 'string' || from === ''))
     throw invalid('from', from, 'the name of a step')
   for (const [field, flag] of Object.entries({ ignoreStepChanges, dryRun }))
@@ -101,9 +102,10 @@ function stepFieldsOf({ from, ignoreStepChanges: asItIs }: RetryChange): StepFie
 async function correctedPayload(
   { sender, handlers }: RetryParts,
   id: string,
-  { payload, merge }: RetryChange,
+  change: RetryChange,
   call: CallOptions,
 ): Promise<string> {
+  const { payload, merge } = toJsonChange(change)
   const taskId = parseRunId(checkId(id))?.taskId ?? id
   const { task, runPayload } = await sender.query('task', { id: taskId, wantsRunPayload: true }, call)
   if (task === null)
@@ -112,7 +114,8 @@ async function correctedPayload(
       `Cannot retry task "${id}", because it does not exist or has already finished.`,
     )
   const current: unknown = typeof runPayload === 'string' ? JSON.parse(runPayload) : task.payload
-  const json = serializeValue(merge === undefined ? payload : applyMergePatch(current, merge)) as string
+  const corrected = merge === undefined ? payload : applyMergePatch(current, merge)
+  const json = serializeJson(corrected, 'payload', PAYLOAD_BYTES_MAX)
   handlers.checkPayload({ name: task.name, payload: json }, '')
   return json
 }

@@ -149,7 +149,7 @@ export interface Task<Result = unknown, Deferred extends 'deferred' = never> {
    * @throws `RUN_FAILED` if the run failed permanently. The error's `cause` is the handler's error.
    * @throws `RUN_CANCELLED` if the run was cancelled, or `RUN_MISSED` if it was missed or skipped.
    * @throws `RUN_LOST` if an at-most-once run started and its outcome is unknown.
-   * @throws `NO_RESULT` if the result is no longer in the run history.
+   * @throws `NO_RESULT` if the run completed, but its result has expired or could not be stored as JSON.
    * @example
    * ```ts
    * const task = await node.schedule({ name: 'report' })

@@ -73,7 +73,7 @@ async function printOutcome(context: CommandContext, run: RunView): Promise<void
 function outputOf(run: RunView): string {
   if (run.error !== undefined)
     return [run.error.message, ...errorOutputLines(run.error)].map(printable).join('\n')
-  if (run.result === undefined) return ''
+  if (run.result === undefined) return printable(run.resultError ?? '')
   const { stdout } = (run.result ?? {}) as { stdout?: unknown }
   if (typeof stdout === 'string') return stdout.trimEnd().split('\n').map(printable).join('\n')
   return shortJson(run.result, RESULT_LENGTH_MAX)
@@ -109,6 +109,7 @@ export function outcomeText(run: RunView, lengthMax = 200): string {
   const report = hostReportOf(run)
   if (report !== undefined) return printable(hostSummary(report).slice(0, lengthMax))
   if (run.result !== undefined) return resultText(run.result, lengthMax)
+  if (run.resultError !== undefined) return printable(run.resultError.slice(0, lengthMax))
   return run.progress === undefined ? '' : `progress ${shortJson(run.progress, lengthMax)}`
 }
 

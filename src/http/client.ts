@@ -35,7 +35,7 @@ import type {
 } from '../api/contracts/common-calls.ts'
 import { WAIT_MS_MAX } from '../api/contracts/constants.ts'
 import { checkedFreeze, waitUntilFrozen } from '../api/contracts/freeze.ts'
-import { changesPayload } from '../api/contracts/retry.ts'
+import { changesPayload, toJsonChange } from '../api/contracts/retry.ts'
 import { matchingRuns, matchingTasks } from '../api/contracts/search.ts'
 import { CarillonError, isCarillonError, TRANSIENT_REMOTE_CODES } from '../errors.ts'
 import { inParallel } from '../lib/in-parallel.ts'
@@ -316,7 +316,7 @@ export class HttpClient implements CommonCalls {
     },
     start: async (action, filter, { signal, requestId, ...options } = {}) => {
       checkFilterValues(filter)
-      const body = JSON.stringify({ action, filter, ...options })
+      const body = JSON.stringify({ action, filter, ...options, ...toJsonChange(options) })
       return this.#call('POST /v1/bulk', { body, signal, requestId })
     },
     get: (id, call) => this.#call('GET /v1/bulk/{id}', { ...call, id }),
@@ -642,7 +642,7 @@ function invalidEventError(why: string, cause?: unknown): CarillonError {
 }
 
 /** Returns the body of a retry request, or no body if the retry changes nothing. */
-function retryBody({ payload, merge, from, ignoreStepChanges }: RetryChange): { readonly body?: string } {
-  const body = JSON.stringify({ payload, merge, from, ignoreStepChanges })
+function retryBody({ from, ignoreStepChanges, ...change }: RetryChange): { readonly body?: string } {
+  const body = JSON.stringify({ ...toJsonChange(change), from, ignoreStepChanges })
   return body === '{}' ? {} : { body }
 }

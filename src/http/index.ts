@@ -7,10 +7,11 @@ import type { CommonCalls, ScheduledBody } from '../api/contracts/common-calls.t
 import { runOutcomeError } from '../api/handlers/run-errors.ts'
 import type { CallOptions, ChangeOptions, Client, NoHandlers, Task } from '../api/types.ts'
 import { CarillonError, TRANSIENT_REMOTE_CODES } from '../errors.ts'
-import { jsonText } from '../model/task/json-value.ts'
+import { serializeJson } from '../model/task/json-value.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
 import type { CommandOptions, TaskOptions } from '../model/task/options/options.ts'
 import type { RunHistory, RunsFilter } from '../model/task/options/run-filter.ts'
+import { checkHasResult } from '../model/task/run-result.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import type { RunView } from '../model/task/views.ts'
 import { HttpClient } from './client.ts'
@@ -144,6 +145,15 @@ class HttpCalls extends HttpClient {
     return isList ? scheduled : (scheduled[0] as Task)
   }
 
+  override async broadcast(task: TaskOptions, call?: ChangeOptions): Promise<readonly ScheduledBody[]> {
+    checkPayload(task, '')
+    return super.broadcast(task, call)
+  }
+
+  override async result(id: string, call?: CallOptions): Promise<RunView> {
+    return checkHasResult(await super.result(id, call))
+  }
+
   /** Resends the whole list if any task had a transient error. The request ID deduplicates the tasks that succeeded. */
   async #scheduleWithRetries(
     tasks: readonly TaskOptions[],
@@ -180,19 +190,9 @@ class HttpCalls extends HttpClient {
   }
 }
 
-/** Rejects payloads that JSON.stringify would silently drop or change. */
+/** Throws INVALID. The node checks the size. */
 function checkPayload(task: TaskOptions, prefix: string): void {
-  const payload: unknown = task?.payload
-  const json = payload === undefined ? undefined : jsonText(payload)
-  if (json === undefined || 'text' in json) return
-  const field = `${prefix}payload${json.path}`
-  throw new CarillonError(
-    'INVALID',
-    `${field} cannot be stored, because it is ${json.found}. Expected a JSON value.`,
-    {
-      field,
-    },
-  )
+  if (task?.payload !== undefined) serializeJson(task.payload, `${prefix}payload`)
 }
 
 function resultOf(answer: ScheduledBody | ErrorBody): CarillonError | ScheduledBody['status'] {

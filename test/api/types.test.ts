@@ -4,6 +4,7 @@ import { describe, expect, expectTypeOf, test } from 'vitest'
 import type { createClient } from '../../src/api/create-client.ts'
 import type { createNode } from '../../src/api/create-node.ts'
 import type { Run } from '../../src/api/handlers/run.ts'
+import type { NotJson } from '../../src/api/steps/step-options.ts'
 import type {
   Client,
   ClientEvents,
@@ -227,6 +228,24 @@ describe('steps', () => {
       pair: [string, number]
     }>()
     expectTypeOf(work).returns.resolves.toExtend<{ json: Json }>()
+    expect(work).toBeTypeOf('function')
+  })
+
+  test('mark the parts of their result that JSON cannot represent', () => {
+    const work = async (run: Run) => ({
+      response: await run.step('a', () => fetch('')),
+      report: await run.step('b', () => ({ total: 1, failed: new Set<string>(), error: new Error() })),
+      nothings: await run.step('c', () => Promise.all([''].map(async () => {}))),
+      nothing: await run.step('d', async () => {}),
+      lookalike: await run.step('e', () => ({ name: '', message: '', stack: '', none: [] })),
+    })
+    expectTypeOf<Awaited<ReturnType<typeof work>>>().toEqualTypeOf<{
+      response: NotJson<Response>
+      report: { total: number; failed: NotJson<Set<string>>; error: NotJson<Error> }
+      nothings: null[]
+      nothing: ReturnType<() => void>
+      lookalike: { name: string; message: string; stack: string; none: never[] }
+    }>()
     expect(work).toBeTypeOf('function')
   })
 

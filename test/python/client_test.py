@@ -118,8 +118,8 @@ class ClientTest(unittest.TestCase):
         self.start(handler)
         self.fails("RUN_FAILED.*NonRetryableError: attempt 2", self.schedule(retry={"base": "1ms"}).result)
 
-    def test_fails_only_the_runs_with_invalid_results(self):
-        results = [2**60 + 1, float("nan"), {1}, "x" * 300_000, "x" * 9_000_000, "valid"]
+    def test_completes_runs_with_invalid_results_and_rejects_reading_them(self):
+        results = [2**60 + 1, float("nan"), {1}, {1: "a"}, "x" * 300_000, "x" * 9_000_000, "valid"]
         tasks = [self.schedule(i) for i in range(len(results))]
 
         def handler(run):
@@ -129,7 +129,7 @@ class ClientTest(unittest.TestCase):
         self.start(handler, prefetch=10)
         self.assertEqual(tasks.pop().result(), "valid")
         for task in tasks:
-            self.fails("RUN_FAILED.*its result", task.result)
+            self.fails("NO_RESULT.*its result", task.result)
 
     def test_pauses_after_a_rate_limit_without_using_an_attempt(self):
         starts = []

@@ -4,6 +4,7 @@ import { CarillonError, isCarillonError } from '../../errors.ts'
 import { omitUndefined } from '../../lib/omit-undefined.ts'
 import type { BulkAction, BulkFilter, BulkPreview, BulkView } from '../../model/task/bulk.ts'
 import { hashText } from '../../model/task/ids/derived-ids.ts'
+import { PAYLOAD_BYTES_MAX, serializeJson } from '../../model/task/json-value.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import { policyText } from '../../model/task/policy/policy.ts'
 import { RESERVED_HANDLERS } from '../../model/task/record-kind.ts'
@@ -12,7 +13,7 @@ import type { CallFields } from '../../model/wire/calls.ts'
 import { checkedCallOptions } from '../calls/call-options.ts'
 import type { EngineCalls } from '../calls/calls.ts'
 import { UNKNOWN_OUTCOME_CODES } from '../calls/request-ids.ts'
-import { type ClientCalls, serializeValue } from '../client-calls.ts'
+import type { ClientCalls } from '../client-calls.ts'
 import { type CountPage, pollUntilEnded, sumOfPages } from '../contracts/bulk.ts'
 import type { Bulk, BulkCountOptions, BulkOptions, CallOptions } from '../contracts/common-calls.ts'
 import type { Run } from '../handlers/handler-types.ts'
@@ -177,7 +178,7 @@ export class BulkCalls implements Bulk {
       madeAt,
       schedule: { kind: 'at', at: Math.min(madeAt, plan.cutoff.at) },
       policyText: policyText({ retry: RETRY_POLICY }),
-      payload: serializeValue(plan),
+      payload: serializeJson(plan, 'options', PAYLOAD_BYTES_MAX),
     } as const
     const [answer] = (await engineCalls.schedule([task], signal)).answers ?? []
     if (answer instanceof Error) throw answer

@@ -46,7 +46,7 @@ export interface CommonCalls {
    * Waits for a task or run to finish, and returns the run with its `state` and its `result` or `error`. For a
    * recurring task, waits for the next run. A failed run does not make this call reject.
    *
-   * Rejects with `NOT_FOUND` for an unknown id, or with `NO_RESULT` if the result is no longer retained.
+   * Rejects with `NOT_FOUND` for an unknown id, or with `NO_RESULT` if the result has expired or could not be stored.
    * @example
    * const { state, result } = await node.result('welcome-42')
    */

@@ -88,6 +88,9 @@ export const END_BODY = Type.Object(
         {
           lease: LEASE_ID_SCHEMA,
           result: Type.Optional(Type.Unknown()),
+          resultError: Type.Optional(
+            Type.String('why the result cannot be sent as JSON. The run completes without a result'),
+          ),
           error: Type.Optional(
             Type.Union([
               Type.String('an error message'),

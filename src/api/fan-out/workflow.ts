@@ -133,10 +133,8 @@ export class FanOutWorkflow {
   }
 
   async #resultOf({ host, task, absentSince }: Child, outcome: Outcome): Promise<HostResult> {
-    if (outcome.status === 'fulfilled') {
-      const isSmall = (JSON.stringify(outcome.value)?.length ?? 0) <= RESULT_LENGTH_MAX
-      return { host, state: 'completed', task, result: isSmall ? outcome.value : undefined }
-    }
+    if (outcome.status === 'fulfilled')
+      return { host, state: 'completed', task, result: reportedResultOf(outcome) }
     const { code, message } = outcome.reason as Error & { readonly code?: string }
     const failure = (error: string): HostResult => ({
       host,
@@ -160,6 +158,16 @@ export class FanOutWorkflow {
       if (isCarillonError(error, 'NOT_FOUND')) return true
       throw error
     }
+  }
+}
+
+/** The report omits a result that is large, or that could not be stored. */
+function reportedResultOf(outcome: PromiseFulfilledResult<unknown>): unknown {
+  try {
+    return (JSON.stringify(outcome.value)?.length ?? 0) <= RESULT_LENGTH_MAX ? outcome.value : undefined
+  } catch (error) {
+    if (isCarillonError(error, 'NO_RESULT')) return undefined
+    throw error
   }
 }
 

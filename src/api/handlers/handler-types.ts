@@ -162,8 +162,9 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
    * Executes `fn` as a durable step and stores its result. After a crash, a retry or a wait, the handler is
    * called again from the start, and completed steps return their stored results without executing.
    *
-   * The result is stored as JSON (up to 4 MiB), so a `Date` is returned as a string. A step that is
-   * interrupted by a crash executes again. A step cannot call `step()`, `waitFor()` or `all()`.
+   * The result is stored as JSON (up to 4 MiB), so a `Date` is returned as a string. A result that JSON cannot
+   * represent, such as a `Map` or a `Response`, fails the run permanently. A step that is interrupted by a crash
+   * executes again. A step cannot call `step()`, `waitFor()` or `all()`.
    * @param name - Identifies the step within the run. Repeated names are numbered, as in `charge#2`. Use
    * distinct names in parallel branches.
    * @param fn - The work to do. Without the `retry` option, the step rejects as soon as `fn` throws.
@@ -182,8 +183,9 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
    * Executes `fn` as a durable step and stores its result. After a crash, a retry or a wait, the handler is
    * called again from the start, and completed steps return their stored results without executing.
    *
-   * The result is stored as JSON (up to 4 MiB), so a `Date` is returned as a string. A step that is
-   * interrupted by a crash executes again. A step cannot call `step()`, `waitFor()` or `all()`.
+   * The result is stored as JSON (up to 4 MiB), so a `Date` is returned as a string. A result that JSON cannot
+   * represent, such as a `Map` or a `Response`, fails the run permanently. A step that is interrupted by a crash
+   * executes again. A step cannot call `step()`, `waitFor()` or `all()`.
    * @param name - Identifies the step within the run. Repeated names are numbered, as in `charge#2`. Use
    * distinct names in parallel branches.
    * @param fn - The work to do. Without the `retry` option, the step rejects as soon as `fn` throws.

@@ -4,7 +4,8 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { invokeHandler } from '../../adapters/system/call-stack.ts'
 import { trackRun } from '../../adapters/watchdog/current-run.ts'
 import { CarillonError } from '../../errors.ts'
-import { findLossyPart } from '../../model/task/json-value.ts'
+import { serializeReturned } from '../../model/task/json-value.ts'
+import { resultErrorText } from '../../model/task/run-result.ts'
 import { stepDisplayName } from '../../model/task/steps/keys.ts'
 import type { RetryHint } from '../../model/wire/retry-hint.ts'
 import {
@@ -67,25 +68,7 @@ export function completeAttempt(
   isAsync: boolean,
 ): void {
   if (run.hasSteps && !run.steps.hasEnded) return completeWorkflow(run, host, result)
-  let body: string | undefined
-  try {
-    body = result === undefined ? undefined : serializeResult(result)
-  } catch (error) {
-    return host.ended(run, 'fatal', errorText(serializeThrown(error)), isAsync)
-  }
-  if (body !== undefined && typeof result === 'object') warnOfLostData(run, result, body)
-  host.ended(run, 'completed', body, isAsync)
-}
-
-/** Logs a warning if JSON serialization dropped part of the result. The run still completes, since its work is done. */
-function warnOfLostData(run: HandlerRun, result: unknown, text: string): void {
-  const lost = findLossyPart(result, text)
-  if (lost !== undefined)
-    run.log(
-      'carillon: Results are stored as JSON, which cannot represent result%s (%s).',
-      lost.path,
-      lost.found,
-    )
+  host.ended(run, 'completed', serializeResult(result), isAsync)
 }
 
 /**
@@ -131,6 +114,8 @@ export function decideRetry(run: HandlerRun, error: unknown): RetryHint | false 
     run.failure = { error, retry }
     return retry
   }
+  // A retry would repeat the step. The handler may have replaced the step's non-retryable error with its own.
+  if (run.hasSteps && run.steps.hasUnstorableResult) return decide(false)
   const pauseMs = run.pauseMsAfter(error)
   if (pauseMs !== undefined) return decide({ pauseMs })
   const { backoff } = run.handler
@@ -191,35 +176,14 @@ function promiseOf(result: unknown): Promise<unknown> | undefined {
   return isThenable ? Promise.resolve(result) : undefined
 }
 
-/** Serializes a result as JSON. Throws INVALID if the result is too large or not serializable. */
+/** Returns the JSON of a result, or the reason why the result cannot be stored (run-result.ts). */
 export function serializeResult(result: unknown): string | undefined {
-  let text: string | undefined
+  if (result === undefined) return undefined
   try {
-    text = JSON.stringify(result)
-  } catch (cause) {
-    const why = cause instanceof Error ? cause.message : String(cause)
-    throw new CarillonError(
-      'INVALID',
-      `The handler completed, but its result cannot be stored as JSON: ${why}`,
-      { cause, field: 'result' },
-    )
+    return serializeReturned(result, RESULT_BYTES_MAX)
+  } catch (error) {
+    return resultErrorText((error as CarillonError).message)
   }
-  if (text === undefined) {
-    throw new CarillonError(
-      'INVALID',
-      `The handler completed, but its result is a ${typeof result}, which cannot be stored. Return a JSON value.`,
-      { field: 'result' },
-    )
-  }
-  const bytes = text.length > RESULT_BYTES_MAX / 3 ? Buffer.byteLength(text) : text.length
-  if (bytes > RESULT_BYTES_MAX) {
-    throw new CarillonError(
-      'INVALID',
-      `The handler completed, but its result is ${bytes} bytes as JSON, which exceeds the limit of ${RESULT_BYTES_MAX}. Store large data elsewhere and return a reference to it.`,
-      { field: 'result' },
-    )
-  }
-  return text
 }
 
 const CAPTURED_CONSOLE_METHODS = ['log', 'info', 'warn', 'error', 'debug'] as const

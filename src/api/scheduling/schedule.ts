@@ -17,6 +17,7 @@ import { defineTask, type TaskDefaults } from '../../model/task/options/validate
 import type { MetaOptions } from '../../model/task/policy/meta.ts'
 import { type Origin, queueNameOf } from '../../model/task/policy/policy-text.ts'
 import { BROADCAST_ID_PREFIX } from '../../model/task/record-kind.ts'
+import { checkHasResult } from '../../model/task/run-result.ts'
 import { hasScheduleEnded, recurrenceOf } from '../../model/task/schedule/recurrence.ts'
 import { hasPendingRuns, type StatusView, type TaskView } from '../../model/task/views.ts'
 import type { CallResponses } from '../../model/wire/calls.ts'
@@ -528,7 +529,7 @@ class ScheduledTask implements Task {
   async result(options?: CallOptions): Promise<unknown> {
     const { signal } = checkedCallOptions(options, ['signal'])
     const { run } = await this.#engineCalls.call({ method: 'result', id: this.id }, signal)
-    if (run.state === 'completed') return run.result
+    if (run.state === 'completed') return checkHasResult(run).result
     throw runOutcomeError(run)
   }
 }

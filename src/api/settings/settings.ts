@@ -17,7 +17,7 @@ import { isCarillonError } from '../../errors.ts'
 import { microtask } from '../../lib/time/microtask.ts'
 import { sleep } from '../../lib/time/try-again.ts'
 import { hashText } from '../../model/task/ids/derived-ids.ts'
-import { jsonText } from '../../model/task/json-value.ts'
+import { serializeJson } from '../../model/task/json-value.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import {
   entriesOf,
@@ -75,9 +75,7 @@ export class SharedSettings {
   ): Promise<string | null> {
     const { engineCalls, runWhenReady } = this.#parts
     if (!isEntryName(entry)) throw invalid('entry', entry, 'a name of 1 to 200 characters')
-    const json = jsonText(value)
-    if (!('text' in json)) throw invalid(`value${json.path}`, json.found, 'a JSON value')
-    const change = { entry, value: JSON.parse(json.text) as unknown, version }
+    const change = { entry, value: JSON.parse(serializeJson(value, 'value')) as unknown, version }
     const answer = await runWhenReady(
       () => engineCalls.change('change-setting', settingId(name), signal, { change }),
       signal,

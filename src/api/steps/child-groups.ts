@@ -37,7 +37,7 @@ import { FOLLOW_UPS_MAX } from '../../model/wire/worker-protocol.ts'
 import { checkedCallOptions } from '../calls/call-options.ts'
 import { startsChildren } from './handler-source.ts'
 import { type ChildrenOptions, checkStepName, parseDeployHints, type StepsHost } from './step-options.ts'
-import { decodeStepError } from './step-values.ts'
+import { decodeStepError, setChildResult } from './step-values.ts'
 
 /** Refers to a child task by its group key and its 1-based number in the group. */
 interface ChildRef {
@@ -292,12 +292,13 @@ export class ChildGroups {
     if (until === 'settled') {
       return ends.map(end =>
         end?.state === 'done'
-          ? { status: 'fulfilled', value: parseEntryBody(end.body) }
+          ? setChildResult({ status: 'fulfilled' }, 'value', end.body)
           : { status: 'rejected', reason: decodeStepError(end?.body ?? NO_BODY) },
       )
     }
     const failed = ends.filter(end => end?.state === 'failed')
-    if (failed[0] === undefined) return ends.map(end => parseEntryBody(end?.body ?? NO_BODY))
+    if (failed[0] === undefined)
+      return ends.reduce<unknown[]>((all, end, i) => setChildResult(all, i, end?.body ?? NO_BODY), [])
     const cause = decodeStepError(failed[0].body)
     const text = `${failed.length} of ${children.length} child tasks failed. First error: ${cause.message}`
     throw new CarillonError('RUN_FAILED', text, { cause })

@@ -3,6 +3,7 @@
 import { inspect } from 'node:util'
 import { CarillonError } from '../../errors.ts'
 import { hash64Hex } from '../../lib/hash.ts'
+import { serializeJson } from '../../model/task/json-value.ts'
 
 /** One page of a `run.each()` loop. */
 export interface EachPage<Item, Cursor = unknown> {
@@ -60,12 +61,14 @@ export class LoopPage<Item> {
     this.start = String(this.#hashAt(0))
     this.end = `${this.items.length} ${this.#hashAt(this.items.length - 1)}`
     if (page.cursor === undefined || page.cursor === null) return
-    this.cursor = toJson(page.cursor) ?? 'null'
-    if (this.cursor === 'null' || Buffer.byteLength(this.cursor) > CURSOR_BYTES_MAX)
-      throw loopError(
-        loop,
-        `cannot store the cursor. Return a JSON value of at most ${CURSOR_BYTES_MAX} bytes.`,
-      )
+    try {
+      this.cursor = serializeJson(page.cursor, 'cursor', CURSOR_BYTES_MAX)
+    } catch (error) {
+      throw loopError(loop, `cannot store the cursor: ${(error as CarillonError).message}`)
+    }
+    // The JSON form of an invalid date in some libraries is null.
+    if (this.cursor === 'null')
+      throw loopError(loop, 'cannot store the cursor, because its toJSON() returns null.')
   }
 
   /** Identifies an item for its side effects. Equal items are numbered. `number` is the number of this page. */

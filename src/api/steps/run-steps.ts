@@ -6,6 +6,7 @@
 
 import { AsyncResource } from 'node:async_hooks'
 import { CarillonError } from '../../errors.ts'
+import { PAYLOAD_BYTES_MAX, serializeJson } from '../../model/task/json-value.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import type { Instant } from '../../model/task/schedule/instant.ts'
@@ -29,7 +30,6 @@ import {
 import { Steps } from '../../model/task/steps/steps.ts'
 import { timedOutKeyOf } from '../../model/task/steps/timed-out.ts'
 import { decodeStepUpdate } from '../../model/wire/steps.ts'
-import { RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
 import { checkedCallOptions } from '../calls/call-options.ts'
 import { WorkflowAttempt } from './attempt.ts'
 import { CallOrder, type TrackedCall } from './call-order.ts'
@@ -560,10 +560,12 @@ export class RunSteps {
     return this.#attempt.isAborted || this.#log.steps.isCompensating
   }
 
+  get hasUnstorableResult(): boolean {
+    return this.#log.hasUnstorableResult
+  }
+
   restart(payload: unknown): Promise<never> {
-    const text = payload === undefined ? 'null' : (JSON.stringify(payload) as string | undefined)
-    if (text === undefined || Buffer.byteLength(text) > RESULT_BYTES_MAX)
-      throw invalid('payload', payload, `a JSON value of at most ${RESULT_BYTES_MAX} bytes`)
+    const text = serializeJson(payload ?? null, 'payload', PAYLOAD_BYTES_MAX)
     if (this.hasEnded) return NEVER_SETTLES
     if (this.#cleanUp !== undefined) return this.#cleanUp.cancellation('')
     this.#loops?.flushExits()

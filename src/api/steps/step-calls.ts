@@ -137,7 +137,7 @@ export class StepCalls {
       const body = encodeStepResult(value)
       log.checkCapacity(0, body.length)
       log.settleNew(createStepEntry(key, 1, host.now() - startedAt, false), 'done', body)
-      // Return the JSON form that a replay would return, in which a Date is a string and NaN is null.
+      // Return the JSON form that a replay would return, in which a Date is a string.
       const given = isPlain(value) ? value : (parseEntryBody(body) as T)
       return attempt.commit(step.followUps).then(() => {
         this.#onDelivered()

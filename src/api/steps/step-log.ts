@@ -22,7 +22,7 @@ import type { Steps } from '../../model/task/steps/steps.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { encodeSteps } from '../../model/wire/steps.ts'
 import type { StepsHost } from './step-options.ts'
-import { decodeStepError, encodeStepError } from './step-values.ts'
+import { decodeStepError, encodeStepError, isUnstorableResultError } from './step-values.ts'
 
 const NEVER = Number.POSITIVE_INFINITY
 const RESOLVED_PROMISE = Promise.resolve()
@@ -187,6 +187,11 @@ export class StepLog {
     this.#errorSources ??= new Map()
     this.#errorSources.set(error, [entry, this.#callsAfterError?.length ?? 0])
     return error
+  }
+
+  /** True if a step of this invocation has failed because its result cannot be stored. */
+  get hasUnstorableResult(): boolean {
+    return [...(this.#errorSources?.keys() ?? [])].some(isUnstorableResultError)
   }
 
   /** Records a call that follows an error, because the call may be inside a `catch` block. */

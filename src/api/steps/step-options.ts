@@ -45,14 +45,56 @@ export interface StepContext {
   readonly signal: AbortSignal
 }
 
-/** The type of a step result after a round trip through JSON. For example, `Date` becomes `string`. */
+/**
+ * The type of a step result after a round trip through JSON. For example, `Date` becomes `string`. A part that JSON
+ * cannot represent, such as a `Map` or a `Response`, becomes {@link NotJson}.
+ */
 export type KeptResult<T> = T extends { toJSON(): infer Json }
   ? Json
   : T extends readonly unknown[]
     ? KeptList<T>
-    : T extends object
-      ? { [Key in keyof T]: KeptResult<T[Key]> }
-      : T
+    : T extends string | number | boolean
+      ? T
+      : T extends Opaque
+        ? NotJson<T>
+        : T extends object
+          ? [T, keyof Error] extends [Error, keyof T]
+            ? NotJson<T>
+            : { [Key in keyof T]: KeptResult<T[Key]> }
+          : T
+
+/**
+ * Marks a part of a step's result that JSON cannot represent. Such a step fails its run, except that the methods of a
+ * class are only omitted. Return the data that you need instead, such as `[...set]` or `response.status`.
+ */
+export interface NotJson<T> {
+  /** The type that the step function returned. This property does not exist at runtime. */
+  readonly 'cannot be stored as JSON': T
+}
+
+/** The types that keep their data outside public fields, such as collections, promises, responses and files. */
+type Opaque =
+  | bigint
+  | symbol
+  | ((...args: never[]) => unknown)
+  | RegExp
+  | Iterable<unknown>
+  | AsyncIterable<unknown>
+  | { readonly [Symbol.toStringTag]: string }
+  | { arrayBuffer(): unknown }
+
+type Nothing = ReturnType<() => void>
+
+/** An item of a list of `Items`. An item without a value is accepted, as null, only if no other item has a value. */
+type KeptItem<T, Items = T> = 0 extends 1 & T
+  ? T
+  : [T] extends [never]
+    ? T
+    : [T] extends [Nothing]
+      ? [Items] extends [Nothing]
+        ? null
+        : NotJson<T>
+      : KeptResult<T>
 
 /**
  * The type of an array or tuple after a round trip through JSON. For example, `Date[]` becomes `string[]`.
@@ -60,9 +102,9 @@ export type KeptResult<T> = T extends { toJSON(): infer Json }
  */
 type KeptList<T extends readonly unknown[]> = number extends T['length']
   ? T extends unknown[]
-    ? Array<KeptResult<T[number]>>
-    : ReadonlyArray<KeptResult<T[number]>>
-  : { [Key in keyof T]: KeptResult<T[Key]> }
+    ? Array<KeptItem<T[number]>>
+    : ReadonlyArray<KeptItem<T[number]>>
+  : { [Key in keyof T]: KeptItem<T[Key], T[number]> }
 
 /**
  * A helper type that lets `run.step()` return the JSON form of `T` when storing the result changes its type,

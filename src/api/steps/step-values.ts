@@ -1,7 +1,9 @@
 /** Serializes and deserializes the results and errors of workflow steps. */
 
-import { CarillonError, type ErrorCode } from '../../errors.ts'
+import { CarillonError, type ErrorCode, isCarillonError } from '../../errors.ts'
 import { isObject } from '../../lib/json.ts'
+import { serializeReturned } from '../../model/task/json-value.ts'
+import { resultErrorOf } from '../../model/task/run-result.ts'
 import { NO_BODY, parseEntryBody, STEP_BYTES_MAX, type StepEntry } from '../../model/task/steps/entries.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { errorText } from '../../model/wire/worker-protocol.ts'
@@ -14,33 +16,41 @@ import {
   serializeThrown,
 } from '../handlers/run-errors.ts'
 
+const UNSTORABLE_RESULT = 'The step completed, but its'
+
 /** Throws a non-retryable INVALID error if the result cannot be stored, because repeating the step would not help. */
 export function encodeStepResult(value: unknown): Uint8Array {
   if (value === undefined) return NO_BODY
-  let text: string | undefined
   try {
-    text = JSON.stringify(value)
+    return Buffer.from(serializeReturned(value, STEP_BYTES_MAX))
   } catch (cause) {
-    throw unstorableResultError(
-      `cannot be stored as JSON: ${cause instanceof Error ? cause.message : String(cause)}`,
-      cause,
-    )
+    const { message, field } = cause as CarillonError
+    const error = new CarillonError('INVALID', `${UNSTORABLE_RESULT} ${message}`, { field })
+    throw Object.assign(error, { retryable: false })
   }
-  if (text === undefined)
-    throw unstorableResultError(`is a ${typeof value}, which cannot be stored. Return a JSON value.`)
-  const body = Buffer.from(text)
-  if (body.length <= STEP_BYTES_MAX) return body
-  throw unstorableResultError(
-    `is ${body.length} bytes as JSON, which exceeds the limit of ${STEP_BYTES_MAX}. Store large data elsewhere and return a reference to it.`,
-  )
 }
 
-function unstorableResultError(why: string, cause?: unknown): CarillonError {
-  const error = new CarillonError('INVALID', `The step completed, but its result ${why}`, {
-    cause,
-    field: 'result',
-  })
-  return Object.assign(error, { retryable: false })
+/** Recognizes the error of `encodeStepResult`, also after a replay has rebuilt it. */
+export function isUnstorableResultError(error: unknown): boolean {
+  return isCarillonError(error, 'INVALID') && error.message.startsWith(UNSTORABLE_RESULT)
+}
+
+/**
+ * Sets `holder[key]` to a child's result. If the result could not be stored, reading the property throws a
+ * non-retryable NO_RESULT error. A parent that ignores the result therefore continues.
+ */
+export function setChildResult<Holder extends object>(
+  holder: Holder,
+  key: string | number,
+  body: Uint8Array,
+): Holder {
+  const why = resultErrorOf(body)
+  if (why === undefined) return Object.assign(holder, { [key]: parseEntryBody(body) })
+  const get = (): never => {
+    const error = new CarillonError('NO_RESULT', `Cannot read the result of a child task. ${why}`)
+    throw Object.assign(error, { retryable: false })
+  }
+  return Object.defineProperty(holder, key, { get, enumerable: true, configurable: true })
 }
 
 /** A stored error with the extra properties that handlers may branch on. */

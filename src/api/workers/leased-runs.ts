@@ -11,6 +11,7 @@ import { parseHandlerDefaults } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import { checkName } from '../../model/task/options/validate.ts'
 import { isQueueName } from '../../model/task/policy/policy-text.ts'
+import { resultErrorText } from '../../model/task/run-result.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { errorText } from '../../model/wire/worker-protocol.ts'
@@ -29,7 +30,6 @@ import type {
 } from '../contracts/workers.ts'
 import type { ChildDefinitions } from '../handlers/child-definitions.ts'
 import { serializeResult } from '../handlers/inline-executor.ts'
-import { serializeThrown } from '../handlers/run-errors.ts'
 import { RateLimitError } from '../limits/rate-limit-error.ts'
 import { fetchedRun, type LeasedRun, PullWorker } from './pull-worker.ts'
 import type { WorkerClock } from './worker.ts'
@@ -55,6 +55,7 @@ const IDLE_MS_MAX = 30_000
 const WORKERS_MAX = 1000
 /** How many finished leases are remembered, because a worker resends an outcome if the response was lost. */
 const FINISHED_LEASES_MAX = 10_000
+const RESULT_ERROR_LENGTH_MAX = 1000
 
 interface ActiveLease {
   readonly worker: PullWorker
@@ -146,7 +147,14 @@ export class LeasedRuns implements WorkerCalls {
   }
 
   /** Applies a worker's outcome. Returns an error if the outcome is rejected. */
-  #applyOutcome({ lease, result, error, returned = false, log = [] }: RunEnd): CarillonError | undefined {
+  #applyOutcome({
+    lease,
+    result,
+    resultError,
+    error,
+    returned = false,
+    log = [],
+  }: RunEnd): CarillonError | undefined {
     const leased = this.#leases.get(lease)?.leased
     if (leased === undefined)
       return this.#finishedLeases.has(lease) ? undefined : leaseLost(lease, 'the lease expired')
@@ -154,14 +162,13 @@ export class LeasedRuns implements WorkerCalls {
     const { abortReason } = leased
     if (returned) this.#finishLease(lease, 'unstarted')
     else if (error !== undefined) this.#failAttempt(leased, error)
-    else {
-      try {
-        this.#finishLease(lease, 'completed', result === undefined ? undefined : serializeResult(result))
-      } catch (tooLong) {
-        this.#finishLease(lease, 'fatal', errorText(serializeThrown(tooLong)))
-        return tooLong as CarillonError
-      }
-    }
+    else if (resultError === undefined) this.#finishLease(lease, 'completed', serializeResult(result))
+    else
+      this.#finishLease(
+        lease,
+        'completed',
+        resultErrorText(`result cannot be stored: ${resultError.slice(0, RESULT_ERROR_LENGTH_MAX)}`),
+      )
     if (abortReason !== undefined) return leaseLost(lease, ABORT_REASON_TEXT[abortReason] ?? abortReason)
     this.#finishedLeases.add(lease)
     if (this.#finishedLeases.size > FINISHED_LEASES_MAX)

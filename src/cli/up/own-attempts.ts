@@ -3,6 +3,7 @@
 import type { Middleware } from '../../api/handlers/handler-types.ts'
 import type { HandlerRun } from '../../api/handlers/run.ts'
 import { utf8Of } from '../../lib/bytes.ts'
+import { resultErrorOf } from '../../model/task/run-result.ts'
 import type { RunView } from '../../model/task/views.ts'
 import { splitRetryHint } from '../../model/wire/retry-hint.ts'
 import type { OutcomeKind } from '../../model/wire/worker-protocol.ts'
@@ -50,8 +51,11 @@ function attemptView(run: HandlerRun, kind: OutcomeKind, body: string | undefine
     const { name, message } = attemptSignal.reason as Error
     return { ...common, state: 'failed', error: { name, message } }
   }
-  if (kind === 'completed')
+  if (kind === 'completed') {
+    const resultError = resultErrorOf(Buffer.from(body ?? ''))
+    if (resultError !== undefined) return { ...common, state: 'completed', resultError }
     return { ...common, state: 'completed', result: body ? JSON.parse(body) : undefined }
+  }
   if (kind === 'lost') return { ...common, state: 'unknown', error: { name: 'Error', message: body ?? '' } }
   const { error } = splitRetryHint(Buffer.from(body ?? ''))
   return { ...common, state: 'failed', error: JSON.parse(utf8Of(error)) }

@@ -9,6 +9,7 @@ import { backfillSourceOf, runIdOf } from '../../model/task/ids/ids.ts'
 import { metaField } from '../../model/task/policy/meta.ts'
 import { DEFAULT_POLICY } from '../../model/task/policy/policy.ts'
 import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
+import { resultErrorOf } from '../../model/task/run-result.ts'
 import { isDependencySchedule } from '../../model/task/schedule/when.ts'
 import { isRunEnd, type TaskState } from '../../model/task/states.ts'
 import { bytesOfBody, isChunked } from '../../model/task/steps/chunks.ts'
@@ -217,9 +218,14 @@ function viewOf(task: string, name: string, id: string, run: Run, meta: string |
     ...(body === undefined
       ? {}
       : run.state === 'completed'
-        ? { result: body }
+        ? resultFields(bytes, body)
         : { error: body as RunView['error'] & object }),
   }
+}
+
+function resultFields(bytes: Uint8Array, result: unknown): Pick<RunView, 'result' | 'resultError'> {
+  const resultError = resultErrorOf(bytes)
+  return resultError === undefined ? { result } : { resultError }
 }
 
 function holdView({ by: _, isDoubtful, ...hold }: ReplayMismatch): HoldView {

@@ -1,135 +1,173 @@
 /**
- * Strict JSON serialization for payloads. JSON.stringify silently drops or alters values such as functions, NaN and
- * Maps. Detecting these values gives the user an error at scheduling time instead of wrong data in the handler.
+ * The one rule for storing a user's value: a payload, a result, a step result, a cursor or a message. JSON.stringify
+ * silently drops or alters most kinds of values, so only these are accepted:
  *
- * JSON values and objects with `toJSON`, such as Dates, are accepted. Undefined properties are omitted as usual, and
- * class instances are serialized as their own fields.
+ * - null, booleans, strings and finite numbers.
+ * - Arrays and plain objects of accepted values. A property that is undefined is omitted.
+ * - A value whose `toJSON()` returns an accepted value, such as a Date.
+ * - A class instance that keeps all its data in public fields.
+ *
+ * A function may also return nothing. So may each function of a `Promise.all()`, whose items are then stored as null.
  */
 
+import { CarillonError } from '../../errors.ts'
 import { isDate } from '../../lib/is-date.ts'
+import { isPlainObject } from '../../lib/json.ts'
 
 /** Maximum size of a payload as UTF-8 JSON. */
 export const PAYLOAD_BYTES_MAX = 256 * 1024
-
-/** The JSON string, or the path and description of the first invalid value. A path looks like `.items[2]`, or is ''. */
-type JsonText = { readonly text: string } | { readonly path: string; readonly found: string }
-
 /** Maximum nesting depth. Deeper nesting is probably a mistake, and could overflow the stack of other parsers. */
-const DEPTH_MAX = 1000
+const JSON_DEPTH_MAX = 1000
+const PATH_LENGTH_MAX = 200
 
 /**
- * Serializes and validates a value. Validation is skipped above `lengthMax` characters, where callers reject it anyway.
+ * Returns the JSON of a value. Throws INVALID if JSON would drop or alter a part of the value, or if the JSON exceeds
+ * `bytesMax`. `field` names the value in the error.
  */
-export function jsonText(value: unknown, lengthMax = Number.POSITIVE_INFINITY): JsonText {
+export function serializeJson(value: unknown, field: string, bytesMax = Number.POSITIVE_INFINITY): string {
+  return serialize(value, field, bytesMax, { holders: [], isReturned: false })
+}
+
+/** Like `serializeJson`, for the return value of a handler or a step. */
+export function serializeReturned(value: unknown, bytesMax: number): string {
+  return serialize(value, 'result', bytesMax, { holders: [], isReturned: true })
+}
+
+interface Walk {
+  /** The objects that contain the current part, outermost first. */
+  readonly holders: object[]
+  readonly isReturned: boolean
+}
+
+function serialize(value: unknown, field: string, bytesMax: number, walk: Walk): string {
+  let loss: Loss | undefined
+  let text: string | undefined
   try {
-    const text = JSON.stringify(value) as string | undefined
-    const isPlain = typeof value === 'string' || typeof value === 'boolean' || value === null
-    if (isPlain || (text !== undefined && text.length > lengthMax)) return { text: text as string }
-    const problem = findNonJsonPart(value, 0)
-    if (problem !== undefined) return problem
-    return text === undefined
-      ? { path: '', found: 'an object whose toJSON() returns no JSON value' }
-      : { text }
+    loss = findLoss(value, '', walk)
+    if (loss === undefined) text = JSON.stringify(value)
   } catch (cause) {
-    const path = findBigIntPath(value)
-    if (path !== undefined) return { path, found: 'a BigInt (convert it to a string)' }
+    // A getter, a proxy or a toJSON method threw.
     const why = cause instanceof Error ? String(cause.message).split('\n')[0] : 'a non-Error value was thrown'
-    return { path: '', found: `an object that JSON.stringify rejects (${why})` }
+    loss = lossOf(`an object that JSON.stringify rejects (${why})`)
   }
+  if (text === undefined) {
+    const { path, found } = loss ?? lossOf('an object whose toJSON() returns no JSON value')
+    const part = field + (path.length > PATH_LENGTH_MAX ? `${path.slice(0, PATH_LENGTH_MAX)}...` : path)
+    const message = `${part} cannot be stored, because it is ${found}. Expected a JSON value.`
+    throw new CarillonError('INVALID', message, { field: part })
+  }
+  if (text.length <= bytesMax / 3) return text
+  // The dashboard also validates tasks, so this must work in a browser.
+  const bytes = new TextEncoder().encode(text).length
+  if (bytes <= bytesMax) return text
+  const message = `${field} is ${bytes} bytes as JSON, but the maximum is ${bytesMax}. Store large data elsewhere and pass a reference to it.`
+  throw new CarillonError('INVALID', message, { field })
 }
 
-/** Matches JSON that may hide a lossy conversion: an empty object, a null, or a typed array with numeric keys. */
-const POSSIBLY_LOSSY_JSON_PATTERN = /\{\}|null|\{"0":/
-
-/**
- * Returns the first part of `value` that its serialization `text` does not represent, or undefined if nothing is lost.
- */
-export function findLossyPart(value: unknown, text: string): { path: string; found: string } | undefined {
-  if (!POSSIBLY_LOSSY_JSON_PATTERN.test(text)) return undefined
-  try {
-    return findNonJsonPart(value, 0)
-  } catch {
-    // Inspection can throw, for example on a proxy. Accept the value, because JSON.stringify succeeded.
-    return undefined
-  }
+/** A part of a value that JSON cannot represent. A path looks like `.items[2]`, and is '' for the value itself. */
+interface Loss {
+  readonly path: string
+  readonly found: string
 }
 
-/** Returns the path of the first BigInt in the value. A BigInt makes JSON.stringify throw. */
-function findBigIntPath(value: unknown): string | undefined {
-  const paths = new Map<unknown, string>()
-  let found: string | undefined
-  try {
-    JSON.stringify(value, function (this: unknown, key, part) {
-      const holder = paths.get(this)
-      const path = holder === undefined ? '' : `${holder}${Array.isArray(this) ? `[${key}]` : `.${key}`}`
-      if (typeof part === 'bigint') found = path
-      else paths.set(part, path)
-      return part
-    })
-  } catch {
-    return found
+const UNDEFINED = lossOf('undefined')
+const OMITTED_BY_TO_JSON = lossOf('an object whose toJSON() returns no JSON value')
+
+function lossOf(found: string): Loss {
+  return { path: '', found }
+}
+
+function findLoss(value: unknown, key: string | number, walk: Walk): Loss | undefined {
+  if (typeof value === 'string' || typeof value === 'boolean' || value === null) return undefined
+  if (value === undefined) return UNDEFINED
+  const toJSON = typeof value === 'number' ? undefined : (value as { toJSON?: unknown }).toJSON
+  if (typeof toJSON !== 'function') return findLossInJsonForm(value, walk)
+  const json: unknown = toJSON.call(value, String(key))
+  if (json === null && isDate(value)) return lossOf('an invalid Date')
+  return json === undefined ? OMITTED_BY_TO_JSON : findLossInJsonForm(json, walk)
+}
+
+/** Checks a value whose `toJSON()`, if it has one, has already been applied. */
+function findLossInJsonForm(value: unknown, walk: Walk): Loss | undefined {
+  if (typeof value === 'string' || typeof value === 'boolean' || value === null) return undefined
+  if (typeof value === 'number') return Number.isFinite(value) ? undefined : lossOf(String(value))
+  if (typeof value === 'bigint') return lossOf('a BigInt (convert it to a string)')
+  if (typeof value !== 'object') return lossOf(`a ${typeof value}`)
+  const { holders } = walk
+  if (holders.includes(value)) return lossOf('a circular reference')
+  if (holders.length > JSON_DEPTH_MAX) return lossOf(`nested more than ${JSON_DEPTH_MAX} levels deep`)
+  holders.push(value)
+  const loss = Array.isArray(value) ? findLossInArray(value, walk) : findLossInObject(value, walk)
+  holders.pop()
+  return loss
+}
+
+function findLossInArray(array: readonly unknown[], walk: Walk): Loss | undefined {
+  for (let i = 0; i < array.length; i++) {
+    const loss = findLoss(array[i], i, walk)
+    if (loss === UNDEFINED && i === 0 && walk.isReturned && isListOfNothings(array)) break
+    if (loss !== undefined) return { path: `[${i}]${loss.path}`, found: loss.found }
+  }
+  // Object.values() is much faster than Object.keys(), which creates a string for each index.
+  if (Object.values(array).length <= array.length) return undefined
+  const named = Object.entries(array).find(([, part], i) => i >= array.length && part !== undefined)
+  return named && { path: `.${named[0]}`, found: 'a named property of an array' }
+}
+
+function isListOfNothings(array: readonly unknown[]): boolean {
+  return array.findIndex((item, i) => item !== undefined || !(i in array)) < 0
+}
+
+function findLossInObject(object: object, walk: Walk): Loss | undefined {
+  const hidden = isPlainObject(object) ? undefined : describeHiddenData(object)
+  if (hidden !== undefined) return lossOf(hidden)
+  for (const key in object) {
+    const part = (object as Record<string, unknown>)[key]
+    if (typeof part === 'string' || !Object.hasOwn(object, key)) continue
+    const loss = findLoss(part, key, walk)
+    const isOmitted = loss === UNDEFINED || loss === OMITTED_BY_TO_JSON
+    if (loss !== undefined && !isOmitted) return { path: `.${key}${loss.path}`, found: loss.found }
   }
   return undefined
 }
 
-/** Finds the first part that JSON cannot represent. The value has already been stringified, so it has no cycles. */
-function findNonJsonPart(value: unknown, depth: number): { path: string; found: string } | undefined {
-  switch (typeof value) {
-    case 'string':
-    case 'boolean':
-      return undefined
-    case 'number':
-      return Number.isFinite(value) ? undefined : { path: '', found: String(value) }
-    case 'object':
-      break
-    case 'undefined':
-      return { path: '', found: 'undefined' }
-    default:
-      return { path: '', found: `a ${typeof value}` }
-  }
-  if (value === null) return undefined
-  if (depth > DEPTH_MAX) return { path: '', found: `nested more than ${DEPTH_MAX} levels deep` }
-  if (typeof (value as { toJSON?: unknown }).toJSON === 'function') return checkDate(value)
-  if (Array.isArray(value)) {
-    for (let i = 0; i < value.length; i++) {
-      const problem = findNonJsonPart(value[i], depth + 1)
-      if (problem !== undefined) return { path: `[${i}]${problem.path}`, found: problem.found }
-    }
-    return undefined
-  }
-  const prototype = Object.getPrototypeOf(value) as object | null
-  if (prototype !== Object.prototype && prototype !== null) {
-    // A value from another realm, such as an error from Node.js in a Jest test, fails `instanceof`.
-    const foreignClass = value instanceof Object ? '' : Object.prototype.toString.call(value).slice(8, -1)
-    const kind = NON_JSON_CLASSES.find(each => value instanceof each || each.name === foreignClass)
-    if (kind !== undefined) return { path: '', found: `a ${kind.name}` }
-    if (ArrayBuffer.isView(value)) return { path: '', found: 'binary data (encode it as base64)' }
-  }
-  for (const key in value) {
-    const part = (value as Record<string, unknown>)[key]
-    if (typeof part === 'string' || part === undefined) continue
-    const problem = findNonJsonPart(part, depth + 1)
-    if (problem !== undefined && Object.hasOwn(value, key))
-      return { path: `.${key}${problem.path}`, found: problem.found }
-  }
-  return undefined
+/** Describes a class instance that has data outside its own public fields. Returns undefined for other instances. */
+function describeHiddenData(instance: object): string | undefined {
+  if (ArrayBuffer.isView(instance)) return 'binary data (encode it as base64)'
+  // Built-in classes have a tag, and keep their data in internal slots. The tag also works across realms, as in Jest.
+  const tag = Object.prototype.toString.call(instance).slice(8, -1)
+  if (tag !== 'Object') return `${/^[AEIO]/.test(tag) ? 'an' : 'a'} ${tag}`
+  const prototype = Object.getPrototypeOf(instance) as object
+  const { hidden, hasMethods } = traitsOf(prototype)
+  // Methods without any public field work on data that is kept elsewhere.
+  const why = hidden ?? (hasMethods && Object.keys(instance).length === 0 ? 'no public fields' : undefined)
+  return why && `an instance of ${prototype.constructor?.name || 'a class'} with ${why}, and has no toJSON()`
 }
 
-/** Detects an invalid Date, which JSON.stringify would turn into null. */
-function checkDate(value: object): { path: string; found: string } | undefined {
-  return isDate(value) && Number.isNaN(value.getTime()) ? { path: '', found: 'an invalid Date' } : undefined
+interface ClassTraits {
+  /** The data that the class keeps outside an instance's public fields. */
+  readonly hidden: string | undefined
+  readonly hasMethods: boolean
 }
 
-/** Classes that JSON.stringify serializes as `{}` regardless of their contents. */
-const NON_JSON_CLASSES = [
-  Map,
-  Set,
-  WeakMap,
-  WeakSet,
-  Promise,
-  RegExp,
-  Error,
-  ArrayBuffer,
-  // Browsers define SharedArrayBuffer only on cross-origin isolated pages.
-  ...(typeof SharedArrayBuffer === 'undefined' ? [] : [SharedArrayBuffer]),
-] as const
+const traitsByPrototype = new WeakMap<object, ClassTraits>()
+/** Reflection cannot see private fields, so this finds their use in the source of a class. */
+const PRIVATE_FIELD_PATTERN = /\bthis\.#[\w$]+(?![\w$(])/
+
+function traitsOf(prototype: object): ClassTraits {
+  let traits = traitsByPrototype.get(prototype)
+  if (traits !== undefined) return traits
+  const parent = Object.getPrototypeOf(prototype) as object | null
+  if (parent === null) return { hidden: undefined, hasMethods: false }
+  let { hidden, hasMethods } = traitsOf(parent)
+  for (const [name, { get, value }] of Object.entries(Object.getOwnPropertyDescriptors(prototype))) {
+    if (get !== undefined) hidden ??= `the getter "${name}"`
+    else if (typeof value !== 'function')
+      hidden ??= value === undefined ? undefined : `the inherited "${name}"`
+    else if (name !== 'constructor') hasMethods = true
+    else if (PRIVATE_FIELD_PATTERN.test(Function.prototype.toString.call(value))) hidden ??= 'private fields'
+  }
+  traits = { hidden, hasMethods }
+  traitsByPrototype.set(prototype, traits)
+  return traits
+}

@@ -195,6 +195,11 @@ export interface RunView {
   readonly retryAt: number | null
   /** The value that the handler returned. */
   readonly result?: unknown
+  /**
+   * Why a completed run lacks the value that its handler returned. For example, JSON cannot represent the value.
+   * `result()` rejects with `NO_RESULT` for such a run.
+   */
+  readonly resultError?: string
   /** The latest error, or the reason why the run did not execute. */
   readonly error?: RunErrorView
   /** The latest value passed to `run.progress()`. */

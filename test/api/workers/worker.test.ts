@@ -179,24 +179,26 @@ describe('a run', () => {
       'fatal',
       { message: 'x', code: 'C' },
     ],
-    [
-      'no JSON: a cycle',
-      () => {
-        const a: unknown[] = []
-        a.push(a)
-        return a
-      },
-      'fatal',
-      { code: 'INVALID' },
-    ],
-    ['no JSON: a function', () => () => 1, 'fatal', { code: 'INVALID' }],
-    ['too much', () => 'é'.repeat(131_072), 'fatal', { code: 'INVALID' }],
-  ])('fails if the handler throws or returns %s', async (_, handle, kind, error) => {
+  ])('fails if the handler throws %s', async (_, handle, kind, error) => {
     add('a', handle)
     runs(1)
     await settled()
     expect(kinds()).toEqual([[1, kind]])
     expect(JSON.parse(bodyOf(0))).toMatchObject(error)
+  })
+
+  const cycle: unknown[] = []
+  cycle.push(cycle)
+  test.each([
+    ['result[0] cannot be stored, because it is a circular reference', cycle],
+    ['result cannot be stored, because it is a function', () => 1],
+    ['result is 262146 bytes', 'é'.repeat(131_072)],
+  ])('completes with the reason if its %s', async (reason, result) => {
+    add('a', () => result)
+    runs(1)
+    await settled()
+    expect(kinds()).toEqual([[1, 'completed']])
+    expect(JSON.parse(bodyOf(0)).resultError).toContain(reason)
   })
 
   test('reports its start only if the engine requests it', async () => {

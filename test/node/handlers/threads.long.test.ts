@@ -115,6 +115,18 @@ describe('a handler', () => {
       'thrown',
     ],
     ['rejects', () => Promise.reject(new RangeError('rejected')), 'rejected'],
+  ])('that %s is reported as failed by the run event, result() and runs()', async (_, handler, why) => {
+    const { node } = await started({ handlers: { handler } })
+    const event = nextEvent(node, 'run')
+    const task = await node.schedule({ name: 'handler', retry: false })
+    const error = await task.result().catch((each: unknown) => each)
+    expect(error).toMatchObject({ code: 'RUN_FAILED', cause: { message: expect.stringContaining(why) } })
+    const { run } = await event
+    expect(run).toMatchObject({ task: task.id, state: 'failed', error: { message: expect.any(String) } })
+    expect(await node.runs(task.id)).toMatchObject([run])
+  })
+
+  test.each<[string, () => unknown, string]>([
     ['returns a BigInt', () => 10n, 'BigInt'],
     ['resolves to a function', async () => () => 1, 'function'],
     [
@@ -126,14 +138,15 @@ describe('a handler', () => {
       },
       'circular',
     ],
-  ])('that %s is reported as failed by the run event, result() and runs()', async (_, handler, why) => {
+  ])('that %s completes, and only result() rejects', async (_, handler, why) => {
     const { node } = await started({ handlers: { handler } })
     const event = nextEvent(node, 'run')
     const task = await node.schedule({ name: 'handler', retry: false })
-    const error = await task.result().catch((each: unknown) => each)
-    expect(error).toMatchObject({ code: 'RUN_FAILED', cause: { message: expect.stringContaining(why) } })
+    const reason = expect.stringContaining(why)
+    await expect(task.result()).rejects.toMatchObject({ code: 'NO_RESULT', message: reason })
+    await expect(node.result(task.id)).rejects.toMatchObject({ code: 'NO_RESULT', message: reason })
     const { run } = await event
-    expect(run).toMatchObject({ task: task.id, state: 'failed', error: { message: expect.any(String) } })
+    expect(run).toMatchObject({ task: task.id, state: 'completed', resultError: reason })
     expect(await node.runs(task.id)).toMatchObject([run])
   })
 

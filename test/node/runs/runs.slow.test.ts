@@ -91,19 +91,6 @@ describe('handler input and output', () => {
     expect((await bed.done(bed.node.logs(lines[0]?.run as string))).length).toBe(2)
   })
 
-  test.each([
-    [{ a: [new Map([[1, 2]])] }, 'result.a[0] (a Map).'],
-    [{ a: Number.NaN }, 'result.a (NaN).'],
-    [{ none: null, empty: {}, left: undefined, since: new Date(0) }, undefined],
-  ])('the run log warns if JSON cannot represent the result %j', async (result, lost) => {
-    bed.node.handle('gives', () => result)
-    const { id } = await bed.done(bed.node.schedule({ name: 'gives' }))
-    await bed.clock.advanceBy(100)
-    const lines = await bed.done(bed.node.logs(id))
-    const text = `carillon: Results are stored as JSON, which cannot represent ${lost}`
-    expect(lines.map(({ line }) => line)).toEqual(lost === undefined ? [] : [text])
-  })
-
   test('a Date in a payload or result becomes a string', async () => {
     const since = new Date(0)
     const got: unknown[] = []
@@ -135,7 +122,7 @@ describe('handler input and output', () => {
     expect(messages[3]).toContain('cannot be read')
   })
 
-  test('an unserializable or oversized result fails the run permanently with the reason', async () => {
+  test('an unserializable or oversized result completes the run, which has the reason', async () => {
     const circular: { self?: unknown } = {}
     circular.self = circular
     const results: Record<string, unknown> = {
@@ -151,8 +138,9 @@ describe('handler input and output', () => {
     await bed.clock.advanceBy(60_000)
     for (const id of ids) {
       const [run] = await bed.done(bed.node.runs(id))
-      expect(run).toMatchObject({ state: 'failed', attempt: 1, error: { code: 'INVALID' } })
-      expect(run?.error?.message).toContain('The handler completed, but its result')
+      expect(run).toMatchObject({ state: 'completed', attempt: 1 })
+      expect(run).not.toHaveProperty('result')
+      expect(run?.resultError).toContain('The handler completed, but its result')
       expect(bed.startsOf(id)).toHaveLength(1)
     }
   })

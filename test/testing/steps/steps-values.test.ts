@@ -23,8 +23,6 @@ async function seenBy(get: (run: Run) => Promise<unknown>): Promise<unknown[]> {
 }
 
 test.each([
-  [Number.NaN, null],
-  [Number.POSITIVE_INFINITY, null],
   [-0, 0],
   [new Date(0), '1970-01-01T00:00:00.000Z'],
   [
@@ -81,9 +79,11 @@ const circle: { self?: unknown } = {}
 circle.self = circle
 
 test.each<[string, unknown]>([
-  ['a large text', 'x'.repeat(300_000)],
+  ['a large text', 'x'.repeat(4_200_000)],
   ['a circle', circle],
   ['a BigInt', 1n],
+  ['NaN', Number.NaN],
+  ['a Response', new Response()],
   ['a function', () => 1],
 ])('returning %s from a step fails the run permanently without repeating the step', async (_, value) => {
   const done: string[] = []
@@ -98,6 +98,29 @@ test.each<[string, unknown]>([
   expect(await mesh.node.runs('work')).toMatchObject([
     { state: 'failed', attempt: 1, error: { code: 'INVALID', message: expect.stringContaining('result') } },
   ])
+})
+
+test('a step with an unstorable result is not repeated if the handler wraps its error', async () => {
+  let calls = 0
+  const work = (run: Run) =>
+    run
+      .step('charge', () => ({ seen: new Set([++calls]) }))
+      .catch((cause: unknown) => Promise.reject(new Error('Cannot charge', { cause })))
+  const mesh = await meshOf({ handlers: { work } })
+  await mesh.node.schedule({ id: 'work', name: 'work' })
+  await mesh.advance('1h')
+  expect(calls).toBe(1)
+  expect((await mesh.node.runs('work'))[0]?.error?.causes?.[0]?.message).toContain('result.seen')
+})
+
+test('a parent continues if it does not read the unstorable result of a child', async () => {
+  const child = (run: Run) => (run.payload === 'fetch' ? new Response() : run.payload)
+  const parent = async (run: Run) => {
+    const results = await run.all(['fetch', 'ok'].map(payload => ({ name: 'child', payload })))
+    return results[1]
+  }
+  const mesh = await meshOf({ handlers: { parent, child } })
+  expect(await mesh.until((await mesh.node.schedule({ name: 'parent' })).result())).toBe('ok')
 })
 
 class CardDeclined extends Error {}

@@ -7,7 +7,7 @@ import { CarillonError } from '../../../errors.ts'
 import { isDate } from '../../../lib/is-date.ts'
 import { nearest } from '../../../lib/nearest.ts'
 import { redact, redactField, redactUrl } from '../../../lib/redact.ts'
-import { jsonText } from '../json-value.ts'
+import { PAYLOAD_BYTES_MAX, serializeJson } from '../json-value.ts'
 
 /** The error for an invalid value. */
 export function invalid(field: string, value: unknown, allowed: string, cause?: unknown): CarillonError {
@@ -119,17 +119,7 @@ export function checkStepName(name: unknown, field: string): string {
   )
 }
 
-/** Serializes a message value, with undefined as null. Throws INVALID if JSON would drop or alter any part. */
+/** Serializes a message value, with undefined as null. Throws INVALID. */
 export function serializeMessage(value: unknown): string {
-  if (value === undefined) return 'null'
-  const json = jsonText(value)
-  if ('text' in json) return json.text
-  const field = `value${json.path}`
-  throw new CarillonError(
-    'INVALID',
-    `${field} cannot be sent, because it is ${json.found}. Expected a JSON value.`,
-    {
-      field,
-    },
-  )
+  return serializeJson(value ?? null, 'value', PAYLOAD_BYTES_MAX)
 }

@@ -13,7 +13,7 @@ import { isKeyedId } from '../failures/moved-dead-letters.ts'
 import { toStoredPolicy } from '../hosts/fan-out.ts'
 import { hostOfLabel } from '../hosts/hosts.ts'
 import { hashSlotOfSequence, inOrderKey, isInHashSlot, keyedIdInSlot, NAME_PATTERN } from '../ids/ids.ts'
-import { jsonText, PAYLOAD_BYTES_MAX } from '../json-value.ts'
+import { PAYLOAD_BYTES_MAX, serializeJson } from '../json-value.ts'
 import { KEY_TTL_MS } from '../pending.ts'
 import { ambientMaskOf, type MetaOptions, OUTBOX_CALL_META_KEY, serializeMeta } from '../policy/meta.ts'
 import { DEFAULT_POLICY, type Policy, policyText } from '../policy/policy.ts'
@@ -615,27 +615,8 @@ function withFieldName(field: string, parse: () => unknown): void {
   }
 }
 
-/** Serializes the payload. Rejects values that JSON would silently drop or alter. */
 function payloadText(payload: unknown, at: string): string {
-  const json = jsonText(payload, PAYLOAD_BYTES_MAX)
-  if (!('text' in json)) {
-    const field = payloadField(at) + json.path
-    const message = `${field} cannot be stored, because it is ${json.found}. Expected a JSON value.`
-    throw new CarillonError('INVALID', message, { field })
-  }
-  const { text } = json
-  if (text.length <= PAYLOAD_BYTES_MAX / 3) return text
-  const bytes = utf8Length(text)
-  if (bytes > PAYLOAD_BYTES_MAX) {
-    const field = payloadField(at)
-    const message = `${field} is ${bytes} bytes as JSON, but the maximum is ${PAYLOAD_BYTES_MAX}. Store large data elsewhere and pass a reference to it.`
-    throw new CarillonError('INVALID', message, { field })
-  }
-  return text
-}
-
-function payloadField(at: string): string {
-  return at === '' ? 'payload' : `${at}.payload`
+  return serializeJson(payload, at === '' ? 'payload' : `${at}.payload`, PAYLOAD_BYTES_MAX)
 }
 
 /**
