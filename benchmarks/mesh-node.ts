@@ -58,6 +58,7 @@ const node = await createNode({
   ...(isTuned && { concurrency: 2000 }),
   handlers: {
     work: () => void handled++,
+    result: () => ({ id: handled++, isSent: true }),
     // Only one node of a mesh has this handler, so the other nodes forward its runs.
     ...(join.every(peer => listen < peer) && { forwarded: () => void handled++ }),
     load: load.handler,

@@ -32,7 +32,7 @@ export type Request =
       readonly do: 'bulk'
       readonly count: number
       readonly guarantee?: Guarantee
-      readonly name?: 'three' | 'forwarded'
+      readonly name?: 'three' | 'forwarded' | 'result'
       readonly isLarge?: boolean
       /** Gives each task an ID, which every replica must look up. */
       readonly hasIds?: boolean

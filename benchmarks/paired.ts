@@ -1,6 +1,7 @@
 /**
  * Compares the throughput of the working tree with that of a baseline commit (`--against`). Both versions stay running
  * and warm, and alternate in short rounds. That resolves smaller differences than `kept`, which measures each process once.
+ * `--only bulk,results` selects the workloads whose names contain one of these words.
  */
 
 import { packageAt } from '../test/support/source-at.ts'
@@ -15,6 +16,8 @@ const ROUNDS = 6
 const PAUSE_MS = 200
 
 type Load = Parameters<typeof rate>[2]
+/** With `reference`, the load is compared with that load on the working tree instead of with the baseline. */
+type Workload = readonly [name: string, load: Load, reference?: Load]
 type Contender = readonly [bench: BenchMesh, load: Load]
 
 let baseline: string | undefined
@@ -25,38 +28,46 @@ export const paired: Benchmark = {
   name: 'paired',
   about: 'throughput of the built package over that of a commit, in alternating rounds on warm processes',
   repeat: 3,
-  async run({ quick, say, against = 'c2b3e37e' }) {
+  async run({ quick, say, against = 'c2b3e37e', only = '' }) {
     baseline ??= packageAt(against)
     isBaselineFirst = !isBaselineFirst
     say(`against ${against}`)
     const count = quick ? 4000 : 40_000
     const bulk = { do: 'bulk', count } as const
-    const largeBulk = { do: 'bulk', count: 3 * count } as const
-    const workflows = { do: 'bulk', name: 'three', count: quick ? 1000 : 3000 } as const
-    const forwarded = { do: 'bulk', name: 'forwarded', count: count / 2 } as const
-    const withIds = { do: 'bulk', hasIds: true, count: count / 2 } as const
-    const callers = { do: 'callers', count, parallel: 64 } as const
+    const oneNode: Workload[] = [
+      ['one node, bulk', { ...bulk, count: 3 * count }],
+      ['one node, 64 callers', { do: 'callers', count, parallel: 64 }],
+      ['one node, small results', { ...bulk, name: 'result' }],
+    ]
+    const threeNodes: Workload[] = [
+      ['three nodes, bulk', bulk],
+      ['three nodes, own IDs', { ...bulk, hasIds: true, count: count / 2 }],
+      ['three nodes, handler on one', { ...bulk, name: 'forwarded', count: count / 2 }],
+      ['three nodes, workflows', { ...bulk, name: 'three', count: quick ? 1000 : 3000 }],
+      ['three nodes, exactly-once / at-least-once', { ...bulk, guarantee: 'exactly-once' }, bulk],
+      ['three nodes, small results', { ...bulk, name: 'result' }],
+    ]
+    const isWanted = ([name]: Workload): boolean => only.split(',').some(part => name.includes(part))
+    if (![...oneNode, ...threeNodes].some(isWanted))
+      throw new Error(`--only is "${only}". Expected part of a workload's name, such as "bulk".`)
     return [
-      ...(await withBothVersions(BenchMesh.alone, async (now, before) => [
-        await compare('one node, bulk', [now, largeBulk], [before, largeBulk]),
-        await compare('one node, 64 callers', [now, callers], [before, callers]),
-      ])),
-      ...(await withBothVersions(
-        entry => BenchMesh.start(3, entry),
-        async (now, before) => [
-          await compare('three nodes, bulk', [now, bulk], [before, bulk]),
-          await compare('three nodes, own IDs', [now, withIds], [before, withIds]),
-          await compare('three nodes, handler on one', [now, forwarded], [before, forwarded]),
-          await compare('three nodes, workflows', [now, workflows], [before, workflows]),
-          await compare(
-            'three nodes, exactly-once / at-least-once',
-            [now, { ...bulk, guarantee: 'exactly-once' }],
-            [now, bulk],
-          ),
-        ],
-      )),
+      ...(await measure(BenchMesh.alone, oneNode.filter(isWanted))),
+      ...(await measure(entry => BenchMesh.start(3, entry), threeNodes.filter(isWanted))),
     ]
   },
+}
+
+async function measure(
+  start: (entry: string | undefined) => Promise<BenchMesh>,
+  workloads: readonly Workload[],
+): Promise<BenchmarkResult[]> {
+  if (workloads.length === 0) return []
+  return withBothVersions(start, async (now, before) => {
+    const results: BenchmarkResult[] = []
+    for (const [name, load, reference] of workloads)
+      results.push(await compare(name, [now, load], reference ? [now, reference] : [before, load]))
+    return results
+  })
 }
 
 async function withBothVersions(

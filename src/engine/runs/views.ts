@@ -162,8 +162,17 @@ export function runView(record: LiveRecord, run: LiveRun, id: string): RunView {
 export function endedRunView(ended: EndedRun, record?: LiveRecord): RunView {
   const { taskId, life, firstLife, run } = ended
   const task = ended.task ?? (record?.life === life ? record : undefined)
-  return viewOf(taskId, ended.name, runIdOf(taskId, life, firstLife, run.instant), run, task?.definition.meta)
+  const view = viewOf(
+    taskId,
+    ended.name,
+    runIdOf(taskId, life, firstLife, run.instant),
+    run,
+    task?.definition.meta,
+  )
+  return ended.isResultOmitted === true ? { ...view, resultError: RESULT_OMITTED } : view
 }
+
+export const RESULT_OMITTED = 'The result exceeds 4 KiB, so only result() returns it, for up to an hour.'
 
 /** Returns the view of a run from the history, including its node, worker and lateness. */
 export function historyRunView(

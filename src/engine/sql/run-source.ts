@@ -8,6 +8,7 @@ import {
   HISTORY_KEY_PREFIX_BYTES,
   HISTORY_RUN_KEYS,
   historyKey,
+  isRun,
   type UnflushedRun,
 } from '../store/history/history-format.ts'
 import type { RunHistoryStore } from '../store/history/run-history.ts'
@@ -58,7 +59,7 @@ export class RunSource implements RowSource {
     const runs = this.#history.unflushed
     const index = this.#indexes.get(runs) ?? { count: 0, values: new Map() }
     this.#indexes.set(runs, index)
-    for (const { kind, place, value } of runs.slice(index.count))
+    for (const { kind, place, value } of runs.slice(index.count).filter(isRun))
       index.values.set(toLatin1(historyKey(kind, place)), value)
     index.count = runs.length
     return index.values

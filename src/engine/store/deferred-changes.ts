@@ -15,6 +15,7 @@ import { LastLookupCachingMap, LazyIndex } from '../../lib/collections/fast-maps
 import {
   definesTask,
   mayEndTask,
+  mayHaveOutcomeBody,
   readChange,
   readChangeKind,
   readChangeTaskId,
@@ -24,6 +25,7 @@ import { isRunEnd } from '../../model/task/states.ts'
 import type { ActorCodec } from '../../model/task/versions.ts'
 import { type ChangeBatch, changesOf } from '../../protocols/replication/change-batch.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
+import type { EndedRun } from './history/ended-run.ts'
 import type { RecentResults } from './history/recent-results.ts'
 
 /** A batch of encoded changes that has not been applied yet. */
@@ -395,8 +397,15 @@ export class FinishedRuns {
     // Evict immediately. An entry that waited for the next sweep would be promoted to the old generation, which costs
     // more than building its record.
     const replaced = waiting.length > this.#retainedMax ? waiting.shift() : undefined
-    if (replaced !== undefined) this.#history.runHistory?.addCount(replaced.range, name, now)
+    if (replaced !== undefined) this.#evict(replaced, name, now)
     else if (++this.#count >= UNDECODED_RUNS_MAX) this.addToHistory()
+  }
+
+  /** A run without a result is only counted. A result must survive the loss of the owner, so its run is stored. */
+  #evict(finished: DeferredTask, name: string, now: number): void {
+    const { runHistory } = this.#history
+    if (!mayHaveOutcomeBody(finished.readEnd())) runHistory?.addCount(finished.range, name, now)
+    else for (const ended of this.#decode(finished, name)) runHistory?.addEnded(ended)
   }
 
   /** Adds the waiting runs to the history. */
@@ -409,20 +418,23 @@ export class FinishedRuns {
     for (const [name, waiting] of all) {
       while (waiting.length > 0) {
         // Unreadable runs of finished tasks are left out.
-        tryDecode(() => this.#decodeAndAdd(waiting.shift() as DeferredTask, name))
+        const finished = waiting.shift() as DeferredTask
+        for (const ended of tryDecode(() => this.#decode(finished, name)) ?? [])
+          this.#history.addFinished(ended, (finished.creationBatch as DeferredBatch).segment)
       }
     }
   }
 
-  #decodeAndAdd(finished: DeferredTask, name: string): void {
+  #decode(finished: DeferredTask, name: string): EndedRun[] {
+    const endedRuns: EndedRun[] = []
     const { range } = finished
     const { id, life, firstLife, definition } = readChange(finished.readCreation(), this.#actors)
     for (const run of readChange(finished.readEnd(), this.#actors).runs) {
       if (!isRunEnd(run.state)) continue
       if (run.body.length > 0) run.body = run.body.slice()
       const task = definition && { definition, fired: 1, lastAt: run.instant, earlier: NO_INSTANTS }
-      const ended = { taskId: id, name, range, life, firstLife, recurring: false, run, task }
-      this.#history.addFinished(ended, (finished.creationBatch as DeferredBatch).segment)
+      endedRuns.push({ taskId: id, name, range, life, firstLife, recurring: false, run, task })
     }
+    return endedRuns
   }
 }

@@ -377,6 +377,25 @@ export function readChangeKind(reader: ByteReader): ChangeKind {
   return flags === HAS_DEFINITION_FLAG && firstLife === 1 && rev === 1 && isPlain ? 'made' : 'other'
 }
 
+/** Whether a change of the kind `ended` may have a result or an error. It decodes nothing. Throws CorruptBytes. */
+export function mayHaveOutcomeBody(reader: ByteReader): boolean {
+  const flags = reader.u8()
+  if ((flags & HAS_RUNS_FLAG) === 0) return false
+  reader.skip(reader.u8() + 8) // The task ID and its generation.
+  if ((flags & HAS_TIMES_FLAG) !== 0) {
+    reader.skip(8)
+    reader.varuint()
+    reader.skip(16)
+  }
+  if (reader.varuint() !== 1) return true
+  if ((reader.u8() & STATE_MASK) === HAS_STEPS && reader.u8() === STEPS_ONLY) return true
+  reader.skip(8)
+  reader.varuint()
+  reader.varuint()
+  reader.skip(16)
+  return reader.varuint() > 0
+}
+
 /** Reads the generation from a change that creates a task, and leaves the reader at the definition. Throws CorruptBytes. */
 export function readCreatedLife(reader: ByteReader): number {
   reader.skip(1)

@@ -22,10 +22,10 @@ import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import type { TaskCalendarRules } from '../../runs/schedules/schedule-exceptions.ts'
 import { taskView } from '../../runs/views.ts'
 import { decodeMarker, isPairable } from '../../runs/when/markers.ts'
+import { copyRunSummary } from '../../store/history/ended-run.ts'
 import {
   classOf,
-  copyForHistory,
-  encodeHistoryRun,
+  encodeHistoryValues,
   encodePosition,
   historyPositionOf,
   isFailure,
@@ -185,9 +185,9 @@ async function missingLastRun(
   if (instant === undefined || definition.policy.keep !== undefined) return []
   if ((await history.entriesOf(id, 1, instant)).length > 0) return []
   return (await store.endedAt([{ id, instant }])).map(last => {
-    const run = Object.assign(copyForHistory(last.run), { steps: stepsToBackUp(last) })
+    const run = Object.assign(copyRunSummary(last.run), { body: last.run.body, steps: stepsToBackUp(last) })
     const ended = { ...last, run, recurring: false, task: { definition, fired, lastAt, earlier: [] } }
-    const value = encodeHistoryRun({ ended, start: new Uint8Array(START_PREFIX_BYTES) })
+    const { value } = encodeHistoryValues({ ended, start: new Uint8Array(START_PREFIX_BYTES) })
     return [
       classOf(LAST_RUN_KEEP_MS, isFailure(run.state)),
       toBase64(encodePosition(historyPositionOf(ended))),

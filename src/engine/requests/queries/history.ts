@@ -16,7 +16,7 @@ import type {
 } from '../../../model/wire/history.ts'
 import { decodeRangeSet } from '../../../model/wire/range-set.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
-import { historyRunView } from '../../runs/views.ts'
+import { endedRunView, historyRunView } from '../../runs/views.ts'
 import {
   type AttemptNote,
   decodeNotes,
@@ -175,6 +175,16 @@ export class HistoryQueries {
       past => past.runsOfTask(this.#store.rangeOf(id), id, limit, instant),
       [],
     )
+  }
+
+  /** Adds the large result that a view from the history omits. Returns undefined if the result has expired. */
+  withLargeResult({ resultError: _, ...view }: RunView): Promise<RunView | undefined> {
+    const { task: id, scheduledAt: instant } = view
+    const position = { endedAt: view.endedAt ?? 0, range: this.#store.rangeOf(id), instant, id }
+    return this.#store.readHistory<RunView | undefined>(async past => {
+      const whole = await past.withLargeResult(position)
+      return whole && { ...view, result: endedRunView(whole.ended).result }
+    }, undefined)
   }
 
   viewsOf(runs: readonly HistoryRun[]): Promise<readonly RunView[]> {

@@ -21,7 +21,7 @@ import type { LogPosition } from '../../runs/commit-log.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import { withAllowedRetryTime } from '../../runs/schedules/quiet-hours.ts'
 import { type TaskCalendarRules, withoutPastSkips } from '../../runs/schedules/schedule-exceptions.ts'
-import { endedRunView, openRunView, taskView } from '../../runs/views.ts'
+import { endedRunView, openRunView, RESULT_OMITTED, taskView } from '../../runs/views.ts'
 import type { RecordKey } from '../../store/indexes/index-reader.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import { hasCalendars } from '../controls/calendars.ts'
@@ -313,9 +313,10 @@ export class Queries {
     const all = await this.#history.ofTask(taskId, parsedRunId?.life ?? record?.life, RUNS_MAX)
     const past = withoutOverriddenEnds(all.filter(isRun))
     const last = parsedRunId === undefined ? past[0] : past.find(run => run.id === id)
-    if (last !== undefined) return last
+    const whole = last?.resultError === RESULT_OMITTED ? await this.#history.withLargeResult(last) : last
+    if (whole !== undefined) return whole
     // A generated ID implies that the task once existed, so it gets NO_RESULT instead.
-    if (record === undefined && hashedSuffixStart(taskId) === 0) throw notFound(id)
+    if (last === undefined && record === undefined && hashedSuffixStart(taskId) === 0) throw notFound(id)
     throw new CarillonError('NO_RESULT', `"${id}" has finished, and its result is no longer retained.`)
   }
 

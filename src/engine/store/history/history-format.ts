@@ -5,6 +5,7 @@
  * All keys start with `h`. `<class>` is a retention class, and `<start>` is the prefix of a process's start ID.
  *
  * - `h r <class> <end> <range> <instant> <id>`: the run. Keys sort newest first, so pages are read sequentially.
+ * - `h r 0 <end> <range> <instant> <id>`: the same run with its large result, which the run's own entry omits.
  * - `h t <range> <id> 0 <end> <instant>`: the run's class. This is the index by task, newest first.
  * - `h n <instant> <range> <id> 0 <start>`: the attempt notes that one process wrote (attempt-notes.ts).
  * - `h c <hour> <range>`: hourly counts by handler (run-counts.ts).
@@ -28,7 +29,6 @@ import {
   readSortableF64,
   writeSortableF64,
 } from '../../../lib/bytes.ts'
-import type { Run } from '../../../model/task/record.ts'
 import type { RunState } from '../../../model/task/states.ts'
 import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
 import { copyRunSummary, decodeEndedRun, type EndedRun, writeEndedRun } from './ended-run.ts'
@@ -45,7 +45,7 @@ const META_PREFIX = 0x6d
 const FORMAT = 1
 /** An entry from a backup can include all steps of a failed run. */
 const ENTRY_BYTES_MAX = 64 * 1024 * 1024
-/** The run history omits results that are larger than this. */
+/** A larger result is stored apart from its run, in LARGE_RESULT_CLASS. */
 const HISTORY_RESULT_BYTES_MAX = 4096
 
 /** A run's sort position in the history: newest first, then by range, occurrence and task ID. */
@@ -90,8 +90,20 @@ export function classOf(keepMs: number, failure: boolean): number {
   return failure ? FAILURE_CLASS_FLAG | hours : hours
 }
 
+/** How long every result is retained, even if it is large or its run is not in the sample. */
+export const RESULT_RETENTION_MS = HOUR_MS
+/**
+ * The class of large results. Its entries are not runs: they have no key in the index by task, and no list shows them.
+ * Lists therefore stay small, and a run outlives its large result.
+ */
+export const LARGE_RESULT_CLASS = 0
+
+export function isRun({ kind }: Pick<UnflushedRun, 'kind'>): boolean {
+  return kind !== LARGE_RESULT_CLASS
+}
+
 export function retentionMsOf(kind: number): number {
-  return (kind & RETENTION_HOURS_MAX) * HOUR_MS
+  return kind === LARGE_RESULT_CLASS ? RESULT_RETENTION_MS : (kind & RETENTION_HOURS_MAX) * HOUR_MS
 }
 
 export function isFailureClass(kind: number): boolean {
@@ -121,12 +133,15 @@ export function decodeHistoryRun(bytes: Uint8Array, range: number): HistoryValue
   return { start, ended, restoredInto: reader.position < bytes.length ? reader.f64() : undefined }
 }
 
-/** Copies the run, because a retry may modify the original. A large result is omitted. */
-export function copyForHistory(run: Run): Run {
-  const copy = copyRunSummary(run)
-  const isLarge = run.state === 'completed' && run.body.length > HISTORY_RESULT_BYTES_MAX
-  if (!isLarge) copy.body = run.body
-  return copy
+/** Encodes a run for its own class. If the result is large, `whole` is the value for LARGE_RESULT_CLASS. */
+export function encodeHistoryValues(entry: HistoryValue): { value: Uint8Array; whole?: Uint8Array } {
+  const { ended } = entry
+  const whole = encodeHistoryRun(entry)
+  if (ended.run.state !== 'completed' || ended.run.body.length <= HISTORY_RESULT_BYTES_MAX)
+    return { value: whole }
+  const run = Object.assign(copyRunSummary(ended.run), { steps: ended.run.steps })
+  const withoutResult = { ...ended, run, isResultOmitted: true }
+  return { value: encodeHistoryRun({ ...entry, ended: withoutResult }), whole }
 }
 
 export function historyPositionOf({ range, taskId, run }: EndedRun): HistoryPosition {
@@ -187,6 +202,13 @@ export function classEndKey(kind: number): Uint8Array {
   return kind === 0xffff
     ? Uint8Array.of(HISTORY_PREFIX, RUN_PREFIX + 1)
     : Uint8Array.of(HISTORY_PREFIX, RUN_PREFIX, (kind + 1) >> 8, (kind + 1) & 255)
+}
+
+/** Whether the encoded position belongs to this task ID. This is much faster than decoding the position. */
+export function isPositionOfTask(place: Uint8Array, id: string): boolean {
+  if (place.length !== 18 + id.length) return false
+  for (let i = id.length - 1; i >= 0; i--) if (place[18 + i] !== id.charCodeAt(i)) return false
+  return true
 }
 
 export function historyTaskKey({ endedAt, range, instant, id }: HistoryPosition): Uint8Array {
@@ -295,7 +317,7 @@ export function startIdKey(start: Uint8Array): Uint8Array {
   return Uint8Array.of(HISTORY_PREFIX, START_ID_PREFIX, ...start.subarray(0, START_PREFIX_BYTES))
 }
 
-export const HISTORY_RUN_KEYS = { gte: Uint8Array.of(HISTORY_PREFIX, RUN_PREFIX), lt: classEndKey(0xffff) }
+export const HISTORY_RUN_KEYS = { gte: classEndKey(LARGE_RESULT_CLASS), lt: classEndKey(0xffff) }
 export const HISTORY_META_KEY = Uint8Array.of(HISTORY_PREFIX, META_PREFIX)
 export const NOTES_SIZE_KEY = Uint8Array.of(HISTORY_PREFIX, META_PREFIX, NOTES_PREFIX)
 export const NOTES_KEYS = notesKeysBefore(Number.POSITIVE_INFINITY)

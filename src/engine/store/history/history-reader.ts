@@ -24,6 +24,9 @@ import {
   historyPositionOf,
   isFailure,
   isFailureClass,
+  isPositionOfTask,
+  isRun,
+  LARGE_RESULT_CLASS,
   notesKey,
   notesKeysOfRun,
   positionOfTaskKey,
@@ -110,7 +113,7 @@ export class HistoryReader {
 
   #openMergeSources({ state, after, until }: HistoryScan): MergeSource[] {
     const isOfClass = (kind: number): boolean =>
-      state === undefined || isFailureClass(kind) === isFailure(state)
+      kind !== LARGE_RESULT_CLASS && (state === undefined || isFailureClass(kind) === isFailure(state))
     const fresh = this.#sortedUnflushed.filter(
       ({ kind, place }) => isOfClass(kind) && (after === undefined || Buffer.compare(place, after) > 0),
     )
@@ -141,9 +144,10 @@ export class HistoryReader {
     const matchesOccurrence = (place: HistoryPosition): boolean =>
       instant === undefined || place.instant === instant
     const found = new Map<string, HistoryRun | undefined>()
-    for (const entry of this.#sortedUnflushed) {
+    for (const entry of this.#history.unflushed) {
+      if (!isPositionOfTask(entry.place, id) || !isRun(entry)) continue
       const known = decodePosition(entry.place)
-      if (known.id === id && known.range === range && matchesOccurrence(known))
+      if (known.range === range && matchesOccurrence(known))
         found.set(hexOf(entry.place), this.#decode(entry, range))
     }
     const keys: Uint8Array[] = []
@@ -171,6 +175,15 @@ export class HistoryReader {
     }
     const runs = [...found].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, run]) => run)
     return withoutRolledBackCompletions(runs.filter(run => run !== undefined)).slice(0, limit)
+  }
+
+  /** Returns the run at this position with its large result, or undefined if that result is no longer retained. */
+  async withLargeResult(position: HistoryPosition): Promise<HistoryRun | undefined> {
+    const [kind, place] = [LARGE_RESULT_CLASS, encodePosition(position)]
+    const value =
+      this.#history.unflushed.find(each => each.kind === kind && Buffer.compare(each.place, place) === 0)
+        ?.value ?? (await this.#store.getMany([historyKey(kind, place)]))[0]
+    return value && this.#decode({ kind, place, value }, position.range)
   }
 
   /** Returns each run's notes from the process that wrote its outcome. */

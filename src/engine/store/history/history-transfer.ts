@@ -17,6 +17,7 @@ import {
   classOf,
   decodeHistoryRun,
   decodePosition,
+  encodeHistoryValues,
   encodePosition,
   HISTORY_KEY_PREFIX_BYTES,
   type HistoryRun,
@@ -24,6 +25,7 @@ import {
   historyPositionOf,
   hourOf,
   isFailure,
+  LARGE_RESULT_CLASS,
   notesKey,
   retentionMsOf,
   UNFETCHED_RANGES_KEY,
@@ -37,6 +39,7 @@ import type { RunHistoryStore } from './run-history.ts'
 const PAGE_SIZE = 500
 /** Even with the largest attempt logs, a page of this many runs fits into a response. */
 const TASK_PAGE_SIZE = 40
+const PAGE_RESULT_BYTES_MAX = 1024 * 1024
 /** A safety margin: runs that ended this long before the store went offline may be missing too. */
 const FETCH_OVERLAP_MS = 600_000
 /**
@@ -147,7 +150,7 @@ export class HistoryTransfer {
     since: number,
     after: Uint8Array | undefined,
   ): Promise<HistoryTransferPage> {
-    const page = await this.page(ranges, since, after)
+    const page = await this.#withLargeResults(await this.page(ranges, since, after))
     this.pagesServed++
     if (page.after === undefined) for (const range of ranges) this.servedRanges.add(range)
     const minutes = after === undefined ? this.#history.counts.minutes.export(since, ranges) : []
@@ -199,7 +202,24 @@ export class HistoryTransfer {
     const rest = after === undefined ? all : all.filter(run => Buffer.compare(placeOf(run), after) > 0)
     const last = rest.length > TASK_PAGE_SIZE ? rest[TASK_PAGE_SIZE - 1] : undefined
     const copy = await this.#copyOf(rest.slice(0, TASK_PAGE_SIZE))
-    return { ...copy, counts: [], successes: [], after: last && placeOf(last) }
+    return this.#withLargeResults({ ...copy, counts: [], successes: [], after: last && placeOf(last) })
+  }
+
+  /** Puts the large results back into their runs, and ends the page early if it grows too large. */
+  async #withLargeResults(page: HistoryTransferPage): Promise<HistoryTransferPage> {
+    const runs = [...page.runs]
+    let bytes = 0
+    for (const [i, [kind, encodedPlace, value, notes]] of page.runs.entries()) {
+      const place = fromBase64(encodedPlace)
+      const position = decodePosition(place)
+      if (decodeHistoryRun(fromBase64(value), position.range).ended.isResultOmitted !== true) continue
+      const whole = await this.#reader.withLargeResult(position)
+      if (whole === undefined) continue
+      runs[i] = [kind, encodedPlace, toBase64(whole.value), notes]
+      bytes += whole.value.length
+      if (bytes >= PAGE_RESULT_BYTES_MAX) return { ...page, runs: runs.slice(0, i + 1), after: place }
+    }
+    return { ...page, runs }
   }
 
   async #copyOf(found: readonly HistoryRun[]): Promise<Pick<CopiedRuns, 'runs' | 'starts'>> {
@@ -230,7 +250,7 @@ export class HistoryTransfer {
     for (const [start, node] of starts) this.#history.nodesByStartId.learn(Buffer.from(start, 'hex'), node)
     const ops = [...notes, ...this.#history.nodesByStartId.takeOps()]
     for (const [hour, range, all] of counts) ops.push(await this.#history.counts.merge({ hour, range }, all))
-    await this.#history.adopt(runs, ops)
+    await this.#history.adopt(runs.flatMap(splitLargeResult), ops)
     return after
   }
 
@@ -248,6 +268,17 @@ export class HistoryTransfer {
     for (const [hour, range, all] of counts) ops.push(await past.counts.merge({ hour, range }, all))
     return past.restore(runs, generations, ops)
   }
+}
+
+type CopiedRun = DecodedHistoryPage['runs'][number]
+
+function splitLargeResult(run: CopiedRun): CopiedRun[] {
+  const { value, whole } = encodeHistoryValues(decodeHistoryRun(run.value, decodePosition(run.place).range))
+  if (whole === undefined) return [run]
+  return [
+    { ...run, value },
+    { ...run, kind: LARGE_RESULT_CLASS, value: whole },
+  ]
 }
 
 type HistoryTransferPage = Omit<CopiedRuns, 'after'> & { readonly after: Uint8Array | undefined }

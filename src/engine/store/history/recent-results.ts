@@ -12,7 +12,7 @@
  * Reusing a task ID discards everything that is retained about the previous task.
  *
  * Every run is also offered to the run history (run-history.ts). The history cannot replace this collection, because it
- * is sampled, omits large results and depends on `keep`.
+ * is sampled, stores no steps and depends on `keep`.
  */
 
 import type { ByteWriter } from '../../../lib/bytes.ts'

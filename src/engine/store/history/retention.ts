@@ -3,6 +3,7 @@
  * classes for failures. If the history is too large, the oldest runs of the largest class are deleted, failures last.
  * Attempt notes count too, and are deleted first while they take more than half of the limit. Notes need their own
  * rule, because unfinished and unsampled runs have notes as well. The successes of a busy handler are sampled.
+ * A run outside the sample is still retained for an hour if it has a result.
  */
 
 import { tryDecode } from '../../../lib/bytes.ts'
@@ -30,10 +31,12 @@ import {
   historyTaskKey,
   isFailure,
   isFailureClass,
+  LARGE_RESULT_CLASS,
   NOTES_KEYS,
   notesKey,
   notesKeysBefore,
   positionOfTaskKey,
+  RESULT_RETENTION_MS,
   retentionMsOf,
   type UnflushedRun,
 } from './history-format.ts'
@@ -118,11 +121,18 @@ export class Retention {
     // A manual retry is retained as long as the failure before it. Otherwise the failure would look unresolved.
     const isManualRetry = run.retryRound > 0
     const keep = policy?.keep
-    const keepMs = keep?.ageMs ?? (failure || isManualRetry ? failedMs : othersMs)
+    let keepMs = keep?.ageMs ?? (failure || isManualRetry ? failedMs : othersMs)
     if (keep?.runs === 0 || keepMs === 0) return undefined
     const isSampled = !failure && !isManualRetry && keep === undefined
-    if (isSampled && !this.#takeQuota(name, run.endedAt) && !this.#takeTenantQuota(name, run.endedAt, tenant))
-      return undefined
+    if (
+      isSampled &&
+      !this.#takeQuota(name, run.endedAt) &&
+      !this.#takeTenantQuota(name, run.endedAt, tenant)
+    ) {
+      // An `hourMax` of 0 means that the user wants no successes stored.
+      if (run.body.length === 0 || run.state !== 'completed' || this.#options.hourMax === 0) return undefined
+      keepMs = Math.min(keepMs, RESULT_RETENTION_MS)
+    }
     if (run.endedAt < this.#clock.now() - keepMs) return undefined
     const kind = classOf(keepMs, failure)
     if (this.classes.has(kind) || this.classes.size < RETENTION_CLASSES_MAX) return kind
@@ -303,11 +313,13 @@ export class Retention {
         const place = decodePosition(run[0], HISTORY_KEY_PREFIX_BYTES)
         return { run, place, notesAt: notesKey(place, run[1].subarray(1, 1 + START_PREFIX_BYTES)) }
       })
-      const values = await this.#store.getMany(batch.map(({ notesAt }) => notesAt))
+      const isRuns = kind !== LARGE_RESULT_CLASS
+      const values = isRuns ? await this.#store.getMany(batch.map(({ notesAt }) => notesAt)) : []
       for (const [i, { run, place, notesAt }] of batch.entries()) {
         if (runBytes + notesBytes >= bytesMax) break
-        for (const key of [run[0], historyTaskKey(place), notesAt]) ops.push({ type: 'del', key })
-        deleted.push(run[0])
+        for (const key of isRuns ? [run[0], historyTaskKey(place), notesAt] : [run[0]])
+          ops.push({ type: 'del', key })
+        if (isRuns) deleted.push(run[0])
         const notes = values[i]
         runBytes += sizeOf(run)
         if (notes !== undefined) notesBytes += sizeOf([notesAt, notes])

@@ -1,6 +1,6 @@
 /**
  * The run history stores finished runs for queries. It stores every failure, and samples the successes of a busy
- * handler per hour and per minute. All runs are counted (run-counts.ts).
+ * handler per hour and per minute. It stores every result for an hour. All runs are counted (run-counts.ts).
  *
  * Each replica builds the history from the changes that it applies. A run has the same key on every replica, so a run
  * that is replayed or received twice is stored once. Entries stay in memory, backed by the journal, until the next
@@ -17,20 +17,23 @@ import type { Clock } from '../../../ports/clock.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import type { RetryingStore } from '../retrying-store.ts'
 import { decodeNotes, encodeNotes, RECORDED_ATTEMPTS_MAX, type RunNotes } from './attempt-notes.ts'
-import type { EndedRun } from './ended-run.ts'
+import { copyRunSummary, type EndedRun } from './ended-run.ts'
 import {
-  copyForHistory,
   decodeHistoryRun,
   decodePosition,
   encodeHistoryRun,
+  encodeHistoryValues,
   encodePosition,
   HISTORY_META_KEY,
   type HistoryPosition,
   historyKey,
   historyPositionOf,
   historyTaskKey,
+  isRun,
+  LARGE_RESULT_CLASS,
   NOTES_SIZE_KEY,
   notesKey,
+  RESULT_RETENTION_MS,
   type UnflushedRun,
 } from './history-format.ts'
 import { HistorySize, sizeOf } from './history-size.ts'
@@ -227,15 +230,20 @@ export class RunHistoryStore {
   }
 
   #addEntry(kind: number, ended: EndedRun, isReplaced = false): void {
-    const run = copyForHistory(ended.run)
+    // The history stores no steps.
+    const run = copyRunSummary(ended.run)
+    run.body = ended.run.body
     const place = encodePosition(historyPositionOf(ended))
     const { taskId, name, range, life, firstLife, recurring, task } = ended
     const original = ended.run.steps?.payload ?? (isReplaced ? undefined : task?.definition.payload)
     const payload =
       original !== undefined && original.length <= this.options.payloadBytesMax ? original : undefined
-    const isResultOmitted = run.body.length < ended.run.body.length
-    const entry = { taskId, name, range, life, firstLife, recurring, run, task, payload, isResultOmitted }
-    const value = encodeHistoryRun({ ended: entry, start: this.nodesByStartId.of(run.actor) })
+    const entry = { taskId, name, range, life, firstLife, recurring, run, task, payload }
+    const { value, whole } = encodeHistoryValues({ ended: entry, start: this.nodesByStartId.of(run.actor) })
+    if (whole !== undefined && run.endedAt >= this.#clock.now() - RESULT_RETENTION_MS) {
+      this.#unflushed.push({ kind: LARGE_RESULT_CLASS, place, value: whole, runsMax: undefined })
+      this.unflushedBytes += whole.length
+    }
     this.#unflushed.push({ kind, place, value, runsMax: ended.task?.definition.policy.keep?.runs })
     this.unflushedBytes += UNFLUSHED_OVERHEAD_BYTES + value.length
     this.onRunChanged?.(historyKey(kind, place), value.length)
@@ -246,7 +254,8 @@ export class RunHistoryStore {
     if (this.#unflushed.every(isRetained)) return this.#unflushed
     if (this.onRunChanged !== undefined)
       for (const run of this.#unflushed)
-        if (!isRetained(run)) this.onRunChanged(historyKey(run.kind, run.place), run.value.length)
+        if (!isRetained(run) && isRun(run))
+          this.onRunChanged(historyKey(run.kind, run.place), run.value.length)
     this.#unflushed = this.#unflushed.filter(isRetained)
     this.version++
     return this.#unflushed
@@ -259,6 +268,7 @@ export class RunHistoryStore {
 
   // --- flushing
 
+  /** Includes the entries of LARGE_RESULT_CLASS. */
   get unflushed(): readonly UnflushedRun[] {
     return this.#unflushed
   }
@@ -277,7 +287,9 @@ export class RunHistoryStore {
     const taken = [...this.#unflushed]
     this.unflushedBytes = 0
     const runOps: StoreOp[] = []
-    for (const run of taken) this.#put(run, runOps)
+    // The flush keeps the two keys of a run together by slicing at even positions, so single keys come last.
+    for (const run of taken) if (isRun(run)) this.#put(run, runOps)
+    for (const result of taken) if (!isRun(result)) this.#put(result, runOps)
     const successes = this.successes.takeOps()
     const ops = [...successes.ops]
     ops.push(...this.counts.takeOps(), ...this.nodesByStartId.takeOps(), ...this.owners.takeOps())
@@ -296,11 +308,12 @@ export class RunHistoryStore {
   #put({ kind, place, value }: Pick<UnflushedRun, 'kind' | 'place' | 'value'>, ops: StoreOp[]): void {
     const key = historyKey(kind, place)
     ops.push({ type: 'put', key, value })
-    ops.push({
-      type: 'put',
-      key: historyTaskKey(decodePosition(place)),
-      value: Uint8Array.of(kind >> 8, kind & 255),
-    })
+    if (kind !== LARGE_RESULT_CLASS)
+      ops.push({
+        type: 'put',
+        key: historyTaskKey(decodePosition(place)),
+        value: Uint8Array.of(kind >> 8, kind & 255),
+      })
     this.#size.addRuns(kind, sizeOf([key, value]))
   }
 
@@ -429,8 +442,8 @@ export class RunHistoryStore {
     const ops: StoreOp[] = [...extraOps]
     for (const [i, run] of runs.entries()) if (known[i] === undefined) this.#put(run, ops)
     if (ops.length > 0) await this.#store.write(this.#size.counted([...ops, this.#metaOp()]), sync)
-    for (const [i, { value }] of runs.entries())
-      if (known[i] === undefined) this.onRunChanged?.(keys[i] as Uint8Array, value.length)
+    for (const [i, run] of runs.entries())
+      if (known[i] === undefined && isRun(run)) this.onRunChanged?.(keys[i] as Uint8Array, run.value.length)
     if (known.includes(undefined)) this.onRunsImported()
   }
 
@@ -446,7 +459,7 @@ export class RunHistoryStore {
     extraOps: readonly StoreOp[],
   ): Promise<boolean> {
     const stored = await this.#store.getMany(runs.map(({ kind, place }) => historyKey(kind, place)))
-    const unflushed = new Map(this.#unflushed.map(run => [hexOf(run.place), run.value]))
+    const unflushed = new Map(this.#unflushed.filter(isRun).map(run => [hexOf(run.place), run.value]))
     const changed = runs.flatMap(({ kind, place, value: given }, i) => {
       const { range, id } = decodePosition(place)
       const existing = unflushed.get(hexOf(place)) ?? stored[i]
@@ -466,7 +479,7 @@ export class RunHistoryStore {
     }
     const places = new Set(changed.map(({ place }) => hexOf(place)))
     if (ops.length > 0) await this.#store.write(this.#size.counted([...ops, this.#metaOp()]), true)
-    this.#filterUnflushed(({ place }) => !places.has(hexOf(place)))
+    this.#filterUnflushed(run => !isRun(run) || !places.has(hexOf(run.place)))
     for (const { kind, place, value } of changed) this.onRunChanged?.(historyKey(kind, place), value.length)
     if (changed.length > 0) this.onRunsImported()
     return [...places].some(place => unflushed.has(place))

@@ -40,13 +40,13 @@ describe('run history', () => {
   function end(
     id: string,
     state: RunState = 'completed',
-    { at = bed.clock.now(), name = 'mail', retryRound = 0 } = {},
+    { at = bed.clock.now(), name = 'mail', retryRound = 0, resultBytes = 0 } = {},
   ): void {
     const { tasks } = bed
     const record = new TaskRecord<Run>(id, tasks.rangeOf(id), 7, true, definition(id, { name }))
     tasks.created(record)
     const ended = { state, attempt: 1, retryRound, startedAt: at + 1, endedAt: at + 2 }
-    const run = Object.assign(new Run(at, false), ended)
+    const run = Object.assign(new Run(at, false), ended, { body: Buffer.alloc(resultBytes, '1') })
     record.addRun(run)
     tasks.updated(record, { runs: [run], dropped: true })
     tasks.history.add(record, run, true)
@@ -94,6 +94,56 @@ describe('run history', () => {
     const ids = pages.flatMap(page => page.successes.map(([, id]) => id))
     expect(ids.sort()).toEqual(keys.map(({ id }) => id).sort())
     expect(pages.flatMap(page => page.runs)).toHaveLength(1)
+  })
+
+  /** Returns the size of each task's large result, or 0 if the history no longer has it. */
+  function largeResultBytes(ids: readonly string[]): Promise<number[]> {
+    const sizeOf = async (past: HistoryReader, id: string): Promise<number> => {
+      const [run] = await past.runsOfTask(bed.tasks.rangeOf(id), id, 1)
+      return (run && (await past.withLargeResult(historyPositionOf(run.ended)))?.ended.run.body.length) ?? 0
+    }
+    return bed.run(bed.tasks.readHistory(past => Promise.all(ids.map(id => sizeOf(past, id))), []))
+  }
+
+  test('a transfer includes large results, in pages of limited size', async () => {
+    await open()
+    const ids = Array.from({ length: 12 }, (_, i) => `large-${i}`)
+    for (const id of ids) end(id, 'completed', { resultBytes: 200_000 })
+    const ranges = new Set(ids.map(id => bed.tasks.rangeOf(id)))
+    const pages = []
+    do pages.push(await bed.run(bed.tasks.historyTransfer.servePage(ranges, 0, pages.at(-1)?.after)))
+    while (pages.at(-1).after !== undefined)
+    expect(Math.max(...pages.map(({ runs }) => runs.length))).toBe(6)
+    await bed.close()
+    bed = new StoreFixture()
+    await open()
+    for (const page of pages) await bed.run(bed.tasks.historyTransfer.adopt({ ...page, after: null }))
+    expect(await largeResultBytes(ids)).toEqual(ids.map(() => 200_000))
+    expect((await listed()).sort()).toEqual(ids.toSorted())
+  })
+
+  test('stores a run outside the sample for an hour, and only if it has a result', async () => {
+    await open({ hourMax: 1, minuteMax: 0 })
+    for (const id of ['sampled', 'empty']) end(id)
+    end('result', 'completed', { resultBytes: 1 })
+    expect((await listed()).sort()).toEqual(['result', 'sampled'])
+    await bed.clock.advanceBy(HOUR + 61_000)
+    bed.tasks.history.runHistory.sweep(bed.clock.now())
+    expect(await listed()).toEqual(['sampled'])
+  })
+
+  test('the size limit deletes the oldest large results, and keeps their runs', async () => {
+    await open({ bytesMax: 250_000 })
+    const ids = ['a', 'b', 'c', 'd']
+    for (const [i, id] of ids.entries())
+      end(id, 'completed', { resultBytes: 100_000, at: bed.clock.now() + i })
+    const { runHistory } = bed.tasks.history
+    await bed.run(runHistory.writeReplayed())
+    await bed.clock.advanceBy(61_000)
+    runHistory.sweep(bed.clock.now())
+    await bed.clock.advanceBy(1000)
+    expect(await largeResultBytes(ids)).toEqual([0, 0, 100_000, 100_000])
+    expect(await listed()).toEqual(ids.toReversed())
   })
 
   async function completed(): Promise<number> {
