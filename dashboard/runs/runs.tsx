@@ -85,7 +85,7 @@ export function Runs({ place }: { place: Route }): JSX.Element {
         <h2 id="all">All runs</h2>
         <Filters place={place} title="Outcome" states={RUN_ENDS} behind={<NodeFilter place={place} />}>
           <label>
-            Task ID contains
+            Task ID
             <input
               type="search"
               value={task}

@@ -139,15 +139,16 @@ describe('the routes of /v1', () => {
   })
 
   test('paginate the run history, and filter it by manual retries', async () => {
-    for (const id of ['past:1', 'past:2', 'past:3']) {
-      await answer('POST', '/v1/tasks', { id, name: 'double', payload: 1 })
+    for (const id of ['past:1', 'past:2', 'past:12']) {
+      await answer('POST', '/v1/tasks', { id, name: 'double', payload: 1, tags: ['past'] })
       await answer('GET', `/v1/tasks/${id}/result?wait=30s`)
     }
-    const first = await answer('GET', '/v1/runs?task=past&limit=2')
+    const first = await answer('GET', '/v1/runs?tag=past&limit=2')
     const after = encodeURIComponent(String(first.after))
-    const rest = await answer('GET', `/v1/runs?task=past&limit=2&after=${after}`)
+    const rest = await answer('GET', `/v1/runs?tag=past&limit=2&after=${after}`)
     expect([first.runs, rest.runs, rest.after]).toMatchObject([[{}, {}], [{}], null])
-    expect(await answer('GET', '/v1/runs?task=past&retried=true')).toEqual({ runs: [], after: null })
+    expect((await answer('GET', '/v1/runs?task=past:1')).runs).toMatchObject([{ task: 'past:1' }])
+    expect(await answer('GET', '/v1/runs?tag=past&retried=true')).toEqual({ runs: [], after: null })
   })
 
   test('explain an occurrence that is given as a timestamp or in epoch milliseconds', async () => {

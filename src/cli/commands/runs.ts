@@ -77,7 +77,7 @@ function finishedRuns(context: CommandContext, node: RemoteNode, filter: RunsFil
   return isContentSearch(filter) ? searchHistory(context, node, filter) : node.runs(filter)
 }
 
-/** Yields the runs of exactly this task. The history query alone would also match on part of an ID. */
+/** Yields the runs of exactly this task. The history query alone would also match a key. */
 async function* taskHistory(
   context: CommandContext,
   node: RemoteNode,

@@ -39,7 +39,7 @@ export const RUN_FILTER_PARAMS = {
   ...PERIOD_QUERY_PARAMS,
   state: Type.Optional(Type.Enum(RUN_ENDS, `one of ${RUN_ENDS.join(', ')}`)),
   tag: TAG_FILTER_PARAM,
-  task: text(256, 'a task id, or part of a task id'),
+  task: text(256, 'a task id'),
   key: text(512, 'the idempotency key of the task'),
   node: text(200, 'the id or id suffix of the node that executed the run'),
   retried: Type.Optional(

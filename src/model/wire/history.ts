@@ -13,7 +13,7 @@ export interface RunFilter {
   /** The handler name. */
   readonly name?: string | undefined
   readonly tag?: string | undefined
-  /** A case-insensitive substring of the task ID. */
+  /** A task's ID or key. Versions up to 0.6.1 also match part of an ID. */
   readonly task?: string | undefined
   /** The task's idempotency key. */
   readonly key?: string | undefined

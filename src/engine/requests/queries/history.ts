@@ -4,6 +4,7 @@ import { CarillonError } from '../../../errors.ts'
 import { CorruptBytes, fromBase64, tryDecode } from '../../../lib/bytes.ts'
 import { originalIdOf } from '../../../model/task/failures/moved-dead-letters.ts'
 import { idsOfKey } from '../../../model/task/ids/derived-ids.ts'
+import { backfillSourceOf } from '../../../model/task/ids/ids.ts'
 import { deadRunOf } from '../../../model/task/transitions.ts'
 import type { AttemptView, RunCount, RunLine, RunView } from '../../../model/task/views.ts'
 import type { MeshCalls, PeerRunNotes } from '../../../model/wire/calls/mesh-calls.ts'
@@ -223,14 +224,14 @@ export class HistoryQueries {
 /** Builds a predicate for the filter. The time, state and node are checked elsewhere. */
 export function runPredicate({ name, tag, task, key }: RunFilter): (run: HistoryRun) => boolean {
   if ([name, tag, task, key].every(wanted => wanted === undefined)) return () => true
-  const part = task?.toLowerCase()
   // Users often know a task by its key, so the `task` filter also matches keys.
   const isNamed = task === undefined ? undefined : keyPredicate(task)
   const isKeyed = key === undefined ? undefined : keyPredicate(key)
   return ({ ended }) =>
     (name === undefined || ended.name === name) &&
-    (part === undefined ||
-      ended.taskId.toLowerCase().includes(part) ||
+    (task === undefined ||
+      ended.taskId === task ||
+      backfillSourceOf(ended.taskId) === task ||
       isNamed?.(toKeyedTask(ended)) === true) &&
     (tag === undefined || ended.task?.definition.policy.tags.includes(tag) === true) &&
     isKeyed?.(toKeyedTask(ended)) !== false

@@ -17,7 +17,7 @@ export interface RunsFilter extends ContentFilter {
   readonly name?: string | undefined
   /** Only runs of tasks with this tag. */
   readonly tag?: string | undefined
-  /** Only runs whose task id contains this string. */
+  /** Only runs of the task with this id or deduplication key, including its backfills. To match part of an id, use `text`. */
   readonly task?: string | undefined
   /** Only runs of tasks with this deduplication key. */
   readonly key?: string | undefined

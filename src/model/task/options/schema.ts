@@ -106,7 +106,7 @@ export const checkRunsFilterShape = createValidator(
     state: oneOf(RUN_ENDS),
     name: NAME,
     tag: TAG,
-    task: text(256, 'a task id or part of a task id'),
+    task: text(256, 'a task id'),
     key: KEY,
     node: Type.String({
       minLength: 4,
