@@ -4,7 +4,7 @@
  */
 
 import { invalid } from '../../model/task/options/schema.ts'
-import { type Duration, parseDuration } from '../../model/task/schedule/duration.ts'
+import { type Duration, parseDelay } from '../../model/task/schedule/duration.ts'
 import { type Instant, readInstant } from '../../model/task/schedule/instant.ts'
 import { checkedCallOptions } from '../calls/call-options.ts'
 import { checkStepName, parseDeployHints, type SleepOptions, type WaitOptions } from './step-options.ts'
@@ -37,7 +37,7 @@ type WaitDeadline = Pick<ParsedWait, 'form' | 'length' | 'error'>
 const NO_DEADLINE: WaitDeadline = { form: 'none', length: 0 }
 
 export function sleepCall(duration: Duration, options?: SleepOptions): ParsedWait {
-  return buildSleepCall(parseRelativeDeadline(duration, 'duration'), options)
+  return buildSleepCall(parseRelativeDeadline(duration, 'duration', 'run.sleepUntil()'), options)
 }
 
 export function sleepUntilCall(time: Instant, options?: SleepOptions): ParsedWait {
@@ -51,7 +51,7 @@ export function waitCall(name: string, options?: WaitOptions): ParsedWait {
     throw invalid('deadline', deadline, 'either timeout or deadline, not both')
   const end =
     timeout !== undefined
-      ? parseRelativeDeadline(timeout, 'timeout')
+      ? parseRelativeDeadline(timeout, 'timeout', 'the option `deadline`')
       : deadline !== undefined
         ? parseAbsoluteDeadline(deadline, 'deadline')
         : NO_DEADLINE
@@ -85,9 +85,9 @@ function buildSleepCall(end: WaitDeadline, options: SleepOptions | undefined): P
   }
 }
 
-function parseRelativeDeadline(duration: Duration, field: string): WaitDeadline {
+function parseRelativeDeadline(duration: Duration, field: string, timeOption: string): WaitDeadline {
   return tryParseDeadline(typeof duration === 'string' ? 'string' : 'number', () =>
-    parseDuration(duration, field),
+    parseDelay(duration, field, timeOption),
   )
 }
 

@@ -240,7 +240,7 @@ describe('an unchanged handler', () => {
 
   test.each<[Work, RegExp]>([
     [run => run.sleepUntil('soon'), /^time is/],
-    [run => run.sleep(-1), /^duration is -1/],
+    [run => run.sleep(-1).then(() => run.sleep(2e12)), /^duration is 2000000000000.*sleepUntil/],
     [run => run.waitFor('x', { timeout: 1, deadline: Date.now() }), /not both/],
   ])('fails if a new call is invalid (%#)', async (work, message) => {
     expect(await (await started(work, '1m')).outcome()).toMatch(message)

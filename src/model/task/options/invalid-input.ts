@@ -42,11 +42,14 @@ export function describeValue(value: unknown): string {
   } catch {
     text = Object.prototype.toString.call(value)
   }
+  // An object whose toJSON() returns a string, such as a Temporal.Duration, would look like a valid string.
+  if (text.startsWith('"'))
+    return `an object of the class ${truncate(classNameOf(value as object) ?? 'Object')}, not the string ${truncate(text)}`
   const kind = text === '{}' ? classNameOf(value as object) : undefined
   return kind === undefined ? truncate(text) : `${/^[AEIO]/.test(kind) ? 'an' : 'a'} ${truncate(kind)}`
 }
 
-/** Returns the class name of an object that serializes as `{}`, such as an AbortController or a Map. */
+/** Returns the class name of an object whose JSON does not show its type, such as an AbortController or a Map. */
 function classNameOf(value: object): string | undefined {
   try {
     const { constructor: kind } = value

@@ -116,7 +116,7 @@ export interface TaskOptions<
   readonly name: Name
   /** The data passed to the handler as `run.payload`. Any JSON value of up to 256 KiB is allowed. */
   readonly payload?: Payload | undefined
-  /** Runs the task once after this delay, given as a string such as `'10m'` or in milliseconds. */
+  /** Runs the task once after this delay, given as a string such as `'10m'` or in milliseconds. A negative number counts as 0. */
   readonly after?: Duration | undefined
   /**
    * Runs the task once at this time: a Date, epoch milliseconds or an ISO 8601 string. A string without a UTC

@@ -22,6 +22,7 @@ import { withAutoJitter } from '../schedule/auto-jitter.ts'
 import { parseCalendarOptions } from '../schedule/calendars/names.ts'
 import { withShortNames } from '../schedule/cron.ts'
 import { checkCron, parseInterval } from '../schedule/cron-advice.ts'
+import { DELAY_MS_LIMIT, parseDelay } from '../schedule/duration.ts'
 import { INSTANT_MAX, type InstantContext, readInstant } from '../schedule/instant.ts'
 import { checkIntervalTimeZone, hasScheduleEnded, recurrenceOf } from '../schedule/recurrence.ts'
 import { normalizeRrule } from '../schedule/rrule/rule-set.ts'
@@ -174,8 +175,8 @@ function tryFastPath(
   const madeAt = defaults.now()
   let instant = madeAt
   if (after !== undefined) {
-    if (given !== undefined || typeof after !== 'number' || !Number.isSafeInteger(after) || after < 0)
-      return undefined
+    if (given !== undefined || typeof after !== 'number' || !Number.isSafeInteger(after)) return undefined
+    if (after < 0 || after >= DELAY_MS_LIMIT) return undefined
     instant = madeAt + after
   } else if (given !== undefined) {
     if (typeof given !== 'number' || !Number.isSafeInteger(given)) return undefined
@@ -422,7 +423,7 @@ function scheduleOf(task: AnyTaskOptions, madeAt: number, prefix: string): Sched
   if (task.tz !== undefined) checkZoneField(task.tz, `${prefix}tz`)
   if (kind === undefined) return { kind: 'at', at: madeAt }
   if (kind === 'after') {
-    const at = madeAt + parseDurationOrDefault(task.after, `${prefix}after`, 0)
+    const at = madeAt + parseDelay(task.after ?? 0, `${prefix}after`, 'the option `at`')
     if (at > INSTANT_MAX)
       throw invalid(`${prefix}after`, task.after, 'a duration that ends before the year 275760')
     return { kind: 'at', at }

@@ -49,6 +49,20 @@ export function parseDuration(value: string | number, field: string): number {
   throw invalidDurationError(value, field, FORMAT_HINT)
 }
 
+/** A number from here on is a time since 2001 in epoch ms, rather than a delay of more than 31 years. */
+export const DELAY_MS_LIMIT = 1e12
+
+/**
+ * Parses the delay until a start or a deadline. A negative number counts as 0, because `due - Date.now()` is negative
+ * once `due` has passed. `timeOption` names the option or method that takes a timestamp.
+ */
+export function parseDelay(value: Duration, field: string, timeOption: string): number {
+  if (typeof value !== 'number' || !Number.isFinite(value)) return parseDuration(value, field)
+  if (value < DELAY_MS_LIMIT) return parseDuration(Math.max(0, value), field)
+  const advice = `That is a delay of over 31 years, so it is probably a timestamp. Use ${timeOption} for a timestamp`
+  throw invalidDurationError(value, field, advice)
+}
+
 /** Caches parsed strings, because applications reuse the same few durations. */
 const cache = new Map<unknown, number>()
 const CACHE_ENTRIES_MAX = 1000
@@ -106,7 +120,8 @@ function describeValue(value: unknown): string {
   if (typeof value === 'string') {
     return value.length <= TEXT_LENGTH_MAX ? `'${value}'` : `'${value.slice(0, TEXT_LENGTH_MAX)}...'`
   }
-  if (typeof value === 'object' && value !== null) return Array.isArray(value) ? 'an array' : 'an object'
+  if (Array.isArray(value)) return 'an array'
+  if (typeof value === 'object' && value !== null) return 'an object instead of a string or a number'
   return typeof value === 'function' ? 'a function' : String(value)
 }
 

@@ -335,6 +335,11 @@ test.each<[unknown, string]>([
   expect(refusal({ name: 'x', payload }).message).toBe(message)
 })
 
+test('a negative delay makes the task due now', () => {
+  const { schedule, madeAt } = define({ name: 'x', after: -5 })
+  expect(schedule).toEqual({ kind: 'at', at: madeAt })
+})
+
 describe('validation errors name the field, the value and the allowed values', () => {
   test.each<[unknown, RegExp | string, RegExp | string, RegExp | string]>([
     [{}, 'name', 'undefined', /name of a handler|1 to 200/],
@@ -349,7 +354,8 @@ describe('validation errors name the field, the value and the allowed values', (
     [{ name: 'x', after: 'soon' }, 'after', /['"]soon['"]/, "'10m'"],
     [{ name: 'x', after: '1M' }, 'after', /['"]1M['"]/, "'10m'"],
     [{ name: 'x', after: 'P1M' }, 'after', /['"]P1M['"]/, 'cron'],
-    [{ name: 'x', after: -1 }, 'after', '-1', "'10m'"],
+    [{ name: 'x', after: 1_800_000_005_000 }, 'after', '1800000005000', 'the option `at`'],
+    [{ name: 'x', after: { toJSON: () => 'PT10M' } }, 'after', 'not the string "PT10M"', "'10m'"],
     [{ name: 'x', after: Number.NaN }, 'after', /NaN|null/, "'10m'"],
     [{ name: 'x', after: {} }, 'after', '{}', "'10m'"],
     [{ name: 'x', after: Number.MAX_SAFE_INTEGER }, 'after', '9007199254740991', /year/],
