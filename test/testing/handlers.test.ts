@@ -158,3 +158,20 @@ test('lines that a handler logs after an abort are kept in order', async () => {
   expect(await lines(timeout.id)).toEqual(['begins', 'gives up', 'begins', 'gives up'])
   expect(await lines(cancelled.id)).toEqual(['begins', 'gives up'])
 })
+
+test('handlers that are the methods of a class are rejected', async () => {
+  class Jobs {
+    readonly mail = (): void => undefined
+    report(): void {}
+  }
+  await expect(meshOf({ handlers: new Jobs() as never })).rejects.toThrow('methods of a class')
+})
+
+test('a generator function fails its run, because its code did not run', async () => {
+  async function* work() {
+    yield 1
+  }
+  const mesh = await meshOf({ handlers: { work } })
+  const task = await mesh.node.schedule({ name: 'work' })
+  await expect(mesh.until(task.result())).rejects.toThrow(/1 attempt.*generator function/)
+})

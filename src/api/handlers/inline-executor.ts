@@ -67,8 +67,30 @@ export function completeAttempt(
   result: unknown,
   isAsync: boolean,
 ): void {
+  if (isGenerator(result)) return failAttempt(run, host, generatorError(), isAsync)
   if (run.hasSteps && !run.steps.hasEnded) return completeWorkflow(run, host, result)
   host.ended(run, 'completed', serializeResult(result), isAsync)
+}
+
+/** The body of a generator function runs only if its result is iterated, so such a handler has done no work. */
+function isGenerator(result: unknown): boolean {
+  try {
+    return (
+      typeof result === 'object' &&
+      result !== null &&
+      GENERATOR_TAGS.includes(Reflect.get(result, Symbol.toStringTag))
+    )
+  } catch {
+    // The result is a proxy that throws.
+    return false
+  }
+}
+
+const GENERATOR_TAGS: readonly unknown[] = ['Generator', 'AsyncGenerator']
+
+function generatorError(): CarillonError {
+  const why = 'The handler is a generator function, so its code did not run. Use a plain or async function.'
+  return Object.assign(new CarillonError('INVALID', why), { retryable: false })
 }
 
 /**

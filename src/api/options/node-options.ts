@@ -28,16 +28,27 @@ import { API_URL_TEXT, type CreateNodeOptions } from './options.ts'
 
 /** Validates the `handlers` option. Throws INVALID. */
 export function checkHandlers(handlers: Handlers | undefined): void {
-  if (handlers !== undefined && Object.keys(handlers).length === 0 && !isPlainObject(handlers))
+  if (handlers !== undefined && !isPlainObject(handlers) && hasInheritedHandlers(handlers))
     throw invalid(
       'handlers',
       handlers,
-      'a plain object of functions by name. Maps and class instances are not supported',
+      'a plain object of functions by name. Maps and the methods of a class are not supported. Pass { send: run => jobs.send(run) }',
     )
   for (const [name, handler] of Object.entries(handlers ?? {})) {
     checkName(name, `handlers["${name}"]`)
     if (typeof handler !== 'function') throw invalid(`handlers["${name}"]`, handler, 'a function')
   }
+}
+
+/** Only own properties are registered, so the methods of a class or the entries of a Map would be ignored. */
+function hasInheritedHandlers(instance: object): boolean {
+  for (
+    let from = Object.getPrototypeOf(instance);
+    Object.getPrototypeOf(from) !== null;
+    from = Object.getPrototypeOf(from)
+  )
+    if (Object.getOwnPropertyNames(from).some(name => name !== 'constructor')) return true
+  return Object.keys(instance).length === 0
 }
 
 /** Validates the `middleware` and `meta` options. Throws INVALID. */
