@@ -7,6 +7,7 @@ import { dirname, join } from 'node:path'
 import pg from 'pg'
 import { createNode } from '../src/index.ts'
 import { enqueue, relayOutbox } from '../src/integrations/outbox/index.ts'
+import { autocommit } from '../test/support/autocommit.ts'
 import { PostgresServer } from '../test/support/postgres-server.ts'
 import { sourceAt } from '../test/support/source-at.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
@@ -54,7 +55,7 @@ export const outbox: Benchmark = {
         await sleep(pauseMs + Math.random() * 50)
         const started = new Promise<void>(resolve => waiting.set(name, resolve))
         const from = performance.now()
-        await enqueue(app, { name: 'work', payload: name })
+        await enqueue(autocommit(app), { name: 'work', payload: name })
         await started
         times.push(performance.now() - from)
       }
@@ -98,7 +99,7 @@ async function commitRate({ url, app, start }: Subject): Promise<number> {
   const until = performance.now() + LOAD_MS
   let commits = 0
   const write = async (): Promise<void> => {
-    for (; performance.now() < until; commits++) await enqueue(app, TASK)
+    for (; performance.now() < until; commits++) await enqueue(autocommit(app), TASK)
   }
   await Promise.all(Array.from({ length: WRITERS }, write))
   await relay.close()

@@ -1,13 +1,22 @@
 /** Writes one or more tasks as a single outbox row in the user's transaction. */
 
 import { randomBytes } from 'node:crypto'
+import { CarillonError } from '../../errors.ts'
 import type { DefinitionInput } from '../../model/task/definition.ts'
 import { idOfKey } from '../../model/task/ids/derived-ids.ts'
 import type { AnyTaskOptions, CommandOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import { defineTask, type TaskDefaults } from '../../model/task/options/validate.ts'
 import type { Dependencies } from '../../model/task/schedule/when.ts'
-import { escapeNonAscii, isSyncDatabase, run, statement, type Transaction, toPromiseApi } from './sql.ts'
+import {
+  escapeNonAscii,
+  isPool,
+  isSyncDatabase,
+  run,
+  statement,
+  type Transaction,
+  toPromiseApi,
+} from './sql.ts'
 
 /** A task that `enqueue()` wrote to the outbox table. */
 export interface EnqueuedTask {
@@ -41,7 +50,7 @@ const ROW_CHARS_MAX = 8_000_000
  *
  * The task takes the same options as in `node.schedule()`, except `id`. An `after` delay counts from this
  * call.
- * @throws `INVALID` if the task is invalid. With SQLite, the error is thrown synchronously.
+ * @throws `INVALID` if the task is invalid, or if `transaction` is a pool. With SQLite, the error is thrown synchronously.
  * @example
  * ```ts
  * await tx.query('insert into orders (id) values ($1)', [17])
@@ -72,6 +81,13 @@ function enqueueNow(
   transaction: Transaction,
   tasks: Options | readonly Options[],
 ): Promise<EnqueuedTask | EnqueuedTask[]> {
+  // Show only the class name, because the pool's settings may contain a password.
+  if (isPool(transaction))
+    throw invalid(
+      'transaction',
+      transaction.constructor.name,
+      'a connection with an open transaction. A pool would store the task even if your transaction rolls back',
+    )
   const isList = Array.isArray(tasks)
   const list = (isList ? tasks : [tasks]) as readonly AnyTaskOptions[]
   if (list.length > TASKS_PER_ROW_MAX)
@@ -107,7 +123,16 @@ function enqueueNow(
   const plain = escapeNonAscii(text)
   const written = insert(transaction, row, plain.length > ROW_CHARS_MAX ? text : plain)
   const result = isList ? ids : (ids[0] as EnqueuedTask)
-  return Promise.resolve(written).then(() => result)
+  return Promise.resolve(written).then(outcome => {
+    // Most query builders execute a query only when it is awaited.
+    if (outcome === undefined && typeof transaction === 'function')
+      throw new CarillonError(
+        'INVALID',
+        'The function passed to enqueue() returned nothing, so the task may not have been stored. Return the query or its result.',
+        { field: 'transaction' },
+      )
+    return result
+  })
 }
 
 function isCoalesced(options: AnyTaskOptions | undefined): boolean {

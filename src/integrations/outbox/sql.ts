@@ -15,8 +15,8 @@ import { invalid } from '../../model/task/options/invalid-input.ts'
 
 /**
  * A tagged template function that executes SQL with the values as parameters. Use it to connect an ORM or a
- * query builder. If you pass the function to `once()` or `latest()` from `carillon/guard`, it must return the
- * query's result rows.
+ * query builder. The function must return the query or its result. For `once()` and `latest()` from
+ * `carillon/guard`, that result must contain the rows.
  * @example
  * ```ts
  * const sql: SqlTag = (parts, ...values) => prismaTransaction.$queryRaw(parts, ...values)
@@ -38,7 +38,7 @@ interface Connection {
 
 /**
  * A database connection with an open transaction, or a {@link SqlTag} that executes SQL in that transaction.
- * Do not pass a pool, because a pool executes statements outside your transaction.
+ * A pool is rejected, because a pool executes statements outside your transaction.
  */
 export type Transaction = SqlTag | SyncDatabase | Connection
 

@@ -8,6 +8,7 @@ import pg from 'pg'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
 import { createNode, type Node } from '../../../src/index.ts'
 import { enqueue, type OutboxRelay, relayOutbox } from '../../../src/integrations/outbox/index.ts'
+import { autocommit } from '../../support/autocommit.ts'
 import { hasMariaDb, MariaDbServer } from '../../support/mariadb-server.ts'
 import { hasPostgres, PostgresServer } from '../../support/postgres-server.ts'
 
@@ -67,7 +68,7 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
 
   test('cancel() waits for a committed row that another relay has locked', async () => {
     await Promise.all(relays.splice(0).map(relay => relay.close()))
-    const { id } = await enqueue(pool, { name: 'mail', after: '1h' })
+    const { id } = await enqueue(autocommit(pool), { name: 'mail', after: '1h' })
     const other = await pool.connect()
     await other.query('begin; select id from carillon_outbox for update')
     for (let i = 0; i < 2; i++) relays.push(await relayOutbox(node, pool, { log }))
@@ -80,7 +81,7 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
   test('500 concurrent transactions run 500 tasks once each', async () => {
     ran.length = 0
     const all = Array.from({ length: 500 }, (_, n) => n)
-    await Promise.all(all.map(async n => enqueue(pool, { name: 'mail', payload: n })))
+    await Promise.all(all.map(async n => enqueue(autocommit(pool), { name: 'mail', payload: n })))
     await until(() => ran.length >= 500)
     await until(async () => (await count()) === 0)
     expect([...ran].sort((a, b) => Number(a) - Number(b))).toEqual(all)
@@ -89,8 +90,9 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
   test('an ordered task does not overtake a row that another relay has locked', async () => {
     ran.length = 0
     await Promise.all(relays.splice(0).map(relay => relay.close()))
-    for (const payload of [1, 2]) await enqueue(pool, { name: 'mail', tenant: 'a', inOrder: true, payload })
-    await enqueue(pool, { name: 'mail', payload: 'unordered' })
+    for (const payload of [1, 2])
+      await enqueue(autocommit(pool), { name: 'mail', tenant: 'a', inOrder: true, payload })
+    await enqueue(autocommit(pool), { name: 'mail', payload: 'unordered' })
     const other = await pool.connect()
     await other.query('begin; select id from carillon_outbox order by id limit 1 for update')
     for (let i = 0; i < 2; i++) relays.push(await relayOutbox(node, pool, { log }))
@@ -121,7 +123,7 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
   test('a relay that loses its connection half way leaves the row to another, and the task runs once', async () => {
     ran.length = 0
     await Promise.all(relays.splice(0).map(relay => relay.close()))
-    await enqueue(pool, { name: 'mail', payload: 'once' })
+    await enqueue(autocommit(pool), { name: 'mail', payload: 'once' })
     let isCut = false
     const dying = {
       closed: node.closed,
@@ -156,7 +158,7 @@ test.runIf(hasPostgres)('the relay uses an existing table without the CREATE pri
   onTestFinished(() => pool.end())
   ran.length = 0
   const relay = await relayOutbox(node, pool, { log })
-  await enqueue(pool, { name: 'mail', payload: 'hello' })
+  await enqueue(autocommit(pool), { name: 'mail', payload: 'hello' })
   await until(() => ran.length === 1)
   await relay.close()
 })
@@ -184,7 +186,7 @@ describe.runIf(hasMariaDb)('MariaDB', () => {
       await connection[end]()
     }
     connection.release()
-    await enqueue(pool, { name: 'mail', payload: { text: 'x'.repeat(100_000) } })
+    await enqueue(autocommit(pool), { name: 'mail', payload: { text: 'x'.repeat(100_000) } })
     await until(() => ran.length === 2)
     expect(ran).toEqual(['kept', { text: 'x'.repeat(100_000) }])
     await until(
@@ -199,7 +201,9 @@ describe.runIf(hasMariaDb)('MariaDB', () => {
     onTestFinished(() => pool.end())
     const relay = await relayOutbox(node, pool, { log, pollMs: 60_000 })
     for (const _ of [1, 2])
-      expect(await node.cancel((await enqueue(pool, { name: 'mail', after: '1h' })).id)).toBe(true)
+      expect(await node.cancel((await enqueue(autocommit(pool), { name: 'mail', after: '1h' })).id)).toBe(
+        true,
+      )
     await relay.close()
   })
 
@@ -212,7 +216,7 @@ describe.runIf(hasMariaDb)('MariaDB', () => {
     for (const charset of ['utf8mb4', 'latin1']) {
       await pool.query(`alter table carillon_outbox convert to character set ${charset}`)
       ran.length = 0
-      for (const payload of sent) await enqueue(pool, { name: 'mail', payload })
+      for (const payload of sent) await enqueue(autocommit(pool), { name: 'mail', payload })
       await until(() => ran.length === sent.length)
       expect([...ran].sort()).toEqual([...sent].sort())
     }

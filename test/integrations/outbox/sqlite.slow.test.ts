@@ -326,3 +326,10 @@ test('plain SQL can reuse the ID of a debounced row for a new call', async () =>
     await until(() => ran.length === count && left().length === 0)
   }
 })
+
+test('enqueue() rejects a pool, and a function that does not return its query', async () => {
+  const pool = { totalCount: 0, query: () => expect.unreachable() }
+  await expect(enqueue(pool, { name: 'mail' })).rejects.toThrow('A pool would store the task')
+  for (const tag of [() => undefined, async () => undefined])
+    await expect(enqueue(tag, { name: 'mail' })).rejects.toThrow('returned nothing')
+})

@@ -9,6 +9,7 @@ import { prepared } from '../../../../../src/adapters/stores/databases/postgres/
 import { CarillonError } from '../../../../../src/errors.ts'
 import { enqueue, relayOutbox } from '../../../../../src/integrations/outbox/index.ts'
 import { NEVER_MS, put, textAt } from '../../../../conformance/database.ts'
+import { autocommit } from '../../../../support/autocommit.ts'
 import { hasPgBouncer, type PgBouncer, startPgBouncer } from '../../../../support/pgbouncer.ts'
 import { hasPostgres, PostgresServer } from '../../../../support/postgres-server.ts'
 import { TcpProxy } from '../../../../support/tcp-proxy.ts'
@@ -199,7 +200,7 @@ describe.runIf(hasPostgres && hasPgBouncer)('PostgreSQL with a serializable defa
     const relay = await relayOutbox(node, pool, { listen: false, log: line => lines.push(line) })
     onTestFinished(() => relay.close())
     proxy.forget()
-    await enqueue(poolOf(url), { name: 'mail' })
+    await enqueue(autocommit(poolOf(url)), { name: 'mail' })
     expect(await scheduled.promise).toMatchObject([{ name: 'mail' }])
     expect(lines[0]).toBe('The outbox relay failed and will retry: The database did not respond.')
   })
