@@ -271,8 +271,9 @@ function nextOccurrenceInZone(pattern: LocalPattern, zone: ZoneRules, dst: DstPo
   const shift = dst.gap === 'auto' ? !pattern.everyHour : dst.gap === 'shift'
   const overlap = dst.overlap !== 'auto' ? dst.overlap : pattern.everyHour ? 'both' : 'first'
   let at = Math.max(Math.floor(after) + 1, INSTANT_MIN)
-  const last = Math.min(at + SEARCH_MS_MAX, INSTANT_MAX)
-  while (at <= last) {
+  // The limit ends a search in which every match falls into a gap. It counts from the first match, however far that is.
+  let last: number | undefined
+  while (at <= Math.min(last ?? INSTANT_MAX, INSTANT_MAX)) {
     const { start, end, offset, offsetBefore, offsetAfter } = zone.segmentAt(at)
     let low = at + offset
     let high = end + offset
@@ -292,6 +293,7 @@ function nextOccurrenceInZone(pattern: LocalPattern, zone: ZoneRules, dst: DstPo
     }
     // Skip ahead to just before the next local match. The margin makes this safe for any UTC offset.
     at = Math.max(end, pattern.nextLocal(end - OFFSET_MAX_MS) - OFFSET_MAX_MS)
+    last ??= at + SEARCH_MS_MAX
   }
   return Number.POSITIVE_INFINITY
 }

@@ -17,6 +17,8 @@ import type { Frequency, Rule } from './rule.ts'
 const SECONDS_PER_DAY = 86_400
 /** The search limit. Every date falls on every weekday within 40 years. */
 const SEARCH_DAYS = 60 * 366
+/** A rule with an INTERVAL skips most days, so its search reaches further for the same work, up to this limit. */
+const SEARCH_DAYS_MAX = 10_000 * 366
 /** A rule that has not reached its COUNT after this long is treated as ended. */
 export const COUNT_HORIZON_MS = 200 * 366 * DAY_MS
 export const SLOT_SECONDS: Readonly<Partial<Record<Frequency, number>>> = {
@@ -80,7 +82,8 @@ export class RuleStepper {
     const today = Math.floor(from / SECONDS_PER_DAY)
     const origin = this.#periodOf(Math.floor(this.#start / SECONDS_PER_DAY))
     const first = origin + Math.ceil((this.#periodOf(today) - origin) / INTERVAL) * INTERVAL
-    for (let period = first; this.#firstDayOf(period) <= today + SEARCH_DAYS; period += INTERVAL) {
+    const lastDay = today + Math.min(SEARCH_DAYS * INTERVAL, SEARCH_DAYS_MAX)
+    for (let period = first; this.#firstDayOf(period) <= lastDay; period += INTERVAL) {
       const found = this.#firstMatchIn(this.#daysOf(period), from)
       if (found < NO_OCCURRENCE) return found
     }
@@ -96,7 +99,9 @@ export class RuleStepper {
     // Days whose first slot has the same time of day have identical slots, so each such time is searched only once.
     const empty = new Set<number>()
     let slot = slotFrom(Math.floor(from / unit) * unit)
-    while (slot <= from + SEARCH_DAYS * SECONDS_PER_DAY) {
+    const last =
+      from + Math.min(SEARCH_DAYS * Math.max(step, SECONDS_PER_DAY), SEARCH_DAYS_MAX * SECONDS_PER_DAY)
+    while (slot <= last) {
       const day = Math.floor(slot / SECONDS_PER_DAY)
       const [midnight, end] = [day * SECONDS_PER_DAY, (day + 1) * SECONDS_PER_DAY]
       if (empty.has(slot - midnight) || !this.#matchesDay(day)) {
