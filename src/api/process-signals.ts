@@ -1,6 +1,6 @@
 /**
- * Handles SIGINT and SIGTERM. The first signal closes the node gracefully, and a second signal exits immediately. A
- * terminal and a process manager often both send the same signal, so duplicates within 100 ms are ignored.
+ * Handles the signals that stop a process. The first signal closes every registered node gracefully, and the process
+ * exits when the last one has closed. A second signal exits immediately. A terminal and a process manager often both send the same signal, so duplicates within 100 ms are ignored.
  *
  * Node.js delivers signals on the main thread. Two identical signals that arrive while a handler blocks that thread are
  * delivered together, and therefore count as one.
@@ -10,7 +10,8 @@ import { monotonicNow } from '../adapters/system/native-time.ts'
 import { whenClosed } from './when-closed.ts'
 
 const DUPLICATE_SIGNAL_MS = 100
-const SIGNALS = ['SIGINT', 'SIGTERM'] as const
+/** nodemon stops a process with SIGUSR2. */
+const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGUSR2'] as const
 const EXIT_CODES = { SIGINT: 130, SIGTERM: 143 } as const
 
 /** SIGHUP is not handled automatically, because its meaning varies. A caller may forward it as a stop signal. */
@@ -25,9 +26,11 @@ interface SignalOptions {
   readonly onClosed?: ((error: unknown) => number) | undefined
 }
 
-/**
- * Handles SIGINT and SIGTERM until the node closes. Returns the listener, so that callers can forward other signals.
- */
+/** One function per registered node. It closes the node, and returns the exit code. */
+const closers = new Set<(signal: StopSignal) => Promise<number>>()
+let first: { readonly signal: StopSignal; readonly at: number } | undefined
+
+/** Handles the stop signals until the node closes. Returns the listener, so that callers can forward other signals. */
 export function closeOnSignals(
   node: {
     readonly closed: Promise<void>
@@ -36,25 +39,34 @@ export function closeOnSignals(
   options: SignalOptions = {},
 ): (signal: StopSignal) => void {
   const { graceMs, onStop, onClosed = error => (error === undefined ? 0 : 1) } = options
-  let first: { signal: string; at: number } | undefined
-  const onSignal = (signal: StopSignal): void => {
-    const now = monotonicNow()
-    if (first === undefined) {
-      first = { signal, at: now }
-      onStop?.(signal)
-      node.close(graceMs === undefined ? {} : { graceMs }).then(
-        () => process.exit(onClosed(undefined)),
-        error => process.exit(onClosed(error)),
-      )
-    } else if (signal === 'SIGHUP') return
-    // SIGHUP never forces an exit, because both the shell and the kernel send it when a terminal closes.
-    else if (signal !== first.signal || now - first.at > DUPLICATE_SIGNAL_MS) process.exit(EXIT_CODES[signal])
+  const close = (signal: StopSignal): Promise<number> => {
+    onStop?.(signal)
+    return node.close(graceMs === undefined ? {} : { graceMs }).then(() => onClosed(undefined), onClosed)
   }
-  for (const signal of SIGNALS) process.on(signal, onSignal)
-  // If a signal started the shutdown, keep the listeners so that a second signal can still force an exit.
-  const stop = (): void => {
-    if (first === undefined) for (const signal of SIGNALS) process.off(signal, onSignal)
+  if (closers.size === 0) for (const signal of SIGNALS) process.on(signal, onSignal)
+  closers.add(close)
+  const remove = (): void => {
+    // If a signal started the shutdown, keep the listeners so that a second signal can still force an exit.
+    if (first !== undefined) return
+    closers.delete(close)
+    if (closers.size === 0) for (const signal of SIGNALS) process.off(signal, onSignal)
   }
-  whenClosed(node).then(stop, stop)
+  whenClosed(node).then(remove, remove)
   return onSignal
+}
+
+function onSignal(signal: StopSignal): void {
+  // With another listener, SIGUSR2 has another purpose and would not end the process.
+  if (closers.size === 0 || (signal === 'SIGUSR2' && process.listenerCount(signal) > 1)) return
+  const now = monotonicNow()
+  if (first === undefined) {
+    first = { signal, at: now }
+    void Promise.all(Array.from(closers, close => close(signal))).then(codes =>
+      process.exit(Math.max(...codes)),
+    )
+    return
+  }
+  // Both the shell and the kernel send SIGHUP when a terminal closes, and nodemon repeats SIGUSR2 at each file change.
+  if (signal === 'SIGHUP' || signal === 'SIGUSR2') return
+  if (signal !== first.signal || now - first.at > DUPLICATE_SIGNAL_MS) process.exit(EXIT_CODES[signal])
 }

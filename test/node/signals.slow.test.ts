@@ -56,7 +56,7 @@ async function signalled(signal: NodeJS.Signals, ms: number): Promise<ChildProce
 }
 
 describe.concurrent('signal handling', () => {
-  test.each(['SIGINT', 'SIGTERM'] as const)(
+  test.each(['SIGINT', 'SIGTERM', 'SIGUSR2'] as const)(
     '%s lets the active handler finish before the process exits',
     async signal => {
       const child = await program(600)
@@ -65,6 +65,13 @@ describe.concurrent('signal handling', () => {
       expect(child.said).toBe('running\nended\nclosed\n')
     },
   )
+
+  test('an idle node does not end the process while another node finishes a run', async () => {
+    const child = await program(600, "await createNode({ store: 'memory', signals: true })")
+    child.kill('SIGTERM')
+    expect(await codeOf(child)).toBe(0)
+    expect(child.said).toBe('running\nended\nclosed\n')
+  })
 
   test('an immediate duplicate signal, as from a terminal and npm, counts once', async () => {
     const child = await program(600, "process.once('SIGINT', () => process.kill(process.pid, 'SIGINT'))")

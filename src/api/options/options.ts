@@ -179,8 +179,8 @@ export interface CreateNodeOptions<H> {
    */
   readonly repair?: boolean | undefined
   /**
-   * Closes the node gracefully on SIGINT and SIGTERM, and then exits the process. A second signal exits
-   * immediately.
+   * Closes the node gracefully on SIGINT, SIGTERM and nodemon's SIGUSR2, and then exits the process. A second
+   * SIGINT or SIGTERM exits immediately.
    * @default false
    */
   readonly signals?: boolean | undefined
