@@ -47,6 +47,7 @@ import type {
   ScheduledBody,
   SetLimitOptions,
 } from './contracts/common-calls.ts'
+import { DEFAULT_GRACE_MS } from './contracts/constants.ts'
 import { checkedFilter } from './contracts/event-filter.ts'
 import { EventFeed } from './events/events.ts'
 import { Listeners } from './events/listeners.ts'
@@ -133,7 +134,6 @@ const WORKER_FLOW_CONTROL_WINDOW = 4000
 /** Independent of the `concurrency` option, which is meant for the application's handlers. */
 const FAN_OUT_CONCURRENCY = 100
 const PENDING_CALLS_MAX = 200_000
-const DEFAULT_CLOSE_GRACE_MS = 10_000
 
 /** The differences between a node and a client. `on()` rejects an event type that is not in `events`. */
 interface ClientKind {
@@ -507,7 +507,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   close(options?: { readonly graceMs?: number | undefined }): Promise<void> {
     let graceMs: number
     try {
-      graceMs = parseGraceMs(options) ?? DEFAULT_CLOSE_GRACE_MS
+      graceMs = parseGraceMs(options) ?? DEFAULT_GRACE_MS
     } catch (error) {
       return Promise.reject(error)
     }

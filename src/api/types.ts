@@ -504,7 +504,7 @@ export interface Node<H = NoHandlers, Deferred extends 'deferred' = never>
   close(options?: {
     /**
      * How long to wait for running handlers before aborting them, in milliseconds.
-     * @default 10000
+     * @default 8000
      */
     readonly graceMs?: number | undefined
   }): Promise<void>
@@ -577,7 +577,7 @@ export interface Client<H = NoHandlers, Deferred extends 'deferred' = never>
   close(options?: {
     /**
      * How long to wait for running handlers before aborting them, in milliseconds.
-     * @default 10000
+     * @default 8000
      */
     readonly graceMs?: number | undefined
   }): Promise<void>

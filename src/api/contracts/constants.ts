@@ -16,3 +16,6 @@ export const NEVER_DEFERRED = Symbol.for('carillon.neverDeferred')
 
 /** Marks the options of a `broadcast()` call that a node makes for an HTTP client. The call is not the node's own. */
 export const FOR_REMOTE_CALLER = Symbol.for('carillon.forRemoteCaller')
+
+/** How long a shutdown waits for running handlers. It must end before Docker's SIGKILL, which follows after 10 seconds. */
+export const DEFAULT_GRACE_MS = 8000

@@ -8,12 +8,13 @@ import { existsSync, realpathSync, statSync } from 'node:fs'
 import { readFile, stat, writeFile } from 'node:fs/promises'
 import { dirname, extname, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { DEFAULT_GRACE_MS } from '../../api/contracts/constants.ts'
 import { TOKEN_PREFIX } from '../../api/options/mesh-options.ts'
 import { redact } from '../../lib/redact.ts'
 import { CliError, EXIT, usageError } from '../arguments.ts'
 import { type CommandContext, unreadableFileError } from '../context.ts'
 import type { Flag, Flags } from '../flags.ts'
-import { checkUpFlags, DEFAULT_SHUTDOWN_GRACE_MS } from '../up/up-settings.ts'
+import { checkUpFlags } from '../up/up-settings.ts'
 
 const UNIT_DIRECTORY = '/etc/systemd/system'
 const INSTALLER_FLAGS: readonly Flag[] = ['--name', '--user', '--writable', '--to', '--print', '--force']
@@ -113,7 +114,7 @@ function renderUnit(flags: Flags, name: string, program: readonly string[]): str
   // systemd passes the keys to the service as a credential, so only root needs access to the file.
   const keys = flags.text('--encryption-keys')
   if (keys !== undefined) command.push(`--encryption-keys=\${CREDENTIALS_DIRECTORY}/${KEYS_CREDENTIAL}`)
-  const stopS = Math.ceil((flags.duration('--grace') ?? DEFAULT_SHUTDOWN_GRACE_MS) / 1000) + SHUTDOWN_MARGIN_S
+  const stopS = Math.ceil((flags.duration('--grace') ?? DEFAULT_GRACE_MS) / 1000) + SHUTDOWN_MARGIN_S
   const service = [
     'Type=notify',
     'NotifyAccess=all',

@@ -187,7 +187,7 @@ code 130 or 143. A handler that blocks the event loop delays the shutdown.`,
         'remove members that are down for this long, once their tasks are fully replicated elsewhere (default: never)',
         'mesh.forgetAfter',
       ),
-      { flags: '--grace <duration>', text: 'how long shutdown waits for in-flight runs (default: 10s)' },
+      { flags: '--grace <duration>', text: 'how long shutdown waits for in-flight runs (default: 8s)' },
       nodeFlag('--concurrency <n>', 'maximum concurrent runs per handler (default: 100)'),
       {
         flags: '--label <label>',

@@ -4,6 +4,7 @@ import { existsSync } from 'node:fs'
 import { pathToFileURL } from 'node:url'
 import { parseAddress } from '../../adapters/network/addresses.ts'
 import { instanceName } from '../../adapters/system/process-identity.ts'
+import { DEFAULT_GRACE_MS } from '../../api/contracts/constants.ts'
 import { withMiddlewareFiles } from '../../api/handlers/handler-at.ts'
 import type { Middleware } from '../../api/handlers/handler-types.ts'
 import { parseKeys, withEnvironment } from '../../api/options/environment.ts'
@@ -33,7 +34,6 @@ const EXAMPLE_MONITOR_ADDRESS = '0.0.0.0:7411'
 const FREE_PORT_HTTP_ADDRESS = '127.0.0.1:0'
 /** Differs from the default of a node, which accepts only an empty directory or its own. */
 const DEFAULT_WORKER_DIR = './carillon-worker'
-export const DEFAULT_SHUTDOWN_GRACE_MS = 10_000
 
 export interface Settings extends CrontabSettings {
   /** For a worker, only the options that a client accepts too, and `commands`. */
@@ -63,7 +63,7 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
   const url = isWorker ? undefined : databaseUrlOf(context)
   const store = url === undefined ? undefined : checkedDatabaseUrl(url)
   const dataDir = isWorker || flags.has('--memory') || store !== undefined ? undefined : dataDirOf(context)
-  const graceMs = flags.duration('--grace') ?? DEFAULT_SHUTDOWN_GRACE_MS
+  const graceMs = flags.duration('--grace') ?? DEFAULT_GRACE_MS
   if (graceMs > 86_400_000) throw usageError(`--grace is '${flags.text('--grace')}'. Expected at most 24h.`)
   const forMs = flags.duration('--for')
   if (forMs !== undefined && forMs > 2_147_483_647)
