@@ -5,6 +5,7 @@
 
 import type { Worker as Thread } from 'node:worker_threads'
 import { memoryBudget } from '../adapters/system/memory-budget.ts'
+import { setTimer } from '../adapters/system/native-time.ts'
 import { startProbe, type WatchdogSettings } from '../adapters/watchdog/probe.ts'
 import { handlerNameOf } from '../engine/events/event-types.ts'
 import { TaskCallSequencer } from '../engine/requests/call-order.ts'
@@ -51,6 +52,7 @@ import { DEFAULT_GRACE_MS } from './contracts/constants.ts'
 import { checkedFilter } from './contracts/event-filter.ts'
 import { EventFeed } from './events/events.ts'
 import { Listeners } from './events/listeners.ts'
+import { type Log, Warnings } from './events/warnings.ts'
 import type { FanOutParts } from './fan-out/plan.ts'
 import { FanOutWorkflow } from './fan-out/workflow.ts'
 import { ChildDefinitions, createTaskDefaults } from './handlers/child-definitions.ts'
@@ -153,6 +155,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   readonly #readinessGate: ReadinessGate
   readonly #waitForQueuedCalls: ((ms: number) => Promise<unknown> | undefined) | undefined
   readonly #worker: Worker
+  protected log: Log | undefined
   readonly #permits: Permits
   protected readonly listeners = new Listeners()
   /** Mesh-wide settings, which store calendars, alerts, access keys and API addresses. */
@@ -345,11 +348,6 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     return this.ended
   }
 
-  /** Returns the names in the `limits` option that match no handler in this process. */
-  protected static handlersMissing(baseClient: BaseClient): readonly string[] {
-    return baseClient.#handlers.limits.unused
-  }
-
   /** Records the changes that `schedule()` makes from now on, and returns the buffer for other changes. */
   startAuditing(): AuditBuffer {
     this.#scheduling.onChange = change => this.#auditBuffer.add(change)
@@ -361,8 +359,30 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     return super.audit(filter, hidden)
   }
 
-  /** Logs a warning. A client has no log. */
-  warn(_line: string): void {}
+  warn(line: string): void {
+    this.log?.(line)
+  }
+
+  /** Logs the warnings about this process's own handlers and limits. Returns their logger. */
+  logWarningsTo(log: Log): Warnings {
+    this.log = log
+    let hasEnded = false
+    const end = (): void => {
+      hasEnded = true
+    }
+    this.ended.then(end, end)
+    const warnings = new Warnings({
+      log,
+      hasEnded: () => hasEnded,
+      hasListener: type => this.listeners.hasListener(type),
+      status: () => this.status(),
+      waitsFor: () => this.waitsFor,
+      later: (act, ms) => void setTimer(ms, act, { ref: false }),
+    })
+    this.#worker.onWarning = line => warnings.logHandlerWarning(line)
+    warnings.warnOfUnusedLimits(() => this.#handlers.limits.unused)
+    return warnings
+  }
 
   /** Registers a listener for recurring tasks that are scheduled without an explicit ID. */
   protected onRecurringWithoutId(listener: (task: DefinitionInput) => void): void {
@@ -498,10 +518,6 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
 
   protected announceListeners(): void {
     this.#worker.announce(this.listeners.wantsRunEvents)
-  }
-
-  protected onHandlerWarning(listener: (line: string) => void): void {
-    this.#worker.onWarning = listener
   }
 
   close(options?: { readonly graceMs?: number | undefined }): Promise<void> {

@@ -40,6 +40,8 @@ export interface DaemonClientSettings {
   readonly secretDir?: string | undefined
   /** Receives a line when the client cannot reach the mesh, and when it has reconnected. */
   readonly log?: ((line: string) => void) | undefined
+  /** Receives the warnings about the client's own handlers and limits. */
+  readonly warn?: ((line: string) => void) | undefined
 }
 
 const CONNECT_TIMEOUT_MS = 10_000
@@ -76,6 +78,8 @@ export async function openClient<C extends LocalClient>(
       defers: options.defer,
     },
   )
+  const warn = daemon.warn ?? log
+  if (warn !== undefined) client.logWarningsTo(warn)
   try {
     await client.handlersReady
   } catch (error) {

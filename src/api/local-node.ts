@@ -8,7 +8,7 @@ import { BaseClient, type BaseClientOptions, type BaseClientParts } from './base
 import type { HttpServer, MountedApi } from './contracts/server.ts'
 import { createDashboardHandler } from './dashboard-handler.ts'
 import { NODE_EVENTS } from './events/listeners.ts'
-import { DuplicateScheduleCheck, type Log, Warnings } from './events/warnings.ts'
+import { DuplicateScheduleCheck, type Log, type Warnings } from './events/warnings.ts'
 import { loadHttp } from './load-http.ts'
 import { AccessKeys } from './settings/access-keys.ts'
 import { AlertCalls } from './settings/alerts.ts'
@@ -46,7 +46,6 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
   /** The dashboards that are mounted in the application's own servers. */
   readonly #mountedDashboards: MountedApi[] = []
   #isDashboardClosed = false
-  #log: Log | undefined
 
   constructor(parts: BaseClientParts, options: BaseClientOptions, own: NodeAddresses = {}) {
     const isAlone = own.isAlone ?? own.address === undefined
@@ -92,7 +91,7 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
   dashboard<AppRequest>(options: DashboardOptions<AppRequest> = {}): DashboardHandler<AppRequest> {
     return createDashboardHandler(options, this.#http?.token, async settings => {
       const { mountApi } = await loadHttp()
-      const api = mountApi(this, settings, this.#log)
+      const api = mountApi(this, settings, this.log)
       if (this.#isDashboardClosed) api.close()
       this.#mountedDashboards.push(api)
       return api
@@ -118,26 +117,11 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
     }
   }
 
-  /** Logs warnings about problems for which the application has no listener. */
-  logWarningsTo(log: Log): void {
-    this.#log = log
-    let hasEnded = false
-    const end = (): void => {
-      hasEnded = true
-    }
-    this.ended.then(end, end)
-    const warnings = new Warnings({
-      log,
-      hasEnded: () => hasEnded,
-      hasListener: type => this.listeners.hasListener(type),
-      status: () => this.status(),
-      waitsFor: () => this.waitsFor,
-      later: (act, ms) => void setTimer(ms, act, { ref: false }),
-    })
+  /** Also logs the problems for which the application has no listener. */
+  override logWarningsTo(log: Log): Warnings {
+    const warnings = super.logWarningsTo(log)
     this.listeners.setObserver(event => warnings.event(event))
-    this.onHandlerWarning(line => warnings.logHandlerWarning(line))
     warnings.warnIfNotReady()
-    warnings.warnOfUnusedLimits(() => BaseClient.handlersMissing(this))
     const duplicateScheduleCheck = new DuplicateScheduleCheck({
       log,
       task: id => this.task(id),
@@ -150,10 +134,7 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
         ),
     })
     this.onRecurringWithoutId(task => duplicateScheduleCheck.onScheduled(task))
-  }
-
-  override warn(line: string): void {
-    this.#log?.(line)
+    return warnings
   }
 
   /** Emits the audit event for a change made through the HTTP API. */

@@ -74,7 +74,6 @@ test('every node method has a route or a documented exemption', () => {
     'closeExtensions',
     'announceListeners',
     'onRecurringWithoutId',
-    'onHandlerWarning',
   ])
   const ofRoutes = new Set([
     'scheduleEach',

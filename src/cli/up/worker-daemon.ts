@@ -102,18 +102,10 @@ export class WorkerDaemon implements Daemon {
       report.warn(line)
       this.#onUnreachable?.()
     }
-    class WorkerClient extends LocalClient {
-      constructor(...args: ConstructorParameters<typeof LocalClient>) {
-        super(...args)
-        this.onHandlerWarning(line => this.warn(line))
-      }
-
-      override warn(line: string): void {
-        report.warn(line)
-      }
-    }
+    const warn = (line: string): void => report.warn(line)
     try {
-      const open = (): Promise<LocalClient> => openClient(this.#options, WorkerClient, { secretDir, log })
+      const open = (): Promise<LocalClient> =>
+        openClient(this.#options, LocalClient, { secretDir, log, warn })
       return auditOwnCalls(await tryAgain(REAL_TIME, open, { pauseMs: 0, isTransient: isUnreachable }))
     } catch (error) {
       if (isCarillonError(error, 'ABORTED')) return undefined
