@@ -11,6 +11,12 @@ import { CarillonError } from '../errors.ts'
  * for a number that would lose precision, with its path ('payload.chat', '[3].id') as the field.
  */
 export function readJson(text: string, what: string): unknown {
+  if (isNestedTooDeep(text))
+    throw new CarillonError(
+      'INVALID',
+      `${what} is nested more than ${DEPTH_MAX} levels deep. Flatten the data.`,
+      { field: what },
+    )
   let value: unknown
   try {
     value = JSON.parse(text)
@@ -22,6 +28,21 @@ export function readJson(text: string, what: string): unknown {
   }
   if (mayLosePrecision(text)) rejectImpreciseNumber(text, what)
   return value
+}
+
+/** A stored value may have 1,000 levels, and a request adds a few. */
+const DEPTH_MAX = 1100
+
+/** JSON.parse blocks for seconds on megabytes of nested arrays, so their depth is checked first. */
+function isNestedTooDeep(text: string): boolean {
+  let depth = 0
+  for (let at = 0; at < text.length; at++) {
+    const char = text[at]
+    if (char === '"') for (at++; at < text.length && text[at] !== '"'; at++) at += text[at] === '\\' ? 1 : 0
+    else if (char === ']' || char === '}') depth--
+    else if ((char === '[' || char === '{') && ++depth > DEPTH_MAX) return true
+  }
+  return false
 }
 
 /** Matches a numeric value that is long or has an exponent. It may also match inside a string. */

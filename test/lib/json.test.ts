@@ -103,3 +103,9 @@ describe('parsing external JSON', () => {
     expect(cpuMsOf(read)).toBeLessThan(1000)
   })
 })
+
+test('deep nesting is rejected before it is parsed, and brackets in strings do not count', () => {
+  expect(() => readJson('['.repeat(8_000_000), 'the body')).toThrow('the body is nested more than')
+  const texts = ['\\', `"${'['.repeat(2000)}`]
+  expect(readJson(JSON.stringify(texts), 'the body')).toEqual(texts)
+})

@@ -1,7 +1,7 @@
 /** Every place that stores a value either returns its JSON form without loss, or rejects it. */
 
 import fc from 'fast-check'
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test } from 'vitest'
 import '../seeds.ts'
 import type { Run } from '../../src/api/handlers/run.ts'
 import { createHttpClient } from '../../src/http/index.ts'
@@ -161,4 +161,24 @@ test('generated values return as their JSON form from every place, or are reject
     }),
     { numRuns: 80, examples: lossyValues.map((each): [Sample] => [[each, LOSSY]]) },
   )
+})
+
+test('a deeply nested merge patch is rejected with its field', async () => {
+  const { node } = await meshOf()
+  const merge = Array.from({ length: 4000 }).reduce<object>(a => ({ a }), {})
+  await expect(node.retry('a', { merge })).rejects.toThrow(/^merge\.a\.a.*nested more than 1000 levels/)
+})
+
+test('a BigInt is stored if it has toJSON()', async () => {
+  const mesh = await meshOf({ handlers: { echo: (run: Run) => run.payload } })
+  Object.defineProperty(BigInt.prototype, 'toJSON', {
+    value: function (this: bigint) {
+      return String(this)
+    },
+    configurable: true,
+  })
+  onTestFinished(() => void Reflect.deleteProperty(BigInt.prototype, 'toJSON'))
+  expect(
+    await mesh.until((await mesh.node.schedule({ name: 'echo', payload: { id: 5n } })).result()),
+  ).toEqual({ id: '5' })
 })

@@ -746,6 +746,10 @@ export class EngineCalls implements LinkUser {
       return new CarillonError(code, message, { cause })
     }
     if (signal?.aborted === true) return abortError(signal)
+    if (count > this.#options.outstandingMax) {
+      const message = `Cannot schedule ${count} tasks in one call, because the limit is ${this.#options.outstandingMax}. Split the list, and await each part.`
+      return new CarillonError('TOO_MANY', message)
+    }
     if (this.#unacknowledgedTaskCount + count > this.#options.outstandingMax) {
       return new CarillonError(
         'TOO_MANY',
