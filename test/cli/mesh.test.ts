@@ -83,13 +83,14 @@ const drain = (step: DrainView['step'], more: Partial<DrainView> = {}): DrainVie
   ...more,
 })
 
-test('drain prints each progress update once until the node has left', async () => {
+test('drain prints each step once until the node has left', async () => {
   const node = new FakeNode()
   node.drains = [
     drain('ranges', { acting: 80, running: 1 }),
     drain('runs', { running: 1 }),
     drain('runs', { running: 1 }),
     drain('copies', { holding: 256 }),
+    drain('copies', { holding: 200 }),
     drain('left'),
   ]
   const { out, code } = await carillon(['drain'], { node })

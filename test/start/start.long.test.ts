@@ -177,7 +177,7 @@ describe('npm start', () => {
     await started.says(/Each task is replicated to all three/)
     const pids = [...started.output.matchAll(/node \d {2}process (\d+)/g)].map(([, pid]) => Number(pid))
     expect(pids).toHaveLength(3)
-    expect(started.output).toMatch(/examples\/crontab:25 was rejected: .*61/)
+    expect(started.output).toMatch(/examples\/crontab: 11 lines imported, 0 rejected/)
     for (const of of ['red', 'green', 'blue', 'white', 'black', 'brown'])
       await started.says(new RegExp(`node \\d {2}heartbeat completed "${of}"`))
     const [, second] = pids as [number, number]

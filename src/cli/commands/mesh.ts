@@ -81,6 +81,8 @@ async function printMembers(context: CommandContext, mesh: MeshView, store: stri
 }
 
 const DRAIN_POLL_MS = 250
+/** The shortest time between two lines about the same step of a drain. */
+const DRAIN_PRINT_MS = 10_000
 
 /**
  * `carillon drain`: makes a node leave its mesh and prints the progress. Draining continues if this command is
@@ -92,9 +94,16 @@ export async function drain(context: CommandContext): Promise<number> {
   const until = context.now + limitMs
   const isShared = (await node.status()).mesh?.isKeptOnce === true
   let lastStatus: string | undefined
+  let printed: { readonly step: DrainView['step']; readonly text: string; readonly at: number } | undefined
   for (let view = await node.drain(); ; view = await pollDrain(node, lastStatus)) {
     const text = isShared ? instanceDrainText(view) : drainStatusText(view)
-    if (text !== lastStatus) await printDrainStatus(context, view, text)
+    if (
+      view.step !== printed?.step ||
+      (text !== printed.text && context.now - printed.at >= DRAIN_PRINT_MS)
+    ) {
+      printed = { step: view.step, text, at: context.now }
+      await printDrainStatus(context, view, text)
+    }
     lastStatus = text
     if (view.step === 'left') return EXIT.done
     if (context.now >= until) {

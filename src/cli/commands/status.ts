@@ -96,7 +96,7 @@ export async function status(context: CommandContext): Promise<number> {
     ],
     [
       'start delay',
-      `p50 ${formatDuration(latenessMs.p50)}, p99 ${formatDuration(latenessMs.p99)}, max ${formatDuration(latenessMs.max)}`,
+      `p50 ${formatDuration(latenessMs.p50)}, p99 ${formatDuration(latenessMs.p99)}, max ${formatDuration(latenessMs.max)}${view.limits?.length ? ' (without rate-limited handlers)' : ''}`,
     ],
     ['handlers', view.handlers.length === 0 ? 'none' : view.handlers.map(printable).join(', ')],
     ...workerRows(view),

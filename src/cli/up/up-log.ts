@@ -42,15 +42,15 @@ export class UpLog {
     )
   }
 
-  /** `text` is the human-readable description of the event. */
-  event(event: EngineEvent, text: string): void {
+  /** `text` is the human-readable description of the event. A planned event is no warning. */
+  event(event: EngineEvent, text: string, isPlanned = false): void {
     const { type, ...fields } = event
     if (event.type === 'run' || event.type === 'retry') {
       const { run } = event
       const retryAt = event.type === 'retry' ? { retryAt: instantText(event.nextAt) } : {}
       return this.#logger[levelOf(run)]({ type, ...runFields(run), ...retryAt }, `${run.name} ${run.state}`)
     }
-    this.#logger[levelOfEvent(event)]({ type, ...fields }, text)
+    this.#logger[isPlanned ? 'info' : levelOfEvent(event)]({ type, ...fields }, text)
   }
 
   /** Logs an attempt of a worker. A failed attempt is only a warning, because the run may be retried. */

@@ -31,6 +31,7 @@ interface ReportOptions {
 export class UpReport {
   readonly #context: CommandContext
   readonly #options: ReportOptions
+  readonly #liveOrLeaving = new Set<string>()
   /** Event lines that are buffered until the startup banner has been printed. */
   #bufferedLines: string[] | undefined = []
   /** The crontab command of each task ID. Run events do not include the command. */
@@ -91,8 +92,12 @@ export class UpReport {
     const { type, ...fields } = event
     if (type === 'no-worker' && (event.waiting === 0 || this.#options.own.has(event.name))) return
     const { log } = this.#options
-    const text = this.#describeEvent(event)
-    if (log !== undefined) return log.event(event, text ?? type)
+    const isLeaving = event.type === 'member' && this.#trackLeaving(event)
+    const text =
+      isLeaving && event.state === 'gone'
+        ? `node ${nodeText(event)} is leaving the mesh`
+        : this.#describeEvent(event)
+    if (log !== undefined) return log.event(event, text ?? type, isLeaving)
     if (this.#context.json)
       return this.#printOrBuffer(JSON.stringify({ at: this.#context.now, type, ...fields }))
     if (text === undefined) return
@@ -100,7 +105,9 @@ export class UpReport {
     if (type === 'run' || type === 'retry') return this.#printOrBuffer(`  ${text}`)
     const line = `  ${wallClockText(this.#context.now, this.#context.zone)}  ${text}`
     const isRoutine =
-      type === 'changed' || (event.type === 'member' && (event.state === 'live' || event.role !== undefined))
+      isLeaving ||
+      type === 'changed' ||
+      (event.type === 'member' && (event.state === 'live' || event.role !== undefined))
     this.#printOrBuffer(isRoutine ? line : this.#context.paint('yellow', line))
   }
 
@@ -112,6 +119,15 @@ export class UpReport {
     else if (this.#context.json)
       this.#printOrBuffer(JSON.stringify({ at: this.#context.now, type: 'attempt', run }))
     else if (!quiet || !endedNormally(run)) this.#printOrBuffer(`  ${this.#formatRunLine(run)}`)
+  }
+
+  /** Returns true if the member leaves on purpose. A member that fails is `away` before it is `gone`. */
+  #trackLeaving({ store, state, role }: Extract<EngineEvent, { type: 'member' }>): boolean {
+    const isLeaving =
+      role === undefined && (state === 'gone' || state === 'removed') && this.#liveOrLeaving.has(store)
+    if (state === 'live' || (isLeaving && state === 'gone')) this.#liveOrLeaving.add(store)
+    else this.#liveOrLeaving.delete(store)
+    return isLeaving
   }
 
   #printOrBuffer(line: string): void {
