@@ -1,6 +1,6 @@
 /** The object that `createNode()` returns: a BaseClient with an engine thread and an optional HTTP API. */
 
-import { defer, setTimer } from '../adapters/system/native-time.ts'
+import { defer } from '../adapters/system/native-time.ts'
 import { CarillonError } from '../errors.ts'
 import type { EngineEvent } from '../model/wire/engine-event.ts'
 import { encodeRangeSet } from '../model/wire/range-set.ts'

@@ -71,6 +71,15 @@ describe.runIf(hasPostgres)('a client on a database', () => {
     expect(await query(store, 'select from carillon.entries where place = 0')).toHaveLength(1)
   })
 
+  test('logs a limit that matches none of its handlers', async () => {
+    const lines: string[] = []
+    await startClient(await server.database(), {
+      limits: { mial: { rate: '1/s' } },
+      log: line => lines.push(line),
+    })
+    await expect.poll(() => lines.join()).toContain('`limits` has an entry for handler "mial"')
+  })
+
   test('rejects the calls that need a node while none is running', async () => {
     const client = await startClient(await server.database(), { waitMs: 300 })
     const calls = [

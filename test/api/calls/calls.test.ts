@@ -113,6 +113,12 @@ describe('schedule', () => {
     expect(engine.of('schedule').flatMap(each => each.definitions)).toHaveLength(10)
   })
 
+  test('a list beyond the in-flight limit is told to split', async () => {
+    await expect(engineCalls.schedule(Array(50_001).fill(input('a')))).rejects.toThrow(
+      /50001 tasks.*Split the list/,
+    )
+  })
+
   test('calls beyond the in-flight limit are rejected until responses arrive', async () => {
     const first = engineCalls.schedule(Array.from({ length: 50_000 }, (_, i) => input(`t${i}`)))
     await expect(engineCalls.schedule([input('more')])).rejects.toMatchObject({ code: 'TOO_MANY' })

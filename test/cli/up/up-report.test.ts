@@ -49,3 +49,14 @@ test('a failed attempt is logged with its task, time and next retry', () => {
     '  2026-11-27 11:00:00           report (nightly) retrying at 12:00:00 (attempt 2): no such host; attempt 3 at 12:00:04\n',
   )
 })
+
+test('a member that drains is logged as leaving, and a member that fails as gone', () => {
+  const { world, ran } = worldOf()
+  const report = new UpReport(new CommandContext(world, false), { quiet: true, own: new Set() })
+  report.flush()
+  const members = { drains: ['live', 'gone'], fails: ['live', 'away', 'gone'] } as const
+  for (const [name, states] of Object.entries(members))
+    for (const state of states)
+      report.event({ type: 'member', node: name, store: name, state, addresses: [] })
+  expect(ran.out.match(/ is .*/g)).toEqual([' is leaving the mesh', ' is away', ' is gone'])
+})
