@@ -127,13 +127,13 @@ describe('the routes of /v1', () => {
     bed.release()
   })
 
-  test('filter the run history by task id substring', async () => {
+  test('filter the run history by the whole task id', async () => {
     for (const id of ['Mail.one', 'mail.two', 'other'])
       await answer('POST', '/v1/tasks', { id, name: 'double', payload: 1 })
     const ids = async (query: string) =>
       ((await answer('GET', `/v1/runs?${query}`)).runs as RunView[]).map(({ task }) => task).sort()
     for (const id of ['Mail.one', 'mail.two', 'other']) await answer('GET', `/v1/tasks/${id}/result?wait=5s`)
-    expect(await ids('task=mail.')).toEqual(['Mail.one', 'mail.two'])
+    expect(await ids('task=mail.')).toEqual([])
     expect(await ids('task=mail.two&name=double')).toEqual(['mail.two'])
     expect((await bed.request('GET', '/v1/runs?task=')).body.error?.field).toBe('task')
   })
@@ -147,7 +147,6 @@ describe('the routes of /v1', () => {
     const after = encodeURIComponent(String(first.after))
     const rest = await answer('GET', `/v1/runs?tag=past&limit=2&after=${after}`)
     expect([first.runs, rest.runs, rest.after]).toMatchObject([[{}, {}], [{}], null])
-    expect((await answer('GET', '/v1/runs?task=past:1')).runs).toMatchObject([{ task: 'past:1' }])
     expect(await answer('GET', '/v1/runs?tag=past&retried=true')).toEqual({ runs: [], after: null })
   })
 
