@@ -40,12 +40,12 @@ const resultOf = (id: string) => bed.done(bed.node.runs(id)).then(([run]) => run
 
 afterEach(() => bed.stop())
 
-test('recent results stay available when the run history keeps only a sample', async () => {
-  await start({ hourMax: 2, minuteMax: 0 })
+test('recent results stay available when the run history keeps no successes', async () => {
+  await start({ hourMax: 0, minuteMax: 0 })
   const ids = ['a', 'b', 'c', 'd', 'e']
   await bed.done(bed.node.schedule(ids.map(id => ({ id, name: 'echo', payload: id }))))
   await restart()
-  expect(await pastRuns()).toHaveLength(2)
+  expect(await pastRuns()).toEqual([])
   for (const id of ids) expect(await resultOf(id)).toBe(id)
 })
 
@@ -68,7 +68,7 @@ test('the payload and a large result expire before the history entry', async () 
   await restart(DAY)
   expect(await completed()).toEqual([])
   expect(await pastRuns()).toMatchObject([{ task: 'a', state: 'completed' }])
-  expect(await resultOf('a')).toBeUndefined()
+  await expect(bed.done(bed.node.result('a'))).rejects.toMatchObject({ code: 'NO_RESULT' })
 })
 
 test('a rarely recurring task keeps its latest runs after they expire from the history', async () => {

@@ -260,6 +260,7 @@ test('the search names the handlers whose history is a sample in the searched pe
   await schedule({ name: 'silent' }, { name: 'silent' }, { name: 'silent' })
   expect((await searchRuns({ where, since: '1s' })).sampled).toEqual(['silent'])
   await bed.away(3 * 3_600_000)
+  await bed.clock.advanceBy(61_000)
   expect((await searchRuns({ where })).sampled).toEqual(['echo', 'silent'])
   for (const filter of [{ since: '1h' }, { state: 'failed' }, { name: 'charge' }] as const)
     expect((await searchRuns({ where, ...filter })).sampled).toEqual([])
