@@ -252,7 +252,7 @@ describe.concurrent('signals', () => {
     await writeFile(goOn, '')
     expect(await cli.code(), cli.err).toBe(0)
     expect(cli.out).toMatch(
-      /stopping: waiting up to 10s for 1 running handler; press Ctrl-C again to exit immediately/,
+      /stopping: waiting up to 8s for 1 running handler; press Ctrl-C again to exit immediately/,
     )
     expect(cli.out).toMatch(/handler ended.*closed; scheduled tasks are saved/s)
     expect(cli.err).toBe('')
