@@ -95,7 +95,7 @@ test('a worker runs its own tasks, and restarts with a spent token during a secr
   await second.printed('slow has started')
   second.child.kill('SIGTERM')
   expect([await slow, await second.exited]).toEqual(['finished', 0])
-  await second.printed('waiting up to 10s for 1 running handler')
+  await second.printed('waiting up to 8s for 1 running handler')
 }, 180_000)
 
 test('a worker exits if the mesh rejects it, and stops cleanly while the mesh is unreachable', async () => {
