@@ -12,11 +12,13 @@ const rows = (count: number): string => `document.querySelectorAll('tbody td.id'
 
 assert.ok(chromiumPath, 'Install Chromium to run this test.')
 await buildPage()
+let calls = 0
 const node = await createNode({
   store: 'memory',
   http: '127.0.0.1:0',
   keep: { runs: 40 },
-  handlers: { mail: () => MARKUP },
+  // Only the runs without a result are sampled.
+  handlers: { mail: () => (calls++ % 2 === 0 ? MARKUP : undefined) },
 })
 const page = await Chromium.open(chromiumPath)
 try {
