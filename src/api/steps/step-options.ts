@@ -83,18 +83,8 @@ type Opaque =
   | { readonly [Symbol.toStringTag]: string }
   | { arrayBuffer(): unknown }
 
-type Nothing = ReturnType<() => void>
-
-/** An item of a list of `Items`. An item without a value is accepted, as null, only if no other item has a value. */
-type KeptItem<T, Items = T> = 0 extends 1 & T
-  ? T
-  : [T] extends [never]
-    ? T
-    : [T] extends [Nothing]
-      ? [Items] extends [Nothing]
-        ? null
-        : NotJson<T>
-      : KeptResult<T>
+/** An array item without a value is stored as null. */
+type KeptItem<T> = 0 extends 1 & T ? T : T extends ReturnType<() => void> ? null : KeptResult<T>
 
 /**
  * The type of an array or tuple after a round trip through JSON. For example, `Date[]` becomes `string[]`.
@@ -104,7 +94,7 @@ type KeptList<T extends readonly unknown[]> = number extends T['length']
   ? T extends unknown[]
     ? Array<KeptItem<T[number]>>
     : ReadonlyArray<KeptItem<T[number]>>
-  : { [Key in keyof T]: KeptItem<T[Key], T[number]> }
+  : { [Key in keyof T]: KeptItem<T[Key]> }
 
 /**
  * A helper type that lets `run.step()` return the JSON form of `T` when storing the result changes its type,

@@ -7,7 +7,8 @@
  * - A value whose `toJSON()` returns an accepted value, such as a Date.
  * - A class instance that keeps all its data in public fields.
  *
- * A function may also return nothing. So may each function of a `Promise.all()`, whose items are then stored as null.
+ * A function may also return nothing. So may each part of a `Promise.all()` or a `run.all()`. In a returned value,
+ * an undefined array item is therefore accepted, and stored as null.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -105,17 +106,13 @@ function findLossInJsonForm(value: unknown, walk: Walk): Loss | undefined {
 function findLossInArray(array: readonly unknown[], walk: Walk): Loss | undefined {
   for (let i = 0; i < array.length; i++) {
     const loss = findLoss(array[i], i, walk)
-    if (loss === UNDEFINED && i === 0 && walk.isReturned && isListOfNothings(array)) break
+    if (loss === UNDEFINED && walk.isReturned && i in array) continue
     if (loss !== undefined) return { path: `[${i}]${loss.path}`, found: loss.found }
   }
   // Object.values() is much faster than Object.keys(), which creates a string for each index.
   if (Object.values(array).length <= array.length) return undefined
   const named = Object.entries(array).find(([, part], i) => i >= array.length && part !== undefined)
   return named && { path: `.${named[0]}`, found: 'a named property of an array' }
-}
-
-function isListOfNothings(array: readonly unknown[]): boolean {
-  return array.findIndex((item, i) => item !== undefined || !(i in array)) < 0
 }
 
 function findLossInObject(object: object, walk: Walk): Loss | undefined {

@@ -26,8 +26,8 @@ test.each([
   [-0, 0],
   [new Date(0), '1970-01-01T00:00:00.000Z'],
   [
-    { at: new Date(0), no: undefined, list: [undefined] },
-    { at: '1970-01-01T00:00:00.000Z', list: [null] },
+    { at: new Date(0), no: undefined, list: [1, undefined] },
+    { at: '1970-01-01T00:00:00.000Z', list: [1, null] },
   ],
   [undefined, undefined],
   ['text', 'text'],
