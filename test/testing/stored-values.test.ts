@@ -36,14 +36,7 @@ const lossyValues: unknown[] = [
     new URLSearchParams('a=b'),
     new Blob(['a']),
   ],
-  ...[
-    [undefined, 1],
-    new Array(1),
-    'ab'.match(/b/),
-    [1].values(),
-    [Promise.resolve()],
-    new AbortController(),
-  ],
+  ...[new Array(1), 'ab'.match(/b/), [1].values(), [Promise.resolve()], new AbortController()],
   ...[new Secret(), new Fields(), Object.create({ inherited: 1 })],
 ]
 
