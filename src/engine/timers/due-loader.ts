@@ -123,6 +123,8 @@ export class DueLoader<R extends Run> {
   #isFull = false
   /** Whether the latest scan uses the short lookahead. */
   #isShortScan = false
+  /** The caller of `afterEntries`. */
+  #waiter: { left: number; readonly done: PromiseWithResolvers<void> } | undefined
   #stopped = false
   #nextRange = 0
   /** Every task due before this time is in memory, in the backlog or covered by a pending rewind. */
@@ -231,8 +233,24 @@ export class DueLoader<R extends Run> {
     if (!isNeeded) return undefined
     this.#scanInFlight = this.#advanceAll(now + aheadMs).finally(() => {
       this.#scanInFlight = undefined
+      this.#countEntries(Number.POSITIVE_INFINITY)
     })
     return this.#scanInFlight
+  }
+
+  /** Resolves when the running scan has read this many further entries, or has ended. */
+  afterEntries(count: number): Promise<void> | undefined {
+    if (this.#scanInFlight === undefined) return undefined
+    this.#waiter ??= { left: count, done: Promise.withResolvers() }
+    return this.#waiter.done.promise
+  }
+
+  #countEntries(count: number): void {
+    if (this.#waiter === undefined) return
+    this.#waiter.left -= count
+    if (this.#waiter.left > 0) return
+    this.#waiter.done.resolve()
+    this.#waiter = undefined
   }
 
   async stop(): Promise<void> {
@@ -339,6 +357,7 @@ export class DueLoader<R extends Run> {
         const max = Math.min(pageMax, Math.max(FIRST_PAGE_MAX, left), Math.max(1, this.#freeRecordCapacity))
         left -= max
         const entries = await cursor.next(max)
+        this.#countEntries(entries.length)
         const isOutdated = isCurrent?.(entries) === false
         // The next round reads the page again. The records of a small first page are loaded, so that the scan advances.
         if (isOutdated && page > 0 && position.due > LOAD_FIRST_DUE_TIME) break

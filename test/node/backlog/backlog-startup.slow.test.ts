@@ -4,6 +4,7 @@ import { describe, expect, test, vi } from 'vitest'
 import { below, pickOf, SeededRandom } from '../../../sim/seeded-random.ts'
 import { DueScans } from '../../../src/engine/runs/backlog/due-scans.ts'
 import { OrderedTasks } from '../../../src/engine/runs/backlog/in-order.ts'
+import { LaneCursors } from '../../../src/engine/runs/backlog/lane-cursors.ts'
 import { NodeFixture, SHORT_SEGMENTS } from '../fixture.ts'
 import { fill, record, removeLaneIndex, restart, started, times } from './backlog-fixture.ts'
 
@@ -379,12 +380,15 @@ test.each([
   )
   using checks = vi.spyOn(DueScans.prototype, 'cursorHasMore')
   using turns = vi.spyOn(OrderedTasks.prototype, 'next')
+  using seeks = vi.spyOn(LaneCursors.prototype, 'request')
   await restart(bed, 'shutdown', 0, undefined, 60_000)
   const payloads = times(handlers, i => record(bed, `work-${i}`))
   await bed.clock.advanceBy(30_000)
   const byQueue = Map.groupBy(payloads.flat(), payload => payload % queues)
   expect(byQueue).toEqual(new Map(times(queues, i => [i, [i, i + queues, i + 2 * queues]])))
   expect(checks.mock.calls.length / turns.mock.calls.length).toBeLessThan(queues / 10)
+  // Without the scan's help, each queue would need two cursors.
+  expect(new Set(seeks.mock.calls.map(([prefix]) => prefix)).size).toBeLessThan(1.1 * queues)
   await bed.stop()
 })
 

@@ -32,9 +32,19 @@ interface DueScansParts extends EngineContext {
   readonly weigh: PayloadWeigher
   readonly backpressure: () => Promise<void> | undefined
   readonly markersLoaded: () => void
+  /** Called when the cursors have ended a round or have stopped. */
+  readonly cursorsAdvanced: () => void
+  /** Returns true if FIFO sequences wait for admission to the cursors, and no handler or priority needs only a few reads. */
+  readonly areCursorsCrowded: () => boolean
   /** Returns true if the task belongs to a lane or a FIFO sequence. */
   readonly hasQueue: (record: LiveRecord) => boolean
 }
+
+/**
+ * The scan reads this many entries for each round of crowded cursors. A cursor pays for a seek in each queue, so the scan
+ * finds the tasks of many queues about ten times as cheaply. Once it has ended, no queue needs a cursor.
+ */
+const SCANNED_ENTRIES_PER_CROWDED_ROUND = 1024
 
 export class DueScans implements SequenceScans {
   readonly main: DueLoader<LiveRun>
@@ -267,8 +277,13 @@ export class DueScans implements SequenceScans {
         return hasQueue(record)
       },
       weightOf: record => weightOf(record.definition, weigh),
+      backpressure: async () => {
+        if (this.#parts.areCursorsCrowded()) await this.main.afterEntries(SCANNED_ENTRIES_PER_CROWDED_ROUND)
+        await this.#parts.backpressure()
+      },
       advanced: () => {
         backlog.removeExhaustedLanes()
+        this.#parts.cursorsAdvanced()
         requestTurnEnd()
       },
     }
@@ -285,6 +300,7 @@ export class DueScans implements SequenceScans {
   #stopCursors(): void {
     this.#awaitAtStop(this.cursors?.stop())
     this.cursors = undefined
+    this.#parts.cursorsAdvanced()
   }
 
   #awaitAtStop(stopped: Promise<void> | undefined): void {

@@ -128,7 +128,7 @@ export class OrderedTasks {
       advance: sequence => this.#sequencesToAdvance.add(sequence),
       mustAdvance: sequence =>
         this.#sequencesToAdvance.has(sequence) ||
-        this.#cursorWaits.isWaiting(sequence) ||
+        this.#cursorWaits.has(sequence) ||
         this.#scanWaits.isWaiting(sequence),
       isInLongWait: sequence => this.#cursorWaits.isInLongWait(sequence),
       isComplete: (range, at) =>
@@ -363,6 +363,16 @@ export class OrderedTasks {
     }
   }
 
+  get areCursorsCrowded(): boolean {
+    return this.#cursorWaits.isCrowded
+  }
+
+  /** Called when the cursors have ended a round or have stopped. */
+  cursorsAdvanced(): void {
+    for (const sequence of this.#catchingUp)
+      if (this.#cursorWaits.has(sequence)) this.#sequencesToAdvance.add(sequence)
+  }
+
   /** Activates the next task of each sequence that has capacity. Called at the end of each turn. */
   next(): void {
     this.pager.releaseBlockedCallers()
@@ -379,7 +389,8 @@ export class OrderedTasks {
     const floors = new Map<string, number>()
     for (const sequence of this.#catchingUp) {
       const { level, loading } = sequence
-      if (loading === 0 && !this.#sequencesToAdvance.has(sequence)) this.#catchingUp.delete(sequence)
+      const isRead = !this.#sequencesToAdvance.has(sequence) && !this.#cursorWaits.has(sequence)
+      if (loading === 0 && isRead) this.#catchingUp.delete(sequence)
       else if (level !== undefined)
         floors.set(level.queue, Math.max(level.priority, floors.get(level.queue) ?? level.priority))
     }
@@ -401,7 +412,7 @@ export class OrderedTasks {
     return first === undefined ? undefined : 'scan'
   }
 
-  /** Returns true if the next turn must check the sequence again. Otherwise, its admission wakes it. */
+  /** Returns true if the next turn must check the sequence again. Otherwise, its admission or its cursor wakes it. */
   #waitFor(reader: 'cursor' | 'scan', sequence: FifoSequence): boolean {
     const { level, range } = sequence
     if (reader === 'scan') {
@@ -411,7 +422,7 @@ export class OrderedTasks {
     if (!this.#cursorWaits.admit(sequence, `${level?.priority} ${level?.queue}`)) return false
     this.#parts.scans.requestSequence(sequence)
     this.#catchingUp.add(sequence)
-    return true
+    return false
   }
 
   #activate(): void {

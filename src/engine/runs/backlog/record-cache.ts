@@ -129,6 +129,8 @@ export class RecordCache {
       backlog: this.backlog,
       backpressure,
       markersLoaded,
+      cursorsAdvanced: () => this.orderedTasks.cursorsAdvanced(),
+      areCursorsCrowded: () => this.orderedTasks.areCursorsCrowded,
       hasQueue: record =>
         record.definition.policy.inOrder === true
           ? isDue(record, now())

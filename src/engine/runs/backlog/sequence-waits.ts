@@ -1,6 +1,6 @@
 /**
- * Limits how many FIFO sequences poll a reader of stored tasks. An admitted sequence is checked in every turn, until the
- * reader has passed its next task. The other sequences of its group wait here in arrival order, and cost nothing per turn.
+ * Limits how many FIFO sequences use a reader of stored tasks. An admitted sequence is checked repeatedly, until the
+ * reader has passed its next task. The other sequences of its group wait here in arrival order, and are not checked.
  *
  * Invariants:
  * - The work of a turn does not grow with the number of sequences in a group.
@@ -34,6 +34,11 @@ export class SequenceWaits {
     this.#wake = wake
   }
 
+  /** True if every group has more sequences than admissions. */
+  get isCrowded(): boolean {
+    return this.waitingCount > 0 && this.#groups.values().every(({ waiting }) => waiting.size > 0)
+  }
+
   /** Returns false if the sequence must wait. Call `release` when it no longer needs the reader. */
   admit(sequence: FifoSequence, key: GroupKey): boolean {
     if (this.#groupOf.get(sequence)?.key !== key) {
@@ -47,6 +52,11 @@ export class SequenceWaits {
       }
     }
     return !this.isWaiting(sequence)
+  }
+
+  /** Returns true if the sequence is admitted or waits for admission. */
+  has(sequence: FifoSequence): boolean {
+    return this.#groupOf.has(sequence)
   }
 
   isWaiting(sequence: FifoSequence): boolean {
