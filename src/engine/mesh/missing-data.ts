@@ -4,7 +4,7 @@
  *
  * - The node is cut off from the majority, which may have created the task or reused its ID.
  * - The node took the range over while the replicas were unreachable.
- * - Unreachable nodes have acknowledged a new task with a generated ID, which needs no majority.
+ * - Unreachable nodes have acknowledged a new task with a generated ID, just before a partition or with `partitions: 'available'`.
  * - Another owner has committed strict changes that this node has not applied yet.
  */
 
@@ -83,9 +83,8 @@ export class MissingData implements MissingDataChecks {
     const rejection = this.#firstRejection(method, ranges)
     if (rejection !== undefined || !HISTORY_LISTS.has(method)) return rejection
     if (ranges.every(range => this.#parts.ranges.owners.owns(range))) return undefined
-    const mustBeCurrent = 'mustBeCurrent' in request && request.mustBeCurrent === true
     return this.#parts.catchUp(ranges).then(({ mayLag }) => {
-      if (mustBeCurrent && mayLag)
+      if (mayLag)
         return new CarillonError('TIMEOUT', 'The node has not received the latest runs yet. Retry the call.')
       // A replica can catch up through a new copy of a range. It then lacks that range's history.
       return this.#firstRejection(method, ranges)

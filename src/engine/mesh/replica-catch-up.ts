@@ -2,8 +2,8 @@
  * Brings a replica up to date before it answers a query of the run history in place of a range's owner. Otherwise a list
  * could omit a run that an earlier list or a result has shown, because a replica lags.
  *
- * Each wait has a time limit, because the history must stay readable while a node, a disk or a link is failing. The
- * sender of the query decides whether a replica that still lags may answer (peers/fan-out.ts).
+ * Each wait has a time limit. A replica that may still lag then rejects the query, and the sender tries another node
+ * (peers/fan-out.ts).
  */
 
 import { isCarillonError } from '../../errors.ts'
@@ -55,8 +55,9 @@ export class ReplicaCatchUp {
   }
 
   async #awaitChangesOf(owner: string | undefined, ranges: readonly number[]): Promise<CatchUpResult> {
-    const { self, store, requestTurnEnd } = this.#parts
-    if (owner === undefined || owner === self) return { mayLag: false }
+    const { self, store, ranges: local, requestTurnEnd } = this.#parts
+    if (owner === undefined || owner === self)
+      return { mayLag: !ranges.every(range => local.owners.owns(range)) }
     // A node that cannot write would never confirm the changes.
     if (store.writesBlockedBy !== undefined) return { mayLag: true }
     const request = {

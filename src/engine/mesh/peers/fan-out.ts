@@ -1,6 +1,6 @@
 /**
- * Sends a query to one replica of every range. The owner is preferred, but every replica stores the run history. A
- * query therefore succeeds on the majority side as long as each range has a live replica.
+ * Sends a query to one replica of every range. The owner is preferred. Every replica stores the run history, and answers
+ * once it has caught up with the owner (replica-catch-up.ts).
  */
 
 import { CarillonError, isCarillonError } from '../../../errors.ts'
@@ -44,8 +44,7 @@ export interface RangeFanOutOptions extends RetryBackoffOptions {
 
 /** Describes how to send a query to another node, and how to run it locally. */
 interface RangesQuery<M extends PeerMethod> {
-  /** With `mustBeCurrent`, a replica that lags behind the owner rejects the query with TIMEOUT. */
-  readonly request: (ranges: string, mustBeCurrent?: boolean) => PeerRequest<M>
+  readonly request: (ranges: string) => PeerRequest<M>
   /** May return an error instead of throwing it, so that the query is retried. */
   readonly here: (ranges: ReadonlySet<number>) => Promise<CallResponses[M] | CarillonError>
   /** Checks what the shape of a remote response cannot show. Throws CorruptBytes. */
@@ -76,23 +75,17 @@ export class RangeFanOut {
     this.#options = options
   }
 
-  /**
-   * Rejects with NOT_OWNER if no replica of some range responds. The first pass over the replicas prefers one that is
-   * current. Later passes accept a replica that lags, so that lists do not fail while disks or links are slow.
-   */
+  /** Rejects with NOT_OWNER unless each range's owner responds, or a replica that has caught up with the owner. */
   async query<M extends PeerMethod>(query: RangesQuery<M>): Promise<CallResponses[M][]> {
     const { clock, ranges, isRebalancing, onNotOwner } = this.#parts
     const beganAt = clock.monotonic()
     const answers: CallResponses[M][] = []
     const failedNodes = new Map<string, CarillonError>()
     const remaining = new Set(Array.from({ length: ranges }, (_, range) => range))
-    let isFirstPass = true
     for (let tries = 0; remaining.size > 0; tries++) {
       const byNode = this.#assignRanges(remaining, failedNodes)
       const asked = [...byNode].map(async ([node, own]) => {
-        const mustBeCurrent =
-          isFirstPass && [...own].some(range => this.#hasAlternativeTo(node, range, failedNodes))
-        const answer = await this.#queryNode(node, own, query, mustBeCurrent)
+        const answer = await this.#queryNode(node, own, query)
         if (isCarillonError(answer, 'NOT_OWNER')) for (const range of own) onNotOwner?.(range)
         if (answer instanceof CarillonError) return void failedNodes.set(node, answer)
         answers.push(answer)
@@ -101,13 +94,9 @@ export class RangeFanOut {
       await Promise.all(asked)
       if (remaining.size === 0 || byNode.size > 0) continue
       const deadlineMs = queryDeadlineMs(this.#options.callDeadlineMs, [...remaining].every(isRebalancing))
-      const errors = [...failedNodes.values()]
-      // A replica that was skipped because it lags gets a second try, even after the deadline.
-      const hasSkippedReplica = isFirstPass && errors.some(({ code }) => code === 'TIMEOUT')
-      if (clock.monotonic() - beganAt >= deadlineMs && !hasSkippedReplica)
-        throw unavailableRangesError(remaining, this.#parts, errors.at(-1))
+      if (clock.monotonic() - beganAt >= deadlineMs)
+        throw unavailableRangesError(remaining, this.#parts, [...failedNodes.values()].at(-1))
       // Every replica of the remaining ranges has failed, so back off and try them all again.
-      isFirstPass = false
       failedNodes.clear()
       await sleep(clock, backoffMs(this.#options.again, tries))
     }
@@ -148,15 +137,6 @@ export class RangeFanOut {
     return byNode
   }
 
-  /** Whether another replica of the range could catch up with the owner, in case the `asked` node cannot. */
-  #hasAlternativeTo(asked: string, range: number, failedNodes: ReadonlyMap<string, CarillonError>): boolean {
-    const [owner = asked, ...others] = this.#parts.replicas(range)
-    const code = failedNodes.get(owner)?.code
-    // TIMEOUT is a node's own rejection. A node that does not respond fails with UNREACHABLE.
-    const doesOwnerRespond = owner === asked || code === 'NOT_OWNER' || code === 'TIMEOUT'
-    return doesOwnerRespond && others.some(node => node !== asked && this.#canAsk(node, failedNodes))
-  }
-
   #canAsk(node: string, failedNodes: ReadonlyMap<string, unknown>): boolean {
     const { self, link } = this.#parts
     return !failedNodes.has(node) && (node === self || link(node)?.isFull === false)
@@ -167,10 +147,9 @@ export class RangeFanOut {
     node: string,
     ranges: ReadonlySet<number>,
     { request, here, verify }: RangesQuery<M>,
-    mustBeCurrent: boolean,
   ): Promise<CallResponses[M] | CarillonError> {
     const { self, missingData, replicas } = this.#parts
-    const call = request(encodeRangeSet(ranges), mustBeCurrent)
+    const call = request(encodeRangeSet(ranges))
     if (node === self) {
       const check = missingData.listRejection(call as CallRequest)
       return (check instanceof Promise ? await check : check) ?? here(ranges)

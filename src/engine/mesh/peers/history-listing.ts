@@ -46,13 +46,13 @@ export class HistoryListing {
     const max = Math.min(Math.max(1, limit), PAGE_SIZE_MAX)
     if (after !== undefined) parseHistoryCursor(after)
     const pages = await all.query<'history'>({
-      request: (ranges, mustBeCurrent) => ({
+      request: ranges => ({
         method: 'history',
         filter,
         after,
         limit: max,
         ranges,
-        mustBeCurrent,
+        mustBeCurrent: true,
       }),
       here: ranges => here.page(filter, after, max, ranges),
     })
@@ -62,7 +62,7 @@ export class HistoryListing {
   async counts(filter: RunFilter): Promise<RunCountsResponse> {
     const { all, here } = this.#parts
     const responses = await all.query<'run-counts'>({
-      request: (ranges, mustBeCurrent) => ({ method: 'run-counts', filter, ranges, mustBeCurrent }),
+      request: ranges => ({ method: 'run-counts', filter, ranges, mustBeCurrent: true }),
       here: ranges => here.counts(filter, ranges),
     })
     return {
@@ -75,7 +75,7 @@ export class HistoryListing {
     const { all, backup } = this.#parts
     if (after !== undefined) parseHistoryCursor(after)
     const pages = await all.query<'copy-history'>({
-      request: (ranges, mustBeCurrent) => ({ method: 'copy-history', after, ranges, mustBeCurrent }),
+      request: ranges => ({ method: 'copy-history', after, ranges, mustBeCurrent: true }),
       here: ranges => backup.page(after, ranges),
       verify: decodeHistoryPage,
     })

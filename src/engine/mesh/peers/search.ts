@@ -67,7 +67,7 @@ export class MeshSearch {
   async runs(request: CallRequest<'search-runs'>): Promise<RunSearchPage> {
     const { here, rangeOf } = this.#parts
     const pages = await this.#replicas.query<'search-runs'>({
-      request: (ranges, mustBeCurrent) => ({ ...request, ranges, mustBeCurrent }),
+      request: ranges => ({ ...request, ranges, mustBeCurrent: true }),
       here: ranges => here.searchRuns({ ...request, ranges: encodeRangeSet(ranges) }),
     })
     const lists = pages.map(({ runs, cursor }) => ({ runs, after: cursor }))

@@ -19,7 +19,7 @@ export const PAGINATION_FIELDS = {
   limit: isNumber,
   ranges: optional(isRangeBitmap),
 }
-/** Tells a replica to reject a query of the run history if it cannot catch up with the owner. */
+/** Without this field, a replica of version 0.6.1 answers a query of the run history although it lags behind the owner. */
 const CURRENT_HISTORY_FIELD = { mustBeCurrent: optional(isBoolean) }
 
 export interface TaskFilter extends Pick<BulkFilter, 'queueState' | 'failure'> {
