@@ -487,6 +487,10 @@ class RunStepsHost implements StepsHost {
     return handler.edition
   }
 
+  get isClaimed(): boolean {
+    return this.#run.message.fence !== undefined
+  }
+
   get isReplayCheck(): boolean {
     return this.#host.steps.isReplayCheck === true
   }

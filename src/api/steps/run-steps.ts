@@ -627,8 +627,8 @@ export class RunSteps {
   }
 
   /**
-   * Starts a step once every result that the handler has seen is committed. Otherwise, a later attempt could see other
-   * results and take another path. Recorded results of parallel calls are delivered first.
+   * Starts a step once the task and every result that the handler has seen are committed. Otherwise, a later attempt could
+   * see other results and take another path. Recorded results of parallel calls are delivered first.
    */
   async #startAfterCommit<T>(begin: () => Promise<T>): Promise<T> {
     this.#attempt.beginWork()

@@ -29,7 +29,7 @@ const RESOLVED_PROMISE = Promise.resolve()
 /** A run with more entries stores no further start times, so that they cannot use up the run's storage limits. */
 const WAIT_START_ENTRIES_MAX = 10_000
 
-type LogHost = Pick<StepsHost, 'now' | 'defer' | 'sendSteps' | 'handlerVersion' | 'source'>
+type LogHost = Pick<StepsHost, 'now' | 'defer' | 'sendSteps' | 'handlerVersion' | 'source' | 'isClaimed'>
 
 export class StepLog {
   readonly steps: Steps
@@ -65,16 +65,18 @@ export class StepLog {
   #isDelivering = false
   #latestCommit: Promise<void> | undefined
 
-  /** `isReplay` means that the steps come from earlier invocations. Some of them may not be committed yet. */
+  /**
+   * `isReplay` means that the steps come from earlier invocations. Some of them may not be committed yet. Neither may a new
+   * task, and a retried `schedule()` call would then create another task that does not know the effect of the first step.
+   */
   constructor(host: LogHost, steps: Steps, isReplay: boolean) {
     this.#host = host
     this.steps = steps
-    if (!isReplay) return
-    this.#requiredCommit = 1
-    this.#lastSettledOrder = steps.nextOrder - 1
+    if (isReplay || !host.isClaimed) this.#requiredCommit = 1
+    if (isReplay) this.#lastSettledOrder = steps.nextOrder - 1
   }
 
-  /** True if the handler has received a result that is not committed yet. */
+  /** True if the task, or a result that the handler has received, may not be committed yet. */
   get hasUncommitted(): boolean {
     return this.#requiredCommit > this.#committedThrough
   }
@@ -340,7 +342,9 @@ export class StepLog {
     const entries = this.#unsent
     this.#unsent = []
     this.#unsentBytes = 0
-    if (this.steps.get('begin', '') === undefined) {
+    // A request to confirm the task must not fix the run's version, because no step has run yet.
+    const isConfirmation = number > 0 && entries.length + children.length === 0
+    if (!isConfirmation && this.steps.get('begin', '') === undefined) {
       const begin = this.beginEntry()
       this.steps.take(begin)
       entries.unshift(begin)

@@ -285,6 +285,8 @@ export interface StepsHost {
   readonly id: string
   readonly signal: AbortSignal
   readonly attempt: number
+  /** True if the attempt's start was committed before the handler was called, as for an exactly-once task. */
+  readonly isClaimed: boolean
   readonly handlerVersion: number
   /** A hash of the handler and the payload. Invocations with the same hash are expected to make the same calls. */
   readonly fingerprint: string

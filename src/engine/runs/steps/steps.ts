@@ -158,7 +158,9 @@ export class StepRecorder {
       const isCounted = run.state === 'running' && run.attempt > 0
       return isCounted ? this.#lifecycle.attempts.interrupted(run) : this.#lifecycle.settle(run.record)
     }
-    this.#recordSteps(run, message, () => this.#lifecycle.writer.writeRun(run))
+    // Before its first step, a handler only waits for the commit of its task.
+    const isConfirmation = run.steps === undefined && message.entries.length + message.children.length === 0
+    if (!isConfirmation) this.#recordSteps(run, message, () => this.#lifecycle.writer.writeRun(run))
     if (number > 0) this.#acknowledgeOnCommit(run, run.handle, number)
   }
 
