@@ -1,10 +1,7 @@
-/** In a partition, only the majority side changes named tasks and advances workflows. */
+/** In a partition, only the majority side changes tasks and advances workflows. */
 
 import { describe, expect, test, vi } from 'vitest'
-import { Primacy } from '../../src/engine/mesh/ranges/primacy.ts'
 import { HeldOutcomes } from '../../src/engine/runs/held-outcomes.ts'
-import { HELD_OUTCOMES_MAX } from '../../src/engine/runs/steps/step-barrier.ts'
-import { RateLimitError } from '../../src/index.ts'
 import { meshOf } from './meshes.ts'
 
 const IDS = Array.from({ length: 15 }, (_, i) => `t${i}`)
@@ -49,13 +46,10 @@ describe('changes', () => {
     expect(await outcomes(mesh, async id => (await mesh.nodes[4].task(id)).payload)).toEqual([3])
   })
 
-  test('the minority creates and runs tasks with generated IDs while its other calls wait', async () => {
-    const mesh = await splitMesh({})
-    const rejected = IDS.map(id => mesh.nodes[4].schedule(report(id, 2)).catch(error => error))
-    await mesh.advance('1s')
-    await mesh.until(mesh.nodes[4].schedule(IDS.map(() => ({ name: 'report' }))), { within: '3s' })
-    expect((await mesh.until(rejected[0])).message).toContain('only 2 of 5 voting nodes are reachable')
-    expect(mesh.ran('report')).toHaveLength(IDS.length)
+  test.each(['0s', '45s'])('two of five nodes create no task after %s', async after => {
+    const mesh = await splitMesh({}, [3, 4], after)
+    const codes = await outcomes(mesh, () => mesh.nodes[4].schedule({ name: 'report', after: '1h' }))
+    expect(['NOT_DURABLE', 'NOT_OWNER', 'UNREACHABLE']).toEqual(expect.arrayContaining(codes))
   })
 
   test('an isolated node accepts an unchanged definition, so that its application can start', async () => {
@@ -286,58 +280,22 @@ describe('workflows', () => {
     expect(await finalStates(mesh)).toEqual(['completed'])
   })
 
-  test.each(['phase', 'completion'])(
-    'a failing interval from %s keeps running on an isolated node',
-    async from => {
-      const poll = () => Promise.reject(new Error('unreachable'))
-      const mesh = await meshOf({ nodes: 3, handlers: { poll } })
-      await mesh.node.schedule({ name: 'poll', every: '5s', from, retry: { max: 1 } })
-      mesh.partition([2])
-      await mesh.advance('20s')
-      const before = mesh.ran({ node: 2 }).length
-      await mesh.advance('20s')
-      expect(mesh.ran({ node: 2 }).length - before).toBe(4)
-    },
-  )
-
-  /** Starts the tasks when no node has a majority. */
-  async function attemptsWithoutMajority(error, tasks, options = {}) {
-    const mesh = await meshOf({ nodes: 3 })
-    for (const node of mesh.nodes) node.handle('call', () => Promise.reject(error), options)
-    await mesh.node.schedule(tasks.map(task => ({ name: 'call', retry: false, ...task })))
-    mesh.crash(1)
-    mesh.crash(2)
-    await mesh.advance('45s')
-    return mesh
-  }
-
   test('held failures open a circuit breaker', async () => {
-    const tasks = Array.from({ length: 30 }, (_, i) => ({ after: 38_000 + 200 * i }))
-    const mesh = await attemptsWithoutMajority(new Error('down'), tasks, { circuitBreaker: true })
-    expect(mesh.ran({ node: 0 }).length).toBeGreaterThan(0)
-    expect(mesh.ran({ node: 0 }).length).toBeLessThan(30)
-  })
-
-  test('a last attempt that hits a rate limit is repeated without a majority', async () => {
-    const mesh = await attemptsWithoutMajority(new RateLimitError({ retryAfter: '2s' }), [{ after: '35s' }])
-    expect(mesh.ran({ node: 0 }).length).toBeGreaterThan(2)
-  })
-
-  test('a released failure no longer waits for a majority', async () => {
-    using confirm = vi.spyOn(Primacy.prototype, 'confirm')
-    const cancel = vi.fn()
-    confirm.mockReturnValue(cancel)
-    const mesh = await attemptsWithoutMajority(new Error('down'), [{ every: '5s' }])
-    expect(mesh.ran({ node: 0 }).length).toBeGreaterThan(2)
-    expect(cancel.mock.calls.length).toBeGreaterThanOrEqual(mesh.ran({ node: 0 }).length - 1)
-  })
-
-  test('a node without a majority holds a limited number of failures', async () => {
-    const tasks = Array.from({ length: HELD_OUTCOMES_MAX + 20 }, () => ({ after: '35s' }))
     using hold = vi.spyOn(HeldOutcomes.prototype, 'hold')
-    const mesh = await attemptsWithoutMajority(new Error('down'), tasks)
-    expect(mesh.ran({ node: 0 })).toHaveLength(tasks.length)
-    expect(hold.mock.results.filter(({ value }) => value)).toHaveLength(HELD_OUTCOMES_MAX)
+    const mesh = await meshOf({ nodes: 3 })
+    for (const node of mesh.nodes)
+      node.handle('call', () => Promise.reject(new Error('down')), { circuitBreaker: true })
+    const tasks = Array.from({ length: 180 }, (_, i) => ({
+      name: 'call',
+      retry: false,
+      after: 5000 + 10 * i,
+    }))
+    await mesh.until(mesh.node.schedule(tasks))
+    await mesh.advance(4900)
+    mesh.partition([0], [1])
+    await mesh.advance('2s')
+    expect(hold.mock.results.filter(({ value }) => value).length).toBeGreaterThan(0)
+    expect(mesh.ran('call').length).toBeLessThan(tasks.length / 2)
   })
 
   test('a child that times out while no side has a majority fails its parent after the partition', async () => {

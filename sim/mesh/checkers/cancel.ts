@@ -6,6 +6,9 @@
  * then start the task. Without `firm`, a new owner may have missed the change. A fault must explain that, and a crash
  * alone does not.
  *
+ * A single partition explains nothing about a call that the majority has executed during it, because the minority starts
+ * no run until it has caught up.
+ *
  * Strict tasks have no exemptions. The retry of an already executed call is never an exemption.
  */
 
@@ -14,6 +17,7 @@ import { IN_FLIGHT_MS } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
 import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
+import type { MeshPlan } from '../planner.ts'
 import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
 import { explainIgnoredChange, possibleDispatchers } from './duplicate-causes.ts'
@@ -26,6 +30,7 @@ import {
   wasPaused,
   wereSeveralDown,
 } from './fault-queries.ts'
+import { noticedSplits } from './majority.ts'
 import { formatTimeline, guaranteeOf } from './task-log.ts'
 
 /**
@@ -43,7 +48,7 @@ export const cancelChecker: MeshChecker = {
         if (ackAt === undefined || op.outcome !== 'done') continue
         const tookEffect = method === 'cancel' ? answer?.cancelled === true : method === 'pause'
         const wayMs = plan.isKeptOnce === true ? DISPATCH_TRANSIT_MS : 0
-        if (tookEffect) checkNoStartsAfterCall(history, taskLog, { op, wayMs }, at, fail)
+        if (tookEffect) checkNoStartsAfterCall(history, taskLog, { op, wayMs, plan }, at, fail)
       }
     }
   },
@@ -52,7 +57,7 @@ export const cancelChecker: MeshChecker = {
 function checkNoStartsAfterCall(
   history: MeshHistory,
   taskLog: MeshTaskLog,
-  { op, wayMs }: { readonly op: MeshOp; readonly wayMs: number },
+  { op, wayMs, plan }: { readonly op: MeshOp; readonly wayMs: number; readonly plan: MeshPlan },
   opIndex: number,
   fail: (text: string) => void,
 ): void {
@@ -74,7 +79,7 @@ function checkNoStartsAfterCall(
     // The attempt was dispatched earlier and then aborted. An overloaded machine delays both messages.
     if (attempt.abortReason === 'cancelled' && wasOverloaded(history, client, op.sentAt, startedAt)) continue
     const reason =
-      guaranteeOf(taskLog) !== 'at-least-once'
+      guaranteeOf(taskLog) !== 'at-least-once' || isDecidedInOnlySplit(history, plan, op, startedAt)
         ? undefined
         : mayHaveMissedChange(history, op, attempt)
           ? 'cut off'
@@ -96,6 +101,16 @@ function checkNoStartsAfterCall(
       `${attempt.runId} started on n${client} at ${formatSeconds(startedAt)}, though a ${isFirm ? 'firm ' : ''}${op.method} was acknowledged at ${formatSeconds(op.ackAt as number)}\n${formatTimeline(history, taskLog)}`,
     )
   }
+}
+
+/** Whether the call was executed during a partition that all nodes had noticed, and no other fault has acted since it began. */
+function isDecidedInOnlySplit(history: MeshHistory, plan: MeshPlan, op: MeshOp, until: number): boolean {
+  return noticedSplits(history, plan).some(
+    ({ split, noticedAt }) =>
+      op.sentAt > noticedAt &&
+      (op.ackAt as number) < split.to &&
+      history.injectedFaults.every(each => each === split || !overlaps(each, split.from, until)),
+  )
 }
 
 /**

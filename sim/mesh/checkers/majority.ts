@@ -11,7 +11,7 @@ import type { TaskHistory } from '../tasks/task-history.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
 import { decidesOnBothSides, overloadDelayMs, wasNodeRunning } from './fault-queries.ts'
 
-/** An acknowledged change of a named task, or a workflow's advance from one step to the next. */
+/** An acknowledged change of a task, the start of an attempt, or a workflow's advance from one step to the next. */
 interface Decision {
   readonly node: number
   /** The decision was made between `since` and `at`. */
@@ -37,17 +37,11 @@ const PROGRESS_MS_MAX = 5000
 export const minorityChecker: MeshChecker = {
   name: 'minority',
   check(history, plan, fail) {
-    const { tasks, injectedFaults, starts } = history
-    if (tasks === undefined || plan.isKeptOnce === true || decidesOnBothSides(plan)) return
-    const decisions = [...acknowledgedChanges(tasks), ...workflowAdvances(tasks)]
-    for (const split of injectedFaults.filter(({ fault }) => SPLITS.includes(fault))) {
-      const { nodes, others, from, to } = split
-      const affected = [...nodes, ...others]
-      // A node that joined later reaches both sides.
-      if (starts.some(({ node }) => !affected.includes(node) && wasNodeRunning(history, node, from, to)))
-        continue
-      const lateMs = Math.max(...affected.map(node => overloadDelayMs(history, node, from, from)))
-      const noticedAt = from + NOTICE_PROBES * TIMINGS[plan.profile].probeMs + lateMs
+    const { tasks } = history
+    if (tasks === undefined) return
+    const decisions = [...acknowledgedChanges(tasks), ...attemptStarts(tasks), ...workflowAdvances(tasks)]
+    for (const { split, noticedAt } of noticedSplits(history, plan)) {
+      const { nodes, others, to } = split
       const during = decisions.filter(({ since, at }) => since > noticedAt && at < to)
       history.count('decisions during partitions', during.length)
       const [one, other, ofMinority] = [nodes, others, minorityOf(history, plan, split) ?? []].map(side =>
@@ -58,6 +52,25 @@ export const minorityChecker: MeshChecker = {
         fail(`${describe(one)}, and ${describe(other)}, on different sides of ${describeFault(split)}`)
     }
   },
+}
+
+/** Returns the partitions in which only one side may decide, each with the time by which all nodes have noticed it. */
+export function noticedSplits(
+  history: MeshHistory,
+  plan: MeshPlan,
+): Array<{ readonly split: InjectedFault; readonly noticedAt: number }> {
+  if (plan.isKeptOnce === true || decidesOnBothSides(plan)) return []
+  return history.injectedFaults.flatMap(split => {
+    const { fault, nodes, others, from, to } = split
+    const affected = [...nodes, ...others]
+    // A node that joined later reaches both sides.
+    const isBridged = history.starts.some(
+      ({ node }) => !affected.includes(node) && wasNodeRunning(history, node, from, to),
+    )
+    if (!SPLITS.includes(fault) || isBridged) return []
+    const lateMs = Math.max(...affected.map(node => overloadDelayMs(history, node, from, from)))
+    return { split, noticedAt: from + NOTICE_PROBES * TIMINGS[plan.profile].probeMs + lateMs }
+  })
 }
 
 /**
@@ -141,10 +154,17 @@ function* acknowledgedChanges({ stories, audit, decisions }: TaskHistory): Itera
         if (error === undefined && isChange(method, value))
           yield { node, since, at, what: `acknowledges ${method} ${id}` }
   for (const { id, ops } of stories.values())
-    for (const { method, spec, sentAt: since, answers } of ops)
-      for (const { node, at, code } of spec?.isGenerated ? [] : answers)
+    for (const { method, sentAt: since, answers } of ops)
+      for (const { node, at, code } of answers)
         if (['created', 'replaced', 'done'].includes(code) && isChange(method, code))
           yield { node, since, at, what: `acknowledges ${method} ${id}` }
+}
+
+/** No task of the simulation is tied to a host. */
+function* attemptStarts({ stories }: TaskHistory): Iterable<Decision> {
+  for (const { attempts } of stories.values())
+    for (const { client: node, runId, receivedAt, startedAt: at } of attempts)
+      yield { node, since: receivedAt, at, what: `starts ${runId}` }
 }
 
 /** A cut-off node may execute the next step of each branch, but no step after that. */

@@ -373,9 +373,11 @@ export interface MeshOptions {
    */
   readonly ownership?: 'spread' | 'single' | undefined
   /**
-   * Which sides of a network partition may change tasks that have an `id` or `key`, and continue workflows.
-   * - `'majority'`: only the side with a majority of the nodes. The other side rejects changes with `NOT_OWNER`.
-   * - `'available'`: every side with enough nodes to store a change. Conflicting changes are merged afterwards.
+   * Which sides of a network partition may start runs, change tasks and continue workflows.
+   * - `'majority'`: only the side with a majority of the nodes. The other side rejects changes with `NOT_OWNER`, and starts
+   *   only the tasks that are tied to its hosts.
+   * - `'available'`: every side starts at-least-once runs, even of tasks that the other side has cancelled or completed.
+   *   A side with enough nodes to store a change also accepts changes. Conflicting changes are merged afterwards.
    *
    * A mesh of two nodes always behaves as with `'available'`. Use the same value on all nodes.
    * @default 'majority'

@@ -10,6 +10,7 @@ import { decodeLeniently } from '../../lib/decode.ts'
 import { splitLines } from '../../model/task/crontab/lines.ts'
 import { CRONTAB_LINES_MAX, type Crontab, parseCrontab } from '../../model/task/crontab/parse.ts'
 import type { CrontabForm } from '../../model/task/crontab/user-column.ts'
+import { MACHINE_LABEL_PREFIX } from '../../model/task/hosts/hosts.ts'
 import { CliError, EXIT, usageError } from '../arguments.ts'
 import { type CommandContext, toCliFailure } from '../context.ts'
 import type { Flags } from '../flags.ts'
@@ -199,8 +200,6 @@ export function machineOf(flags: Flags): string | undefined {
     `--crontab-here is '${name}'. Expected 1 to ${MACHINE_NAME_LENGTH_MAX} letters, digits, underscores, dots or hyphens.`,
   )
 }
-
-const MACHINE_LABEL_PREFIX = 'machine-'
 
 function machineLabel(machine: string): string {
   return `${MACHINE_LABEL_PREFIX}${machine}`

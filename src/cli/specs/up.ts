@@ -179,7 +179,7 @@ code 130 or 143. A handler that blocks the event loop delays the shutdown.`,
       ),
       nodeFlag(
         '--partitions <mode>',
-        'which sides of a network partition accept changes (default: majority)',
+        'which sides of a network partition start runs and accept changes (default: majority)',
         'mesh.partitions',
       ),
       nodeFlag(

@@ -398,7 +398,7 @@ export class Execution implements LifecycleHost {
       limits,
       mayStart: (lease ?? inbox) && mayStart,
       mayHaveRunOn: (node, run) => !run.isForwarded && ownership().awaitsChangesOf(node, run.record.range),
-      isHeldBack: queue => this.followUpBackpressure.holds(queue),
+      isHeldBack: queue => this.followUpBackpressure.holds(queue) || lifecycle.majority.holds(queue),
       weigh: this.#weigh,
       recoveryHost: {
         nameOf: (run: LiveRun) => this.takeover.attemptNameOf(run),

@@ -9,9 +9,9 @@
 import { InvariantError } from '../../errors.ts'
 import type { ByteWriter } from '../../lib/bytes.ts'
 import { isFanOutQueue } from '../../model/task/hosts/fan-out.ts'
-import { isHostQueue } from '../../model/task/hosts/hosts.ts'
+import { isHostQueue, MACHINE_LABEL_PREFIX } from '../../model/task/hosts/hosts.ts'
 import { EQUAL_WEIGHTS, type PayloadWeigher } from '../../model/task/payload-weight.ts'
-import { handlerOf, processLabelIn } from '../../model/task/policy/policy-text.ts'
+import { handlerOf, labelIn, processLabelIn } from '../../model/task/policy/policy-text.ts'
 import { isBulkHandler, RESERVED_HANDLERS } from '../../model/task/record-kind.ts'
 import type { AttemptQuery } from '../../model/wire/attempt-reconciliation.ts'
 import { isCommandQueue } from '../../model/wire/command-allowlist.ts'
@@ -38,7 +38,7 @@ import {
   type HandlerCredit,
   WorkerConnection,
 } from './worker-connection.ts'
-import { Workers } from './workers.ts'
+import { targetsOneHost, Workers } from './workers.ts'
 
 export interface DispatcherOptions {
   /**
@@ -85,6 +85,7 @@ export type RunDispatcher<R extends DueRun> = Pick<
   | 'isServing'
   | 'reclaimsPlace'
   | 'hasWorker'
+  | 'isTiedToHost'
   | 'isForbidden'
   | 'forbiddenUntil'
   | 'offer'
@@ -521,6 +522,13 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   }
 
   // --- Dispatching
+
+  /** True if only one host or process may run the queue's tasks, and it is connected. */
+  isTiedToHost(queue: string): boolean {
+    if (!this.hasWorker(queue)) return false
+    if (isCommandQueue(queue) && labelIn(queue)?.startsWith(MACHINE_LABEL_PREFIX) === true) return true
+    return targetsOneHost(queue, each => this.hasWorker(each))
+  }
 
   /** The defaults outlast a handler's last worker, because they also decide about that worker's lost attempts. */
   #declareDefaults(name: string): void {

@@ -353,16 +353,16 @@ export class Workers<R extends DueRun> {
 /** True for a queue that the worker serves without the user having declared it. */
 function isAutomaticQueue({ credits }: WorkerConnection<DueRun>, queue: string): boolean {
   const handler = handlerOf(queue)
+  if (isBulkHandler(handler) || isBroadcastCallHandler(handler) || isFanOutQueue(queue)) return true
+  return targetsOneHost(queue, each => credits.has(each))
+}
+
+/** True if the queue's label names a host or a process. `isServed` shows whether a plain label is a host's name. */
+export function targetsOneHost(queue: string, isServed: (queue: string) => boolean): boolean {
   const label = labelIn(queue)
-  if (
-    isBulkHandler(handler) ||
-    isBroadcastCallHandler(handler) ||
-    isFanOutQueue(queue) ||
-    isHostQueue(queue) ||
-    processLabelIn(queue) !== undefined
-  )
-    return true
-  return label !== undefined && credits.has(queueNameOf(handler, hostLabel(label)))
+  if (label === undefined) return false
+  if (isHostQueue(queue) || processLabelIn(queue) !== undefined) return true
+  return isServed(queueNameOf(handlerOf(queue), hostLabel(label)))
 }
 
 function freeCapacityOf(workers: ReadonlyArray<WorkerConnection<DueRun>>): number {

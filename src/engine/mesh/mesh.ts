@@ -265,6 +265,7 @@ export class Mesh implements MeshCalls {
         nameOf: node => this.names.displayNameOf(node),
         disowned: () => this.#rejections.values(),
         rejection: () => this.#meshRejection.exclusionReason,
+        minorityReason: () => this.ranges.primacy.minorityReason,
       },
       {
         join: options.join,
@@ -300,6 +301,7 @@ export class Mesh implements MeshCalls {
         viewChanged: view => this.#viewChanged(view),
         suspected: store => events.record({ type: 'suspected', store }),
         refuted: store => events.record({ type: 'refuted', store }),
+        answered: () => this.ranges.primacy.answered(),
         founded: ({ meshId }) => events.record({ type: 'founded', meshId }),
         refused: (code, line) => {
           // If the mesh has removed this member, prepare to rejoin after a restart. With `forgetAfter`, also stop the

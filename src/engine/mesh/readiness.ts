@@ -1,8 +1,8 @@
 /**
  * Decides whether this node is ready to accept calls, and explains to the operator why not.
  *
- * The node is ready when it has joined the mesh, a write quorum is live, and a majority of ranges have a reachable
- * owner. Not all ranges are required, because ranges move at any time and the forwarder retries.
+ * The node is ready when it has joined the mesh, a write quorum and a majority are live, and most ranges have a
+ * reachable owner. Not all ranges are required, because ranges move at any time and the forwarder retries.
  *
  * At startup, calls also wait a limited time for all ranges. After a full outage the nodes return one by one, and
  * applications typically begin by scheduling tasks with fixed IDs, which can fall in any range.
@@ -44,6 +44,8 @@ interface ReadinessParts {
   readonly disowned: () => Iterable<string>
   /** Returns why live members reject this node, if they do. */
   readonly rejection: () => string | undefined
+  /** Describes the missing majority, if the membership view shows that this node lacks one. */
+  readonly minorityReason?: () => string | undefined
 }
 
 interface ReadinessOptions {
@@ -160,12 +162,16 @@ export class Readiness {
     const away = stores.filter(({ state }) => state !== 'live')
     const live = stores.length - away.length
     const needed = this.#liveMembersNeeded
-    if (live < needed) {
+    const lack =
+      live < needed
+        ? `only ${live} of ${stores.length} nodes ${isOrAre(live)} reachable, but ${needed} ${isOrAre(needed)} required`
+        : this.#parts.minorityReason?.()
+    if (lack !== undefined) {
       const names = away
         .slice(0, ITEMS_PER_MESSAGE_MAX)
         .map(({ node }) => (this.#parts.nameOf ?? shortNode)(node))
       const addresses = away.flatMap(each => each.addresses)
-      return `only ${live} of ${stores.length} nodes ${isOrAre(live)} reachable, but ${needed} ${isOrAre(needed)} required. Unreachable: ${names.join(', ')}${this.#reasons(addresses)}`
+      return `${lack}. Unreachable: ${names.join(', ')}${this.#reasons(addresses)}`
     }
     return this.#areMostRangesServed ? undefined : unservedText(this.#unownedRangeCount, ranges)
   }
@@ -186,6 +192,7 @@ export class Readiness {
   get #isIsolated(): boolean {
     const { meshId, view } = this.#parts.membership
     if (meshId === undefined || this.#options.isAdoptable === true) return false
+    if (this.#parts.minorityReason?.() !== undefined) return true
     return view.stores.filter(({ state }) => state === 'live').length < this.#liveMembersNeeded
   }
 

@@ -245,16 +245,12 @@ export class ScheduleCalls {
     }
   }
 
-  /**
-   * Returns the error for each range in which the batch would change a named task although this node may not decide. The
-   * error also applies to the range's generated IDs, because the tasks of one range are retried and rejected together.
-   */
+  /** Returns the error for each range in which the batch would create or change a task although this node may not decide. */
   #undecidableRanges(definitions: readonly Definition[]): Map<number, CarillonError | undefined> | undefined {
     const ownership = this.#parts.ownership()
-    if (!ownership.isShared) return undefined
+    if (ownership.mayDecideAll) return undefined
     let errors: Map<number, CarillonError | undefined> | undefined
     for (const definition of definitions) {
-      if (definition.isGenerated) continue
       const range = this.#parts.store.rangeOf(definition.id, definition.range)
       if (ownership.mayDecide(range) || errors?.has(range) || this.#unchangedInMinority(definition)) continue
       errors ??= new Map()
@@ -291,10 +287,7 @@ export class ScheduleCalls {
         const rejection =
           ownership().rejectionOf(task) ?? (isEarly ? notCommittedError('stalled') : undefined)
         const refusal = round.checkChange(task.range, rejection)
-        // On the minority side, rejected changes to named tasks must not hold back the creation of independent tasks.
-        const isIndependent =
-          rejection === undefined && definition.isGenerated && definition.policy.inOrder !== true
-        if (refusal !== undefined && !(isIndependent && ownership().isInMinority)) return refusal
+        if (refusal !== undefined) return refusal
         position.addStrict(task)
       }
       const known = store.requests.find(caller, definition.requestNumber, definition.madeAt, now())
@@ -312,9 +305,7 @@ export class ScheduleCalls {
       }
       if (known === undefined && noQuorum !== undefined)
         return round.checkChange(store.rangeOf(definition.id), noQuorum)
-      // A creation overrides no task, so the lease is enough and the voters need no ping.
-      if (!definition.isGenerated && store.inMemory(definition.id) !== undefined)
-        position.needsMajority = true
+      position.needsMajority = true
       if (known === undefined) return this.#define(definition, task, round, position)
       // This is a repeated request, and the original change may not be committed yet.
       if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])

@@ -54,6 +54,7 @@ import { ActionRecorder } from './repair/action-recorder.ts'
 import { RunEvents } from './run-events.ts'
 import { isCoalesced } from './schedules/coalescing.ts'
 import { hasDroppableRuns, type Occurrences } from './schedules/occurrences.ts'
+import { MajorityGate } from './start-rules/majority-gate.ts'
 import { isCleanedUp } from './steps/clean-ups.ts'
 
 export class Lifecycle implements FeatureLifecycle {
@@ -69,6 +70,7 @@ export class Lifecycle implements FeatureLifecycle {
   readonly cancellation: Cancellation = new Cancellation(this)
   readonly expiry: Expiry = new Expiry(this)
   readonly actions: ActionRecorder
+  readonly majority: MajorityGate
   readonly corrector: ActionCorrector = new ActionCorrector(this)
   readonly #lazyStarts: DeferredStartWriter
   readonly #lowCompletions = new EventsPerSecond()
@@ -85,6 +87,7 @@ export class Lifecycle implements FeatureLifecycle {
     this.options = options
     this.context = context
     this.actions = new ActionRecorder(context)
+    this.majority = new MajorityGate(context)
     this.writer = new RunWriter(context)
     this.events = new RunEvents(
       context.events,

@@ -50,6 +50,8 @@ export interface Ownership {
   readonly isInMinority: boolean
   /** Returns true if this node is primary, and has caught up with the range since it was last cut off. */
   mayDecide(range: number): boolean
+  /** Like `mayDecide`, for all ranges. */
+  readonly mayDecideAll: boolean
   /**
    * Calls `done` once new frames have arrived from a majority, or synchronously if this node needs no majority.
    * Returns a function that cancels the wait.
@@ -72,7 +74,7 @@ export interface Ownership {
   ownedForMs(range: number): number
   /** True for a short time after this engine has taken over a database slot from a scheduler that stopped gracefully. */
   readonly areWorkersReconnecting: boolean
-  /** Returns the error for a change to a named task, which needs both `mayDecide` and a write quorum. */
+  /** Returns the error for a change to a task, which needs both `mayDecide` and a write quorum. */
   decisionRejection(range: number): CarillonError | undefined
   /** Returns the error for a user's change while this node cannot reach a write quorum. */
   quorumRejection(): CarillonError | undefined
@@ -105,6 +107,7 @@ export const STANDALONE_OWNERSHIP: Ownership = {
   isPrimary: true,
   isInMinority: false,
   mayDecide: () => true,
+  mayDecideAll: true,
   confirmMajority: done => {
     done()
     return () => undefined

@@ -308,8 +308,8 @@ export class Takeover {
     // The attempt was resumed and has ended, but its outcome is not applied yet.
     if (lifecycle.attempts.heldOutcomes.has(run)) return true
     if (run.isFenced && this.#parts.handover()?.isAlive(run) === true) return true
-    // A minority could not continue the workflow, and its new attempt would supersede the majority's attempt in the merge.
-    if (lifecycle.steps.barrier.blocks(run)) return true
+    // A minority could not continue the run, and its verdict would supersede the majority's attempt in the merge.
+    if (lifecycle.majority.stops(run.record) || lifecycle.steps.barrier.blocks(run)) return true
     const mayLive = ownership().mayRunElsewhere(run.record.range, run.actor)
     if (mayLive && (reconciler.isEmpty || !this.#wasStartedByThisMember(run))) return true
     return this.#resumeOrAwait(run, run.attempt) || mayLive || this.#isShuttingDown

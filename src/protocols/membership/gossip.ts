@@ -37,6 +37,7 @@ export interface GossipContext {
   meshId(): string | undefined
   isAdmitted(): boolean
   viewId(): string
+  answered(): void
   members(): Members
   handshake(): Handshake
   bootstrapper(): Bootstrapper | undefined
@@ -209,7 +210,10 @@ export class Gossip {
     if (message.type === 'state') return this.#onState(peer, store, message, now)
     if (!this.#context.isAdmitted()) return
     if (message.type === 'nack') return members.detector.nacked(message.seq)
-    if (message.type === 'ack') members.detector.onAck(message.seq, now)
+    if (message.type === 'ack') {
+      members.detector.onAck(message.seq, now)
+      this.#context.answered()
+    }
     members.receiveUpdates(message.news, store, now)
     if (message.type === 'ping-req') members.detector.probeFor(peer.node, message.seq, message.target, now)
     if (message.type !== 'ping' && message.type !== 'ack') return

@@ -413,6 +413,7 @@ export class Membership {
       options: this.#options,
       timings: this.#timings,
       peers: this.#peers,
+      answered: () => this.#hostNotifier.later(host => host.answered?.()),
       members: () => this.#loadedMembers(),
       handshake: () => this.#handshake as Handshake,
       bootstrapper: () => this.#bootstrapper,

@@ -67,6 +67,7 @@ export class Replication {
   #nextTickAt: number
   /** Total pause time, measured as the ticks' lateness beyond LATE_TICK_MS. */
   #totalPauseMs = 0
+  #mayBeRejoining = false
   #resumedAt = Number.NEGATIVE_INFINITY
 
   constructor(host: ReplicaHost, options: ReplicationOptions, start: ReplicationInitialState) {
@@ -316,6 +317,13 @@ export class Replication {
   rejoin(): void {
     const now = this.#host.clock.monotonic()
     for (const replica of this.#replicas.values()) if (replica.acceptsOutcomes) replica.rejoin.begin(now)
+    this.#mayBeRejoining = true
+  }
+
+  /** True while any replica is catching up after `rejoin`. */
+  get isRejoining(): boolean {
+    this.#mayBeRejoining &&= this.#replicas.values().some(({ rejoin }) => rejoin.isPending)
+    return this.#mayBeRejoining
   }
 
   /** The total time for which this process was suspended, or too busy to process its events. */

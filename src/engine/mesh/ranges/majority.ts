@@ -1,6 +1,6 @@
 /**
- * Decides whether a set of nodes may act for the whole mesh: change named tasks and settings, grant permits and advance
- * workflows. The nodes must include a majority of the Raft voters, as a strict commit does. Unlike the roster, the
+ * Decides whether a set of nodes may act for the whole mesh: change tasks and settings, grant permits and start
+ * runs. The nodes must include a majority of the Raft voters, as a strict commit does. Unlike the roster, the
  * voters do not accumulate nodes that have stopped.
  *
  * Invariant: in a mesh of three or more nodes, two sets that may act at the same time have a node in common. During a

@@ -253,6 +253,10 @@ export class Owners implements Ownership {
     return this.isPrimary && this.#parts.replication()?.replica(range)?.rejoin.isPending !== true
   }
 
+  get mayDecideAll(): boolean {
+    return this.isPrimary && this.#parts.replication()?.isRejoining !== true
+  }
+
   wasDelayedByRebalancing(lateMs: number): boolean {
     return this.#parts.rebalancing.hasDelayed(lateMs)
   }

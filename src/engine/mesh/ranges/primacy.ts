@@ -1,9 +1,10 @@
 /**
  * Decides whether this node is primary, which means that it has recently heard from a majority (majority.ts).
- * Only a primary node changes named tasks and advances workflows. The test is local, and needs no leader or round trip.
+ * Only a primary node changes tasks, starts runs and advances workflows. The test is local, and needs no leader or round trip.
  *
  * Invariant: the minority side of a partition stops being primary before the majority side takes over its ranges.
  * Frames from nodes without a vote do not count, because two minority nodes would otherwise keep each other primary.
+ * Some member must also have answered a ping, because the majority takes over from a node that can only receive.
  *
  * The lease outlasts the start of a partition. `confirm` closes that gap for decisions that can wait for a round trip.
  */
@@ -38,6 +39,8 @@ export class Primacy {
   #members: MemberView['stores'] = []
   /** When the last frame from each member's node arrived, in monotonic ms. */
   #heardAt = new Map<string, number>()
+  /** When a member last answered a ping, in monotonic ms. */
+  #answeredAt = Number.NEGATIVE_INFINITY
   #areWriteQuorumsExclusive = false
   #isPrimary = false
   /** `#isPrimary` needs no recomputation before this monotonic time. */
@@ -98,6 +101,13 @@ export class Primacy {
     )
     this.#areWriteQuorumsExclusive = 2 * quorum > this.#heardAt.size
     this.#update()
+    if (!this.#isPrimary) this.#renewLease()
+  }
+
+  answered(): void {
+    const wasPrimary = this.isPrimary
+    this.#answeredAt = this.#parts.clock.monotonic()
+    if (!wasPrimary) this.#update()
   }
 
   received(node: string): void {
@@ -113,9 +123,13 @@ export class Primacy {
 
   /** Pings the silent voters, because the failure detector probes each member of a large mesh too rarely. Call it every second. */
   tick(): void {
-    const { clock, probeMs } = this.#parts
     this.#update()
     this.#advanceRound()
+    this.#renewLease()
+  }
+
+  #renewLease(): void {
+    const { clock, probeMs } = this.#parts
     const since = clock.monotonic() - probeMs
     if (this.#missingSince(since) !== undefined) this.#pingVotersSilentSince(since)
   }
@@ -136,7 +150,8 @@ export class Primacy {
     const since = clock.monotonic() - leaseMs
     const wasPrimary = this.#isPrimary
     this.#isPrimary = this.#missingSince(since) === undefined
-    this.#validUntil = Math.min(...[...this.#heardAt.values()].filter(at => at >= since)) + leaseMs
+    this.#validUntil =
+      Math.min(...[...this.#heardAt.values(), this.#answeredAt].filter(at => at >= since)) + leaseMs
     if (this.#isPrimary && !wasPrimary) gained()
   }
 
@@ -155,7 +170,7 @@ export class Primacy {
   }
 
   #wasHeardSince(node: string, since: number): boolean {
-    return (this.#heardAt.get(node) as number) >= since
+    return Math.min(this.#heardAt.get(node) as number, this.#answeredAt) >= since
   }
 
   /**

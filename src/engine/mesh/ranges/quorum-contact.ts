@@ -3,7 +3,7 @@
  *
  * An isolated node can take longer to declare its peers unreachable than the peers take to fail over. A retried call that the node
  * executed in between could undo changes that the new owner has acknowledged. So the right to execute calls is also a lease. Every frame
- * from a member renews the lease, and the lease expires before the shortest suspicion can time out. Runs start without a lease.
+ * from a member renews the lease, and the lease expires before the shortest suspicion can time out.
  */
 
 import type { Clock } from '../../../ports/clock.ts'

@@ -28,7 +28,7 @@ export interface LifecycleCore {
   readonly events: RunEvents
   readonly steps: WorkflowSteps
   readonly attempts: {
-    readonly heldOutcomes: { readonly size: number; has(run: LiveRun): boolean }
+    readonly heldOutcomes: { has(run: LiveRun): boolean }
     isCountedForBreaker(run: LiveRun): boolean
     isRestartedElsewhere(run: LiveRun): boolean
   }

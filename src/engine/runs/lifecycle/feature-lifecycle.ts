@@ -5,6 +5,7 @@ import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { ActionRecorder } from '../repair/action-recorder.ts'
 import type { Occurrences } from '../schedules/occurrences.ts'
 import type { TaskCalendarRules } from '../schedules/schedule-exceptions.ts'
+import type { MajorityGate } from '../start-rules/majority-gate.ts'
 import type { Attempts } from './attempts.ts'
 import type { Cancellation } from './cancellation.ts'
 import type { LifecycleCore } from './core.ts'
@@ -20,5 +21,6 @@ export interface FeatureLifecycle extends LifecycleCore {
   readonly missedRuns: MissedRuns
   readonly expiry: Expiry
   readonly actions: ActionRecorder
+  readonly majority: MajorityGate
   readonly corrector: { check(record: LiveRecord): void }
 }

@@ -14,7 +14,8 @@ import { isCreatedEarly, type LiveRecord, type LiveRun } from '../live-run.ts'
 import { Occurrences } from '../schedules/occurrences.ts'
 import { QuietHours } from '../schedules/quiet-hours.ts'
 import { TaskCalendarRules } from '../schedules/schedule-exceptions.ts'
-import { createStartRules } from '../start-rules/rules.ts'
+import type { MajorityGate } from '../start-rules/majority-gate.ts'
+import { createStartRules, isUnrestricted } from '../start-rules/rules.ts'
 import { StartRules } from '../start-rules/start-rules.ts'
 import { StepRecorder } from '../steps/steps.ts'
 import { TaskDependencies } from '../when/when.ts'
@@ -31,10 +32,12 @@ export class Features implements RunHooks {
   readonly quietHours: QuietHours
   readonly startRules: StartRules
   readonly #context: RunContext
+  readonly #majority: MajorityGate
 
   constructor(lifecycle: FeatureLifecycle) {
     const { context, options } = lifecycle
     this.#context = context
+    this.#majority = lifecycle.majority
     this.reporter = new RunReporter(lifecycle)
     this.steps = new StepRecorder(lifecycle, context, options.deadMs)
     this.when = new TaskDependencies(lifecycle, context)
@@ -60,6 +63,8 @@ export class Features implements RunHooks {
     // Also release the run of a task whose new definition has no calendars.
     if (record.runs.length > 0) this.quietHours.release(record, now)
     return (
+      // Other tasks may wait in the held queues and in the backlog, because no policy ends their runs.
+      (!isUnrestricted(record) && this.#majority.tryPostpone(record, now)) ||
       this.steps.barrier.tryPostpone(record, now) ||
       this.steps.tryHandleRecord(record) ||
       (record.definition.hasExtendedSchedule && this.exceptions.tryHandleRecord(record, now, wasOnTime))

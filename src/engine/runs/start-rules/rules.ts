@@ -2,12 +2,13 @@
  * The ordered list of rules that decide whether a due run may start. The first rule that applies is the reported reason.
  *
  * A rule without `expires` or `blocks` is enforced where it reserves something. The dispatcher stops whole queues for
- * freezes, workers and limits, and crash recovery assigns the quarantine.
+ * freezes, a missing majority, workers and limits, and crash recovery assigns the quarantine.
  */
 
 import { wasDelayedByFreeze, wasFrozenText } from '../../../model/task/controls/freeze.ts'
 import { NEVER } from '../../../model/task/record.ts'
 import { formatExactDuration } from '../../../model/task/schedule/duration.ts'
+import type { Reason } from '../../../model/task/views.ts'
 import { isHeldByCrashes } from '../crashes/poison-schedules.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
@@ -33,6 +34,7 @@ export function createStartRules(lifecycle: FeatureLifecycle, quietHours: QuietH
     PAUSED_TASK,
     freeze(context),
     pausedQueue(context),
+    majority(lifecycle),
     calendars(lifecycle, quietHours),
     missingWorker(context),
     OVERLAP,
@@ -125,6 +127,15 @@ function pausedQueue({ host }: RunContext): StartRule {
 
 function wasQueuePaused({ limits }: RunContext['host'], { record, tenant, instant }: LiveRun): boolean {
   return limits.queuePauses.endOf(record.definition.name, tenant) > instant
+}
+
+function majority({ majority: gate }: FeatureLifecycle): StartRule {
+  return { reason: ({ record }) => (gate.holds(record.definition.queue) ? NO_MAJORITY_REASON : undefined) }
+}
+
+const NO_MAJORITY_REASON: Reason = {
+  code: 'no-majority',
+  text: 'The node responsible for the task has lost contact with a majority of the mesh, and may lack changes to the task. The run waits until that node has caught up.',
 }
 
 function calendars(lifecycle: FeatureLifecycle, quietHours: QuietHours): StartRule {

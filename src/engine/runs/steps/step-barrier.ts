@@ -9,11 +9,10 @@
  *   majority side after the merge.
  * - An outcome that ends a workflow is written only after new frames have arrived from a majority. The same holds for
  *   every final failure, because a run without steps here may be a workflow on the majority side. The exceptions
- *   are lost attempts, and the failures beyond HELD_OUTCOMES_MAX.
+ *   are lost attempts, and the tasks of a connected host that are no workflows.
  */
 
 import { EarliestTimer } from '../../../lib/time/earliest-timer.ts'
-import { NEVER } from '../../../model/task/record.ts'
 import type { StepEntry } from '../../../model/task/steps/entries.ts'
 import { encodeHandOverRequest } from '../../../model/wire/steps.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
@@ -23,15 +22,9 @@ import type { CatchUpState } from '../ownership.ts'
 /** The polling interval while changes are in transit, and while this node is cut off. */
 const CATCH_UP_POLL_MS = 20
 const MINORITY_POLL_MS = 250
-/** A held failure is released this long before its task's next occurrence, so that the two runs do not overlap. */
-const OCCURRENCE_MARGIN_MS = 1000
-
-/** Held runs stay in memory. Beyond this number, a failure is held only if it is known to concern a workflow. */
-export const HELD_OUTCOMES_MAX = 1000
 
 /** An outcome that would end its run. */
 interface HeldEnd {
-  readonly at: number
   awaitsMajority: boolean
   cancelWait?: () => void
 }
@@ -53,7 +46,7 @@ export class StepBarrier {
   readonly #held = new Map<LiveRun, HeldMessages>()
   /** The run whose held messages are being recorded. */
   #releasing: LiveRun | undefined
-  /** The handlers that have used steps since this engine started. Their recurring tasks wait for the majority. */
+  /** The handlers that have used steps since this engine started. */
   readonly #workflowHandlers = new Set<string>()
   #ends: WeakMap<LiveRun, HeldEnd> | undefined
 
@@ -72,16 +65,18 @@ export class StepBarrier {
     const isWorkflow =
       isAtLeastOnceWorkflow(run) ||
       (this.#held.size > 0 && this.#held.has(run)) ||
-      this.#heldEndOf(run) !== undefined
+      this.#ends?.has(run) === true
     return isWorkflow && !this.#lifecycle.context.ownership().mayDecide(run.record.range)
   }
 
   /** Call for an outcome that would end the run. Calls `confirmed` later, unless this node needs no majority. */
   confirmEnd(run: LiveRun, confirmed: () => void): void {
-    const { ownership, now } = this.#lifecycle.context
+    const { ownership } = this.#lifecycle.context
     if (run.isFenced || !ownership().isShared) return
-    if (this.#lifecycle.attempts.heldOutcomes.size >= HELD_OUTCOMES_MAX && !this.concernsWorkflow(run)) return
-    const end: HeldEnd = { at: now(), awaitsMajority: true }
+    // A host's recurring task continues without a majority, and a held run would overlap with its next run.
+    if (this.#lifecycle.dispatcher.isTiedToHost(run.record.definition.queue) && !isAtLeastOnceWorkflow(run))
+      return
+    const end: HeldEnd = { awaitsMajority: true }
     end.cancelWait = ownership().confirmMajority(() => {
       end.awaitsMajority = false
       if (this.#ends?.get(run) === end) confirmed()
@@ -99,25 +94,13 @@ export class StepBarrier {
 
   /** Returns true if the outcome of the run's attempt must not be written yet. */
   holdsOutcome(run: LiveRun): boolean {
-    return this.#heldEndOf(run)?.awaitsMajority === true || this.blocks(run)
+    return this.#ends?.get(run)?.awaitsMajority === true || this.blocks(run)
   }
 
   /** Call when the outcome of an attempt is applied or discarded. */
   outcomeReleased(run: LiveRun): void {
     this.#ends?.get(run)?.cancelWait?.()
     this.#ends?.delete(run)
-  }
-
-  /** A recurring task without steps keeps running on a minority, so its failure is held only until its next run. */
-  #heldEndOf(run: LiveRun): HeldEnd | undefined {
-    const end = this.#ends?.get(run)
-    const { definition } = run.record
-    if (end === undefined || !definition.recurring) return end
-    if (isAtLeastOnceWorkflow(run) || this.#workflowHandlers.has(definition.name)) return end
-    const { occurrences, context } = this.#lifecycle
-    const hasQueuedRun = run.record.runs.some(({ state }) => state === 'queued')
-    const nextAt = hasQueuedRun ? 0 : run.record.paused ? NEVER : occurrences.nextAfterEnd(run, end.at)
-    return context.now() < nextAt - OCCURRENCE_MARGIN_MS ? end : undefined
   }
 
   /**

@@ -7,6 +7,8 @@ import { NODE_NAME } from '../../../lib/text.ts'
 import { LABEL_PATTERN, PROCESS_LABEL_PREFIX } from '../policy/policy-text.ts'
 
 const HOST_LABEL_PREFIX = 'node:'
+/** Begins the label with which `carillon up --crontab-here` ties shell commands to its machine. */
+export const MACHINE_LABEL_PREFIX = 'machine-'
 
 const unanchored = ({ source }: RegExp): string => source.slice(1, -1)
 

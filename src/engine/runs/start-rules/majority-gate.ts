@@ -1,0 +1,55 @@
+/**
+ * Stops the runs of a node that lacks a majority (docs/internals/replication.md, rule 20). The majority may have
+ * cancelled, changed or run the same tasks. A task that is tied to a connected host is exempt, because the majority cannot
+ * reach that host.
+ *
+ * Invariants, tested by test/testing/majority-gate.slow.test.ts and the simulator's `minority` checker:
+ * - A stopped task gets no attempt until this node has caught up with the majority.
+ * - This node ends none of a stopped task's runs as missed, skipped or lost. An end would win the merge against the
+ *   majority's attempt.
+ */
+
+import { nextAttemptAt } from '../backlog/record-cache.ts'
+import type { RunContext } from '../lifecycle/host.ts'
+import type { LiveRecord } from '../live-run.ts'
+
+export class MajorityGate {
+  readonly #context: RunContext
+  #hasWarned = false
+
+  constructor(context: RunContext) {
+    this.#context = context
+  }
+
+  /** Returns true if the dispatcher must not start the queue's runs. A queue has the tasks of all ranges. */
+  holds(queue: string): boolean {
+    const { ownership, host } = this.#context
+    if (!ownership().mayDecideAll) return !host.dispatcher.isTiedToHost(queue) && this.#reportWait()
+    this.#hasWarned = false
+    return false
+  }
+
+  stops({ range, definition }: LiveRecord): boolean {
+    const { ownership, host } = this.#context
+    return !ownership().mayDecide(range) && !host.dispatcher.isTiedToHost(definition.queue)
+  }
+
+  /** Returns true if a stopped task is due, so that its deadline, misfire or overlap policy could end a run. It is checked again later. */
+  tryPostpone(record: LiveRecord, now: number): boolean {
+    if (!this.stops(record)) return false
+    if (nextAttemptAt(record) > now && !record.runs.some(({ state }) => state === 'queued')) return false
+    this.#context.host.recordCache.scheduleOverdueCheck(record)
+    return this.#reportWait()
+  }
+
+  /** A lease can lapse for a moment, so the warning waits until the membership view confirms the loss. */
+  #reportWait(): true {
+    const { ownership, host } = this.#context
+    if (this.#hasWarned || !ownership().isInMinority) return true
+    this.#hasWarned = true
+    host.warn(
+      'This node cannot reach a majority of the mesh, so it starts only the tasks that are tied to its host. Restart the other nodes or repair the network. If those nodes are lost permanently, run `carillon recover`.',
+    )
+    return true
+  }
+}
