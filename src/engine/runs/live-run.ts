@@ -145,3 +145,14 @@ export function startDeadlineOf(run: LiveRun): number {
   const { startWithinMs } = run.record.definition.policy
   return startWithinMs === undefined || !awaitsFirstAttempt(run) ? NEVER : run.instant + startWithinMs
 }
+
+/** Returns when the task's next attempt is due, ignoring runs that are already queued or running. */
+export function nextAttemptAt(record: LiveRecord): number {
+  let due = record.paused ? NEVER : record.nextAt
+  for (const run of record.runs) {
+    if ((run.state !== 'retrying' && run.state !== 'waiting') || run.place !== 'idle') continue
+    const at = record.resumeTimeOf(run)
+    if (at < due && record.isOpen(run)) due = at
+  }
+  return due
+}

@@ -20,11 +20,11 @@ import type { Dispatcher, RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
 import type { AttemptReconciler } from '../dispatch/remote/attempt-reconciler.ts'
 import type { ApplyResult } from '../store/change-applier.ts'
-import { nextAttemptAt, type RecordCache } from './backlog/record-cache.ts'
+import type { RecordCache } from './backlog/record-cache.ts'
 import type { EngineContext } from './context.ts'
 import type { CrashSuspectTracker } from './crashes/crash-tracker.ts'
 import type { Lifecycle } from './lifecycle.ts'
-import { continueRunning, type LiveRecord, type LiveRun } from './live-run.ts'
+import { continueRunning, type LiveRecord, type LiveRun, nextAttemptAt } from './live-run.ts'
 import type { AttemptHandover } from './strict/attempt-handover.ts'
 
 export interface TakeoverParts extends EngineContext {

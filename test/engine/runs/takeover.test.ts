@@ -20,6 +20,7 @@ test('a run that a merge removes is withdrawn, reported and not restarted', () =
     lifecycle: {
       withdrawRun: (run: LiveRun, reason: string) => told.push([reason, run.instant]),
       attempts: { heldOutcomes: new Set(), lostWithNode: () => told.push('lost') },
+      majority: { stops: () => false },
       steps: { barrier: { blocks: () => false }, late: { merged: () => undefined } },
     },
     ownership: () => ownership,

@@ -14,7 +14,7 @@ import type { DueLoader, DueLoaderOptions } from '../../timers/due-loader.ts'
 import type { RecordTimers } from '../../timers/record-timers.ts'
 import type { EngineContext } from '../context.ts'
 import type { Lifecycle } from '../lifecycle.ts'
-import { isPostponed, type LiveRecord, type LiveRun, startDeadlineOf } from '../live-run.ts'
+import { isPostponed, type LiveRecord, type LiveRun, nextAttemptAt, startDeadlineOf } from '../live-run.ts'
 import { ownedRangesOf } from '../ownership.ts'
 import { Backlog } from './backlog.ts'
 import { DueScans } from './due-scans.ts'
@@ -591,17 +591,6 @@ function hasRunAwaitingQueue(record: LiveRecord): boolean {
 function isAwaitingQueue(run: LiveRun): boolean {
   const { record } = run
   return run.state === 'queued' && run.place === 'idle' && record.isOpen(run) && !record.isRunPaused(run)
-}
-
-/** Returns when the task's next attempt is due, ignoring runs that are already queued or running. */
-export function nextAttemptAt(record: LiveRecord): number {
-  let due = record.paused ? NEVER : record.nextAt
-  for (const run of record.runs) {
-    if ((run.state !== 'retrying' && run.state !== 'waiting') || run.place !== 'idle') continue
-    const at = record.resumeTimeOf(run)
-    if (at < due && record.isOpen(run)) due = at
-  }
-  return due
 }
 
 /** Returns the earliest `startWithin` deadline among the task's next occurrence and its unstarted runs. */

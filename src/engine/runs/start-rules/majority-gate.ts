@@ -9,9 +9,8 @@
  *   majority's attempt.
  */
 
-import { nextAttemptAt } from '../backlog/record-cache.ts'
 import type { RunContext } from '../lifecycle/host.ts'
-import type { LiveRecord } from '../live-run.ts'
+import { type LiveRecord, nextAttemptAt } from '../live-run.ts'
 
 export class MajorityGate {
   readonly #context: RunContext
