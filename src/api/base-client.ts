@@ -74,6 +74,7 @@ import { Scheduling } from './scheduling/schedule.ts'
 import { DependencyScheduler } from './scheduling/when.ts'
 import { CalendarCalls } from './settings/calendars.ts'
 import { SharedSettings } from './settings/settings.ts'
+import { activeStepLimit } from './steps/step-calls.ts'
 import type { HandlerWorkers } from './thread.ts'
 import type {
   BatchHandler,
@@ -444,7 +445,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       throw invalid('tenant', tenant, `a string of up to ${TENANT_BYTES_MAX} bytes`)
     this.#handlers.limits.usedNames.add(name)
     if (!this.#readinessGate.isOpen) await this.#readinessGate.ready(signal)
-    return this.#permits.withLimit(limit, tenant, fn, signal)
+    return this.#permits.withLimit(limit, tenant, fn, signal, activeStepLimit())
   }
 
   setLimit(name: string, options: SetLimitOptions): Promise<LimitChange> {

@@ -168,12 +168,13 @@ export class HandlerRegistry {
     const options = { ...metadata?.options, ...omitUndefined(given) }
     this.#declareLimit(name, options, metadata?.batches?.max)
     const { concurrency, version, payload, broadcast, capture = this.#options.capture } = options
-    const { worker, clock } = this.#parts
+    const { worker, clock, permits } = this.#parts
     if (payload !== undefined) this.#payloadSchemas.set(name, payload)
     const middleware = (): readonly Middleware[] =>
       ofFile === undefined ? this.#middleware : [...this.#middleware, ...ofFile]
     if (metadata?.batches === undefined) {
-      const wrapped: AnyHandler = run => callThrough(middleware(), handle, run)
+      const call: AnyHandler = run => callThrough(middleware(), handle, run)
+      const wrapped: AnyHandler = options.limit === undefined ? call : run => permits.withinRun(run, call)
       const executor = new InlineExecutor(
         capture === 'console' ? withConsoleCapture(wrapped) : wrapped,
         sourceOf(handle),

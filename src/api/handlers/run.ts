@@ -206,6 +206,10 @@ export class HandlerRun implements Run {
     return this.steps.isCompensating || (this.message.isLast === true && !this.steps.hasRenewedAttempts)
   }
 
+  get hasEnded(): boolean {
+    return this.#ended
+  }
+
   get isSuspended(): boolean {
     return suspendedRuns.has(this)
   }

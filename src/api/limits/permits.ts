@@ -19,6 +19,7 @@ interface LimitedRun {
   readonly tenant: string | undefined
   readonly startedAt: number
   readonly attemptSignal: AbortSignal
+  readonly hasEnded: boolean
 }
 
 interface PermitsParts {
@@ -33,12 +34,17 @@ interface PermitsParts {
 /** A step that starts this soon after its handler uses the permit of the run. */
 const PREPAID_MS = 25
 
-/** The innermost `withLimit()` call of the current async context. */
-const activeCall = new AsyncLocalStorage<{
+interface ActiveCall {
   readonly owner: Permits
   readonly limit: CallLimit
+  readonly parent: ActiveCall | undefined
   hasEnded: boolean
-}>()
+}
+
+/** The innermost `withLimit()` call of the current async context. */
+const activeCall = new AsyncLocalStorage<ActiveCall>()
+/** The run of the current async context, if its handler has a limit. */
+const activeRun = new AsyncLocalStorage<{ readonly owner: Permits; readonly run: LimitedRun }>()
 
 export class Permits {
   readonly #parts: PermitsParts
@@ -60,15 +66,30 @@ export class Permits {
     return call?.owner === this && !call.hasEnded ? call.limit : undefined
   }
 
-  /** Calls `fn` while holding a permit of the limit. */
+  /** Calls a handler that has a limit, so that its `withLimit()` calls can reuse the run's concurrency slots. */
+  withinRun<R extends LimitedRun>(run: R, handle: (run: R) => unknown): unknown {
+    return activeRun.run({ owner: this, run }, handle, run)
+  }
+
+  /**
+   * Calls `fn` while holding a permit of the limit. The call reuses the concurrency slot of an enclosing run, step or call.
+   * Callers that hold all slots would otherwise wait forever for a second one.
+   */
   async withLimit<T>(
     { name, cost }: CallLimit,
     tenant: string | undefined,
     fn: () => T | Promise<T>,
     signal: AbortSignal | undefined,
+    stepLimit?: CallLimit,
   ): Promise<T> {
-    const permit = await this.#take({ name, tenant, costs: [[name, cost]] }, signal)
-    const call = { owner: this, limit: { name, cost, tenant: tenant ?? '' }, hasEnded: false }
+    const outer = activeCall.getStore()
+    // A loop that starts each call from the previous one must not keep all of them in memory.
+    const parent = outer?.hasEnded === true ? undefined : outer
+    const within = activeRun.getStore()
+    const handler = within?.owner === this && !within.run.hasEnded ? within.run.name : undefined
+    const hasSlot = stepLimit?.name === name || this.#isWithinCall(parent, name)
+    const permit = await this.#take({ name, tenant, handler, hasSlot, costs: [[name, cost]] }, signal)
+    const call = { owner: this, limit: { name, cost, tenant: tenant ?? '' }, parent, hasEnded: false }
     try {
       permit?.begin()
       return await activeCall.run(call, fn)
@@ -83,6 +104,12 @@ export class Permits {
       call.hasEnded = true
       permit?.release()
     }
+  }
+
+  #isWithinCall(innermost: ActiveCall | undefined, name: string): boolean {
+    for (let call = innermost; call !== undefined && !call.hasEnded; call = call.parent)
+      if (call.owner === this && call.limit.name === name) return true
+    return false
   }
 
   /** Pauses limits in the whole mesh. Never rejects, because the next rate limit error repeats a lost report. */

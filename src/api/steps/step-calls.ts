@@ -40,6 +40,12 @@ export interface ActiveStep {
 /** Tracks the step of the current async context, so that nested steps can be rejected. */
 const activeStep = new AsyncLocalStorage<ActiveStep>()
 
+/** Returns the limit of the step whose function is the current async context. */
+export function activeStepLimit(): StepPlan['limit'] {
+  const step = activeStep.getStore()
+  return step?.hasEnded === false ? step.limit : undefined
+}
+
 interface StepCallsParts {
   readonly host: Pick<
     StepsHost,

@@ -114,6 +114,21 @@ test('withLimit shares concurrency with runs, and frees its slot after an error 
   expect(mesh.ran({ outcome: 'completed' })).toHaveLength(10)
 })
 
+test('withLimit reuses the slot of an enclosing run, step or call', async () => {
+  const mesh = await meshOf()
+  const { node } = mesh
+  const query = () => node.withLimit('db', () => mesh.sleep('1s'))
+  node.handle('plain', query, { limit: { name: 'db', concurrency: 1 } })
+  node.handle('steps', run => run.step('query', query, { limit: 'db' }))
+  node.handle('other', () => 0, { limit: { name: 'api', concurrency: 9 } })
+  node.handle('nested', () => node.withLimit('db', () => node.withLimit('api', query)), { limit: 'api' })
+  await node.schedule(['plain', 'steps', 'nested'].flatMap(name => tasks(name, 2)))
+  await mesh.advance(5500)
+  expect(mesh.ran({ outcome: 'completed' })).toHaveLength(5)
+  await mesh.advance('1s')
+  expect(mesh.ran({ outcome: 'completed' })).toHaveLength(6)
+})
+
 test('each tenant has its own share across handlers', async () => {
   const mesh = await meshOf()
   mesh.node.handle('a', () => 0, { limit: { name: 'shop', rate: '2/m', per: 'tenant' } })
