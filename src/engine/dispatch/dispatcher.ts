@@ -185,8 +185,10 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   /** How many more runs of a handler may be accepted from other engines. */
   forwardedRoomFor(name: string): number {
-    const isStopped =
-      this.#isFrozenFor(name) || this.limits.hasPause(name, null) || this.#parts.isHeldBack?.(name) === true
+    const isHeldBack = this.#parts.isHeldBack?.(name) === true
+    // No event reports the end of a hold, so the next turn must compute the room again.
+    if (isHeldBack) this.#loadVersion++
+    const isStopped = isHeldBack || this.#isFrozenFor(name) || this.limits.hasPause(name, null)
     return isStopped ? 0 : this.queues.forwardedRoomFor(name)
   }
 

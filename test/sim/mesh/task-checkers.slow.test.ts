@@ -47,9 +47,9 @@ beforeEach(() => {
   Object.assign(history, { healedAt: 180_000, agreedAt: 185_000, stableFrom: 195_000, endedAt: ENDED_AT })
 })
 
-function judged(checker: MeshChecker): string[] {
+function judged(checker: MeshChecker, partitions = PLAN.partitions): string[] {
   const found: string[] = []
-  checker.check(history, PLAN, text => found.push(text.split('\n')[0] as string))
+  checker.check(history, { ...PLAN, partitions }, text => found.push(text.split('\n')[0] as string))
   return found
 }
 
@@ -635,17 +635,18 @@ describe('cancel', () => {
     expect(judged(cancelChecker)).toEqual([])
   })
 
-  test('only a node that was partitioned during the cancel and then found its peers down may start the run', () => {
+  test('a node that missed the cancel and then found its peers down may start the run only if both sides decide', () => {
     const op = oneShot('a', 1000, 60_000)
     call(op.story as MeshTaskLog, 'cancel', 19_000, { answer: { cancelled: true, firm: true } })
     ran(op, 60_001, { client: 1 })
     strike('isolate', 15_000, 20_000, [1], [0, 2])
     expect(judged(cancelChecker)).toHaveLength(1)
     history.ends.push({ at: 21_000, node: 0 }, { at: 21_000, node: 2 })
-    expect(judged(cancelChecker)).toEqual([])
+    expect(judged(cancelChecker)).toHaveLength(1)
+    expect(judged(cancelChecker, 'available')).toEqual([])
     expect(history.counters).toMatchObject({ 'started after a cancel: cut off': 1 })
     ran(op, 70_001, { client: 2, instant: 70_000 })
-    expect(judged(cancelChecker)).toHaveLength(1)
+    expect(judged(cancelChecker, 'available')).toHaveLength(1)
   })
 
   test('a rejected trigger that succeeds when resent after a pause may start its run', () => {
@@ -747,7 +748,8 @@ describe('cancel', () => {
     ran(op, 90_000, { instant: 20_000, attempt: 2 })
     expect(judged(cancelChecker)).toHaveLength(1)
     strike('isolate', 10_000, 30_000, [2], [0, 1])
-    expect(judged(cancelChecker)).toHaveLength(failures)
+    expect(judged(cancelChecker)).toHaveLength(1)
+    expect(judged(cancelChecker, 'available')).toHaveLength(failures)
   })
 
   test('a paused task must not start until it is resumed', () => {

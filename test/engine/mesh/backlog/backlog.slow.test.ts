@@ -281,7 +281,7 @@ test.each(['the owner', 'another node'])(
       unrelated.push(track('unrelated', api.schedule({ id, name: 'work', after: '1h' })))
     }
     await bed.advance(5000)
-    expect(owner.engine.isLoading).toBe(true)
+    expect(owner.engine.execution.recordCache.hasUnreadTasks).toBe(true)
     expect(answered).toEqual(unrelated.map(() => 'unrelated'))
     owner.disk.latencyMs = () => 0.2
     expect(await bed.done(Promise.all(related))).toMatchObject([{ status: 'created' }, { id: 'last' }, true])

@@ -10,8 +10,14 @@ import type { FixtureNode } from '../fixture.ts'
 import { EXACTLY_ONCE, type FixtureHandlers, idsOf, StrictFixture } from '../strict/strict-fixture.ts'
 
 /** Starts the task `t`, and isolates its owner after a second. */
-async function cutOff(size: number, order: FixtureHandlers[string], after = '0s', task = {}) {
-  const bed = new StrictFixture(size, { routed: true, replicas: Math.min(3, size) })
+async function cutOff(
+  size: number,
+  order: FixtureHandlers[string],
+  after = '0s',
+  task = {},
+  partitions = undefined,
+) {
+  const bed = new StrictFixture(size, { routed: true, partitions, replicas: Math.min(3, size) })
   onTestFinished(() => bed.stop())
   bed.handle('order', order)
   await bed.found()
@@ -99,7 +105,7 @@ test('the steps of a completion that loses to a rollback are undone in reverse o
 test('a run that starts on the cut-off node after its cancellation is rolled back', async () => {
   const { undone, book } = ledger()
   const order = (run: Run) => book(run, 'charge').then(() => run.waitFor('never'))
-  const { bed, api } = await cutOff(3, order, '40s')
+  const { bed, api } = await cutOff(3, order, '40s', {}, 'available')
   await bed.advance(20_000)
   await bed.done(api.cancel('t'))
   await bed.advance(40_000)
@@ -314,7 +320,7 @@ test('a new owner undoes only the late step of a long exactly-once rollback', as
 test('a first step is undone although all nodes restart after the cancellation', async () => {
   const { undone, book } = ledger()
   const order = (run: Run) => book(run, 'charge').then(() => run.waitFor('never'))
-  const { bed, api } = await cutOff(3, order, '40s')
+  const { bed, api } = await cutOff(3, order, '40s', {}, 'available')
   await bed.advance(20_000)
   await bed.done(api.cancel('t'))
   await bed.advance(40_000)
