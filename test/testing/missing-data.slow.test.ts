@@ -98,7 +98,7 @@ test.each([3, 5])('the minority of %i nodes never denies a task of the majority'
 })
 
 test('the majority never denies a task that two of five nodes have accepted', async () => {
-  const mesh = await meshOf({ nodes: 5, handlers })
+  const mesh = await meshOf({ nodes: 5, handlers, partitions: 'available' })
   const older = new IdGenerator(new Uint8Array(CALLER_BYTES), () => mesh.now).next()
   await mesh.advance('2m')
   mesh.partition([3, 4])

@@ -117,7 +117,7 @@ function callWithTimeout(
 ): Promise<string> {
   return new Promise((resolve, reject) => {
     if (link === undefined) return reject(unreachableError(node))
-    if (link.isFull)
+    if (link.isFullForQueries)
       return reject(
         new CarillonError('TOO_MANY', `Too many calls are in flight to node ${node}. Retry later.`),
       )

@@ -139,7 +139,7 @@ export class RangeFanOut {
 
   #canAsk(node: string, failedNodes: ReadonlyMap<string, unknown>): boolean {
     const { self, link } = this.#parts
-    return !failedNodes.has(node) && (node === self || link(node)?.isFull === false)
+    return !failedNodes.has(node) && (node === self || link(node)?.isFullForQueries === false)
   }
 
   /** Returns errors that are transient or specific to this node, and throws all other errors. */

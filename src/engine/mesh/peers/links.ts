@@ -105,6 +105,15 @@ export class PeerLink {
     return this.#pending.size >= this.#limits.callsMax || this.#pendingBytes >= this.#limits.bytesMax
   }
 
+  /** Queries may exceed the limits a little, because calls that wait for results can fill a link for hours. */
+  get isFullForQueries(): boolean {
+    const { callsMax, bytesMax } = this.#limits
+    return (
+      this.#pending.size >= callsMax * QUERY_LIMIT_FACTOR ||
+      this.#pendingBytes >= bytesMax * QUERY_LIMIT_FACTOR
+    )
+  }
+
   get pending(): number {
     return this.#pending.size
   }
@@ -281,6 +290,8 @@ export class PeerLink {
     this.#host.requestTurnEnd()
   }
 }
+
+const QUERY_LIMIT_FACTOR = 1.1
 
 const ALL_CREATED: ScheduleResults = Object.freeze([])
 

@@ -20,7 +20,7 @@ function createPeers() {
   const clock = new VirtualClock()
   const link = (node: string) =>
     BEHAVIOURS[node] && {
-      isFull: node === 'full',
+      isFullForQueries: node === 'full',
       forget: () => undefined,
       call: (_: unknown, responder: LinkResponder) => clock.defer(() => BEHAVIOURS[node](responder)),
     }

@@ -22,7 +22,7 @@ beforeEach(() => {
   owner = 'far'
   isRebalancing = false
   const link = {
-    isFull: false,
+    isFullForQueries: false,
     forget: () => undefined,
     call: (_: unknown, asker: LinkResponder) => {
       clock.defer(() => answers.shift()?.(asker))

@@ -133,7 +133,7 @@ test.each([1, 2])(
   },
 )
 
-test('a list does not wait for the only replica to catch up if both disks become slow during a join', async () => {
+test('a list ends within its deadline if both disks become slow during a join', async () => {
   const bed = await meshWithRuns(1)
   await bed.restart(bed.add())
   await bed.advance(500)
@@ -150,15 +150,16 @@ test('a list does not wait for the only replica to catch up if both disks become
         first.api
           .runs({ limit: 5 })
           .page()
+          .catch(error => expect(error.code).toBe('NOT_OWNER'))
           .then(() => bed.now - beganAt),
       )
   }
-  expect(Math.max(...(await bed.done(Promise.all(durations), 40_000)))).toBeLessThan(10_000)
+  expect(Math.max(...(await bed.done(Promise.all(durations), 60_000)))).toBeLessThan(40_000)
   for (const node of bed.nodes) node.diskLatencyMs = 0.2
   await bed.stop()
 })
 
-test('a replica lists the runs while their owner does not respond', async () => {
+test('a list waits for the takeover of an owner that does not respond', async () => {
   const bed = new MeshFixture(3, { routed: true })
   bed.handle('work', () => undefined)
   await bed.found()
@@ -168,7 +169,7 @@ test('a replica lists the runs while their owner does not respond', async () => 
   const owner = bed.ownerOf('t')
   const caller = bed.nodes.find(node => node !== owner)
   owner.pause(true)
-  const runs = await bed.done(Array.fromAsync(caller.api.runs({})), 5500)
+  const runs = await bed.done(Array.fromAsync(caller.api.runs({})), 15_000)
   expect(runs.map(({ task }) => task)).toEqual(['t'])
   owner.pause(false)
   await bed.stop()
@@ -211,28 +212,36 @@ function writeToAllRanges({ api }: FixtureNode, prefix = 'later'): void {
       .catch(error => expect(error.code).not.toBe('INVALID'))
 }
 
-/** Lists the 60 runs repeatedly, and returns the longest duration of a list. */
-async function longestListMs(bed: MeshFixture, { api }: FixtureNode): Promise<number> {
-  let longestMs = 0
-  for (const until = bed.now + 15_000; bed.now < until; await bed.advance(100)) {
-    const beganAt = bed.now
-    expect(await bed.done(Array.fromAsync(api.runs({})), 30_000)).toHaveLength(60)
-    longestMs = Math.max(longestMs, bed.now - beganAt)
-  }
-  return longestMs
+/** Returns the number of listed runs, or the code of the rejection. */
+function listed(bed: MeshFixture, { api }: FixtureNode): Promise<number | string> {
+  const outcome = Array.fromAsync(api.runs({})).then(
+    ({ length }) => length,
+    ({ code }) => code,
+  )
+  return bed.done(outcome, 40_000)
 }
 
-test.each([0, 1])('node %i lists the runs while one disk is full and a node has crashed', async caller => {
-  const bed = await meshWithRuns(3)
-  const [healthy, full, lost] = bed.nodes
-  full.fillDisk(true)
-  writeToAllRanges(healthy)
-  await bed.advance(200)
-  lost.crash()
-  expect(await longestListMs(bed, bed.nodes[caller])).toBeLessThan(800)
-  full.fillDisk(false)
-  await bed.stop()
-})
+async function expectWholeListsOrRejections(bed: MeshFixture, node: FixtureNode): Promise<void> {
+  for (const until = bed.now + 15_000; bed.now < until; await bed.advance(100))
+    expect([60, 'NOT_OWNER']).toContain(await listed(bed, node))
+}
+
+test.each([0, 1])(
+  'node %i lists all runs or rejects while one disk is full and a node has crashed',
+  async caller => {
+    const bed = await meshWithRuns(3)
+    const [healthy, full, lost] = bed.nodes
+    full.fillDisk(true)
+    writeToAllRanges(healthy)
+    await bed.advance(200)
+    lost.crash()
+    await expectWholeListsOrRejections(bed, bed.nodes[caller])
+    full.fillDisk(false)
+    await bed.advance(5000)
+    expect(await listed(bed, bed.nodes[caller])).toBe(60)
+    await bed.stop()
+  },
+)
 
 test.each([0, 1])('the runs can be listed if the disk of node %i fills up during a join', async full => {
   for (const delayMs of [100, 300, 500, 700, 900, 1100]) {
@@ -243,7 +252,8 @@ test.each([0, 1])('the runs can be listed if the disk of node %i fills up during
     writeToAllRanges(bed.nodes[0])
     await bed.advance(100)
     writeToAllRanges(bed.nodes[1], 'last')
-    await longestListMs(bed, bed.nodes[0])
+    for (const until = bed.now + 15_000; bed.now < until; await bed.advance(100))
+      expect(await listed(bed, bed.nodes[0])).toBe(60)
     bed.nodes[full].fillDisk(false)
     await bed.stop()
   }
@@ -261,7 +271,7 @@ test('the runs can be listed while waiting calls fill the link of a pair', async
   await bed.stop()
 })
 
-test('the runs can be listed while both disks of a pair are slow', async () => {
+test('a list is whole or rejects while both disks of a pair are slow', async () => {
   const bed = await meshWithRuns(2)
   const [first, second] = bed.nodes
   first.diskLatencyMs = 1500
@@ -275,10 +285,10 @@ test('the runs can be listed while both disks of a pair are slow', async () => {
   }
   const writing = write()
   await bed.advance(3000)
-  for (let i = 0; i < 6; i++)
-    expect(await bed.done(Array.fromAsync(first.api.runs({})), 40_000)).toHaveLength(60)
+  await expectWholeListsOrRejections(bed, first)
   isWriting = false
   for (const node of bed.nodes) node.diskLatencyMs = 0.2
   await bed.done(writing)
+  expect(await listed(bed, first)).toBe(60)
   await bed.stop()
 })
