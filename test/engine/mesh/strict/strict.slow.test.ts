@@ -179,8 +179,8 @@ test('strict tasks resume within seconds of recover(), including on non-voters',
   expect(bed.entered.map(({ task }) => task).sort()).toEqual(ids.sort())
 })
 
-test('without a majority only at-least-once tasks run, and strict calls name the missing nodes', async () => {
-  bed = new MeshFixture(3, { routed: true })
+test('an available minority runs only at-least-once tasks, and strict calls name the missing nodes', async () => {
+  bed = new MeshFixture(3, { routed: true, partitions: 'available' })
   bed.handle('work')
   await bed.found()
   await bed.call(node =>
