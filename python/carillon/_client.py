@@ -32,6 +32,10 @@ ERROR_CODE_BY_RUN_STATE = {
     "unknown": "RUN_LOST",
 }
 
+_OMITTED: Any = object()
+_RECURRING_OPTIONS = ("cron", "every", "rrule")
+_TIMING_OPTIONS = (*_RECURRING_OPTIONS, "after", "at", "when", "debounce", "throttle")
+
 
 class Client:
     """A thread-safe client for one node. `url` and `token` default to CARILLON_URL and CARILLON_TOKEN.
@@ -63,13 +67,16 @@ class Client:
         id: str | None = None,
         after: str | timedelta | None = None,
         at: str | datetime | None = None,
-        every: str | timedelta | None = None,
-        cron: str | None = None,
+        every: str | timedelta | None = _OMITTED,
+        cron: str | None = _OMITTED,
         meta: Mapping[str, str] | None = None,
         **options: object,
     ) -> Task:
         """Schedules a task for the handler `name`. Accepts every option of `node.schedule()` in snake_case."""
-        body = _encode_options(dict(options, name=name, id=id, after=after, at=at, every=every, cron=cron))
+        recurrence = {key: value for key, value in (("every", every), ("cron", cron)) if value is not _OMITTED}
+        given = dict(options, name=name, id=id, after=after, at=at, **recurrence)
+        _check_schedule_is_set(given)
+        body = _encode_options(given)
         if payload is not None:
             body["payload"] = payload
         if meta:
@@ -145,6 +152,15 @@ class Task:
     def cancel(self) -> bool:
         """Cancels the task. Returns False if it has already ended."""
         return self._client.cancel(self.id)
+
+
+def _check_schedule_is_set(options: Mapping[str, object]) -> None:
+    """Rejects a task with an ID whose only schedule is None, because it would replace a recurring task."""
+    unset = next((key for key in _RECURRING_OPTIONS if key in options), None)
+    if options["id"] is None or unset is None or any(options.get(key) is not None for key in _TIMING_OPTIONS):
+        return
+    message = f"{unset} is None. Expected a schedule. To run the task once and immediately, omit the option."
+    raise CarillonError("INVALID", message, unset)
 
 
 def _encode_options(options: Mapping[str, object], parent: str = "") -> dict[str, object]:

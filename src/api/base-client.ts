@@ -12,7 +12,6 @@ import { TaskCallSequencer } from '../engine/requests/call-order.ts'
 import { CarillonError } from '../errors.ts'
 import { printable } from '../lib/text.ts'
 import { type HandlerLimit, parseCallLimit } from '../model/task/controls/limits.ts'
-import type { DefinitionInput } from '../model/task/definition.ts'
 import { idOfKey } from '../model/task/ids/derived-ids.ts'
 import type { AnyTaskOptions, CommandOptions } from '../model/task/options/options.ts'
 import { invalid } from '../model/task/options/schema.ts'
@@ -383,11 +382,6 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     this.#worker.onWarning = line => warnings.logHandlerWarning(line)
     warnings.warnOfUnusedLimits(() => this.#handlers.limits.unused)
     return warnings
-  }
-
-  /** Registers a listener for recurring tasks that are scheduled without an explicit ID. */
-  protected onRecurringWithoutId(listener: (task: DefinitionInput) => void): void {
-    this.#scheduling.onRecurringWithoutId = listener
   }
 
   schedule(

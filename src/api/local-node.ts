@@ -3,21 +3,17 @@
 import { defer } from '../adapters/system/native-time.ts'
 import { CarillonError } from '../errors.ts'
 import type { EngineEvent } from '../model/wire/engine-event.ts'
-import { encodeRangeSet } from '../model/wire/range-set.ts'
 import { BaseClient, type BaseClientOptions, type BaseClientParts } from './base-client.ts'
 import type { HttpServer, MountedApi } from './contracts/server.ts'
 import { createDashboardHandler } from './dashboard-handler.ts'
 import { NODE_EVENTS } from './events/listeners.ts'
-import { DuplicateScheduleCheck, type Log, type Warnings } from './events/warnings.ts'
+import type { Log, Warnings } from './events/warnings.ts'
 import { loadHttp } from './load-http.ts'
 import { AccessKeys } from './settings/access-keys.ts'
 import { AlertCalls } from './settings/alerts.ts'
 import { HttpAddresses, type OwnApi } from './settings/api-addresses.ts'
 import type { DashboardHandler, DashboardOptions, Node, OpenApi, OpenMonitor } from './types.ts'
 import { LeasedRuns } from './workers/leased-runs.ts'
-
-/** The encoded set of all 256 hash ranges. A standalone node owns all of them. */
-const STANDALONE_RANGES = encodeRangeSet(Array(256).keys())
 
 interface NodeAddresses {
   readonly slot?: number | undefined
@@ -40,7 +36,6 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
   readonly alerts: AlertCalls
   /** Leases runs to workers that poll over HTTP. */
   readonly workers: LeasedRuns
-  readonly #isStandalone: boolean
   #http: (OpenApi & { readonly server: HttpServer }) | undefined
   #httpClosed: Promise<void> | undefined
   /** The dashboards that are mounted in the application's own servers. */
@@ -50,7 +45,6 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
   constructor(parts: BaseClientParts, options: BaseClientOptions, own: NodeAddresses = {}) {
     const isAlone = own.isAlone ?? own.address === undefined
     super(parts, options, { what: 'node', events: NODE_EVENTS, isStandalone: isAlone })
-    this.#isStandalone = isAlone
     this.slot = own.slot
     this.address = own.address
     this.monitor = own.monitor
@@ -122,18 +116,6 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
     const warnings = super.logWarningsTo(log)
     this.listeners.setObserver(event => warnings.event(event))
     warnings.warnIfNotReady()
-    const duplicateScheduleCheck = new DuplicateScheduleCheck({
-      log,
-      task: id => this.task(id),
-      // Keep the search cheap. With explicit hash ranges, a standalone node stops after scanning a few thousand tasks,
-      // instead of scanning until the page is full.
-      tasksOf: (name, limit) =>
-        this.taskPage(
-          { name },
-          { after: undefined, limit, ranges: this.#isStandalone ? STANDALONE_RANGES : undefined },
-        ),
-    })
-    this.onRecurringWithoutId(task => duplicateScheduleCheck.onScheduled(task))
     return warnings
   }
 

@@ -214,7 +214,8 @@ export interface Node<H = NoHandlers, Deferred extends 'deferred' = never>
    * Schedules a task, and resolves when the task is stored. A task without a time or a schedule runs
    * immediately. If no process has registered the handler yet, the task waits for the handler.
    *
-   * Give a recurring task an `id`, so that restarting your application does not create a duplicate.
+   * You can schedule a recurring task at every startup. Without an `id`, identical options return the existing
+   * task. With an `id`, changed options also replace the task.
    * @throws `INVALID` if an option is invalid. Nothing is scheduled.
    * @throws `CONFLICT` if the existing task with this id cannot be changed as requested.
    * @throws `QUEUE_FULL`, `TOO_MANY` or `STORE_FULL` if there is no capacity for the task.

@@ -57,6 +57,7 @@ import {
   type RunHistory,
   type RunsFilter,
 } from '../model/task/options/run-filter.ts'
+import { checkScheduleIsSet } from '../model/task/options/unset-schedule.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import {
   isContentSearch,
@@ -142,6 +143,8 @@ export class HttpClient implements CommonCalls {
     { signal, requestId: first }: ChangeOptions = {},
     origin?: HttpRequest['origin'],
   ): Promise<ReadonlyArray<ScheduledBody | ErrorBody>> {
+    // JSON omits undefined values, so the server cannot make this check.
+    for (const [i, task] of tasks.entries()) checkScheduleIsSet(task, tasks.length === 1 ? '' : `[${i}].`)
     const answers: Array<ScheduledBody | ErrorBody> = []
     for (const { from, bodies } of chunksOf(tasks)) {
       try {

@@ -111,11 +111,6 @@ export function generatedAt(id: string): number | undefined {
   return at < PLAUSIBLE_TIME_MIN ? undefined : at
 }
 
-/** Returns true if the same node or client instance generated both IDs. */
-export function haveSameCaller(a: string, b: string): boolean {
-  return a.slice(CALLER_ID_INDEX) === b.slice(CALLER_ID_INDEX)
-}
-
 /** Generates the ids of one caller. */
 export class IdGenerator {
   readonly #now: () => number

@@ -69,6 +69,7 @@ class ClientTest(unittest.TestCase):
         self.fails("NOT_FOUND", self.client.cancel, "absent")
         self.fails("has no unit", self.schedule, after=10)
         self.fails("no time zone", self.schedule, at=datetime(2090, 1, 1))
+        self.fails("cron is None", self.schedule, id="nightly", cron=None)
         self.fails("INVALID.*soon", self.schedule, after="soon")
         self.fails("CARILLON_URL", Client, "127.0.0.1")
         self.fails("CARILLON_TOKEN", Client, token="a\nb")

@@ -1,13 +1,10 @@
 /** Logs each operational problem once, by default to stderr. Problems whose event has a listener are not logged. */
 
-import { isDeepStrictEqual } from 'node:util'
-import { hashedSuffixStart, haveSameCaller } from '../../lib/id-generator.ts'
 import { nodeNamer, printable } from '../../lib/text.ts'
 import { discardedText } from '../../model/task/failures/discarded.ts'
 import { MissingReplicaMonitor } from '../../model/task/monitoring/missing-replicas.ts'
 import { heldAdvice } from '../../model/task/steps/held.ts'
-import type { StatusView, TaskView } from '../../model/task/views.ts'
-import type { CallResponses } from '../../model/wire/calls.ts'
+import type { StatusView } from '../../model/task/views.ts'
 import type { EngineEvent } from '../../model/wire/engine-event.ts'
 
 /** Receives one log line, without a trailing newline. */
@@ -175,63 +172,4 @@ function failureText({ run, count }: Extract<EngineEvent, { type: 'failing' }>):
   const why = run.error === undefined ? '' : `: ${truncateForLog(`${run.error.name}: ${run.error.message}`)}`
   const more = count === 1 ? '' : ` (${count - 1} more of this handler's runs failed since the last warning)`
   return `Run ${run.id} of "${printable(run.name)}" failed permanently after ${tries}${why}${more}`
-}
-
-interface ScheduleCheckParts {
-  readonly log: Log
-  task(id: string): Promise<TaskView | null>
-  /** Returns the first page of a handler's tasks. */
-  tasksOf(name: string, limit: number): Promise<CallResponses['tasks']>
-}
-
-/** Maximum tasks checked per handler name. Checking more would reveal nothing new. */
-const CHECKED_TASKS_PER_HANDLER_MAX = 100
-const CHECKED_HANDLERS_MAX = 1000
-
-/**
- * Warns about recurring tasks without an explicit ID, which every application start duplicates. Duplicates cause extra
- * runs but no error. Each handler name is checked once.
- */
-export class DuplicateScheduleCheck {
-  readonly #parts: ScheduleCheckParts
-  readonly #checkedHandlerNames = new Set<string>()
-
-  constructor(parts: ScheduleCheckParts) {
-    this.#parts = parts
-  }
-
-  /** Starts a background check for a recurring task that has a generated ID. */
-  onScheduled({ id, name }: { readonly id: string; readonly name: string }): void {
-    if (this.#checkedHandlerNames.has(name) || this.#checkedHandlerNames.size >= CHECKED_HANDLERS_MAX) return
-    this.#checkedHandlerNames.add(name)
-    // The check is best-effort, because the task is already scheduled.
-    this.#check(id, name).catch(() => undefined)
-  }
-
-  async #check(id: string, name: string): Promise<void> {
-    const { log, task, tasksOf } = this.#parts
-    const [own, { tasks, after }] = await Promise.all([
-      task(id),
-      tasksOf(name, CHECKED_TASKS_PER_HANDLER_MAX),
-    ])
-    if (own === null) return
-    const duplicates = tasks.filter(each => isDuplicate(each, own)).map(each => each.id)
-    if (duplicates.every(each => haveSameCaller(each, id))) return
-    const count = `${after === null ? '' : 'at least '}${new Set([id, ...duplicates]).size} times`
-    log(
-      `Recurring task "${name}" is scheduled ${count} with the same schedule and payload. Give the task an id so that restarts do not duplicate it, and cancel the duplicates.`,
-    )
-  }
-}
-
-/**
- * Returns true if the same code probably scheduled both tasks. Other options are ignored, because they may change
- * between deploys.
- */
-function isDuplicate(task: TaskView, own: TaskView): boolean {
-  return hashedSuffixStart(task.id) > 0 && isDeepStrictEqual(identifyingFields(task), identifyingFields(own))
-}
-
-function identifyingFields({ schedule, payload, tenant, policy }: TaskView): readonly unknown[] {
-  return [schedule, payload, tenant, policy.label]
 }

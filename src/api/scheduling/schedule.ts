@@ -45,6 +45,7 @@ import { type ImportedTask, type ImportParts, importEach, importedTask } from '.
 import { FROM_OUTBOX } from './outboxes.ts'
 import { type AutoJitterPlanner, hasAutoJitter } from './quiet-minutes.ts'
 import type { RecurringBroadcasts } from './recurring-broadcasts.ts'
+import { withoutCurrentTimes, withRecurringIdentity } from './recurring-identity.ts'
 import type { ScheduleOutcome, ScheduleOutcomes } from './schedule-outcomes.ts'
 import { type DependencyScheduler, hasWhen } from './when.ts'
 
@@ -79,8 +80,6 @@ const STATUS_ATTEMPTS_MAX = 10
 
 export class Scheduling {
   readonly #parts: SchedulingParts
-  /** Called for each recurring task that is scheduled without an explicit ID. */
-  onRecurringWithoutId: ((task: DefinitionInput) => void) | undefined
   /** Called for each task that `schedule()` replaces, and each recurring task that it creates. */
   onChange: ((change: Change) => void) | undefined
 
@@ -136,7 +135,7 @@ export class Scheduling {
         'id and key to be omitted in a one-off broadcast, because each process gets its own task',
       )
     // Validate the task even if no process has the handler.
-    this.#buildDefinitions([task], {}, () => '')
+    const [input] = this.#buildDefinitions([task], {}, () => '')
     await this.#parts.readinessGate.readyForCall(signal)
     const status = await this.#statusFromAllNodes(signal)
     const targets = processLabelsOf(status, task)
@@ -148,7 +147,8 @@ export class Scheduling {
       )
     if (isRecurring) {
       // The same call at the next startup must find this task, instead of adding another.
-      const id = BROADCAST_ID_PREFIX + hashText(JSON.stringify({ ...task, meta: undefined })).slice(0, 16)
+      const identity = { ...withoutCurrentTimes(task, input as DefinitionInput), meta: undefined }
+      const id = BROADCAST_ID_PREFIX + hashText(JSON.stringify(identity)).slice(0, 16)
       const recurring: AnyTaskOptions = { ...task, ...(named === undefined && { id }), on: 'broadcast' }
       const scheduled = await this.#scheduleOne(recurring, { signal, requestId })
       if (named === undefined && !(FOR_REMOTE_CALLER in (options ?? {})))
@@ -361,7 +361,9 @@ export class Scheduling {
   ): readonly DefinitionInput[] {
     const trace = tracing()?.current()
     this.#parts.engineCalls.beginList(list.length)
-    const tasks = list.map((options, i) => defineTask(options, this.#parts.defaults, at(i), meta))
+    const tasks = list.map((options, i) =>
+      withRecurringIdentity(options, defineTask(options, this.#parts.defaults, at(i), meta)),
+    )
     if (this.#parts.handlers.checksPayloads)
       for (const [i, task] of tasks.entries()) this.#parts.handlers.checkPayload(task, at(i))
     const inputs = trace === undefined ? tasks : tasks.map(input => ({ ...input, trace }))
@@ -377,9 +379,7 @@ export class Scheduling {
     const { answers, copies } = await sending
     this.#reportChange(options, input, answers?.[0])
     const ended = answers && (await this.#findFinished(inputs, answers, call.signal))
-    const task = this.#createTaskHandle(input, answers?.[0], copies, ended?.has(0))
-    this.#reportRecurringWithoutId(inputs)
-    return task
+    return this.#createTaskHandle(input, answers?.[0], copies, ended?.has(0))
   }
 
   /** Not async, because a suspended function would keep the payloads' JSON in memory until the response arrives. */
@@ -403,7 +403,6 @@ export class Scheduling {
       // `results` is not enumerable, so that logging the error does not print the whole list.
       throw Object.defineProperty(withCallerStack(rejected), 'results', { value: answers })
     }
-    this.#reportRecurringWithoutId(inputs)
     const ended = answers && (await this.#findFinished(inputs, answers, call.signal))
     return inputs.map((input, i) => this.#createTaskHandle(input, answers?.[i], copies, ended?.has(i)))
   }
@@ -417,12 +416,6 @@ export class Scheduling {
     const isChange = answer === 'created' ? input.schedule.kind !== 'at' : answer === 'replaced'
     if (!isChange || (options !== undefined && isCoalesced(options))) return
     for (const change of taskChange('schedule', input.id, answer as string)) this.onChange?.(change)
-  }
-
-  #reportRecurringWithoutId(inputs: readonly DefinitionInput[]): void {
-    if (this.onRecurringWithoutId === undefined) return
-    for (const input of inputs)
-      if (input.isGenerated && input.schedule.kind !== 'at') this.onRecurringWithoutId(input)
   }
 
   /**
@@ -490,10 +483,10 @@ function processLabelsOf(
 /** A shorter payload takes less memory than the copy of the definition that would release it. */
 const RELEASED_PAYLOAD_LENGTH_MIN = 256
 
-/** Releases the payload of a one-off task that was sent. The warnings about recurring tasks compare their payloads. */
+/** Releases the payload of a task that was sent. */
 function withoutLargePayload(input: DefinitionInput): DefinitionInput {
   const isLarge = (input.payload?.length ?? 0) >= RELEASED_PAYLOAD_LENGTH_MIN
-  return isLarge && input.schedule.kind === 'at' ? { ...input, payload: undefined } : input
+  return isLarge ? { ...input, payload: undefined } : input
 }
 
 /** Validates the call options of `schedule()`. Throws INVALID. */

@@ -17,7 +17,7 @@ import { notCommittedError } from '../runs/commit-log.ts'
 import type { LiveRecord } from '../runs/live-run.ts'
 import type { OwnedTask } from '../runs/ownership.ts'
 import { isCoalesced } from '../runs/schedules/coalescing.ts'
-import { withExistingJitter } from '../runs/schedules/replace-definition.ts'
+import { withExistingTiming } from '../runs/schedules/replace-definition.ts'
 import type { DefiningCall } from '../store/history/recent-results.ts'
 import { pauseAging } from '../store/requests/request-log.ts'
 import type { RequestPacer } from '../store/requests/request-pacer.ts'
@@ -264,7 +264,7 @@ export class ScheduleCalls {
     const { store, ownership } = this.#parts
     const record = ownership().isInMinority ? store.inMemory(given.id) : undefined
     if (record === undefined || isTaskFinished(record) || isCoalesced(given)) return undefined
-    const definition = given.recurring ? withExistingJitter(record.definition, given) : given
+    const definition = given.recurring ? withExistingTiming(record, given) : given
     return given.ifAbsent || sameDefinition(record.definition, definition) ? record : undefined
   }
 

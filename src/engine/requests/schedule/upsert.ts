@@ -17,7 +17,7 @@ import {
   isSameIgnoringSkips,
   replaceTask,
   runsEndedBy,
-  withExistingJitter,
+  withExistingTiming,
 } from '../../runs/schedules/replace-definition.ts'
 import { operationIdError } from '../bulk/rejections.ts'
 import { checkNewSchedule } from '../controls/calendars.ts'
@@ -98,7 +98,7 @@ export class TaskUpsert {
       checkNewSchedule(this.#parts.lifecycle.exceptions, given)
     if (!given.recurring && record?.definition.recurring !== true)
       return this.#upsert(given, record, position)
-    const definition = record === undefined ? given : withExistingJitter(record.definition, given)
+    const definition = record === undefined ? given : withExistingTiming(record, given)
     // Validate only new or changed schedules, so that an expired calendar cannot break an application's startup.
     if (
       definition.hasExtendedSchedule &&

@@ -17,6 +17,7 @@ import { BEFORE_ALL_TIMES, NEVER } from '../../../model/task/record.ts'
 import { keepsAutoJitter } from '../../../model/task/schedule/auto-jitter.ts'
 import type { ScheduleExceptions } from '../../../model/task/schedule/calendars/exceptions.ts'
 import { Jitter } from '../../../model/task/schedule/jitter.ts'
+import { withExistingRhythm } from '../../../model/task/schedule/moving-start.ts'
 import { stableJitter } from '../../../model/task/schedule/recurrence.ts'
 import type { RecurringSchedule, Schedule } from '../../../model/task/schedule/schedule.ts'
 import { dependencyIdsOf } from '../../../model/task/schedule/when.ts'
@@ -175,6 +176,12 @@ function progressWithNewJitter(
   // Moving `lastAt` also keeps a resume, a skip or another replacement from returning to that occurrence.
   const since = Math.min(lastAt + byMs, pendingAt - 1)
   return { since, lastAt: since }
+}
+
+/** Returns `given` with the parts of the task's timing that a repeated `schedule()` call must not move. */
+export function withExistingTiming({ definition: known, life }: LiveRecord, given: Definition): Definition {
+  const schedule = withExistingRhythm(known, given, life)
+  return withExistingJitter(known, schedule === undefined ? given : withSchedule(given, schedule))
 }
 
 /** Returns `given` with the task's existing `jitter: 'auto'` delay, if that delay still applies. */

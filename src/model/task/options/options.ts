@@ -109,7 +109,7 @@ export interface TaskOptions<
   /**
    * The task id: 1 to 200 letters, digits or `_ . : -` characters. Scheduling an existing id replaces that task.
    * An identical definition changes nothing, so an application can schedule its recurring tasks at every startup.
-   * @default a generated id
+   * @default a generated id. For a recurring task, the id is derived from the options.
    */
   readonly id?: string | undefined
   /** The name of the handler that runs the task. */
@@ -188,7 +188,10 @@ export interface TaskOptions<
         readonly overlap?: 'auto' | 'first' | 'second' | 'both' | undefined
       }
     | undefined
-  /** When a recurring task's schedule begins. Earlier times that match the schedule are ignored. */
+  /**
+   * When a recurring task's schedule begins. Earlier times that match the schedule are ignored. If startup code
+   * passes the current time, an existing task keeps its original `start`.
+   */
   readonly start?: Instant | undefined
   /**
    * When a recurring task ends. No run is scheduled after this time. A date without a time, such as

@@ -42,6 +42,7 @@ import {
   RECURRING_OPTIONS,
 } from './options.ts'
 import { invalid, NAME_TEXT } from './schema.ts'
+import { checkScheduleIsSet } from './unset-schedule.ts'
 
 /** A node's defaults for fields that the user left out. */
 export interface TaskDefaults {
@@ -209,6 +210,7 @@ function validateFully(
   const prefix = at === '' ? '' : `${at}.`
   const whenSchedule = options?.when === undefined ? undefined : parseDependencySchedule(options, prefix)
   checkTaskShape(options, at)
+  checkScheduleIsSet(options, prefix)
   const { command, ...rest } = options as AnyTaskOptions & { command?: string }
   const task: AnyTaskOptions =
     command === undefined ? rest : { ...rest, name: rest.name ?? 'command', payload: { command } }
