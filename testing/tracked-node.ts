@@ -3,6 +3,7 @@
  * tests receive.
  */
 
+import { checkHandlerParameters } from '../src/api/handlers/check-handler.ts'
 import type { HandlerOptions } from '../src/api/handlers/define-handler.ts'
 import type { Middleware } from '../src/api/handlers/handler-types.ts'
 import type { CalendarCalls } from '../src/api/settings/calendars.ts'
@@ -49,6 +50,7 @@ export function trackedNode(node: Node, tracker: CallTracker): Node {
   const overrides: Readonly<Record<string, (...args: never[]) => unknown>> = {
     handle(name: string, handler: Handler, options?: HandlerOptions) {
       const isOwn = typeof handler === 'function'
+      if (isOwn) checkHandlerParameters(handler, 'handler')
       const recorded = isOwn ? tracker.wrapHandler(handler, options?.batch !== undefined) : handler
       return node.handle(name, recorded, options as HandlerOptions & { readonly batch?: undefined })
     },

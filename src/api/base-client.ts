@@ -54,6 +54,7 @@ import { Listeners } from './events/listeners.ts'
 import { type Log, Warnings } from './events/warnings.ts'
 import type { FanOutParts } from './fan-out/plan.ts'
 import { FanOutWorkflow } from './fan-out/workflow.ts'
+import { checkHandlerParameters } from './handlers/check-handler.ts'
 import { ChildDefinitions, createTaskDefaults } from './handlers/child-definitions.ts'
 import { attachHandlerOptions, type HandlerOptions, handlerOptionsOf } from './handlers/define-handler.ts'
 import { getHandlerPlacement, handlerAt } from './handlers/handler-at.ts'
@@ -415,6 +416,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       return this.#handlers.set(name, handlerAt(handler as URL, options) as AnyHandler)
     if (typeof handler !== 'function')
       throw invalid('handler', handler, 'a function. Call handle(name, handler, options)')
+    checkHandlerParameters(handler, 'handler')
     const checked = handlerOptionsOf(options)
     const needsWrapper = checked.payload !== undefined || checked.batch !== undefined
     if (needsWrapper && getHandlerPlacement(handler) !== undefined)

@@ -175,3 +175,12 @@ test('a generator function fails its run, because its code did not run', async (
   const task = await mesh.node.schedule({ name: 'work' })
   await expect(mesh.until(task.result())).rejects.toThrow(/1 attempt.*generator function/)
 })
+
+test('a handler with a done callback is rejected wherever it is registered', async () => {
+  const mail = ((_run: unknown, done: () => void) => done()) as () => void
+  const message = 'has 2 parameters, but a handler receives only the run'
+  await expect(meshOf({ handlers: { mail } })).rejects.toThrow(`handlers["mail"] ${message}`)
+  const { node } = await meshOf()
+  expect(() => node.handle('mail', mail)).toThrow(message)
+  expect(() => defineHandler({}, mail)).toThrow(message)
+})

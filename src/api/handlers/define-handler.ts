@@ -9,6 +9,7 @@ import { type Duration, parseHandlerDefaults, type RetryOptions } from '../../mo
 import { checkedCallOptions, isTaskOption } from '../calls/call-options.ts'
 import type { Backoff } from './backoff.ts'
 import { type BatchConfig, type BatchOptions, checkBatch, createBatchConfig } from './batches.ts'
+import { checkHandlerParameters } from './check-handler.ts'
 import type { AnyHandler } from './inline-executor.ts'
 import {
   type InputOf,
@@ -186,6 +187,7 @@ export function defineHandler<
   handler: (run: Run<Payload>) => Result,
 ): (run: RunArgument<Payload>) => Result
 export function defineHandler(options: HandlerOptions, handler: (of: never) => unknown): AnyHandler {
+  checkHandlerParameters(handler, 'handler')
   return attachHandlerOptions(handlerOptionsOf(options), handler as (of: unknown) => unknown)
 }
 

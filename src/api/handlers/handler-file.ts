@@ -5,6 +5,7 @@ import { existsSync } from 'node:fs'
 import { dirname, relative, resolve, sep } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { CarillonError } from '../../errors.ts'
+import { checkHandlerParameters } from './check-handler.ts'
 import type { Middleware } from './handler-types.ts'
 import { importFile } from './import-file.ts'
 import type { AnyHandler } from './inline-executor.ts'
@@ -26,10 +27,12 @@ export async function loadHandler(url: string): Promise<AnyHandler> {
   }
   // Code that was compiled to CommonJS nests the default export one level deeper.
   const handle = typeof main === 'object' ? (main as { default?: unknown } | null)?.default : main
-  if (typeof handle === 'function') return handle as AnyHandler
-  throw invalidHandlerError(
-    `${path} has no function as its default export. Write \`export default function (run) {}\`.`,
-  )
+  if (typeof handle !== 'function')
+    throw invalidHandlerError(
+      `${path} has no function as its default export. Write \`export default function (run) {}\`.`,
+    )
+  checkHandlerParameters(handle, `The default export of ${path}`)
+  return handle as AnyHandler
 }
 
 /** Imports the middleware that the files export, in order. */

@@ -21,6 +21,7 @@ import { type HandlerLimit, parseHandlerLimit } from '../../model/task/controls/
 import { invalid } from '../../model/task/options/schema.ts'
 import { checkName } from '../../model/task/options/validate.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
+import { checkHandlerParameters } from '../handlers/check-handler.ts'
 import { checkedMiddleware } from '../handlers/middleware.ts'
 import { DeclaredLimits } from '../limits/declared-limits.ts'
 import type { Handlers, NamedLimits } from '../types.ts'
@@ -37,6 +38,7 @@ export function checkHandlers(handlers: Handlers | undefined): void {
   for (const [name, handler] of Object.entries(handlers ?? {})) {
     checkName(name, `handlers["${name}"]`)
     if (typeof handler !== 'function') throw invalid(`handlers["${name}"]`, handler, 'a function')
+    checkHandlerParameters(handler, `handlers["${name}"]`)
   }
 }
 

@@ -18,8 +18,11 @@ import {
   NAME_PATTERN,
 } from '../../model/task/ids/ids.ts'
 import type { ExportedTask } from '../../model/task/options/export.ts'
+import type { AnyTaskOptions } from '../../model/task/options/options.ts'
 import { checkId, defineTask, type TaskDefaults } from '../../model/task/options/validate.ts'
 import { keyCandidatesIn } from '../../model/task/policy/policy-text.ts'
+import { quartzInterpretation } from '../../model/task/schedule/foreign/cron-fields.ts'
+import type { CronSchedule } from '../../model/task/schedule/schedule.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import type { EngineCalls } from '../calls/calls.ts'
 import type { ScheduledBody } from '../contracts/common-calls.ts'
@@ -45,8 +48,11 @@ export function importedTask(line: ExportedTask, defaults: TaskDefaults, at: str
   const place = inOrder === true && tenant !== undefined ? hashSlotOfSequence(name, tenant) : undefined
   const isPlain = NAME_PATTERN.test(id ?? '') && (place === undefined || isInHashSlot(place, id ?? ''))
   if (isPlain)
-    return { line, input: { ...defineTask(options, defaults, at), key: exportedKey(line, place, defaults) } }
-  const input = defineTask({ ...options, id: undefined }, defaults, at)
+    return {
+      line,
+      input: { ...defineExported(options, defaults, at), key: exportedKey(line, place, defaults) },
+    }
+  const input = defineExported({ ...options, id: undefined }, defaults, at)
   // The exported ID would fail validation, so it is set after the task is defined. It is either the generated ID of a
   // child task, or the ID of an `inOrder` task that version 0.1.0 put in the wrong hash range.
   const own = checkId(id)
@@ -59,6 +65,15 @@ export function importedTask(line: ExportedTask, defaults: TaskDefaults, at: str
       id: keepsId ? own : findIdInSlot(place, n => `${own.slice(0, 190)}-${n}`),
     },
   }
+}
+
+/** A stored pattern can have numbered weekdays beside `?`, which a new task cannot. In that pattern, `?` means `*`. */
+function defineExported(options: AnyTaskOptions, defaults: TaskDefaults, at: string): DefinitionInput {
+  const { cron } = options
+  if (typeof cron !== 'string' || quartzInterpretation(cron) === undefined)
+    return defineTask(options, defaults, at)
+  const input = defineTask({ ...options, cron: cron.replace('?', '*') }, defaults, at)
+  return { ...input, schedule: { ...(input.schedule as CronSchedule), pattern: cron } }
 }
 
 /**

@@ -29,7 +29,7 @@ import type { Flag } from '../flags.ts'
 import { parseTimeArg } from '../instants.ts'
 import type { RemoteNode } from '../remote.ts'
 import { formatDuration, relativeText, scheduleText, utcText, wallClockText } from '../texts.ts'
-import { rruleUsesLocalZone, warnIfQuartzDiffers } from './schedule.ts'
+import { rruleUsesLocalZone } from './schedule.ts'
 
 export async function preview(context: CommandContext, [word]: readonly string[]): Promise<number> {
   const { flags, now } = context
@@ -56,8 +56,7 @@ export async function preview(context: CommandContext, [word]: readonly string[]
   const found = await (task === undefined
     ? previewFromFlags(context, written, { from, count, every })
     : previewTask(context, task, { from, count }))
-  const { instants, zone, what, schedule, leftOut = [] } = found
-  warnIfQuartzDiffers(context, schedule?.kind === 'cron' ? schedule.pattern : undefined)
+  const { instants, zone, what, leftOut = [] } = found
   const nights = relevantTransitions(found, from)
   if (context.json) {
     await context.printJson({

@@ -14,7 +14,6 @@ import { RESERVED_HANDLERS } from '../../model/task/record-kind.ts'
 import { indexCalendars } from '../../model/task/schedule/calendars/calendar.ts'
 import type { CalendarOptions } from '../../model/task/schedule/calendars/options.ts'
 import { parseInterval } from '../../model/task/schedule/cron-advice.ts'
-import { quartzInterpretation } from '../../model/task/schedule/foreign/cron-fields.ts'
 import { PERIODS } from '../../model/task/schedule/period.ts'
 import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
 import {
@@ -66,22 +65,12 @@ export async function schedule(context: CommandContext, [name]: readonly string[
       'The node returned no result for the task. Check with `carillon ls` whether it was scheduled.',
     )
   if ('error' in response) throw refused(response.error)
-  warnIfQuartzDiffers(context, task.cron)
   if (flags.has('--wait')) {
     if (!context.json) await printScheduledTask(context, node, response, task)
     return waitForEnd(context, node, response.id, waitMaxMs)
   }
   await printScheduledTask(context, node, response, task)
   return EXIT.done
-}
-
-/** Warns if Quartz would interpret the weekdays in the cron pattern differently. */
-export function warnIfQuartzDiffers(context: CommandContext, pattern: string | undefined): void {
-  const ofQuartz = pattern === undefined ? undefined : quartzInterpretation(pattern)
-  if (ofQuartz !== undefined)
-    context.warn(
-      `carillon: '${pattern}' is read with Sunday as 0 or 7, as in Spring. If the pattern comes from Quartz, where Sunday is 1, use '${ofQuartz}'.`,
-    )
 }
 
 const LOOKUP_MS = 2000

@@ -6,6 +6,7 @@
  * `useFactory` and `useValue` providers, so those report to the starting application from `onModuleInit`.
  */
 
+import { checkHandlerParameters } from '../../api/handlers/check-handler.ts'
 import { type HandlerOptions, handlerOptionsOf } from '../../api/handlers/define-handler.ts'
 import type { Node } from '../../api/types.ts'
 import { CarillonError } from '../../errors.ts'
@@ -60,6 +61,7 @@ export function Handler(name: string, options?: HandlerOptions): MethodDecorator
         key,
         'an instance method, compiled with experimentalDecorators',
       )
+    checkHandlerParameters(descriptor.value, `The target of @Handler('${name}')`)
     if (!Object.hasOwn(prototype, METHODS)) reportInstances(prototype)
     // A subclass may decorate its override of a method again.
     const others = methodsOf(prototype).filter(each => each.name !== name || each.key !== key)

@@ -45,12 +45,9 @@ describe('scheduling one task', () => {
     })
   })
 
-  test('warns about a pattern that may use Quartz weekday numbers', async () => {
-    const node = new FakeNode()
-    const cron = '0 0 9 ? * 2-6'
-    const { err, code } = await carillon(['schedule', 'report', '--cron', cron], { node })
-    expect([code, err]).toEqual([0, expect.stringContaining("Sunday is 1, use '0 9 * * 1-5'")])
-    expect((await carillon(['preview', cron])).err).toBe(err)
+  test('rejects a pattern that may use Quartz weekday numbers', async () => {
+    const { err, code } = await carillon(['preview', '0 0 9 ? * 2-6'])
+    expect([code, err]).toEqual([2, expect.stringContaining("Sunday is 1, write '0 9 * * 1-5'")])
     expect((await carillon(['preview', '0 0 9 ? * MON'])).err).toBe('')
   })
 

@@ -182,7 +182,7 @@ export interface TaskOptions<
         /**
          * When clocks move back and a local time occurs twice, whether the task runs the `first` time, the
          * `second` time or `both`. `auto` means `both` if the cron pattern's minute or hour field starts with
-         * `*`, and `first` otherwise.
+         * `*` or the pattern matches every hour, and `first` otherwise.
          * @default 'auto'
          */
         readonly overlap?: 'auto' | 'first' | 'second' | 'both' | undefined

@@ -5,8 +5,10 @@
  */
 
 import { CarillonError, isCarillonError } from '../../../errors.ts'
+import { invalid } from '../options/invalid-input.ts'
 import { PATTERN_LENGTH_MAX, parseCron } from './cron.ts'
 import { parseDuration } from './duration.ts'
+import { quartzInterpretation } from './foreign/cron-fields.ts'
 import { foreignScheduleHint } from './foreign/translate.ts'
 
 /** Validates a cron pattern, or throws INVALID for `field`. `hasTz` is true if the task also sets `tz`. */
@@ -16,6 +18,13 @@ export function checkCron(pattern: string, field: string, hasTz = false): void {
   } catch (error) {
     throw withHint(error, pattern, field, hasTz)
   }
+  const ofQuartz = quartzInterpretation(pattern)
+  if (ofQuartz !== undefined)
+    throw invalid(
+      field,
+      pattern,
+      `weekday names such as mon-fri beside '?', because Quartz and Spring number the weekdays differently. For Quartz, where Sunday is 1, write '${ofQuartz}'. For Spring, where Monday is 1, write '${pattern.replace('?', '*')}'`,
+    )
 }
 
 /** Parses an interval into milliseconds. Throws INVALID, with a hint if possible. */

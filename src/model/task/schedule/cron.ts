@@ -131,8 +131,8 @@ export function parseCron(pattern: string): CronPattern {
 export class CronPattern {
   readonly text: string
   /**
-   * True if the minute or hour field starts with `*`. At a daylight saving transition, cron treats such a pattern as an
-   * interval and not as a fixed time of day (see schedule.ts).
+   * True if the minute or hour field starts with `*`, or if every hour matches. At a daylight saving transition, such a
+   * pattern is an interval and not as a fixed time of day (see schedule.ts).
    */
   readonly isIntervalLike: boolean
   /** True if the hour field starts with `*`. This determines the meaning of a stored `auto` daylight saving policy. */
@@ -150,7 +150,7 @@ export class CronPattern {
   constructor(text: string, fields: readonly string[], sets: PatternSets) {
     this.text = text
     this.everyHour = isStar(fields[2])
-    this.isIntervalLike = this.everyHour || isStar(fields[1])
+    this.isIntervalLike = this.everyHour || isStar(fields[1]) || sets.hours.size === 24
     this.#allowedValues = sets
     this.#matchesEitherDayField = !isStar(fields[3]) && !isStar(fields[5])
     this.#nextSecond = buildNextValueTable(sets.seconds, 60)

@@ -175,8 +175,8 @@ export function calendarsOf(schedule: Schedule | Recurring): readonly string[] {
   return only === undefined ? except : [...except, only]
 }
 
-// --- The stored daylight saving policy. Cron treats a pattern as an interval if its minute or hour field starts with a
-// star. Version 0.1.0 checked only the hour field, and a stored `auto` keeps that meaning. Where the two rules differ,
+// --- The stored daylight saving policy. A pattern is an interval if its minute or hour field starts with a star, or
+// if it matches every hour. Version 0.1.0 checked only the hour field, and a stored `auto` keeps that meaning. Where the two rules differ,
 // a new schedule stores an explicit policy, so that every release interprets it the same way.
 
 export function storedDstPolicy(
