@@ -3,7 +3,6 @@
 import type { JSX } from 'preact'
 import { useEffect, useMemo, useState } from 'preact/hooks'
 import { placementText } from '../../src/model/task/hosts/fan-out.ts'
-import { isPendingOneShot } from '../../src/model/task/pending.ts'
 import { doneByText } from '../../src/model/task/policy/done-by.ts'
 import { awaitedIds, isDependencySchedule } from '../../src/model/task/schedule/when.ts'
 import type { RunView, TaskView } from '../../src/model/task/views.ts'
@@ -219,7 +218,7 @@ function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.El
   const { calls } = useMesh()
   const { id, state, open } = task
   const mayWork = useHasRole('worker')
-  const [openDialog, setOpenDialog] = useState<'trigger' | 'cancel' | 'message' | 'backfill' | undefined>()
+  const [openDialog, setOpenDialog] = useState<'cancel' | 'message' | 'backfill' | undefined>()
   const mayOperate = useHasRole('operator')
   const message = open.map(awaitedMessage).find(name => name !== undefined)
   const hasSteps = open.some(({ state }) => state === 'waiting')
@@ -236,12 +235,6 @@ function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.El
         >
           Retry
         </CallButton>
-      ) : isPendingOneShot(task) ? (
-        mayWork && (
-          <button type="button" class="main" onClick={() => setOpenDialog('trigger')}>
-            Run now
-          </button>
-        )
       ) : (
         <CallButton
           needs="worker"
@@ -283,20 +276,6 @@ function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.El
         <button type="button" onClick={() => setOpenDialog('cancel')}>
           Cancel
         </button>
-      )}
-      {openDialog === 'trigger' && (
-        <ConfirmDialog
-          title={`Run ${id} twice?`}
-          action="Start a second run"
-          needs="worker"
-          call={() => calls.trigger(id)}
-          done="A second run has started"
-          then={again}
-          closed={close}
-        >
-          This one-off task is still {state}. Running it now starts a second run from the beginning, and does
-          not replace the first.
-        </ConfirmDialog>
       )}
       {openDialog === 'cancel' && (
         <ConfirmDialog

@@ -4,7 +4,6 @@ import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import type { BulkOperation } from '../../src/http/route.ts'
 import type { BulkFilter } from '../../src/model/task/bulk.ts'
-import { isPendingOneShot } from '../../src/model/task/pending.ts'
 import { errorOf, useMesh } from '../data/mesh.ts'
 import { useHasRole } from '../data/role.tsx'
 import { Dialog } from '../parts/dialog.tsx'
@@ -79,8 +78,6 @@ export function SelectionActions({
   const [confirming, setConfirming] = useState<SelectionAction | undefined>()
   if (picked.size === 0) return null
   const usesServer = isOperator && picked.size > BROWSER_TASKS_MAX && rows.every(({ id }) => picked.has(id))
-  const secondRuns = ({ call }: SelectionAction): number =>
-    call === 'trigger' ? rows.filter(row => picked.has(row.id) && isPendingOneShot(row)).length : 0
   const execute = async (action: SelectionAction): Promise<void> => {
     setConfirming(undefined)
     setProcessed(0)
@@ -123,8 +120,7 @@ export function SelectionActions({
             onClick={() => {
               if (processed !== undefined) return
               // Ask for confirmation if the action is irreversible or affects many tasks.
-              if (action.word === 'Cancel' || picked.size > 20 || secondRuns(action) > 0)
-                setConfirming(action)
+              if (action.word === 'Cancel' || picked.size > 20) setConfirming(action)
               else void execute(action)
             }}
           >
@@ -146,12 +142,6 @@ export function SelectionActions({
             {picked.size > 5 && ` and ${numberText(picked.size - 5)} more`}
           </p>
           {confirming.word === 'Cancel' && <p>These tasks will not run again. You cannot undo this.</p>}
-          {secondRuns(confirming) > 0 && (
-            <p>
-              {pluralize(secondRuns(confirming), 'one-off task')} will run twice: the new run does not replace
-              the pending run.
-            </p>
-          )}
           <div class="acts">
             <button type="button" class="main" onClick={() => void execute(confirming)}>
               {confirming.word === 'Cancel' ? 'Cancel the tasks' : confirming.word}

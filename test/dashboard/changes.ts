@@ -47,7 +47,7 @@ try {
   await driving(browser, node)
   await skipping(browser, node)
   await backfilling(browser, node)
-  await runningTwice(browser, node)
+  await runningEarly(browser, node)
   await showsPausedLimit(browser, node)
   // Chromium logs expected 404s for unused task ids and finished tasks.
   const expected = /404 \(Not Found\).*\/v1\/tasks\/(?:night|payday|reminder|mail-\d)"/
@@ -151,20 +151,20 @@ async function backfilling(page: Chromium, node: Node<Handlers>): Promise<void> 
   assert.equal((await node.status()).freeze, undefined)
 }
 
-async function runningTwice(page: Chromium, node: Node<Handlers>): Promise<void> {
+async function runningEarly(page: Chromium, node: Node<Handlers>): Promise<void> {
   await node.schedule({ id: 'reminder', name: 'report', after: '30d' })
   await page.evaluate(`location.hash = '#/tasks/reminder'`)
   await holds(page, `text('.top').includes('reminder') && text('.top').includes('Run now')`)
   await click(page, '.top', 'Run now')
-  await holds(page, `text('dialog').includes('starts a second run')`)
-  assert.deepEqual(await node.runs('reminder'), [])
-  await click(page, 'dialog', 'Start a second run')
-  await holds(page, `text('.said').includes('A second run has started')`)
-  assert.equal((await node.runs('reminder')).length, 1)
-  await holds(page, `document.querySelector('dialog') === null`)
+  await holds(page, `text('.said').includes('Run triggered')`)
+  assert.equal((await node.result('reminder')).manual, true)
+  await node.schedule({ id: 'unwanted', name: 'report', after: '30d' })
+  await page.evaluate(`location.hash = '#/tasks/unwanted'`)
+  await holds(page, `text('.top').includes('unwanted') && text('.top').includes('Run now')`)
   await click(page, '.top', 'Cancel')
   await click(page, 'dialog', 'Cancel the task')
   await holds(page, `text('.said').includes('Task cancelled')`)
+  assert.equal(await node.task('unwanted'), null)
   assert.equal(await node.task('reminder'), null)
 }
 

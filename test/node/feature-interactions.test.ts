@@ -54,12 +54,15 @@ describe('overlap: queue-one', () => {
     expect((await statesOf('a')).slice(0, 2)).toEqual(['2000 failed', '4000 failed'])
   })
 
-  test('starts the queued run even if the task is paused', async () => {
+  test('holds the queued run while the task is paused', async () => {
     await bed.done(bed.node.schedule(task))
     await bed.until(4500)
     await bed.done(bed.node.pause('a'))
     await bed.until(30_000)
-    expect(bed.startsOf('a')).toEqual([2000, 7000])
+    expect(bed.startsOf('a')).toEqual([2000])
+    await bed.done(bed.node.resume('a'))
+    await bed.until(31_000)
+    expect(bed.startsOf('a')).toHaveLength(2)
   })
 
   test.each(['at-most-once', 'exactly-once'] as const)(
@@ -111,16 +114,13 @@ describe('a triggered run', () => {
     expect(bed.startsOf('a')).toEqual([60_000, 61_000])
   })
 
-  test('does not change the due time of a one-off task', async () => {
+  test('takes the place of the scheduled run of a one-off task', async () => {
     await bed.done(bed.node.schedule({ id: 'a', name: 'quick', after: '1m' }))
-    const { nextAt } = (await bed.done(bed.node.task('a'))) ?? {}
     await bed.done(bed.node.trigger('a'))
     await bed.clock.advanceBy(100)
-    expect(bed.entered).toHaveLength(1)
-    expect(await bed.done(bed.node.task('a'))).toMatchObject({ state: 'scheduled', nextAt })
-    await bed.until(62_000)
-    expect(bed.entered).toHaveLength(2)
     expect(await bed.done(bed.node.task('a'))).toBeNull()
+    await bed.until(62_000)
+    expect(bed.entered).toHaveLength(1)
   })
 
   test('removes a dead task from the dead list if it completes', async () => {

@@ -154,7 +154,8 @@ export interface CommonCalls {
   /** Retries, cancels, pauses or resumes all tasks that match a filter. */
   readonly bulk: Bulk
   /**
-   * Runs a task now, in addition to its schedule. Returns the run id.
+   * Runs a task now, and returns the run id. A recurring or finished task gets an extra run. An unfinished
+   * one-off task starts early, and runs only once.
    * @example
    * const runId = await node.trigger('nightly-report')
    */

@@ -4,7 +4,6 @@ import type { RetryChange } from '../../api/contracts/common-calls.ts'
 import { omitUndefined } from '../../lib/omit-undefined.ts'
 import { printable } from '../../lib/text.ts'
 import type { BulkAction } from '../../model/task/bulk.ts'
-import { isPendingOneShot } from '../../model/task/pending.ts'
 import { CliError, EXIT, parseJsonArg, usageError } from '../arguments.ts'
 import { type CommandContext, toCliFailure } from '../context.ts'
 import { findNode } from '../find-node.ts'
@@ -107,28 +106,7 @@ export function trigger(context: CommandContext, ids: readonly string[]): Promis
       throw new CliError(EXIT.failed, 'NOT_FOUND', text)
     }
   }
-  return runNow(context, ids, 'triggered', call, node => confirmSecondRuns(context, node, ids))
-}
-
-/** Asks before a one-shot task gets a second run. A script cannot answer, so it only gets the warning. */
-async function confirmSecondRuns(
-  context: CommandContext,
-  node: RemoteNode,
-  ids: readonly string[],
-): Promise<void> {
-  if (context.flags.has('--yes') || context.json) return
-  let isSecondRun = false
-  for await (const { id, done: task, error } of mapConcurrently(ids, id => node.task(toTaskId(id)))) {
-    if (error !== undefined && (context.isInteractive || toCliFailure(error).exit === EXIT.unreachable))
-      throw error
-    if (!task || !isPendingOneShot(task)) continue
-    isSecondRun = true
-    context.warn(
-      `carillon: ${id} is a one-shot task that is still ${task.state}. A trigger starts a second run and does not replace the first.`,
-    )
-  }
-  if (isSecondRun && context.isInteractive && !(await context.confirm('Start a second run?')))
-    throw new CliError(EXIT.failed, 'ABORTED', 'Nothing was triggered. Pass --yes to skip this question.')
+  return runNow(context, ids, 'triggered', call)
 }
 
 export async function retry(context: CommandContext, ids: readonly string[]): Promise<number> {
@@ -185,11 +163,9 @@ async function runNow(
   ids: readonly string[],
   did: string,
   call: (node: RemoteNode, id: string) => Promise<string>,
-  confirm?: (node: RemoteNode) => Promise<void>,
 ): Promise<number> {
   const maxMs = waitTimeoutOf(context.flags)
   const node = await findNode(context)
-  await confirm?.(node)
   const frozen = fetchFreezeState(node)
   const started: string[] = []
   const exit = await each(context, ids, async id => {

@@ -281,13 +281,12 @@ created at the destination if they are missing.`,
   {
     name: 'trigger',
     also: ['run'],
-    summary: 'start an extra run of a task now',
-    details: `Triggering an unfinished one-shot task starts a second run. In a terminal, the
-command asks for confirmation first. With redirected input or output, it warns
-and continues.`,
+    summary: 'run a task now',
+    details: `A recurring or finished task gets an extra run. An unfinished one-off task
+starts early, and runs only once.`,
     words: [TASK_IDS_ARGUMENT],
     options: [
-      { flags: '--yes', text: 'start a second run of a one-shot task without asking' },
+      { flags: '--yes', text: 'has no effect, because the command asks no question' },
       ...WAIT_OPTIONS,
       ...CONNECTION_OPTIONS,
     ],

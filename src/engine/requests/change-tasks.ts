@@ -8,13 +8,13 @@ import { CarillonError } from '../../errors.ts'
 import { parseRunId } from '../../model/task/ids/ids.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { isRunEnd } from '../../model/task/states.ts'
-import { addManualRun, isExhaustedTombstone } from '../../model/task/transitions.ts'
 import type { CallRequest, MethodOf } from '../../model/wire/calls.ts'
-import { type LiveRecord, LiveRun } from '../runs/live-run.ts'
+import type { LiveRecord } from '../runs/live-run.ts'
 import { type CommandParts, journal } from './actions/command-parts.ts'
 import { pause, resume } from './actions/pause.ts'
 import type { ParentRole } from './actions/relatives.ts'
 import { retry } from './actions/retry.ts'
+import { trigger } from './actions/trigger.ts'
 import { restoreNotices } from './backup/restore-notices.ts'
 import { skip } from './skip.ts'
 
@@ -104,18 +104,4 @@ function cancel(parts: CommandParts, id: string, record: LiveRecord | undefined)
     answer: JSON.stringify(cancelled),
   })
   return cancelled
-}
-
-function trigger(parts: CommandParts, record: LiveRecord): object {
-  if (isExhaustedTombstone(record))
-    throw new CarillonError('NOT_FOUND', `Cannot trigger task "${record.id}": the task has already finished.`)
-  let instant = Math.floor(parts.now())
-  // The timestamp is part of the run ID, so it must be unique.
-  while (record.findRun(instant) !== undefined || instant === record.lastAt || instant === record.next)
-    instant++
-  const run = new LiveRun(record, instant, true)
-  const answer = { id: record.id, run: parts.lifecycle.runId(run) }
-  journal(parts, record, addManualRun(record, run), answer)
-  parts.lifecycle.settle(record)
-  return answer
 }

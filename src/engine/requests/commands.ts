@@ -287,7 +287,7 @@ export class Commands {
       creator: this.#parts.creator,
     }
     try {
-      if (record !== undefined) checkBulkRules(request, record, now())
+      if (record !== undefined) checkBulkRules(record)
       const role = this.#parentRoles.get(request) ?? NO_ROLE
       if (request.method === 'restore') {
         checkParentAllowsRetry(`task ${id}`, role)

@@ -104,7 +104,7 @@ export class ResultCalls {
     const { events } = this.#parts
     const { wantsRuns } = events
     const runId = this.#parts.lifecycle.runId(run)
-    const waiters = [...this.#waiters.take(runId), ...this.#waiters.take(record.id)]
+    const waiters = this.#takeWaiters(record, run, runId)
     if (!isEvent && waiters.length === 0) return
 
     const view = runView(record, run, runId)
@@ -130,6 +130,12 @@ export class ResultCalls {
     })
   }
 
+  /** A triggered run can take the place of a one-off task's cancelled run. It then decides the task's result. */
+  #takeWaiters(record: LiveRecord, run: LiveRun, runId: string): Array<Waiter<Responder>> {
+    const isReplaced = run.state === 'cancelled' && !record.definition.recurring && record.hasOpenRequestedRun
+    return [...this.#waiters.take(runId), ...(isReplaced ? [] : this.#waiters.take(record.id))]
+  }
+
   /** Handles an outcome that was replicated from another node. */
   endedElsewhere(record: LiveRecord, run: LiveRun): void {
     if (this.#parts.store.mesh.drafts.undecided.claimRunEndEvent(record.range, run))
@@ -140,7 +146,7 @@ export class ResultCalls {
   #resolveWaiters(record: LiveRecord, run: LiveRun): void {
     if (this.#waiters.size === 0) return
     const runId = this.#parts.lifecycle.runId(run)
-    const waiters = [...this.#waiters.take(runId), ...this.#waiters.take(record.id)]
+    const waiters = this.#takeWaiters(record, run, runId)
     if (waiters.length === 0) return
     const view = runView(record, run, runId)
     const commitLog = this.#parts.commitLog()

@@ -157,7 +157,8 @@ export const TASK_ROUTES = [
   route('POST /v1/tasks/{id}/trigger', 'trigger', {
     role: 'worker',
     summary: 'Run a task now',
-    description: 'Starts an extra run. The schedule does not change.',
+    description:
+      'A recurring or finished task gets an extra run. An unfinished one-off task starts early, and runs only once.',
     isRepeatable: true,
     answer: TASK_AND_RUN_ID_SCHEMA,
     handle: async (node, { id, signal, requestId }) => ({

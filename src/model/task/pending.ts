@@ -6,13 +6,6 @@ import type { TaskView } from './views.ts'
 /** The default `keyTtl`: how long an ended task is retained for its key, ms. */
 export const KEY_TTL_MS = 86_400_000
 
-/**
- * Returns true for an unfinished one-off task. Triggering such a task runs it twice, because the pending run remains.
- */
-export function isPendingOneShot({ schedule, state }: Pick<TaskView, 'schedule' | 'state'>): boolean {
-  return schedule.kind === 'at' && !FINAL_TASK_STATES.includes(state)
-}
-
 interface ListFilter {
   readonly state?: string | undefined
   readonly tag?: string | undefined

@@ -415,23 +415,24 @@ export class TaskRecord<R extends Run = Run> {
 
   /**
    * Returns true if a pause of the task would stop this queued or retrying run. Triggered runs continue, and so do the
-   * runs of a schedule that has further occurrences. A run that calendars have postponed stays postponed instead.
+   * runs of a recurring task that have had an attempt. A run that calendars have postponed stays postponed instead.
    */
   isPausable({ state, manual, attempt }: Run): boolean {
     if (manual || !(state === 'queued' || (state === 'retrying' && attempt > 0))) return false
-    return !this.definition.recurring || (this.next === NEVER && attempt === 0)
+    return !this.definition.recurring || attempt === 0
   }
 
   isRunPaused(run: Run): boolean {
     return this.paused && this.isPausable(run)
   }
 
-  /** Returns true for a paused run that no other task waits for. An `inOrder` run that has begun keeps its turn. */
+  /**
+   * Returns true for a paused run that leaves the due-time index. An `inOrder` run stays, because it keeps its turn. So
+   * does the run of a schedule that has further occurrences, because every release must compute the same key for it.
+   */
   isOutOfLine(run: Run): boolean {
-    if (!this.isRunPaused(run)) return false
-    if (this.definition.policy.inOrder !== true) return true
-    const { roundAttempts, attempt, retryRound, steps } = run
-    return roundAttempts === 0 && (attempt === 0 || retryRound > 0) && (steps?.version ?? 0) === 0
+    const { recurring, policy } = this.definition
+    return this.isRunPaused(run) && policy.inOrder !== true && (!recurring || this.next === NEVER)
   }
 
   /**

@@ -40,7 +40,7 @@ test('triggering a paused inOrder task does not block the queue', async () => {
   await bed.stop()
 })
 
-test('the first task in the queue is skipped if it is paused while waiting for capacity', async () => {
+test('the first task in the queue keeps its turn if it is paused while waiting for capacity', async () => {
   const dispatcher = { ...DEFAULT_OPTIONS.dispatcher, queueMax: 3 }
   const bed = await started({ ...SHORT_SEGMENTS, dispatcher, backlogMax: 2 }, { concurrency: 1 })
   await bed.done(
@@ -50,7 +50,10 @@ test('the first task in the queue is skipped if it is paused while waiting for c
   await bed.clock.advanceBy(20)
   await bed.done(bed.node.pause(first?.id ?? ''))
   await bed.clock.advanceBy(10_000)
-  expect([first, second].map(task => bed.startsOf(task?.id ?? '').length)).toEqual([0, 1])
+  expect([first, second].map(task => bed.startsOf(task?.id ?? '').length)).toEqual([0, 0])
+  await bed.done(bed.node.resume(first?.id ?? ''))
+  await bed.clock.advanceBy(10_000)
+  expect([first, second].map(task => bed.startsOf(task?.id ?? '').length)).toEqual([1, 1])
   await bed.stop()
 })
 

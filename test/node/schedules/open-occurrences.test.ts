@@ -37,6 +37,8 @@ describe('an occurrence that waits for a worker', () => {
     bed.handle('later')
     await bed.start()
     await bed.until(300_000)
+    await bed.done(bed.node.resume('t'))
+    await bed.until(301_000)
     expect(instantsOf(bed)).toEqual([60_000])
     await bed.stop()
   })
@@ -44,7 +46,7 @@ describe('an occurrence that waits for a worker', () => {
   test('is not lost in a crash after its task was triggered', async () => {
     const bed = new NodeFixture()
     await bed.start()
-    await bed.done(bed.node.schedule({ id: 't', name: 'later', at: BEGAN_AT + 1000 }))
+    await bed.done(bed.node.schedule({ id: 't', name: 'later', every: '1h', start: BEGAN_AT + 1000 }))
     await bed.until(2000)
     await bed.done(bed.node.trigger('t'))
     bed.crash()

@@ -14,7 +14,7 @@ function failOnce({ attempt }: { attempt: number }): void {
 }
 
 test.each(KINDS.flatMap(kind => [[kind, false] as const, [kind, true] as const]))(
-  'queued and backlogged tasks leave memory and let others pass (%j, crash: %s)',
+  'queued and backlogged tasks leave memory, and hold up only their FIFO queue (%j, crash: %s)',
   async (kind, crashes) => {
     const bed = new NodeFixture(TINY)
     await bed.start()
@@ -30,9 +30,10 @@ test.each(KINDS.flatMap(kind => [[kind, false] as const, [kind, true] as const])
     }
     bed.handle('work')
     await bed.until(120_000)
-    expect(bed.entered).toHaveLength(1)
+    const isOrdered = 'inOrder' in kind
+    expect(bed.entered).toHaveLength(isOrdered ? 0 : 1)
     const status = await bed.done(bed.node.status())
-    expect(status.runs.queued).toBe(0)
+    expect(status.runs.queued).toBe(isOrdered ? 40 : 0)
     expect(status.tasks.inMemory).toBeLessThan(4)
     for (const { id } of paused) await bed.done(bed.node.resume(id))
     await bed.until(130_000)

@@ -25,16 +25,16 @@ describe.each([
     expect(await mesh.node.runs(id)).toMatchObject([{ state: 'missed' }])
   })
 
-  test('keeps its triggered run behind its FIFO predecessor when the deadline passes', async () => {
+  test('keeps its triggered run behind its FIFO predecessor, and counts the deadline from the trigger', async () => {
     const mesh = await startMesh(nodes)
     await mesh.node.schedule({ ...FIFO, guarantee, payload: 'slow' })
-    const { id } = await mesh.node.schedule({ ...FIFO, guarantee, startWithin: '30s' })
+    const { id } = await mesh.node.schedule({ ...FIFO, guarantee, after: '1h', startWithin: '30s' })
     await mesh.advance('20s')
     await mesh.node.trigger(id)
     await mesh.advance('25s')
     const [first, triggered] = mesh.runs
     expect(triggered.at).toBeGreaterThanOrEqual(first.endedAt as number)
-    expect(await mesh.node.runs(id)).toMatchObject([{ state: 'completed' }, { state: 'missed' }])
+    expect(await mesh.node.runs(id)).toMatchObject([{ state: 'completed' }])
   })
 })
 

@@ -29,6 +29,7 @@ export function pause(parts: CommandParts, record: LiveRecord): object {
   // pause again so that no run starts between the merge and its correction.
   const mayBeResumed = !isStrict(record.definition.policy) && parts.ownership.mayLackChanges(record.range)
   if (record.paused && !mayBeResumed) return answer
+  if (!record.paused) openOrderedRun(parts, record)
   journal(parts, record, setPaused(record, true, record.next, hlc, parts.store.actorOf(record)), answer)
   const queued = record.runs.filter(run => run.place !== 'idle' && record.isRunPaused(run))
   for (const run of queued) parts.lifecycle.dispatcher.withdraw(run)
@@ -36,6 +37,13 @@ export function pause(parts: CommandParts, record: LiveRecord): object {
   if (queued.length > 0) parts.lifecycle.settle(record)
   else parts.rearm(record)
   return answer
+}
+
+/** A paused task keeps its place in a FIFO queue through its open run, so a due task opens the run before the pause. */
+function openOrderedRun({ lifecycle, now }: CommandParts, record: LiveRecord): void {
+  if (record.definition.policy.inOrder !== true) return
+  const dueBy = lifecycle.context.host.recordCache.orderedTasks.dueCheckTimeFor(record, now())
+  if (record.nextAt <= dueBy) lifecycle.occurrences.openOneOff(record)
 }
 
 /** Resumes a task. A recurring task skips the occurrences of the pause, but an overdue one-off task runs now. */

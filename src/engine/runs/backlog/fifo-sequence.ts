@@ -73,7 +73,7 @@ export function isDue(record: LiveRecord, now: number): boolean {
 }
 
 function openRunOf(record: LiveRecord): LiveRun | undefined {
-  return record.runs.find(run => record.isOpen(run) && !isCreatedEarly(run) && !record.isOutOfLine(run))
+  return record.runs.find(run => record.isOpen(run) && !isCreatedEarly(run))
 }
 
 export function sequenceEntryOf(record: LiveRecord): SequenceEntry {

@@ -1,13 +1,14 @@
 /**
  * FIFO execution. The `inOrder` tasks of one handler and tenant form a sequence and run one at a time, oldest first. A
- * task is active from its turn until it ends permanently, including while it waits for a retry. Before its first attempt,
- * it yields to an older task that is resumed or retried. All tasks of a sequence are in the same range (model/task/ids/ids.ts).
+ * task is active from its turn until it ends permanently, including while it waits for a retry. A paused task keeps
+ * its place. Before its first attempt, a task yields to an older task that is resumed or retried. All tasks of a sequence are in the same range (model/task/ids/ids.ts).
  *
- * Invariant: a task starts only after every predecessor known to the range's owner has ended. Four rules ensure this:
+ * Invariant: a task starts only after every predecessor known to the range's owner has ended. Five rules ensure this:
  * - Tasks are activated at the end of the engine's turn, so tasks that arrive together, as after a takeover, are sorted
  *   first.
  * - A task is not activated until the sequence's stored tasks have been read up to the task's due time.
  * - A task keeps its index position while it waits for a retry (TaskRecord.dueAt), so the order survives a restart.
+ * - A cancelled task blocks its sequence until its worker has released the attempt.
  * - A due task stays due when the clock is set back (order-horizon.ts).
  *
  * The backfills of a task also form a sequence. They are ordered by occurrence, and several can be active concurrently.
@@ -95,6 +96,8 @@ export class OrderedTasks {
   readonly #sequencesByRange = new Map<number, Set<FifoSequence>>()
   /** The sequences that may be able to activate a task. */
   #sequencesToAdvance = new Set<FifoSequence>()
+  /** The cancelled runs whose handlers are still executing, by sequence key. */
+  readonly #cancelledAttempts = new Map<string, LiveRun>()
   /** The active tasks that were evicted while they sleep or wait for a retry. */
   readonly #sleepers: TimedReloads
   readonly #earliestTimer: EarliestTimer
@@ -129,6 +132,7 @@ export class OrderedTasks {
       mustAdvance: sequence =>
         this.#sequencesToAdvance.has(sequence) ||
         this.#cursorWaits.has(sequence) ||
+        this.#cancelledAttempts.has(sequence.key) ||
         this.#scanWaits.isWaiting(sequence),
       isInLongWait: sequence => this.#cursorWaits.isInLongWait(sequence),
       isComplete: (range, at) =>
@@ -338,6 +342,21 @@ export class OrderedTasks {
     else lookup.changes.push(() => this.removeUnlessDue(record, now))
   }
 
+  /** Blocks the sequence of a cancelled run until `attemptReleased` is called. The backfills of a task may overlap. */
+  awaitAttempt(run: LiveRun): void {
+    const { definition } = run.record
+    if (definition.policy.backfill === undefined) this.#cancelledAttempts.set(sequenceKeyOf(definition), run)
+  }
+
+  attemptReleased(run: LiveRun): void {
+    const key = sequenceKeyOf(run.record.definition)
+    if (this.#cancelledAttempts.get(key) !== run) return
+    this.#cancelledAttempts.delete(key)
+    const sequence = this.#sequences.get(key)
+    if (sequence !== undefined) this.#sequencesToAdvance.add(sequence)
+    this.#parts.requestTurnEnd()
+  }
+
   /** When the next evicted sleeping task resumes, in epoch ms. */
   get nextWakeAt(): number {
     return this.#sleepers.nextAt
@@ -356,6 +375,8 @@ export class OrderedTasks {
   /** Discards the sequences of a range that this node no longer owns. */
   released(range: number): void {
     this.pager.released(range)
+    for (const [key, { record }] of this.#cancelledAttempts)
+      if (record.range === range) this.#cancelledAttempts.delete(key)
     for (const sequence of this.#sequencesByRange.get(range) ?? []) {
       for (const id of [...sequence.waiting.keys()]) this.#dequeue(sequence, id)
       for (const { list } of sequence.tails) this.#parts.lists.discard(list)
@@ -432,6 +453,7 @@ export class OrderedTasks {
     // An activated task may end immediately, which adds its sequence back to the set during this loop.
     for (const sequence of this.#sequencesToAdvance) {
       this.#sequencesToAdvance.delete(sequence)
+      if (this.#cancelledAttempts.has(sequence.key)) continue
       if (!sequence.tails.every(tail => this.#restoreFirstOfTail(sequence, tail))) {
         notRead.add(sequence)
         continue

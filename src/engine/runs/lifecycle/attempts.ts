@@ -290,6 +290,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     // Without an outcome, the handler may still be running in a worker that has disconnected.
     if (outcome !== undefined) this.#lifecycle.steps.late.attemptEnded(run, attempt)
     this.#lifecycle.steps.cleanUps.attemptEnded(run)
+    this.#lifecycle.hooks.attemptReleased(run)
   }
 
   onStepMessage(run: LiveRun, bytes: Uint8Array, isLate: boolean): void {

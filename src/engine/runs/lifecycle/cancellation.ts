@@ -61,6 +61,7 @@ export class Cancellation {
     const isElsewhere = this.#mayRunElsewhere(run)
     if (this.#overridesCompletion(run)) run.fence = ROLLED_BACK_FENCE
     const isHere = run.place === 'sent' && this.#abort(run, reason)
+    if (isHere) this.#lifecycle.hooks.attemptCancelling(run)
     if (run.place !== 'sent') this.#lifecycle.withdrawRun(run, reason)
     this.#lifecycle.steps.cleanUps.beforeCancel(
       run,
@@ -99,11 +100,14 @@ export class Cancellation {
    * worker never received the run.
    */
   #abort(run: LiveRun, reason: AbortReason): boolean {
-    const { context, steps } = this.#lifecycle
+    const { context, hooks, steps } = this.#lifecycle
     const { dispatcher } = context.host
     if (run.record.tenure === undefined) return dispatcher.abort(run, reason)
     onceCommitted(run.record, () => {
-      if (run.place === 'sent' && !dispatcher.abort(run, reason)) steps.cleanUps.attemptEnded(run)
+      const wasSent = run.place === 'sent'
+      const isExecuting = wasSent && dispatcher.abort(run, reason)
+      if (wasSent && !isExecuting) steps.cleanUps.attemptEnded(run)
+      if (!isExecuting) hooks.attemptReleased(run)
       this.#lifecycle.settle(run.record)
     })
     return true

@@ -98,6 +98,16 @@ export class Features implements RunHooks {
     this.steps.suspendRun(run)
   }
 
+  attemptCancelling(run: LiveRun): void {
+    if (run.record.definition.policy.inOrder === true)
+      this.#context.host.recordCache.orderedTasks.awaitAttempt(run)
+  }
+
+  attemptReleased(run: LiveRun): void {
+    if (run.record.definition.policy.inOrder === true)
+      this.#context.host.recordCache.orderedTasks.attemptReleased(run)
+  }
+
   isAwaited(record: LiveRecord): boolean {
     return this.when.isAwaited(record)
   }

@@ -20,6 +20,10 @@ export interface RunHooks {
   attemptEnded(run: LiveRun, end: AttemptNote['end'], at: number, error?: string): void
   /** The handler has left its worker to wait for a timer, a message or a child task. */
   attemptSuspended(run: LiveRun): void
+  /** The run is being cancelled while a worker executes it. */
+  attemptCancelling(run: LiveRun): void
+  /** The worker has released an attempt that the engine had already ended. */
+  attemptReleased(run: LiveRun): void
   /** True if other tasks depend on the completions of this task. */
   isAwaited(record: LiveRecord): boolean
   /** The run is about to end. Returns the definitions of the tasks to create in the same commit. */

@@ -251,6 +251,11 @@ export class Occurrences {
     )
   }
 
+  /** Opens the run of a one-off task, however late it is. */
+  openOneOff(record: LiveRecord): void {
+    this.#openRun(record, record.next, NEVER)
+  }
+
   /** Opens the run of a `when` task with the given scheduled time. */
   open(record: LiveRecord, instant: number): void {
     this.#openRun(record, instant, this.#nextAfter(record, this.recurrence(record) as Recurrence, instant))

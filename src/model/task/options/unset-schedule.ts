@@ -4,7 +4,7 @@ const RECURRING_OPTION_NAMES = ['cron', 'every', 'rrule']
 const TIMING_OPTION_NAMES = [...RECURRING_OPTION_NAMES, 'after', 'at', 'when', 'debounce', 'throttle']
 
 /**
- * Rejects a task with an ID whose only schedule is undefined, as in `cron: process.env.MISSING`. The task would run
+ * Rejects a task with an ID whose only schedule is undefined, as with an unset environment variable. The task would run
  * immediately, and would replace the recurring task with that ID. `prefix` precedes the field name in the error.
  */
 export function checkScheduleIsSet(options: object, prefix: string): void {

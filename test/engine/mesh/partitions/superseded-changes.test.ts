@@ -119,6 +119,10 @@ test('an inherited change that overtakes the surviving generation waits for it',
 
 const triggeredRuns = async () => (await bed.done(winner.api.runs('t'))).filter(run => run.manual)
 
+/** A trigger gives a one-off task a run only if the task has yet to start. */
+const triggerLater = (node: Node) =>
+  node.schedule({ id: 't', name: 'listen', after: '1h' }).then(() => node.trigger('t'))
+
 /** Gives the winner a task that knowingly replaces an earlier task with the same id. */
 async function recreate(): Promise<void> {
   await create(winner, 'second')
@@ -128,7 +132,7 @@ async function recreate(): Promise<void> {
 
 test('a recreated task inherits a later trigger from an outdated owner', async () => {
   await recreate()
-  const deliver = await change(node => node.trigger('t'))
+  const deliver = await change(triggerLater)
   await deliver()
   expect(await triggeredRuns()).toHaveLength(1)
 })
@@ -141,7 +145,7 @@ test('a recreated task inherits a later pause from an outdated owner', async () 
 })
 
 test('a recreated task inherits no trigger or pause from before its creation', async () => {
-  const deliver = await change(node => node.trigger('t').then(() => node.pause('t')))
+  const deliver = await change(node => triggerLater(node).then(() => node.pause('t')))
   await recreate()
   await deliver()
   expect(await taskAt(winner)).toMatchObject({ state: 'waiting' })
