@@ -19,6 +19,7 @@ import type { PendingNotices } from '../../model/wire/backup.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
 import { CliError, EXIT, usageError } from '../arguments.ts'
 import { type CommandContext, unreadableFileError } from '../context.ts'
+import type { BackupControls } from './controls.ts'
 
 /**
  * A backup line that holds one task in the format of `carillon export`. The other fields let `carillon restore` list
@@ -92,6 +93,8 @@ export interface BackupSummary {
    */
   readonly alerts: readonly string[]
   readonly keys: readonly string[]
+  /** The queue pauses and limit changes. Missing from backups of earlier versions. */
+  readonly controls?: BackupControls
 }
 
 export interface Backup {

@@ -1,6 +1,6 @@
 /**
- * `carillon backup`: writes a consistent snapshot of all tasks (engine/requests/backup/backup-cut.ts), plus calendars and run
- * history. Finished tasks are included while they are retained.
+ * `carillon backup`: writes a consistent snapshot of all tasks (engine/requests/backup/backup-cut.ts), plus calendars, queue
+ * pauses, limit changes and run history. Finished tasks are included while they are retained.
  */
 
 import { decodePosition } from '../../engine/store/history/history-format.ts'
@@ -15,6 +15,7 @@ import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import type { RemoteNode } from '../remote.ts'
 import { type BackupLine, type BackupSummary, writeBackup } from './backup-file.ts'
+import { controlsOf } from './controls.ts'
 import { linesOfSnapshot } from './task-lines.ts'
 
 type AddBackupLine = (line: BackupLine) => Promise<void>
@@ -85,8 +86,8 @@ async function writeBackupContent(
   cut: BackupSnapshotSet,
 ): Promise<BackupSummary> {
   const hasHistory = !context.flags.has('--without-history')
-  const isUnsure =
-    [before, await node.status()].some(mayBeMissingWrites) || cut.snapshots.some(each => each.isUnsure)
+  const after = await node.status()
+  const isUnsure = [before, after].some(mayBeMissingWrites) || cut.snapshots.some(each => each.isUnsure)
   let [tasks, runs] = [0, 0]
   for await (const line of linesOfSnapshot(node, cut)) {
     if ('history' in line && !hasHistory) continue
@@ -111,6 +112,7 @@ async function writeBackupContent(
     runs,
     alerts,
     keys,
+    controls: controlsOf(after),
     isConsistent: true,
     inDoubt: unacknowledgedFollowUpHandlers(cut),
     isUnsure,

@@ -4,7 +4,7 @@
  *
  * A restore adds two rules to those of an import:
  * - Existing tasks stay unchanged, so a restore can be repeated. An import would replace them, or retry them if they
- *   are dead.
+ *   are dead. Only a recurring task that was created again gets its pause back.
  * - Nothing runs until all tasks are restored. Otherwise a child task could finish before its parent exists.
  */
 
@@ -30,6 +30,14 @@ import { tableLines } from '../table.ts'
 import { instantText, relativeText } from '../texts.ts'
 import { abbreviateList, contentText, namesIfPermitted, warnIfIncomplete } from './backup.ts'
 import { type Backup, type CalendarLine, openBackup, type TaskLine } from './backup-file.ts'
+import {
+  type BackupControl,
+  isFromElsewhere,
+  isPause,
+  missingControls,
+  restoreControls,
+  subjectOf,
+} from './controls.ts'
 import { type FifoLine, fifoPlaceOf, fifoTasksOf } from './fifo-order.ts'
 import { restoreHistory } from './restore-history.ts'
 
@@ -37,8 +45,11 @@ interface RestorePlan {
   readonly calendars: readonly CalendarLine[]
   /** The IDs of tasks to skip, because they already exist or have run here since the backup. */
   readonly known: ReadonlySet<string>
-  /** The skipped tasks that are paused in the backup but active here, because they were rescheduled or resumed. */
+  /** The skipped tasks that are paused in the backup but active here, because they were rescheduled or resumed since. */
   readonly unpaused: readonly string[]
+  /** The skipped recurring tasks that are paused in the backup, and that startup code has created again since. */
+  readonly toPause: readonly string[]
+  readonly controls: readonly BackupControl[]
   /** Pending messages, each with the id of its task. */
   readonly pendingNotices: ReadonlyArray<{ readonly inbox: PendingNotices; readonly of: string }>
   readonly hasHistory: boolean
@@ -102,6 +113,8 @@ export async function restore(context: CommandContext, [path = '']: readonly str
     return EXIT.failed
   }
   await addCalendars(context, node, plan.calendars)
+  const lostLimits = await restoreControls(node, plan.controls, context.now)
+  for (const id of plan.toPause) await node.pause(id)
   const refused = await restoreTasks(context, node, backup, plan)
   const tasks = summary.tasks - known.size - new Set(refused.map(({ id }) => id)).size
   const omitted = hasHistory ? await restoreHistory(node, backup, tasks) : { runs: summary.runs }
@@ -120,8 +133,9 @@ export async function restore(context: CommandContext, [path = '']: readonly str
     context.warn(
       `carillon: Part of the run history was not restored. Fix the cause and repeat the restore. Cause: ${omitted.reason}`,
     )
+  for (const message of lostLimits) context.warn(`carillon: ${message}`)
   await warnOfMissingAlertsAndKeys(context, node, backup)
-  return refused.length === 0 && omitted.reason === undefined ? EXIT.done : EXIT.failed
+  return refused.length + lostLimits.length === 0 && omitted.reason === undefined ? EXIT.done : EXIT.failed
 }
 
 function isEmpty({ runs, counts, successes = [] }: CopiedRuns): boolean {
@@ -130,7 +144,16 @@ function isEmpty({ runs, counts, successes = [] }: CopiedRuns): boolean {
 
 async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: number): Promise<RestorePlan> {
   const existing = new Map<string, TaskState>()
-  for await (const { id, state } of node.tasks({ whole: true })) existing.set(id, state)
+  const status = await node.status()
+  const backedUp = isFromElsewhere(summary.controls, status) ? summary.controls : undefined
+  const recreated = new Set<string>()
+  for await (const { id, state, schedule, createdAt } of node.tasks({ whole: true })) {
+    existing.set(id, state)
+    if (backedUp !== undefined && schedule.kind !== 'at' && createdAt > summary.at) recreated.add(id)
+  }
+  const controls = backedUp === undefined ? [] : missingControls(backedUp, status)
+  const pauses = new Set(controls.filter(isPause).map(({ name, tenant = '' }) => `${name}/${tenant}`))
+  const toPause: string[] = []
   // Read the runs after the tasks, so that a task that finishes in between appears in at least one list.
   const ran = new Set<string>()
   const since = Math.floor(summary.began ?? summary.at)
@@ -149,15 +172,16 @@ async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: nu
     if ('calendar' in line) calendars.push(line)
     if ('inbox' in line) pendingNotices.push(line)
     if (!('task' in line)) continue
-    const { id, name } = line.task
+    const { id, name, tenant = '' } = line.task
     if (existing.has(id) || ran.has(`${id} ${line.instant}`)) {
       known.add(id)
       const state = existing.get(id) ?? 'paused'
       if (line.state === 'paused' && state !== 'paused' && !FINAL_TASK_STATES.includes(state))
-        unpaused.push(id)
+        (recreated.has(id) ? toPause : unpaused).push(id)
       continue
     }
     states[line.state] = (states[line.state] ?? 0) + 1
+    if (pauses.has(`${name}/`) || pauses.has(`${name}/${tenant}`)) continue
     const start = line.starts.find(
       ({ why, at, until = now }) => why === 'running' || (at <= now && now <= until),
     )
@@ -177,6 +201,8 @@ async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: nu
     calendars,
     known,
     unpaused,
+    toPause,
+    controls,
     states,
     atOnce: atOnce.sort((a, b) => a.at - b.at),
   }
@@ -205,6 +231,8 @@ async function printPlan(context: CommandContext, { summary }: Backup, plan: Res
     await context.printUnlessJson(
       `skipped: ${pluralize(known.size, 'task')} (already present or completed here)`,
     )
+  const changes = [...plan.controls.map(subjectOf), ...plan.toPause.map(id => `the pause of task ${id}`)]
+  if (changes.length > 0) await context.printUnlessJson(`also to restore: ${abbreviateList(changes)}`)
   if (atOnce.length === 0) return context.printUnlessJson('No tasks would run immediately.')
   await context.printUnlessJson(`${pluralize(atOnce.length, 'task')} would run immediately:`)
   const rows = atOnce

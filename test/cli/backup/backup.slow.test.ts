@@ -4,6 +4,7 @@ import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { describe, expect, test, vi } from 'vitest'
 import type { Handlers, Node } from '../../../src/api/types.ts'
+import { controlsOf } from '../../../src/cli/backup/controls.ts'
 import { SYSTEM_NODES } from '../../../src/cli/machine.ts'
 import type { RemoteNode } from '../../../src/cli/remote.ts'
 import { CarillonError } from '../../../src/errors.ts'
@@ -235,7 +236,7 @@ test('a task that completes after the snapshot is backed up without its follow-u
   await expect.poll(() => idsOf(there.node), PATIENT).toEqual(await idsOf(node))
 })
 
-test('a restore lists paused tasks that already exist unpaused on the target', async () => {
+test('a restore lists paused tasks that already exist unpaused on the target, and pauses recreated ones', async () => {
   const [here, there, file] = [await noted(), await noted(), fileOf('')]
   const tasks = ['held', 'also-here', 'going'].map(id => ({ id, name: 'echo', cron: '0 0 1 1 *' }))
   for (const { node } of [here, there]) {
@@ -245,6 +246,12 @@ test('a restore lists paused tasks that already exist unpaused on the target', a
   await here.node.pause('held')
   await here.cli('backup', file)
   expect((await there.cli('restore', file)).err).toContain('already exist here and are not paused: held.')
+
+  const { node, cli } = await noted()
+  await node.schedule(tasks)
+  expect((await cli('restore', file)).err).toBe('')
+  const states = await Promise.all(tasks.map(async ({ id }) => (await node.task(id))?.state))
+  expect(states).toEqual(['paused', 'paused', 'scheduled'])
 })
 
 test.each(['UNREACHABLE', 'CLOSED'] as const)(
@@ -333,4 +340,37 @@ test('a restore preserves finished and incomplete periods, and a run that waits 
     .poll(() => there.node.task('report'), PATIENT)
     .toMatchObject({ lastAt: Date.UTC(2020, 0, 2), occurrences: 2 })
   expect(await there.node.task('sms')).toMatchObject({ nextAt: Date.UTC(year, 0, 1) })
+})
+
+test('a restore keeps queue pauses and limit changes, and names a limit that it cannot set', async () => {
+  const ran: string[] = []
+  const payout = () => void ran.push('payout')
+  const [from, to] = [await realNode({}), await realNode({ payout })]
+  for (const { node } of [from, to]) node.handle('mail', () => undefined, { limit: { rate: '100/s' } })
+  from.node.handle('sync', () => undefined)
+  await from.node.pauseQueue('payout')
+  await from.node.pauseQueue('mail', { tenant: 'acme', for: '1h' })
+  await from.node.setLimit('mail', { rate: '5/m', concurrency: 2 })
+  await from.node.setLimit('sync', { concurrency: 3, tenant: 'acme' })
+  await from.node.schedule({ id: 'a', name: 'payout' })
+  const path = fileOf('')
+  await from.cli('backup', path)
+
+  const first = await to.cli('restore', path)
+  expect([first.code, first.err]).toEqual([
+    1,
+    expect.stringContaining('concurrency of "sync" for tenant "acme" (3)'),
+  ])
+  to.node.handle('sync', () => undefined)
+  expect((await to.cli('restore', path)).code).toBe(0)
+  const { changes } = controlsOf(await from.node.status())
+  expect(changes).toHaveLength(5)
+  await expect
+    .poll(async () => controlsOf(await to.node.status()).changes)
+    .toEqual(changes.map(each => ({ ...each, until: each.until && expect.closeTo(each.until, -5) })))
+  expect([ran, (await to.node.task('a'))?.state]).toEqual([[], 'scheduled'])
+
+  await from.node.resumeQueue('payout')
+  await from.cli('restore', path)
+  expect((await from.node.status()).pausedQueues).toMatchObject([{ name: 'mail' }])
 })

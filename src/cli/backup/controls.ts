@@ -1,0 +1,92 @@
+/** Backs up and restores what operators have changed at run time: queue pauses, rates and concurrency limits. */
+
+import { isCarillonError } from '../../errors.ts'
+import { printable } from '../../lib/text.ts'
+import { CONTROL_MS_MAX } from '../../model/task/controls/queue-controls.ts'
+import type { StatusView } from '../../model/task/views.ts'
+import type { RemoteNode } from '../remote.ts'
+
+/** A pause has neither `rate` nor `concurrency`. */
+export interface BackupControl {
+  readonly name: string
+  readonly tenant?: string | undefined
+  readonly rate?: string | undefined
+  readonly concurrency?: number | undefined
+  /** When the change expires, in epoch ms, or null for never. */
+  readonly until: number | null
+}
+
+export interface BackupControls {
+  /** The ID of the mesh or the standalone node that was backed up. */
+  readonly source: string
+  readonly changes: readonly BackupControl[]
+}
+
+/** The shortest duration that a change accepts. */
+const CONTROL_MS_MIN = 1000
+
+export function controlsOf({ pausedQueues = [], limits = [], mesh, store }: StatusView): BackupControls {
+  const changes: BackupControl[] = pausedQueues.map(({ name, tenant, until }) => ({
+    name,
+    tenant: tenant ?? undefined,
+    until,
+  }))
+  for (const { name, tenant, rate, concurrency, changedUntil, concurrencyChangedUntil } of limits) {
+    // A tenant's entry repeats the handler's rate.
+    if (changedUntil !== undefined && tenant === undefined) changes.push({ name, rate, until: changedUntil })
+    if (concurrencyChangedUntil !== undefined)
+      changes.push({ name, tenant, concurrency, until: concurrencyChangedUntil })
+  }
+  return { source: mesh?.id ?? store, changes }
+}
+
+/** True if the backup comes from another mesh. The backed-up mesh itself has newer pauses and limits than its backup. */
+export function isFromElsewhere(
+  backedUp: BackupControls | undefined,
+  status: StatusView,
+): backedUp is BackupControls {
+  return backedUp !== undefined && backedUp.source !== controlsOf(status).source
+}
+
+/** Returns the changes that still apply and that the destination lacks. */
+export function missingControls(backedUp: BackupControls, status: StatusView): BackupControl[] {
+  const present = controlsOf(status)
+  const known = new Set(present.changes.map(subjectOf))
+  return backedUp.changes.filter(
+    each => !known.has(subjectOf(each)) && (each.until ?? Number.POSITIVE_INFINITY) > status.now,
+  )
+}
+
+export function isPause({ rate, concurrency }: BackupControl): boolean {
+  return rate === undefined && concurrency === undefined
+}
+
+/** Returns a phrase such as `the pause of "mail" for tenant "acme"`. */
+export function subjectOf(control: BackupControl): string {
+  const what = isPause(control) ? 'pause' : control.rate === undefined ? 'concurrency' : 'rate'
+  const scope = control.tenant === undefined ? '' : ` for tenant "${control.tenant}"`
+  return printable(`the ${what} of "${control.name}"${scope}`)
+}
+
+/** Applies the changes, and returns a message for each limit that the destination does not know. */
+export async function restoreControls(
+  node: RemoteNode,
+  controls: readonly BackupControl[],
+  now: number,
+): Promise<string[]> {
+  const rejections: string[] = []
+  for (const control of controls) {
+    const { name, tenant, rate, concurrency, until } = control
+    const forMs = until === null ? undefined : Math.max(CONTROL_MS_MIN, Math.ceil(until - now))
+    const scope = { tenant, for: forMs && rate === undefined ? Math.min(forMs, CONTROL_MS_MAX) : forMs }
+    if (isPause(control)) await node.pauseQueue(name, scope)
+    else
+      await node.setLimit(name, { ...scope, rate, concurrency }).catch(error => {
+        if (!isCarillonError(error, 'INVALID')) throw error
+        rejections.push(
+          `Cannot restore ${subjectOf(control)} (${rate ?? concurrency}). Start a process that has the handler or the limit, and repeat the restore. Cause: ${error.message}`,
+        )
+      })
+  }
+  return rejections
+}
