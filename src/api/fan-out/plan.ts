@@ -39,6 +39,8 @@ export interface FanOutPlan {
   readonly selector: HostSelector
   readonly options: Omit<TaskOptions, 'name'>
   readonly hosts: readonly PlannedHost[]
+  /** Set if a process has the handler and the label, but cannot get a child because it has no name. */
+  readonly hasUnnamed?: true
 }
 
 export const PLAN_STEP = 'find hosts'
@@ -59,7 +61,8 @@ export async function planFanOut(parts: FanOutParts, run: Run): Promise<FanOutPl
   const selector: HostSelector = { on: task.policy.on, name: task.name, label: task.policy.label }
   // A process never returns after it has ended.
   const known = selector.on === 'all' ? await previousHosts(parts, run, selector) : []
-  const connected = new Set(await discoverHosts(parts, run, selector, known))
+  const { hosts, hasUnnamed } = await discoverHosts(parts, run, selector, known)
+  const connected = new Set(hosts)
   const missing = known
     .filter(({ host }) => !connected.has(host))
     .flatMap(({ host, absentSince }): PlannedHost[] => {
@@ -71,6 +74,7 @@ export async function planFanOut(parts: FanOutParts, run: Run): Promise<FanOutPl
   const { guarantee, precision, priority, retry, timeout, startWithin, keep, tenant } = toExportedTask(task)
   return {
     selector,
+    ...(hasUnnamed === true && { hasUnnamed }),
     options: {
       guarantee,
       precision,
@@ -100,10 +104,12 @@ export async function discoverHosts(
   { signal }: Run,
   selector: HostSelector,
   known: readonly PlannedHost[],
-): Promise<readonly string[]> {
+): Promise<CallResponses['hosts']> {
   for (let waitedMs = 0; ; waitedMs += DISCOVERY_PAUSE_MS) {
-    const { hosts, isComplete } = await parts.connectedHosts(selector, signal)
-    if ((isComplete && hosts.length + known.length > 0) || waitedMs >= DISCOVERY_MS_MAX) return hosts
+    const found = await parts.connectedHosts(selector, signal)
+    // A named process can look unnamed while it announces its queues.
+    const isComplete = found.isComplete && found.hasUnnamed !== true
+    if ((isComplete && found.hosts.length + known.length > 0) || waitedMs >= DISCOVERY_MS_MAX) return found
     await sleep(parts.clock, DISCOVERY_PAUSE_MS, signal)
   }
 }

@@ -70,11 +70,17 @@ export class FanOutWorkflow {
     ]
     const has = (state: HostResult['state']): boolean => results.some(each => each.state === state)
     const { label } = plan.selector
-    if (has('completed') && !has('failed')) return buildHostReport(results, label, RESULT_BYTES_MAX)
+    if (has('completed') && !has('failed') && plan.hasUnnamed !== true)
+      return buildHostReport(results, label, RESULT_BYTES_MAX)
     // The message needs the rest of the space.
     const report = buildHostReport(results, label, ERROR_BYTES_MAX - 4096)
     const reason = report.hosts[0]?.error
     const summary = hostSummary({ hosts: results })
+    if (has('completed') && !has('failed'))
+      throw new HostsFailedError(
+        `The task ${summary}, but did not run in a process that has the handler and no nodeName. Set nodeName there, or give the task a label that only the intended hosts have.`,
+        report,
+      )
     throw new HostsFailedError(
       reason === undefined
         ? `No host ran the task (${summary}).`
@@ -119,7 +125,7 @@ export class FanOutWorkflow {
   ): Promise<string[]> {
     const { client } = this.#parts
     const { signal } = this.#run
-    const connected = new Set(await discoverHosts(this.#parts, this.#run, selector, children))
+    const connected = new Set((await discoverHosts(this.#parts, this.#run, selector, children)).hosts)
     const missing: string[] = []
     for (const { host, task: id } of children) {
       if (connected.has(host)) continue

@@ -247,6 +247,17 @@ export class Workers<R extends DueRun> {
     return [...hosts].sort()
   }
 
+  /** True if a reachable worker has the handler and the label, but belongs to no host. */
+  hasUnnamed(handler: string, label: string | undefined): boolean {
+    const isOfHost = (queue: string): boolean => handlerOf(queue) === handler && isHostQueue(queue)
+    return [...this].some(
+      worker =>
+        !(worker.isRemote && this.#unreachableNodes.has(worker.node)) &&
+        worker.hasHandler(queueNameOf(handler, label)) &&
+        ![...worker.credits.keys()].some(queue => isOfHost(queue) && worker.hasHandler(queue)),
+    )
+  }
+
   /** True if the other node has announced its handlers on an open link. */
   hasHelloFrom(node: string): boolean {
     return this.#remote.some(worker => worker.node === node && worker.isOpen && worker.hasHello)

@@ -17,7 +17,7 @@ interface NodeStatusParts extends Pick<CommandsParts, 'lifecycle' | 'mesh'> {
   readonly queues: QueueParts
   readonly status: () => StatusView
   readonly standIns: { addCounts(own: StatusView): StatusView }
-  readonly workers: () => Pick<Workers<DueRun>, 'hosts' | 'hasHelloFrom'>
+  readonly workers: () => Pick<Workers<DueRun>, 'hosts' | 'hasUnnamed' | 'hasHelloFrom'>
   readonly hangingRuns: HangingRunFinder
   readonly incidents: ProcessIncidents
 }
@@ -83,7 +83,11 @@ export class NodeStatus {
     const hasSilentMember = members.some(
       ({ node, state }) => state === 'live' && node !== own && !workers.hasHelloFrom(node),
     )
-    return { hosts: workers.hosts(handler, label), isComplete: isReconnected && !hasSilentMember }
+    return {
+      hosts: workers.hosts(handler, label),
+      isComplete: isReconnected && !hasSilentMember,
+      hasUnnamed: workers.hasUnnamed(handler, label),
+    }
   }
 
   /** The views of the limits count the tasks of throttled tenants, which may be in an overflow. */

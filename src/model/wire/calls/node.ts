@@ -65,10 +65,13 @@ export const NODE_CALLS = {
   // --- Calls about the receiving node and its mesh.
   /** Returns the counts of every handler in the mesh. */
   queues: defineNodeCall({}, answer<QueuesResponse>()),
-  /** Lists the connected hosts that have the handler and the label. `isComplete` is false while some may be connecting. */
+  /**
+   * Lists the connected hosts that have the handler and the label. `isComplete` is false while some may be connecting.
+   * `hasUnnamed` is true if a process that is not a host has them too.
+   */
   hosts: defineNodeCall(
     { name: isString, label: optional(isString) },
-    answer<{ hosts: readonly string[]; isComplete: boolean }>(),
+    answer<{ hosts: readonly string[]; isComplete: boolean; hasUnnamed?: boolean }>(),
   ),
   /** With `own`, the status of other nodes is omitted. */
   status: defineNodeCall({ own: optional(isBoolean) }, answer<{ status: StatusView }>()),
