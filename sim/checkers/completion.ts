@@ -4,7 +4,7 @@
  */
 
 import type { TaskView } from '../../src/model/task/views.ts'
-import { type Attempt, type History, lastSpecOf, type TaskLog } from '../history.ts'
+import { type Attempt, type History, lastSpecOf, type Op, type TaskLog } from '../history.ts'
 import type { Checker } from './checker.ts'
 import {
   failuresUpTo,
@@ -225,6 +225,18 @@ export function isExemptByOverlap(
   })
 }
 
+/** Returns the trigger calls that may have reached this version of the task. */
+function triggersOf({ ops }: TaskLog, { sentAt, endedBy }: TaskVersion): Op[] {
+  return ops.filter(
+    op =>
+      op.method === 'trigger' && (op.ackAt ?? sentAt) >= sentAt && op.sentAt <= (endedBy?.ackAt ?? op.sentAt),
+  )
+}
+
+function hasStarted({ attempts }: TaskLog, { spec }: TaskVersion): boolean {
+  return attempts.some(({ version }) => version?.spec?.payload === spec.payload)
+}
+
 function checkOneShot(
   history: History,
   taskLog: TaskLog,
@@ -249,7 +261,9 @@ function checkOneShot(
   const attempts = runsOfOccurrence(taskLog, schedule.at).flat()
   // If the replaced schedule had already reached a later time, the run is moved just past that time. Match it by
   // payload.
-  if (mayHaveReplacedTask(version))
+  // A triggered run takes the place of the occurrence, and has another time too.
+  const [trigger] = triggersOf(taskLog, version)
+  if (mayHaveReplacedTask(version) || trigger !== undefined)
     attempts.push(...taskLog.attempts.filter(each => each.version?.spec?.payload === version.spec.payload))
   const late = history.wallAt(resumed) - schedule.at
   if (attempts.length === 0 && policy.misfire.kind === 'skip' && late > policy.misfire.afterMs - RECOVERY_MS)
@@ -261,7 +275,9 @@ function checkOneShot(
     history.hadFault(version.sentAt, resumed + 1000, 'clock-jump')
   )
     return
-  const why = exemptionFor(history, taskLog, attempts, version, due)
+  const why =
+    exemptionFor(history, taskLog, attempts, version, due) ??
+    (trigger && exemptionFor(history, taskLog, attempts, version, trigger.ackAt ?? trigger.sentAt))
   if (
     why !== undefined ||
     isExemptByOverlap(history, taskLog, version, { instant: schedule.at, due, handled }, attempts)
@@ -294,9 +310,15 @@ function checkListed(
     const due = history.whenWallClockReached(schedule.at, version.sentAt)
     const paused = version.pauses.at(-1)?.to === Number.POSITIVE_INFINITY
     if (due > history.endedAt + 5000) {
+      const triggers = triggersOf(taskLog, version)
+      if (task?.nextAt === schedule.at) {
+        if (triggers.some(op => op.outcome === 'done' && op.sentAt > version.ackAt))
+          fail(`${taskLog.id} was triggered, but is still listed as due at ${schedule.at}`)
+        return
+      }
+      if (triggers.length > 0 && (task !== undefined || hasStarted(taskLog, version))) return
       if (task === undefined) fail(`${taskLog.id} is due at ${schedule.at}, but is not listed`)
-      else if (task.nextAt !== schedule.at)
-        fail(`${taskLog.id} is due at ${schedule.at}, but is listed as due at ${task.nextAt}`)
+      else fail(`${taskLog.id} is due at ${schedule.at}, but is listed as due at ${task.nextAt}`)
       return
     }
     if (paused || taskLog.ops.length > 1) return

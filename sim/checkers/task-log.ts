@@ -115,8 +115,10 @@ function outlasts(op: Op | undefined, wall: number): boolean {
  * Whether the task must still exist if the call defined it last. That holds if it cannot have finished by the given
  * wall-clock time, or if it is a one-off task that has not started and that no policy can drop.
  */
-export function mustExistAfter({ attempts }: TaskLog, op: Op | undefined, wall: number): boolean {
-  if (outlasts(op, wall)) return true
+export function mustExistAfter({ attempts, ops }: TaskLog, op: Op | undefined, wall: number): boolean {
+  // A trigger starts a one-off task before its time.
+  const mayStartEarly = op?.spec?.schedule.kind === 'at' && ops.some(({ method }) => method === 'trigger')
+  if (!mayStartEarly && outlasts(op, wall)) return true
   if (op?.spec?.schedule.kind !== 'at') return false
   const { policy, payload } = op.spec
   if (policy.misfire.kind === 'skip' || policy.guarantee === 'at-most-once') return false

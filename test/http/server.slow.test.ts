@@ -110,7 +110,7 @@ describe('request validation', () => {
   })
 
   test('rejects options on a route that has none', async () => {
-    await bed.request('POST', '/v1/tasks', { id: 'plain', name: 'double', after: '1h' })
+    await bed.request('POST', '/v1/tasks', { id: 'plain', name: 'double', cron: '0 0 29 2 *' })
     const { status, body } = await bed.request('POST', '/v1/tasks/plain/trigger', { payload: 5 })
     expect([status, body.error?.message]).toEqual([
       400,

@@ -111,6 +111,10 @@ function findLostOneOffTask(
   if (hasFinished(attempts)) return undefined
   const isThisRun = (runId: string): boolean =>
     attempts.some(each => each.runId === runId) ||
+    // A triggered run takes the place of the scheduled run.
+    taskLog.ops.some(
+      each => each.method === 'trigger' && each.sentAt >= op.sentAt && (each.answer?.run ?? runId) === runId,
+    ) ||
     Math.abs((parseRunId(runId)?.instant ?? 0) - instant) <= COLLISION_SHIFT_MS
   if (unknownRunsOf(tasks, taskLog).some(isThisRun)) return undefined
   if (finalState.isPaused || due > history.endedAt + 5000) {
@@ -179,6 +183,13 @@ function findLostTrigger(history: MeshHistory, tasks: TaskHistory, taskLog: Mesh
       .some(({ method }) => method === 'schedule' || method === 'cancel')
     const run = String(op.answer?.run)
     const due = Math.max(op.ackAt, clockCaughtUpAt(history), lastAttemptEndedAt(tasks, runs.get(run) ?? []))
+    // The trigger of a task that is already due names the scheduled run, which findLostOneOffTask checks.
+    if (
+      taskLog.ops.some(
+        ({ spec }) => spec?.schedule.kind === 'at' && spec.schedule.at === parseRunId(run)?.instant,
+      )
+    )
+      continue
     if (changed || due > history.endedAt - END_MARGIN_MS) continue
     if (hasFinished(runs.get(run) ?? []) || isPoison(history, run)) continue
     if (unknownRunsOf(tasks, taskLog).includes(run)) continue

@@ -184,8 +184,9 @@ describe.each(['shutdown', 'crash'])('after a %s', how => {
       tenant: 'a',
       retry: { kind: 'fixed', base: '1m', jitter: false },
     }
-    const { id } = await bed.done(bed.node.schedule({ ...fifo, payload: 'older' }))
+    const { id } = await bed.done(bed.node.schedule({ ...fifo, payload: 'older', after: 1000 }))
     await bed.done(bed.node.pause(id))
+    await bed.clock.advanceBy(1000)
     await fill(bed, [...times(4000), { ...fifo, payload: 'newer' }])
     const starts = []
     bed.handle('other', ({ payload, attempt }) => {

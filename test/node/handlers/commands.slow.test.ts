@@ -406,7 +406,7 @@ test('a triggered run that waits for queue capacity starts even if its task is t
   )
   bed.handle('work', () => bed.sleep(100))
   await bed.start()
-  await bed.done(bed.node.schedule({ name: 'work', id: 'a', after: '1d' }))
+  await bed.done(bed.node.schedule({ name: 'work', id: 'a', cron: '0 0 29 2 *' }))
   await bed.done(bed.node.schedule(Array.from({ length: 20 }, () => ({ name: 'work' }))))
   await bed.done(bed.node.trigger('a'))
   await bed.done(bed.node.pause('a'))

@@ -190,7 +190,7 @@ describe('punctual low-precision tasks', () => {
   test('recurring tasks with a long interval are grouped', async () => {
     await start()
     const task = { name: 'job', cron: '30 * * * * *', jitter: '2s', precision: 'low' }
-    await bed.done(bed.node.schedule(Array(100).fill(task)))
+    await bed.done(bed.node.schedule(Array.from({ length: 100 }, (_, i) => ({ ...task, id: `job-${i}` }))))
     await bed.until(100_000)
     expect(lagsOf('job')).toHaveLength(200)
     expect(Math.max(...lagsOf('job'))).toBeGreaterThan(500)

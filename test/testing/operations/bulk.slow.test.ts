@@ -311,10 +311,10 @@ test('cancelling the queued tasks deletes no schedule', async () => {
   expect(await listed(mesh.node.tasks())).toMatchObject([{ id: 'b0' }])
 })
 
-test('a pause rejects queued inOrder tasks', async () => {
+test('a pause includes queued inOrder tasks', async () => {
   const fifo = { id: undefined, name: 'idle', tenant: 'acme', inOrder: true }
   const mesh = await meshWith(1, many(3, 'a', fifo), many(1, 'b', { ...fifo, after: '1h' }))
-  expect(await apply(mesh, 'pause', {})).toMatchObject({ changed: 1, rejected: 3 })
+  expect(await apply(mesh, 'pause', {})).toMatchObject({ changed: 4, rejected: 0 })
 })
 
 test('a stop after an interrupted batch leaves no change unaudited', async () => {
