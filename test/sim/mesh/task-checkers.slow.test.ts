@@ -226,7 +226,7 @@ describe('durability', () => {
   test('an unknown run does not excuse other runs of its task', () => {
     oneShot('a', 1000, 20_000, { spec: spec({ kind: 'at', at: 20_000 }, { policy: AT_MOST_ONCE }) })
     call(tasks.taskLog('a'), 'trigger', 5000, { answer: { run: 'a@5000' } })
-    listed('a@5000', 'unknown')
+    listed('a@9000', 'unknown')
     expect(judged(durabilityChecker)).toEqual([expect.stringContaining('due at 20.000 s')])
     listed('a@20000', 'unknown')
     expect(judged(durabilityChecker)).toEqual([expect.stringContaining('a@5000')])

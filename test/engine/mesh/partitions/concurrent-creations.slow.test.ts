@@ -20,7 +20,7 @@ async function forAll<T>({ api }: FixtureNode, act: (node: Node, id: string) => 
 /** Starts a mesh, and splits it into sides that can each accept calls. Returns one node of each side. */
 async function split(sideCount: number, sideSize: number): Promise<FixtureNode[]> {
   bed = new MeshFixture(sideCount * sideSize, { routed: true, replicas: 2, partitions: 'available' })
-  bed.handle('work', (_, node) => node.sleep(bed.entered.length <= 2 * IDS.length ? 600_000 : 10))
+  bed.handle('work', (_, node) => node.sleep(bed.entered.length <= IDS.length ? 600_000 : 10))
   await bed.found()
   const hosts = bed.nodes.map(({ host }) => host)
   for (let end = sideSize; end < hosts.length; end += sideSize)
@@ -43,7 +43,8 @@ describe('unfinished triggered runs of a superseded task', () => {
       node.schedule({ id, name: 'work', after: '10s' }, { requestId: id })
     const trigger = () => forAll(one, (node, id) => node.trigger(id))
     await forAll(one, create)
-    const runIds = [...(await trigger()), ...(await trigger())]
+    const runIds = await trigger()
+    expect(await trigger()).toEqual(runIds)
     await forAll(other, create)
     return { other, runIds }
   }
