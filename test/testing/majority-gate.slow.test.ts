@@ -31,7 +31,7 @@ test.each([
 test('two of five nodes are not ready', async () => {
   const mesh = await meshOf({ nodes: 5 })
   mesh.partition([3, 4])
-  await mesh.advance('20s')
+  await mesh.advance('45s')
   const [majority, minority] = await mesh.until(Promise.all([mesh.node.status(), mesh.nodes[4].status()]))
   expect(majority.mesh.ready).toBe(true)
   expect(minority.mesh.missing).toContain('only 2 of 5 voting nodes are reachable')
@@ -62,6 +62,35 @@ test.each([{ startWithin: '5s' }, { misfire: 'skip' }])(
     expect(results.map(({ state }) => state)).toEqual(IDS.map(() => 'completed'))
   },
 )
+
+test('a FIFO queue keeps its order while no node has a majority', async () => {
+  const mesh = await meshOf({ nodes: 3, handlers })
+  const tasks = IDS.map((_, i) => ({
+    name: 'charge',
+    payload: i,
+    tenant: 'a',
+    inOrder: true,
+    after: 20_000 + 300 * i,
+  }))
+  await mesh.until(
+    mesh.node.schedule(tasks.map((task, i) => (i % 3 ? task : { ...task, startWithin: '1h' }))),
+  )
+  mesh.partition([0], [1])
+  await mesh.advance('40s')
+  mesh.heal()
+  await mesh.advance('20s')
+  expect([...new Set(mesh.runs.map(({ payload }) => payload))]).toEqual(IDS.map((_, i) => i))
+})
+
+test("a host's workflow does not use up its attempts while its first step waits", async () => {
+  const mesh = await meshOf({ nodes: 3, handlers: { trip: run => run.step('book', () => 'booked') } })
+  const task = { id: 't', name: 'trip', label: 'node-2', after: '20s', timeout: '5s', retry: { max: 2 } }
+  await mesh.until(mesh.node.schedule(task))
+  mesh.partition([2])
+  await mesh.advance('1m')
+  mesh.heal()
+  expect(await mesh.until(mesh.node.result('t'))).toMatchObject({ result: 'booked' })
+})
 
 test('a lone survivor explains the wait, and catches up once when a second node returns', async () => {
   const mesh = await meshOf({ nodes: 3, handlers })

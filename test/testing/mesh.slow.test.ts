@@ -29,9 +29,9 @@ test('another node takes over from a crashed node, which can then rejoin', async
 })
 
 test.each([1, 3, 5])(
-  'the last node keeps running tasks when two of three crash together (seed %i)',
+  'an available last node keeps running tasks when two of three crash together (seed %i)',
   async seed => {
-    const mesh = await meshOf({ seed, nodes: 3, handlers: { tick: () => 1 } })
+    const mesh = await meshOf({ seed, nodes: 3, partitions: 'available', handlers: { tick: () => 1 } })
     await mesh.node.schedule({ id: 'd', name: 'tick', every: '1h' })
     await mesh.advance('1m')
     mesh.crash(1)
@@ -79,8 +79,8 @@ test('a closed node can restart and catches up on missed occurrences', async () 
   expect(mesh.runs.map(({ lateMs }) => lateMs)).toEqual([30 * 60_000, 0])
 })
 
-test('both sides of a partition run a task, and duplicates stop after recovery', async () => {
-  const mesh = await meshOf({ nodes: 3, handlers: { tick: () => 1 } })
+test('available sides of a partition both run a task, and duplicates stop after recovery', async () => {
+  const mesh = await meshOf({ nodes: 3, partitions: 'available', handlers: { tick: () => 1 } })
   await mesh.node.schedule({ id: 'often', name: 'tick', every: '1m' })
   await mesh.advance('1m')
   const owner = mesh.runs[0]?.node as number

@@ -525,9 +525,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   // --- Dispatching
 
-  /** True if only one host or process may run the queue's tasks, and it is connected. */
-  isTiedToHost(queue: string): boolean {
-    if (!this.hasWorker(queue)) return false
+  /** True if only one host or process may run the queue's tasks, and it is reachable. `mayBeRemote` includes other nodes' workers. */
+  isTiedToHost(queue: string, mayBeRemote: boolean): boolean {
+    const { workers } = this
+    if (!(workers.hasLocalHandler(queue) || (mayBeRemote && workers.hasReachableRemoteHandler(queue))))
+      return false
     if (isCommandQueue(queue) && labelIn(queue)?.startsWith(MACHINE_LABEL_PREFIX) === true) return true
     return targetsOneHost(queue, each => this.hasWorker(each))
   }

@@ -132,6 +132,10 @@ export class Workers<R extends DueRun> {
     return this.hasLocalHandler(name) || this.#remote.some(worker => worker.hasHandler(name))
   }
 
+  hasReachableRemoteHandler(name: string): boolean {
+    return this.#remote.some(worker => worker.hasHandler(name) && !this.#unreachableNodes.has(worker.node))
+  }
+
   /** Returns true if the given node has its own workers for the handler. */
   hasHandlerOn(node: string, name: string): boolean {
     return this.#remote.some(worker => worker.node === node && worker.hasHandler(name))

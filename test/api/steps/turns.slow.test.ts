@@ -15,6 +15,7 @@ function attempt(known?: Steps) {
   const host = {
     id: 'a',
     signal: new AbortController().signal,
+    isClaimed: true,
     handlerVersion: 1,
     source: '',
     handsOver: () => false,

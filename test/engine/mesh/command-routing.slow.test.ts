@@ -6,8 +6,8 @@ import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
 import { MeshFixture } from './fixture.ts'
 
 /** Each node runs one command at a time. */
-async function hosts(allowlists: string[][], options = {}, engine = {}) {
-  const mesh = new MeshFixture(3, { routed: true, engine })
+async function hosts(allowlists: string[][], options = {}, engine = {}, partitions = undefined) {
+  const mesh = new MeshFixture(3, { routed: true, partitions, engine })
   await mesh.found()
   const ran: string[] = []
   for (const [i, allowed] of allowlists.entries()) {
@@ -164,7 +164,12 @@ test.each([40_000, 400_000])(
   'a host does not repeat its commands when a partition of %d ms heals',
   async ms => {
     const names = ['web', 'db', 'mail']
-    const { mesh, ran, schedule } = await hosts(names.map(name => [name]))
+    const { mesh, ran, schedule } = await hosts(
+      names.map(name => [name]),
+      {},
+      {},
+      'available',
+    )
     for (const command of names) await schedule(12, { command, after: '25s' })
     mesh.isolate(mesh.nodes[2])
     await mesh.clock.advanceBy(ms)
@@ -179,7 +184,7 @@ test.each([40_000, 400_000])(
 )
 
 test('a host without an allowlist does not repeat its commands when a partition heals', async () => {
-  const { mesh, ran, schedule } = await hosts([])
+  const { mesh, ran, schedule } = await hosts([], {}, {}, 'available')
   mesh.nodes[2].api.handle('command', () => void ran.push('any'))
   await schedule(24, { command: 'any', after: '25s' })
   mesh.isolate(mesh.nodes[2])

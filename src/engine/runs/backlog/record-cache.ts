@@ -549,9 +549,11 @@ export class RecordCache {
   /** Called after the record has been evicted from memory. */
   evicted(record: LiveRecord): void {
     const weight = weightOf(record.definition, this.#parts.weigh)
-    // The timer of a waiting task is its `startWithin` deadline. Only the task's owner can enforce the deadline, so
-    // any other node would load and evict the task in a loop.
-    if (record.timer >= 0 && this.#isEvictableWhileDue(record) && this.#parts.ownership().ownsTask(record))
+    // The timer of a waiting task is its `startWithin` deadline. Only an owner with a majority can enforce the deadline,
+    // so any other node would load and evict the task in a loop.
+    const { ownership, lifecycle } = this.#parts
+    const hasDeadline = record.timer >= 0 && this.#isEvictableWhileDue(record)
+    if (hasDeadline && ownership().ownsTask(record) && !lifecycle.majority.stops(record))
       this.#startDeadlines.add(record.id, earliestStartDeadline(record), weight)
     this.#parts.recordTimers.disarm(record)
     this.#scans.evicted(record)

@@ -22,22 +22,29 @@ export class MajorityGate {
 
   /** Returns true if the dispatcher must not start the queue's runs. A queue has the tasks of all ranges. */
   holds(queue: string): boolean {
-    const { ownership, host } = this.#context
-    if (!ownership().mayDecideAll) return !host.dispatcher.isTiedToHost(queue) && this.#reportWait()
+    if (!this.#context.ownership().mayDecideAll) return !this.isExempt(queue) && this.#reportWait()
     this.#hasWarned = false
     return false
   }
 
   stops({ range, definition }: LiveRecord): boolean {
+    return !this.#context.ownership().mayDecide(range) && !this.isExempt(definition.queue)
+  }
+
+  /** Another node's host counts only once the membership view shows which nodes are on this side. */
+  isExempt(queue: string): boolean {
     const { ownership, host } = this.#context
-    return !ownership().mayDecide(range) && !host.dispatcher.isTiedToHost(definition.queue)
+    return host.dispatcher.isTiedToHost(queue, ownership().isInMinority)
   }
 
   /** Returns true if a stopped task is due, so that its deadline, misfire or overlap policy could end a run. It is checked again later. */
   tryPostpone(record: LiveRecord, now: number): boolean {
     if (!this.stops(record)) return false
     if (nextAttemptAt(record) > now && !record.runs.some(({ state }) => state === 'queued')) return false
-    this.#context.host.recordCache.scheduleOverdueCheck(record)
+    const { recordCache } = this.#context.host
+    // Later tasks of the FIFO queue must not overtake this one when the majority returns.
+    if (record.definition.policy.inOrder === true) recordCache.admitOrdered(record, now)
+    recordCache.scheduleOverdueCheck(record)
     return this.#reportWait()
   }
 

@@ -48,6 +48,8 @@ export class StepBarrier {
   #releasing: LiveRun | undefined
   /** The handlers that have used steps since this engine started. */
   readonly #workflowHandlers = new Set<string>()
+  /** The runs that have asked to start their first step, and have stored no steps. */
+  readonly #begun = new WeakSet<LiveRun>()
   #ends: WeakMap<LiveRun, HeldEnd> | undefined
 
   /** `record` receives the step messages that were held. */
@@ -63,10 +65,12 @@ export class StepBarrier {
   /** Returns true if the run is a workflow that this node must not advance now. */
   blocks(run: LiveRun): boolean {
     const isWorkflow =
-      isAtLeastOnceWorkflow(run) ||
-      (this.#held.size > 0 && this.#held.has(run)) ||
-      this.#ends?.has(run) === true
+      this.#isWorkflow(run) || (this.#held.size > 0 && this.#held.has(run)) || this.#ends?.has(run) === true
     return isWorkflow && !this.#lifecycle.context.ownership().mayDecide(run.record.range)
+  }
+
+  #isWorkflow(run: LiveRun): boolean {
+    return isAtLeastOnceWorkflow(run) || (this.#workflowHandlers.size > 0 && this.#begun.has(run))
   }
 
   /** Call for an outcome that would end the run. Calls `confirmed` later, unless this node needs no majority. */
@@ -74,8 +78,7 @@ export class StepBarrier {
     const { ownership } = this.#lifecycle.context
     if (run.isFenced || !ownership().isShared) return
     // A host's recurring task continues without a majority, and a held run would overlap with its next run.
-    if (this.#lifecycle.dispatcher.isTiedToHost(run.record.definition.queue) && !isAtLeastOnceWorkflow(run))
-      return
+    if (this.#lifecycle.majority.isExempt(run.record.definition.queue) && !this.#isWorkflow(run)) return
     const end: HeldEnd = { awaitsMajority: true }
     end.cancelWait = ownership().confirmMajority(() => {
       end.awaitsMajority = false
@@ -124,6 +127,7 @@ export class StepBarrier {
     const { ownership, requestTurnEnd } = this.#lifecycle.context
     if (run.isFenced || run === this.#releasing || !ownership().isShared) return false
     this.#workflowHandlers.add(run.record.definition.name)
+    if (run.steps === undefined) this.#begun.add(run)
     this.#releaseIfDecidable(run)
     const earlier = this.#held.get(run)
     if (earlier?.startCount === run.dispatchedStartCount) {
