@@ -26,6 +26,7 @@ test.each(['its disk', 'an empty disk'])(
     const { store } = second
     await second.stop()
     await bed.settled()
+    await bed.advance(10)
     if (disk === 'an empty disk') {
       second.wipe()
       await bed.done(first.api.forget(store))

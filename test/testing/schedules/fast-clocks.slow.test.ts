@@ -6,8 +6,8 @@ import { meshOf } from '../meshes.ts'
 
 const IDS = ['a', 'b', 'c', 'd', 'e', 'f']
 
-async function ticking(nodes: number, options: object = {}): Promise<TestMesh> {
-  const mesh = await meshOf({ nodes, handlers: { tick: () => 1 } })
+async function ticking(nodes: number, options: object = {}, partitions = undefined): Promise<TestMesh> {
+  const mesh = await meshOf({ nodes, partitions, handlers: { tick: () => 1 } })
   await mesh.node.schedule(IDS.map(id => ({ id, name: 'tick', every: '10s', ...options })))
   await mesh.advance('25s')
   return mesh
@@ -25,7 +25,7 @@ function expectNoRepeats({ runs }: TestMesh): void {
 }
 
 test('a node that knows its clock is fast uses the time of the majority while the others are down', async () => {
-  const mesh = await ticking(3)
+  const mesh = await ticking(3, {}, 'available')
   mesh.skew(2, '1h')
   await mesh.advance('10s')
   for (const node of [0, 1]) mesh.crash(node)
@@ -36,7 +36,7 @@ test('a node that knows its clock is fast uses the time of the majority while th
 })
 
 test('returning nodes resume the schedules that a lone node ran with a fast clock', async () => {
-  const mesh = await ticking(3)
+  const mesh = await ticking(3, {}, 'available')
   for (const node of [0, 1, 2]) mesh.crash(node)
   mesh.skew(2, '1h')
   await mesh.restart(2)
