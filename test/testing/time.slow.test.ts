@@ -215,3 +215,12 @@ describe('errors', () => {
     await expect(late).rejects.toSatisfy(error => isCarillonError(error))
   })
 })
+
+test('a task that has moved to an earlier time with a message reports its completion', async () => {
+  const mesh = await meshOf({ handlers: { mail: () => 'sent' } })
+  await mesh.node.schedule({ id: 't', name: 'mail', after: '1h' })
+  await mesh.node.send('t', 'address', 'a@example.com')
+  await mesh.node.schedule({ id: 't', name: 'mail', after: '1m' })
+  await mesh.advance('2m')
+  expect(await mesh.node.result('t')).toMatchObject({ state: 'completed', result: 'sent' })
+})

@@ -6,6 +6,7 @@ import { isQueueFilter } from '../../../model/task/bulk.ts'
 import { parseRunId } from '../../../model/task/ids/ids.ts'
 import { isHiddenAsEnded, KEY_TTL_MS } from '../../../model/task/pending.ts'
 import { isStrict } from '../../../model/task/policy/policy.ts'
+import type { Run } from '../../../model/task/record.ts'
 import { isBulkHandler } from '../../../model/task/record-kind.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
 import { isExhaustedTombstone } from '../../../model/task/transitions.ts'
@@ -295,7 +296,7 @@ export class Queries {
       if (parsedRunId === undefined || run.instant === parsedRunId.instant) position.addEnd(run)
     if (parsedRunId === undefined && record !== undefined) {
       if (record.nextAt !== Number.POSITIVE_INFINITY || record.hasOpenRun) return undefined
-      const last = record.runs.at(-1)
+      const last = decidingRunOf(record.runs.toReversed(), run => run)
       if (last !== undefined) return this.#view(record, last)
     }
     if (parsedRunId !== undefined && record !== undefined) {
@@ -308,7 +309,9 @@ export class Queries {
     if (strict !== undefined && (parsedRunId === undefined || strict.id === id)) return strict
     const ended = await this.#store.endedRuns(taskId, record, RUNS_MAX)
     const found =
-      parsedRunId === undefined ? ended[0] : ended.find(each => each.run.instant === parsedRunId.instant)
+      parsedRunId === undefined
+        ? decidingRunOf(ended, ({ run }) => run)
+        : ended.find(each => each.run.instant === parsedRunId.instant)
     if (found !== undefined) return endedRunView(found, record)
     const all = await this.#history.ofTask(taskId, parsedRunId?.life ?? record?.life, RUNS_MAX)
     const past = withoutOverriddenEnds(all.filter(isRun))
@@ -540,4 +543,19 @@ export class RecentLogs implements EventReader {
     const lines = this.#byTask.get(taskId) ?? []
     return runId === undefined ? [...lines] : lines.filter(each => each.run === runId)
   }
+}
+
+/**
+ * Returns the run that decides a task's result. `newestFirst` is sorted by scheduled time. If a task has moved to an earlier
+ * time, its unstarted run was cancelled, but the run that has ended since then is the outcome.
+ */
+function decidingRunOf<T>(
+  newestFirst: readonly T[],
+  runOf: (each: T) => Pick<Run, 'state' | 'endedAt' | 'instant'>,
+): T | undefined {
+  const [newest] = newestFirst
+  if (newest === undefined) return undefined
+  const { state, endedAt, instant } = runOf(newest)
+  if (state !== 'cancelled' || endedAt >= instant) return newest
+  return newestFirst.find(each => runOf(each).endedAt > endedAt && runOf(each).instant >= endedAt) ?? newest
 }
