@@ -132,7 +132,7 @@ export class CronPattern {
   readonly text: string
   /**
    * True if the minute or hour field starts with `*`, or if every hour matches. At a daylight saving transition, such a
-   * pattern is an interval and not as a fixed time of day (see schedule.ts).
+   * pattern is an interval and not a fixed time of day (see schedule.ts).
    */
   readonly isIntervalLike: boolean
   /** True if the hour field starts with `*`. This determines the meaning of a stored `auto` daylight saving policy. */

@@ -158,10 +158,17 @@ test('supports years before 1970', () => {
   expect(times('30 4 * * 1', 1, Date.UTC(1900, 0, 1))).toEqual(['1900-01-01 04:30'])
 })
 
-test('a wildcard minute or hour makes a pattern follow elapsed time, as in cron', () => {
-  for (const pattern of ['0 * * * *', '0 */2 * * *', '* 0-23 * * *', '*/15 2 * * *', '5 */10 1 * * *'])
+test('a wildcard minute or hour, or a list of all hours, makes a pattern follow elapsed time', () => {
+  for (const pattern of [
+    '0 * * * *',
+    '0 */2 * * *',
+    '* 0-23 * * *',
+    '0-59 0-23 * * *',
+    '*/15 2 * * *',
+    '5 */10 1 * * *',
+  ])
     expect([pattern, parseCron(pattern).isIntervalLike]).toEqual([pattern, true])
-  for (const pattern of ['0 9 * * *', '0-59 0-23 * * *', '*/5 0 1 * * *', '5,*/10 2 * * *', '@daily'])
+  for (const pattern of ['0 9 * * *', '0-59 0-22 * * *', '*/5 0 1 * * *', '5,*/10 2 * * *', '@daily'])
     expect([pattern, parseCron(pattern).isIntervalLike]).toEqual([pattern, false])
 })
 
