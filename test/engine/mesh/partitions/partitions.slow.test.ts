@@ -140,7 +140,7 @@ test('stopping all nodes in sequence uses up no attempt', async () => {
 })
 
 test('a follow-up is not duplicated on an isolated node during a long partition', async () => {
-  bed = new MeshFixture(3, { segmentChangesMax: 8 })
+  bed = new MeshFixture(3, { segmentChangesMax: 8, partitions: 'available' })
   bed.handle('first', async run => {
     for (let i = 0; i < 20; i++) await run.schedule({ name: 'second' })
   })
@@ -148,6 +148,8 @@ test('a follow-up is not duplicated on an isolated node during a long partition'
   bed.handle('second', (_, node: FixtureNode) => node === alone && bed.isolate(alone))
   bed.handle('tick')
   await bed.found()
+  // The client must learn which ranges its node owns, because this fixture forwards no calls.
+  await bed.advance(100)
   const alone = bed.ownerOf('parent')
   // Keep the journal rotating, because request IDs older than a minute expire when a segment ends.
   await bed.done(alone.api.schedule({ name: 'tick', every: 1000 }))

@@ -2,8 +2,8 @@
  * Compares `occurrences()` with a model of cronie's main loop (cron.c) around daylight saving transitions. Each minute,
  * cronie compares the wall clock with its own minute counter to decide whether wildcard and fixed-time jobs run.
  *
- * One difference is deliberate. Carillon shifts a skipped fixed time by the length of the gap, whereas cronie runs all
- * skipped jobs right after the transition.
+ * Two differences are deliberate. Carillon shifts a skipped fixed time by the length of the gap, whereas cronie runs all
+ * skipped jobs right after the transition. Carillon also treats a list of all 24 hours like a wildcard.
  */
 
 import { expect, test } from 'vitest'
@@ -59,7 +59,7 @@ test.each(ZONES)('occurrences match cronie around DST transitions in %s', tz => 
 function runsOfCronie(pattern: string, clock: readonly number[], from: number): number[] {
   const matches = matcher(pattern)
   const [minute = '', hour = ''] = pattern.split(' ')
-  const isWild = minute.startsWith('*') || hour.startsWith('*')
+  const isWild = minute.startsWith('*') || hour.startsWith('*') || ['0-23', '0-23/1'].includes(hour)
   const runs = new Set<number>()
   const find = (local: number, at: number, kinds: { wild: boolean; fixed: boolean }): void => {
     if (matches(local * MINUTE_MS) && (isWild ? kinds.wild : kinds.fixed)) runs.add(at)
