@@ -148,11 +148,10 @@ test('a follow-up is not duplicated on an isolated node during a long partition'
   bed.handle('second', (_, node: FixtureNode) => node === alone && bed.isolate(alone))
   bed.handle('tick')
   await bed.found()
-  // The client must learn which ranges its node owns, because this fixture forwards no calls.
-  await bed.advance(100)
   const alone = bed.ownerOf('parent')
   // Keep the journal rotating, because request IDs older than a minute expire when a segment ends.
-  await bed.done(alone.api.schedule({ name: 'tick', every: 1000 }))
+  const id = Array.from({ length: 50 }, (_, i) => `tick${i}`).find(each => bed.ownerOf(each) === alone)
+  await bed.done(alone.api.schedule({ id, name: 'tick', every: 1000 }))
   await bed.done(alone.api.schedule({ name: 'first', id: 'parent', after: 10 }))
   await bed.advance(80_000)
   const here = bed.entered.filter(({ node, task }) => node === alone.number && task.includes('/'))
