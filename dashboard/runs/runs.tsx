@@ -85,14 +85,14 @@ export function Runs({ place }: { place: Route }): JSX.Element {
         <h2 id="all">All runs</h2>
         <Filters place={place} title="Outcome" states={RUN_ENDS} behind={<NodeFilter place={place} />}>
           <label>
-            Task ID
+            Exact task ID
             <input
               type="search"
               value={task}
               onInput={event => setFilter(place, 'task', event.currentTarget.value.trim())}
             />
           </label>
-          <SearchBox place={place} label="Search by key or contents" />
+          <SearchBox place={place} label="Search by ID, key or contents" />
         </Filters>
         {q !== '' && (
           <RunSearch

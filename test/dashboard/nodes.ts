@@ -118,10 +118,10 @@ async function mesh(page: Chromium): Promise<void> {
   await page.until(`document.querySelector('nav a[href="#/runs?when=hour"]') !== null`)
   await page.evaluate(`document.querySelector('nav a[href="#/runs?when=hour"]').click()`)
   await holds(page, `text('h1').includes('1 failed') && text('.errors').includes('no such user')`)
-  await write(page, 'input[type="search"]', 'INVOICE')
+  await write(page, 'input[type="search"]', 'invoice-7')
   await holds(
     page,
-    `location.hash.endsWith('task=INVOICE') && text('.past-runs tbody .id').includes('invoice-7')`,
+    `location.hash.endsWith('task=invoice-7') && text('.past-runs tbody .id').includes('invoice-7')`,
   )
   await holds(page, `document.querySelectorAll('.past-runs tbody tr').length === 1`)
   await holds(
