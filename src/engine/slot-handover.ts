@@ -26,6 +26,8 @@ export class SlotHandover {
   readonly #engine: SlotHandoverHost
   /** When the handover to this engine began, in epoch ms. */
   #beganAt = Number.POSITIVE_INFINITY
+  /** The end of the latest possible downtime, in epoch ms. No earlier time is passed on to the next engine. */
+  #downtimeEndedAt = Number.NEGATIVE_INFINITY
   /** When the shutdown began to take workers from this engine, in epoch ms. */
   #shutdownAt = Number.POSITIVE_INFINITY
 
@@ -37,11 +39,13 @@ export class SlotHandover {
    * Call this before the engine acquires its ranges, with the time that the previous engine has stored. A new slot has no
    * previous engine, but can receive ranges whose occurrences another slot's handover has delayed.
    */
-  takeOver({ servedUntil, fresh }: Pick<Identity, 'servedUntil' | 'fresh'>): void {
+  takeOver(identity: Pick<Identity, 'servedUntil' | 'stoppedAt' | 'fresh'>): void {
     const { clock, mesh } = this.#engine
-    this.#beganAt = fresh
-      ? this.servedSince
-      : Math.max(servedUntil ?? Number.POSITIVE_INFINITY, this.servedSince)
+    const { servedUntil = Number.POSITIVE_INFINITY, stoppedAt = 0, fresh } = identity
+    // No downtime has followed the previous engine, and that engine has excluded any earlier one.
+    if (stoppedAt >= this.servedSince) this.#beganAt = servedUntil
+    else this.#beganAt = fresh ? this.servedSince : Math.max(servedUntil, this.servedSince)
+    this.#downtimeEndedAt = Math.min(this.#beganAt, clock.now())
     if (Number.isFinite(this.#beganAt)) mesh?.ranges.rebalancing.tookOver(clock.now() - this.#beganAt)
   }
 
@@ -55,7 +59,8 @@ export class SlotHandover {
     // This engine may not have caught up with the previous handover yet.
     const isCatchingUp = isLoading || mesh.ranges.rebalancing.areWorkersReconnecting
     const firstUnserved = Math.min(now, execution.recordTimers.nextDueAt)
-    this.servedUntil = Math.min(firstUnserved - 1, isCatchingUp ? this.#beganAt : now, this.#shutdownAt)
+    const until = Math.min(firstUnserved - 1, isCatchingUp ? this.#beganAt : now, this.#shutdownAt)
+    this.servedUntil = Math.max(until, this.#downtimeEndedAt)
     this.excludeQueuedRuns()
   }
 

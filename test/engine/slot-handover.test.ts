@@ -16,6 +16,19 @@ test.each([
   expect([2000, 20_000].map(lateMs => rebalancing.hasDelayed(lateMs))).toEqual([isDelayed, false])
 })
 
+test.each([
+  [95_000, true],
+  [85_000, false],
+])('whether a delay that an engine passed on at %i still counts as a handover', (stoppedAt, isDelayed) => {
+  const clock = { now: () => 100_000, monotonic: () => 100_000 }
+  const rebalancing = new Rebalancing(clock)
+  const handover = new SlotHandover({ clock, mesh: { ranges: { rebalancing } } } as never)
+  handover.servedSince = 90_000
+  handover.takeOver({ fresh: false, servedUntil: 70_000, stoppedAt })
+  rebalancing.progressed()
+  expect([20_000, 40_000].map(lateMs => rebalancing.hasDelayed(lateMs))).toEqual([isDelayed, false])
+})
+
 const NOW = 100_000
 
 /** An engine whose only queued run has lost its worker, or never had one. */

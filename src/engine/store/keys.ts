@@ -7,6 +7,7 @@
  * - `mb`: the checkpoint of a backlog in version 0.6.0. It is deleted when the lane index is built.
  * - `md`: the header of the task counts (counts/stored-counts.ts).
  * - `me`: whether the latest boot shut down cleanly.
+ * - `my`: when an engine of this database slot last stopped gracefully (engine/slot-handover.ts).
  * - `ms`: the clients that may be running attempts.
  * - `mc`: the ranges whose other replicas have lost tasks (engine/mesh/ranges/retained-ranges.ts).
  * - `mc/<id>/<digest>`: an archived record of such a range.
@@ -78,6 +79,7 @@ export const RATE_USAGE_KEYS = { gte: Uint8Array.of(0x6d, 0x6c), lt: Uint8Array.
 export const RATE_USAGE_MARKER_KEY = Uint8Array.of(0x6d, 0x74)
 export const ORDER_HORIZON_KEY = Uint8Array.of(0x6d, 0x6f)
 export const AUDIT_MARKER_KEY = Uint8Array.of(0x6d, 0x75)
+export const SLOT_STOPPED_AT_KEY = Uint8Array.of(0x6d, 0x79)
 export const EARLY_BOOTS_COVERED_KEY = Uint8Array.of(0x6d, 0x76)
 export const LATE_REPORT_KEYS = { gte: Uint8Array.of(0x6d, 0x77), lt: Uint8Array.of(0x6d, 0x78) } as const
 export const INDEX_VECTOR_KEY = Uint8Array.of(0x63)

@@ -23,6 +23,7 @@ import {
   REGISTRATIONS_KEY,
   RENEW_STORE_ID_KEY,
   SHUTDOWN_MARKER_KEY,
+  SLOT_STOPPED_AT_KEY,
 } from './keys.ts'
 
 /** Format 2 added workflow steps to runs and extras to definitions. Data in format 1 is also valid in format 2. */
@@ -72,6 +73,8 @@ export interface Identity {
   readonly wasUncleanShutdown: boolean
   /** The time up to which the previous engine started its occurrences, in epoch ms. Undefined after a crash or release 0.5.0. */
   readonly servedUntil?: number | undefined
+  /** When an engine last stored that time, in epoch ms. Version 0.6.1 does not update it. */
+  readonly stoppedAt?: number | undefined
   /** The clients that may still be running attempts from the previous boot. */
   readonly registrations: readonly StoredRegistration[]
   /** The value of AUDIT_MARKER_KEY at startup. */
@@ -135,16 +138,25 @@ export async function registerBoot(
     reportsFrom: known?.reportsFrom ?? (known?.boot ?? 0) + 1,
     lanesFrom: known?.lanesFrom ?? (known?.boot ?? 0) + 1,
   }
-  const [end, registrations, auditMarker, retainedRanges, absences, inheritedRanges, rateUsageMarker] =
-    await store.getMany([
-      SHUTDOWN_MARKER_KEY,
-      REGISTRATIONS_KEY,
-      AUDIT_MARKER_KEY,
-      RETAINED_RANGES_KEY,
-      ABSENCES_KEY,
-      INHERITED_RANGES_KEY,
-      RATE_USAGE_MARKER_KEY,
-    ])
+  const [
+    end,
+    registrations,
+    auditMarker,
+    retainedRanges,
+    absences,
+    inheritedRanges,
+    rateUsageMarker,
+    stoppedAt,
+  ] = await store.getMany([
+    SHUTDOWN_MARKER_KEY,
+    REGISTRATIONS_KEY,
+    AUDIT_MARKER_KEY,
+    RETAINED_RANGES_KEY,
+    ABSENCES_KEY,
+    INHERITED_RANGES_KEY,
+    RATE_USAGE_MARKER_KEY,
+    SLOT_STOPPED_AT_KEY,
+  ])
   // Older versions do not update the marker, so it counts only if it names the previous boot.
   const wasUncleanShutdown =
     known !== undefined && end !== undefined && Buffer.from(end).toString() === runningMarker(known.boot)
@@ -173,6 +185,7 @@ export async function registerBoot(
     fresh: known === undefined,
     wasUncleanShutdown,
     servedUntil: readServedUntil(end),
+    stoppedAt: stoppedAt && Number(Buffer.from(stoppedAt).toString()),
     registrations: readRegistrations(registrations),
     auditMarker,
     hasRateUsage: rateUsageMarker !== undefined,
@@ -210,9 +223,19 @@ function readRegistrations(bytes: Uint8Array | undefined): readonly StoredRegist
 }
 
 /** Records a clean shutdown, which means that no attempt from this boot is still running. */
-export function markCleanShutdown(store: Pick<Store, 'write'>, servedUntil?: number): Promise<void> {
+export function markCleanShutdown(
+  store: Pick<Store, 'write'>,
+  now: number,
+  servedUntil?: number,
+): Promise<void> {
   const value = Buffer.from(servedUntil === undefined ? 'ended' : `ended ${Math.floor(servedUntil)}`)
-  return store.write([{ type: 'put', key: SHUTDOWN_MARKER_KEY, value }], { sync: true })
+  const stoppedAt = {
+    type: 'put',
+    key: SLOT_STOPPED_AT_KEY,
+    value: Buffer.from(`${Math.floor(now)}`),
+  } as const
+  const marker = { type: 'put', key: SHUTDOWN_MARKER_KEY, value } as const
+  return store.write(servedUntil === undefined ? [marker] : [marker, stoppedAt], { sync: true })
 }
 
 function readServedUntil(marker: Uint8Array | undefined): number | undefined {

@@ -732,7 +732,9 @@ export class TaskStore<R extends Run> {
       this.#journal.stop()
       // A failure here is harmless. Without the marker, the next startup assumes a crash.
       if (this.#retryingStore.writesBlockedBy === undefined)
-        await markCleanShutdown(this.#ports.store, servedUntil).catch(() => undefined)
+        await markCleanShutdown(this.#ports.store, this.#ports.clock.now(), servedUntil).catch(
+          () => undefined,
+        )
     }
     this.isClosed = true
     await this.#ports.store.close()
