@@ -28,7 +28,9 @@ test.each(['at-least-once', 'at-most-once', 'exactly-once'] as const)(
 async function withIsolatedRun(
   guarantee: 'at-least-once' | 'exactly-once',
 ): Promise<{ bed: MeshFixture; owner: FixtureNode }> {
-  const bed = new MeshFixture(guarantee === 'exactly-once' ? 7 : 5, { replicas: 5, routed: true })
+  // The tests stop a third node, which leaves five nodes without a majority.
+  const partitions = guarantee === 'at-least-once' ? 'available' : undefined
+  const bed = new MeshFixture(guarantee === 'exactly-once' ? 7 : 5, { replicas: 5, routed: true, partitions })
   bed.handle('work', (_, node) => node.sleep(20_000))
   await bed.found()
   await bed.call(node => node.schedule({ id: 'a', name: 'work', guarantee }))
@@ -197,7 +199,7 @@ describe('a run whose cost is a function', () => {
     'fails as poison after $crashes crashes if each attempt waits in $place',
     async ({ crashes, place, cost }) => {
       if (place === 'its worker') hideCosts()
-      const bed = new MeshFixture(crashes + 2, { replicas: crashes + 2 })
+      const bed = new MeshFixture(crashes + 2, { replicas: crashes + 2, partitions: 'available' })
       await bed.found()
       for (const node of bed.up)
         node.api.handle('work', () => node.crash(), { limit: { rate: '2/80s', cost } })

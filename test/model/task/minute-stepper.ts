@@ -115,9 +115,10 @@ export function expectedOccurrences(
   to: number,
 ): number[] {
   const matches = matcher(pattern)
-  const star = fieldsOf(pattern)
-    .slice(1, 3)
-    .some(field => field.startsWith('*'))
+  const [, minute = '', hour = ''] = fieldsOf(pattern)
+  const matchesHour = matcher(`0 ${hour} * * *`)
+  const isHourly = Array.from({ length: 24 }, (_, each) => each * 3_600_000).every(at => matchesHour(at))
+  const star = minute.startsWith('*') || hour.startsWith('*') || isHourly
   const gap = policy.gap === 'auto' ? (star ? 'skip' : 'shift') : policy.gap
   const overlap = policy.overlap === 'auto' ? (star ? 'both' : 'first') : policy.overlap
   const fires = new Set<number>()

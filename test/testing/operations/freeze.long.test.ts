@@ -181,7 +181,7 @@ test.each([
 
 describe('a freeze in a mesh with faults', () => {
   test('names a partitioned node as unconfirmed, and freezes it after recovery', async () => {
-    const mesh = await meshOf({ nodes: 3, handlers: { work } })
+    const mesh = await meshOf({ nodes: 3, partitions: 'available', handlers: { work } })
     await busy(mesh)
     mesh.partition([2])
     await expect(mesh.node.freeze({ for: '1h' })).rejects.toMatchObject({
