@@ -226,7 +226,10 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
 test.runIf(hasMariaDb)('an idle relay sees new rows through a MariaDB pool without autocommit', async () => {
   const server = await MariaDbServer.start()
   onTestFinished(() => server.stop())
-  const [pool, app] = [mysql.createPool({ uri: server.url }), mysql.createPool({ uri: server.url })]
+  const [pool, app] = [
+    mysql.createPool({ uri: server.url }),
+    await mysql.createConnection({ uri: server.url }),
+  ]
   onTestFinished(async () => void (await Promise.all([pool.end(), app.end()])))
   pool.pool.on('connection', connection => connection.query('set autocommit = 0'))
   let polls = 0

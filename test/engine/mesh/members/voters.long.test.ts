@@ -147,7 +147,7 @@ test('a drain waits while its vote is needed, and ends when the other voters ret
 })
 
 test('only the side of a partition with most voters runs limited tasks', async () => {
-  await found(7)
+  await found(7, { partitions: 'available' })
   const side = bed.voters.slice(0, 3)
   bed.isolate(...side)
   await bed.advance(70_000)
