@@ -305,7 +305,9 @@ export class ScheduleCalls {
       }
       if (known === undefined && noQuorum !== undefined)
         return round.checkChange(store.rangeOf(definition.id), noQuorum)
-      position.needsMajority = true
+      // A creation overrides no task, so the lease is enough and the voters need no ping.
+      if (!definition.isGenerated && store.inMemory(definition.id) !== undefined)
+        position.needsMajority = true
       if (known === undefined) return this.#define(definition, task, round, position)
       // This is a repeated request, and the original change may not be committed yet.
       if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
