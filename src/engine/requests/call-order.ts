@@ -6,6 +6,7 @@
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import { BusyOwnerError } from '../../model/wire/busy-owner-error.ts'
+import { TaskUnavailableError } from '../../model/wire/task-unavailable-error.ts'
 
 type TaskRef = { readonly id: string }
 
@@ -84,9 +85,10 @@ export class TaskCallSequencer {
 // A rejection that the forwarder does not retry ends the round too, but only once the caller has received it. The owner
 // executes the round's later calls, and stores the rejection with them (rejected-requests.ts).
 //
-// A batch that waits for the scan at startup is rejected in every round, so the unrelated tasks would never get through.
-// Such a rejection therefore holds only the batch's keys, which are its task IDs and FIFO queues. A batch that is
-// rejected because of a held key holds its own keys too. The keys are forgotten after the scan.
+// Some calls are rejected in every round, so the unrelated tasks would never get through. Such a call waits for the scan
+// at startup, or its task needs a Raft majority. Its rejection therefore holds only its keys, which are its task IDs and
+// FIFO queues. A batch that is rejected because of a held key holds its own keys too. After the scan, a later round
+// forgets the keys.
 
 /** Whether the forwarder resends a call after this rejection, to the same node or another. */
 export function isRetryableRejection(rejection: unknown): boolean {
@@ -141,7 +143,7 @@ export interface RetryRound {
   hold(range: number, key: string, reason: CarillonError): void
   /** Returns the error for a call about this key, or undefined if the key is not held. */
   checkKey(key: string): CarillonError | undefined
-  /** Forgets the held keys. Their rounds are rejected for the whole range instead, which costs one more retry. */
+  /** Forgets the keys of earlier rounds. Those rounds are rejected for the whole range instead, which costs one more retry. */
   releaseKeys(): void
 }
 
@@ -198,8 +200,10 @@ class NumberedRound implements RetryRound {
   }
 
   hold(range: number, key: string, reason: CarillonError): void {
-    if (this.checkKey(key) === undefined)
-      this.#session.heldKeys.set(key, { number: this.#number, reason, range })
+    if (this.checkKey(key) !== undefined) return
+    // `releaseKeys` expects the keys of earlier rounds first.
+    this.#session.heldKeys.delete(key)
+    this.#session.heldKeys.set(key, { number: this.#number, reason, range })
   }
 
   checkKey(key: string): CarillonError | undefined {
@@ -208,15 +212,19 @@ class NumberedRound implements RetryRound {
   }
 
   releaseKeys(): void {
-    for (const held of this.#session.heldKeys.values())
-      if (held.number > (this.#session.rejected.get(held.range)?.number ?? -1))
-        this.#session.rejected.set(held.range, held)
-    this.#session.heldKeys.clear()
+    const { heldKeys, rejected } = this.#session
+    for (const [key, held] of heldKeys) {
+      if (held.number >= this.#number) return
+      if (held.number > (rejected.get(held.range)?.number ?? -1)) rejected.set(held.range, held)
+      heldKeys.delete(key)
+    }
   }
 
   checkChange(range: number, rejection: CarillonError | undefined): CarillonError | undefined {
     if (rejection === undefined) return this.checkQuery(range, undefined)
-    if (isRetryableRejection(rejection) && this.#rejectionIn(range) === undefined)
+    if (rejection instanceof TaskUnavailableError && this.#id !== undefined)
+      this.hold(range, this.#id, rejection)
+    else if (isRetryableRejection(rejection) && this.#rejectionIn(range) === undefined)
       this.#session.rejected.set(range, { number: this.#number, reason: rejection })
     return rejection
   }

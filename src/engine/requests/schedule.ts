@@ -12,6 +12,7 @@ import { isBulkHandler } from '../../model/task/record-kind.ts'
 import { isTaskFinished } from '../../model/task/transitions.ts'
 import { delaysOnlyCall } from '../../model/wire/busy-owner-error.ts'
 import { isPlainTask } from '../../model/wire/inbox-row.ts'
+import { TaskUnavailableError } from '../../model/wire/task-unavailable-error.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
 import { notCommittedError } from '../runs/commit-log.ts'
 import type { LiveRecord } from '../runs/live-run.ts'
@@ -191,7 +192,8 @@ export class ScheduleCalls {
         this.#scheduleOne(definition, caller, round, position, refusal)
       if (result !== undefined) {
         if (result instanceof CarillonError) this.#parts.rejectedRequests.add(definition, round, result)
-        if (delaysOnlyCall(result)) held = (held ?? new Map()).set(this.#rangeOf(definition), result)
+        if (delaysOnlyCall(result) || result instanceof TaskUnavailableError)
+          held = (held ?? new Map()).set(this.#rangeOf(definition), result)
         results ??= new Array<ScheduleResult | undefined>(definitions.length).fill(undefined)
         results[i] = result
       }
@@ -220,7 +222,7 @@ export class ScheduleCalls {
     return this.#parts.store.rangeOf(id)
   }
 
-  /** Returns the error for each range in which the batch must stay behind a call that waits for the scan. */
+  /** Returns the error for each range in which the batch must stay behind a call whose keys are held. */
   #heldRanges(definitions: readonly Definition[], round: RetryRound): Map<number, CarillonError> {
     const errors = new Map<number, CarillonError>()
     if (this.#parts.hasLoaded()) round.releaseKeys()
@@ -286,7 +288,8 @@ export class ScheduleCalls {
         const isEarly = !definition.isGenerated && store.isBeingCreated(definition.id)
         const rejection =
           ownership().rejectionOf(task) ?? (isEarly ? notCommittedError('stalled') : undefined)
-        const refusal = round.checkChange(task.range, rejection)
+        if (rejection !== undefined) return round.about(definition.id).checkChange(task.range, rejection)
+        const refusal = round.checkChange(task.range, undefined)
         if (refusal !== undefined) return refusal
         position.addStrict(task)
       }

@@ -10,9 +10,10 @@
  * its open proposals were committed.
  */
 
-import { CarillonError, InvariantError } from '../../errors.ts'
+import { type CarillonError, InvariantError } from '../../errors.ts'
 import { RANGES_MAX } from '../../lib/hash.ts'
 import { EarliestTimer } from '../../lib/time/earliest-timer.ts'
+import { TaskUnavailableError } from '../../model/wire/task-unavailable-error.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { EpochService } from './epoch-service.ts'
 import { type CommitWatermarks, type EpochResult, type EpochStep, IMPLIED_MARK } from './epochs.ts'
@@ -207,7 +208,7 @@ export class EpochHolder {
     const detail = this.hasLostCommits(range)
       ? 'some committed changes are stored only on nodes that were removed or have stopped. Restart those nodes, or run `carillon recover`'
       : `${this.#unavailableReason(range)}. Retry later`
-    return new CarillonError('NOT_OWNER', `At-most-once and exactly-once tasks are unavailable: ${detail}.`)
+    return new TaskUnavailableError(`At-most-once and exactly-once tasks are unavailable: ${detail}.`)
   }
 
   #unavailableReason(range: number): string {

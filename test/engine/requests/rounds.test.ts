@@ -5,6 +5,7 @@
 import { expect, test } from 'vitest'
 import { RejectedRounds } from '../../../src/engine/requests/call-order.ts'
 import { CarillonError } from '../../../src/errors.ts'
+import { TaskUnavailableError } from '../../../src/model/wire/task-unavailable-error.ts'
 
 const NOT_OWNER = new CarillonError('NOT_OWNER', 'another node acts')
 
@@ -47,4 +48,18 @@ test('a held key blocks only the calls about that key, until it is released', ()
   expect(rounds.at(4).hasHeldKeys).toBe(false)
   expect(rounds.at(3).about('held').checkQuery(7, undefined)?.code).toBe('NOT_OWNER')
   expect(rounds.at(4).about('held').checkChange(7, undefined)).toBeUndefined()
+})
+
+test('an unavailable task delays only later calls about itself', () => {
+  const rounds = new RejectedRounds()
+  const error = new TaskUnavailableError('No majority.')
+  expect(rounds.at(2).about('strict').checkChange(7, error)).toBe(error)
+  rounds.at(2).releaseKeys()
+  expect(rounds.at(2).about('strict').checkChange(7, undefined)).toBe(error)
+  expect(rounds.at(2).about('plain').checkChange(7, undefined)).toBeUndefined()
+
+  rounds.at(3).releaseKeys()
+  expect(rounds.at(3).hasHeldKeys).toBe(false)
+  expect(rounds.at(2).about('strict').checkChange(7, undefined)?.code).toBe('NOT_OWNER')
+  expect(rounds.at(3).about('strict').checkChange(7, undefined)).toBeUndefined()
 })
