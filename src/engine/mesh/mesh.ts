@@ -301,7 +301,7 @@ export class Mesh implements MeshCalls {
         viewChanged: view => this.#viewChanged(view),
         suspected: store => events.record({ type: 'suspected', store }),
         refuted: store => events.record({ type: 'refuted', store }),
-        answered: () => this.ranges.primacy.answered(),
+        answered: sentAt => this.ranges.primacy.answered(sentAt),
         founded: ({ meshId }) => events.record({ type: 'founded', meshId }),
         refused: (code, line) => {
           // If the mesh has removed this member, prepare to rejoin after a restart. With `forgetAfter`, also stop the

@@ -19,6 +19,9 @@ import { Suspicion } from './suspicion.ts'
 import { scaleByHealth, type Timings } from './timings.ts'
 import type { MemberRecord, StoreId } from './view.ts'
 
+/** Sequence numbers follow the clock, so that an ack shows its own age. No node sends this many pings per millisecond. */
+const SEQS_PER_MS = 100
+
 /** Maximum confirmations tracked per suspicion. More would not shorten its timeout. */
 const CONFIRMATIONS_MAX = 16
 /** Rounds of extra probes per probe interval, and the maximum number of suspects probed per round. */
@@ -190,15 +193,15 @@ export class Detector {
   }
 
   /** Requests a frame from the member. A missing response raises no suspicion. */
-  ping(store: StoreId): void {
-    this.#actions.ping(store, this.#nextSeq())
+  ping(store: StoreId, now: number): void {
+    this.#actions.ping(store, this.#nextSeq(now))
   }
 
   /** Probes a member on behalf of another node. */
   probeFor(asker: string, seq: number, store: StoreId, now: number): void {
     if (this.#indirectProbes.size >= this.#options.indirectProbesMax) return
     const { ackMs } = this.#options.timings
-    const own = this.#nextSeq()
+    const own = this.#nextSeq(now)
     this.#indirectProbes.set(own, {
       asker,
       seq,
@@ -244,7 +247,7 @@ export class Detector {
     this.#nextProbeAt = now + Math.max(interval, restMs)
     const store = this.#order.next()
     if (store === undefined) return
-    const seq = this.#nextSeq()
+    const seq = this.#nextSeq(now)
     this.#probes.set(seq, {
       store,
       startedAt: now,
@@ -308,7 +311,7 @@ export class Detector {
       if (suspicion.isOwn || this.#suspicionDeadline(suspicion, now) <= soon) asked.push([store, suspicion])
     }
     for (const [store, suspicion] of sample(asked, SUSPECTS_PER_ROUND_MAX, this.#random)) {
-      this.ping(store)
+      this.ping(store, now)
       // Direct probes prove nothing if only this node's link to the suspect is down. With few helpers, packet loss can
       // easily defeat an indirect probe, so repeat it throughout the suspicion.
       const areFew = this.#actions.helpers(store).length < timings.indirectProbeCount
@@ -320,7 +323,7 @@ export class Detector {
 
   #startExtraProbe(store: StoreId, now: number): void {
     const { probeMs } = this.#options.timings
-    const seq = this.#nextSeq()
+    const seq = this.#nextSeq(now)
     const probe: Probe = {
       store,
       startedAt: now,
@@ -393,10 +396,15 @@ export class Detector {
     }
   }
 
-  #nextSeq(): number {
-    this.#seq = (this.#seq + 1) % Number.MAX_SAFE_INTEGER
+  #nextSeq(now: number): number {
+    this.#seq = Math.max(this.#seq + 1, Math.floor(now * SEQS_PER_MS))
     return this.#seq
   }
+}
+
+/** Returns the monotonic time of the ping that an ack with this sequence number answers. */
+export function pingTimeOf(seq: number): number {
+  return seq / SEQS_PER_MS
 }
 
 // --- Lifeguard's local health multiplier, from 0 (healthy) to `max`. Missing responses, late timers and refutations

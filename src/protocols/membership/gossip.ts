@@ -10,7 +10,7 @@
 import { CorruptBytes } from '../../lib/bytes.ts'
 import type { Random } from '../../ports/random.ts'
 import type { Bootstrapper } from './bootstrapper.ts'
-import { sample } from './detector.ts'
+import { pingTimeOf, sample } from './detector.ts'
 import type { Handshake } from './handshake.ts'
 import type { Members } from './members.ts'
 import {
@@ -37,7 +37,7 @@ export interface GossipContext {
   meshId(): string | undefined
   isAdmitted(): boolean
   viewId(): string
-  answered(): void
+  answered(sentAt: number): void
   members(): Members
   handshake(): Handshake
   bootstrapper(): Bootstrapper | undefined
@@ -212,7 +212,7 @@ export class Gossip {
     if (message.type === 'nack') return members.detector.nacked(message.seq)
     if (message.type === 'ack') {
       members.detector.onAck(message.seq, now)
-      this.#context.answered()
+      this.#context.answered(Math.min(now, pingTimeOf(message.seq)))
     }
     members.receiveUpdates(message.news, store, now)
     if (message.type === 'ping-req') members.detector.probeFor(peer.node, message.seq, message.target, now)

@@ -231,7 +231,7 @@ export class Members {
     const isSame = earlier?.record.boot === record.boot && earlier.record.incarnation === record.incarnation
     const until = isSame ? earlier.until : now + this.#deps.timings.probeMs
     this.#disputed.set(store, { record, until })
-    this.detector.ping(store)
+    this.detector.ping(store, now)
   }
 
   /** Merges the disputed reports whose wait is over. The merge has no effect if the member has refuted the report. */

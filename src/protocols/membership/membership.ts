@@ -246,7 +246,7 @@ export class Membership {
   }
 
   ping(store: StoreId): void {
-    this.#members?.detector.ping(store)
+    this.#members?.detector.ping(store, this.#now())
   }
 
   /** Returns true if the member has left or was forgotten. Its node can return only with a new member ID. */
@@ -413,7 +413,7 @@ export class Membership {
       options: this.#options,
       timings: this.#timings,
       peers: this.#peers,
-      answered: () => this.#hostNotifier.later(host => host.answered?.()),
+      answered: sentAt => this.#hostNotifier.later(host => host.answered?.(sentAt)),
       members: () => this.#loadedMembers(),
       handshake: () => this.#handshake as Handshake,
       bootstrapper: () => this.#bootstrapper,

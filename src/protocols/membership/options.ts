@@ -164,8 +164,8 @@ export interface MembershipHost {
   suspected(store: StoreId): void
   /** A suspicion about the member was cleared, or this node refuted a suspicion about itself. */
   refuted(store: StoreId): void
-  /** A member has acknowledged a ping, which proves that this node's frames arrive. */
-  answered?(): void
+  /** A member has acknowledged a ping, which proves that this node's frames arrived at the monotonic time `sentAt`. */
+  answered?(sentAt: number): void
   /** Called once per start, as soon as this member belongs to a mesh. */
   founded(mesh: { readonly meshId: string; readonly ranges: number; readonly replicas: number }): void
   /**

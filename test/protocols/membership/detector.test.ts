@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
-import { Detector } from '../../../src/protocols/membership/detector.ts'
+import { Detector, pingTimeOf } from '../../../src/protocols/membership/detector.ts'
 import { TIMINGS } from '../../../src/protocols/membership/timings.ts'
 import type { MemberRecord, StoreId } from '../../../src/protocols/membership/view.ts'
 import { recordOf, storeId } from '../../support/membership.ts'
@@ -101,6 +101,14 @@ test('probes indirectly through three members before suspecting a silent member'
   expect(bench.confirmed).toEqual([])
   bench.run(1000)
   expect(bench.confirmed).toContain(first?.store)
+})
+
+test('the sequence number of a ping shows when the ping was sent', () => {
+  const bench = new Bench(3)
+  for (const now of [5000, 5000, 90_000_000_000]) bench.detector.ping(storeId(1), now)
+  const seqs = bench.pings.map(({ seq }) => seq)
+  expect(new Set(seqs).size).toBe(3)
+  expect(seqs.map(seq => Math.floor(pingTimeOf(seq)))).toEqual([5000, 5000, 90_000_000_000])
 })
 
 test('an indirect ack prevents suspicion', () => {

@@ -39,7 +39,7 @@ export class Primacy {
   #members: MemberView['stores'] = []
   /** When the last frame from each member's node arrived, in monotonic ms. */
   #heardAt = new Map<string, number>()
-  /** When a member last answered a ping, in monotonic ms. */
+  /** When the latest answered ping was sent, in monotonic ms. A slow link can deliver the answer long after a takeover. */
   #answeredAt = Number.NEGATIVE_INFINITY
   #areWriteQuorumsExclusive = false
   #isPrimary = false
@@ -73,6 +73,12 @@ export class Primacy {
     return this.#areWriteQuorumsExclusive || this.isUnconditional
   }
 
+  /** The sets of nodes in each of which this node needs a majority. */
+  get electorates(): MajorityBasis['voterSets'] {
+    const sets = this.#voterSets
+    return sets.length > 0 ? sets : [[...this.#heardAt.keys()]]
+  }
+
   /** Calls `done` once new frames have arrived from a majority. Returns a function that cancels the wait. */
   confirm(done: () => void): () => void {
     const waiters = this.#nextWaiters.add(done)
@@ -104,9 +110,9 @@ export class Primacy {
     if (!this.#isPrimary) this.#renewLease()
   }
 
-  answered(): void {
+  answered(sentAt: number): void {
     const wasPrimary = this.isPrimary
-    this.#answeredAt = this.#parts.clock.monotonic()
+    this.#answeredAt = Math.max(this.#answeredAt, sentAt)
     if (!wasPrimary) this.#update()
   }
 
@@ -136,11 +142,10 @@ export class Primacy {
 
   #pingVotersSilentSince(since: number): void {
     const { self, ping } = this.#parts
-    const voters = this.#voterSets.flat()
-    for (const { store, node, state } of this.#members) {
-      const hasVote = voters.length === 0 || voters.includes(node)
-      if (hasVote && node !== self && state === 'live' && !this.#wasHeardSince(node, since)) ping(store)
-    }
+    const voters = this.electorates.flat()
+    for (const { store, node, state } of this.#members)
+      if (voters.includes(node) && node !== self && state === 'live' && !this.#wasHeardSince(node, since))
+        ping(store)
   }
 
   #update(): void {
