@@ -152,9 +152,9 @@ export class EngineNode implements MeshNode, TaskNode {
     return this.#engine?.mesh?.membership
   }
 
-  /** The names of the voting nodes that this engine knows. A change of the voters has two sets. */
+  /** The names of the nodes of which this engine needs a majority. A change of the voters has two sets. */
   get voterSets(): ReadonlyArray<readonly string[]> {
-    return this.#engine?.mesh?.ranges.voters.nodeSets ?? []
+    return this.#engine?.mesh?.ranges.primacy.electorates ?? []
   }
 
   /** The engine's task store, once it has been replayed. */

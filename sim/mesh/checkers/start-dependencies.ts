@@ -34,6 +34,7 @@ export function faultsDelaying(
   { id, ops, parent }: MeshTaskLog,
   first: Attempt,
   due: number,
+  needsMajority: boolean,
 ): InjectedFault[] {
   const wait = { history, since: due, until: first.startedAt }
   const range = rangeOf(id, RANGES)
@@ -47,6 +48,8 @@ export function faultsDelaying(
   const parents = (parent?.attempts ?? []).filter(({ startedAt }) => startedAt <= wait.until)
   return [
     ...faultsOfAttempt(wait, first),
+    // The `minority` checker forbids a start by an owner that lacks a majority.
+    ...(needsMajority ? faultsOfVoters(wait, range) : []),
     ...(gateways.length === 0
       ? []
       : [...faultsOfEngines(wait, gateways), ...faultsOfQuorum(wait, range), ...faultsOfVoters(wait, range)]),
@@ -57,7 +60,7 @@ export function faultsDelaying(
   ]
 }
 
-/** An at-least-once run needs only its owner and its worker. A strict run also needs the replicas and the voters. */
+/** An at-least-once run needs its owner and its worker. A strict run also needs the replicas and the Raft leader. */
 function faultsOfAttempt(wait: Wait, { story, client, fence }: Attempt): InjectedFault[] {
   const { history, since, until } = wait
   const range = rangeOf(story.id, RANGES)

@@ -9,11 +9,12 @@ import { runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
 import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
+import type { MeshPlan } from '../planner.ts'
 import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
 import { ownersOf } from './duplicate-causes.ts'
-import { isGraceful } from './fault-queries.ts'
+import { decidesOnBothSides, isGraceful } from './fault-queries.ts'
 import { faultsDelaying } from './start-dependencies.ts'
 import { countLosses } from './task-faults.ts'
 import { formatTimeline, scopeOf } from './task-log.ts'
@@ -36,12 +37,9 @@ export const timelinessChecker: MeshChecker = {
   check(history, plan, fail) {
     const { tasks } = history
     if (tasks === undefined) return
-    // Otherwise, a graceful restart is downtime for some tasks.
-    const hasSpareNodes =
-      plan.isKeptOnce !== true && plan.nodes.filter(each => each.isReserve !== true).length >= 3
     for (const taskLog of tasks.stories.values()) {
       const early = findEarlyStart(history, tasks, taskLog)
-      const found = early ?? findLateStart(history, tasks, taskLog, hasSpareNodes)
+      const found = early ?? findLateStart(history, tasks, taskLog, plan)
       if (found !== undefined)
         fail(`${found}\n${formatTimeline(history, taskLog)}`, early === undefined ? 'liveness' : 'safety')
     }
@@ -68,8 +66,12 @@ function findLateStart(
   history: MeshHistory,
   tasks: TaskHistory,
   taskLog: MeshTaskLog,
-  hasSpareNodes: boolean,
+  plan: MeshPlan,
 ): string | undefined {
+  // Otherwise, a graceful restart is downtime for some tasks.
+  const hasSpareNodes =
+    plan.isKeptOnce !== true && plan.nodes.filter(each => each.isReserve !== true).length >= 3
+  const needsMajority = plan.isKeptOnce !== true && !decidesOnBothSides(plan)
   for (const [runId, attempts] of runsOf(taskLog)) {
     const first = attempts[0] as Attempt
     const due = Math.max(
@@ -79,7 +81,7 @@ function findLateStart(
     )
     const late = first.startedAt - due
     if (late <= 0) continue
-    const faults = faultsDelaying(history, taskLog, first, due)
+    const faults = faultsDelaying(history, taskLog, first, due, needsMajority)
     if (faults.length === 0 && !wasMeshForming(history, taskLog, due)) {
       history.recordMax('lateness max, ms', Math.ceil(late))
       if (late > START_DELAY_MS_MAX)
