@@ -222,9 +222,10 @@ class NumberedRound implements RetryRound {
 
   checkChange(range: number, rejection: CarillonError | undefined): CarillonError | undefined {
     if (rejection === undefined) return this.checkQuery(range, undefined)
-    if (rejection instanceof TaskUnavailableError && this.#id !== undefined)
+    if (rejection instanceof TaskUnavailableError && this.#id !== undefined) {
+      this.releaseKeys()
       this.hold(range, this.#id, rejection)
-    else if (isRetryableRejection(rejection) && this.#rejectionIn(range) === undefined)
+    } else if (isRetryableRejection(rejection) && this.#rejectionIn(range) === undefined)
       this.#session.rejected.set(range, { number: this.#number, reason: rejection })
     return rejection
   }

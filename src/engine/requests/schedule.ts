@@ -289,7 +289,7 @@ export class ScheduleCalls {
         const rejection =
           ownership().rejectionOf(task) ?? (isEarly ? notCommittedError('stalled') : undefined)
         if (rejection !== undefined) return round.about(definition.id).checkChange(task.range, rejection)
-        const refusal = round.checkChange(task.range, undefined)
+        const refusal = round.checkQuery(task.range, undefined)
         if (refusal !== undefined) return refusal
         position.addStrict(task)
       }

@@ -63,3 +63,12 @@ test('an unavailable task delays only later calls about itself', () => {
   expect(rounds.at(2).about('strict').checkChange(7, undefined)?.code).toBe('NOT_OWNER')
   expect(rounds.at(3).about('strict').checkChange(7, undefined)).toBeUndefined()
 })
+
+test('a session that only sends commands to unavailable tasks keeps the keys of one round', () => {
+  const rounds = new RejectedRounds()
+  const error = new TaskUnavailableError('No majority.')
+  rounds.at(1).about('first').checkChange(7, error)
+  rounds.at(2).about('second').checkChange(8, error)
+  expect(rounds.at(1).checkKey('first')).toBeUndefined()
+  expect(rounds.at(1).about('first').checkChange(7, undefined)?.code).toBe('NOT_OWNER')
+})
