@@ -113,7 +113,7 @@ describe('schedule', () => {
     expect(engine.of('schedule').flatMap(each => each.definitions)).toHaveLength(10)
   })
 
-  test('a list beyond the in-flight limit is told to split', async () => {
+  test('the error for a list beyond the in-flight limit advises a split', async () => {
     await expect(engineCalls.schedule(Array(50_001).fill(input('a')))).rejects.toThrow(
       /50001 tasks.*Split the list/,
     )

@@ -18,7 +18,7 @@ afterEach(() => {
   rmSync(folder, { recursive: true, force: true })
 })
 
-test('a node without storage options keeps its tasks in carillon-data, and a second node is told both options', async () => {
+test('a node without storage options keeps its tasks in carillon-data, and the error of a second node names both options', async () => {
   const first = await createNode()
   await first.schedule({ id: 'reminder', name: 'remind', after: '1d' })
   await expect(createNode()).rejects.toMatchObject({
