@@ -46,7 +46,19 @@ describe('changes', () => {
     expect(await outcomes(mesh, async id => (await mesh.nodes[4].task(id)).payload)).toEqual([3])
   })
 
-  test.each(['0s', '45s'])('two of five nodes create no task after %s', async after => {
+  test('the tasks that two of five nodes accept before their lease ends run once after the partition', async () => {
+    const mesh = await splitMesh({}, [3, 4], '0s')
+    const results = await outcomes(mesh, () => mesh.nodes[4].schedule({ name: 'report', after: '1m' }))
+    const accepted = results.flatMap(({ id }) => id ?? [])
+    expect(accepted).not.toEqual([])
+    await mesh.advance('2m')
+    expect(mesh.runs).toEqual([])
+    mesh.heal()
+    await mesh.advance('1m')
+    for (const task of accepted) expect(mesh.runs.filter(run => run.task === task)).toHaveLength(1)
+  })
+
+  test.each(['3s', '45s'])('two of five nodes create no task after %s', async after => {
     const mesh = await splitMesh({}, [3, 4], after)
     const codes = await outcomes(mesh, () => mesh.nodes[4].schedule({ name: 'report', after: '1h' }))
     expect(['NOT_DURABLE', 'NOT_OWNER', 'UNREACHABLE']).toEqual(expect.arrayContaining(codes))
