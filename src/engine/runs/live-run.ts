@@ -31,9 +31,10 @@ export class LiveRun extends Run implements DueRun {
   dispatchedAt = 0
   /**
    * How to start a run that may have crashed a process. With `written`, the start is committed before the handler runs.
-   * With `alone`, the run is also quarantined, so that no other suspect runs concurrently (quarantine.ts).
+   * `due` is the same, for a run that was due during a crash and has no crash mark yet. With `alone`, the run is also
+   * quarantined, so that no other suspect runs concurrently (quarantine.ts).
    */
-  precaution: 'none' | 'written' | 'alone' = 'none'
+  precaution: 'none' | 'written' | 'due' | 'alone' = 'none'
   by: DueRun['by'] = undefined
   /** The attempts and log lines collected so far, if any. */
   notes: UnfinishedRunNotes | undefined = undefined

@@ -142,6 +142,7 @@ export class Takeover {
     const { store, lifecycle, dispatcher } = this.#parts
     for (const record of [...store.rangeRecords(range)]) {
       if (record.outbox || isStrict(record.definition.policy)) continue
+      lifecycle.context.host.recovery.storeSuspicions(record)
       const opened: LiveRun[] = []
       const running: LiveRun[] = []
       const unused: LiveRun[] = []

@@ -190,11 +190,11 @@ describe('a run whose cost is a function', () => {
     expect(await runsAfterTwoCrashes()).toMatchObject([{ state: 'queued' }])
   })
 
-  // The first crash leaves no stored start. After a long wait in the queue, a run that was only due is not a suspect.
+  // The first crash leaves no stored start.
   test.each([
     { crashes: 3, place: 'its worker', cost: () => 2 },
-    { crashes: 4, place: 'the queue', cost: () => 2 },
-    { crashes: 4, place: 'the queue with a fixed cost', cost: 2 },
+    { crashes: 3, place: 'the queue', cost: () => 2 },
+    { crashes: 3, place: 'the queue with a fixed cost', cost: 2 },
   ])(
     'fails as poison after $crashes crashes if each attempt waits in $place',
     async ({ crashes, place, cost }) => {

@@ -15,6 +15,10 @@ interface DeadlyMesh {
   readonly undone: readonly string[]
   /** Advances the time by `ms`, and restarts the crashed nodes after `downtime`. */
   supervise(ms: number, downtime?: string): Promise<void>
+  /** Restarts the crashed nodes without the handlers of `deadlyAt`. */
+  restartCrashed(): Promise<void>
+  /** Gives the node `deadlyAt` its handlers. */
+  register(): void
 }
 
 /** Only the node `deadlyAt` has handlers, if it is given. */
@@ -61,6 +65,13 @@ export async function deadlyMesh(
     for (const [name, handler] of Object.entries(handlers)) mesh.nodes[deadlyAt]?.handle(name, handler)
   }
   register()
+  const restartCrashed = async (afterEach?: () => void): Promise<void> => {
+    for (const node of [...down]) {
+      down.delete(node)
+      await mesh.restart(node)
+      afterEach?.()
+    }
+  }
   const supervise = async (ms: number, downtime = '5s'): Promise<void> => {
     let isOver = false
     void mesh.sleep(ms).then(() => {
@@ -69,14 +80,10 @@ export async function deadlyMesh(
     while (!isOver) {
       await mesh.until(() => isOver || down.size > 0)
       await mesh.advance(downtime)
-      for (const node of [...down]) {
-        down.delete(node)
-        await mesh.restart(node)
-        register()
-      }
+      await restartCrashed(register)
     }
   }
-  return { mesh, crashes, undone, supervise }
+  return { mesh, crashes, undone, supervise, restartCrashed, register }
 }
 
 export async function lastRunOf(mesh: TestMesh, id: string): Promise<RunView | undefined> {

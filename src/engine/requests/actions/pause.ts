@@ -33,6 +33,7 @@ export function pause(parts: CommandParts, record: LiveRecord): object {
   journal(parts, record, setPaused(record, true, record.next, hlc, parts.store.actorOf(record)), answer)
   const queued = record.runs.filter(run => run.place !== 'idle' && record.isRunPaused(run))
   for (const run of queued) parts.lifecycle.dispatcher.withdraw(run)
+  parts.lifecycle.context.host.recovery.storeSuspicions(record)
   // A triggered run may have been waiting behind a withdrawn run.
   if (queued.length > 0) parts.lifecycle.settle(record)
   else parts.rearm(record)

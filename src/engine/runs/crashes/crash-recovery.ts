@@ -6,6 +6,8 @@
  *
  * Invariants, tested by test/testing/crashes/poison.slow.test.ts and test/engine/mesh/false-poison.long.test.ts:
  * - A run fails as poison only if its process died while the run was the only suspect executing there.
+ * - A run that was due during a crash starts as a suspect, however late it starts (delayed-poison.test.ts). A minute
+ *   after the crash, such a start no longer protects an isolated run from blame.
  * - A run that shares its process reaches the limit for lost attempts only in an isolated attempt.
  * - A member that is only unreachable has not died. A verdict needs its restart, its removal or a witness of its crash.
  */
@@ -64,6 +66,8 @@ interface WatchedAttempt {
   stage: CrashStage
   /** How long the attempt must survive. */
   readonly ms: number
+  /** True if no isolated run can be blamed for a crash once this attempt has started. */
+  readonly sharesBlame: boolean
   /** Undefined while the attempt waits for a commit or for rate tokens. */
   timer?: Timer | undefined
 }
@@ -115,7 +119,7 @@ export class Recovery implements RunGate<LiveRun> {
 
   /** Chooses the run's crash precaution before the run is offered. Returns false if the run must not start. */
   prepare(run: LiveRun): boolean {
-    run.precaution = 'none'
+    if (run.precaution !== 'due') run.precaution = 'none'
     // A manually retried poison run still has POISON_FENCE.
     if (!run.isFenced) run.fence = 0
     if (this.#hasCrashedInIsolation(run)) {
@@ -124,9 +128,18 @@ export class Recovery implements RunGate<LiveRun> {
       return false
     }
     if (isQuarantined(run) || followsPoisonRun(run)) run.precaution = 'alone'
-    else if (crashMarkOf(run).stage === 'suspect' || probedBy(run) !== undefined || this.#mayHaveBegun(run))
-      run.precaution = 'written'
+    else if (crashMarkOf(run).stage === 'suspect' || probedBy(run) !== undefined) run.precaution = 'written'
+    else if (this.#mayHaveBegun(run)) run.precaution = 'due'
     return !isHeldByCrashes(run, this.possibleStarts)
+  }
+
+  /** Journals that the task's waiting runs were due during a crash. Call this before the record may leave this engine's memory. */
+  storeSuspicions(record: LiveRecord): void {
+    for (const run of record.runs) {
+      if (run.precaution !== 'due' || run.state !== 'queued' || !this.#owns(record)) continue
+      run.precaution = 'written'
+      this.#writeQueued(run, { stage: 'suspect' })
+    }
   }
 
   appliesTo(run: LiveRun): boolean {
@@ -141,12 +154,8 @@ export class Recovery implements RunGate<LiveRun> {
     if (run.precaution === 'none') run.precaution = 'written'
     if (run.precaution !== 'alone') return this.#claim(run, false, done)
     // The wait is stored, because a node in a crash loop would otherwise never reach the deadline.
-    if (isQuarantined(run) && crashMarkOf(run).waitingSince === undefined) {
-      updateCrashMark(run, { waitingSince: Math.floor(this.#parts.now()) })
-      // The higher count makes this state win the merge against the queued state that another node wrote.
-      run.returned++
-      this.#write(run)
-    }
+    if (isQuarantined(run) && crashMarkOf(run).waitingSince === undefined)
+      this.#writeQueued(run, { waitingSince: Math.floor(this.#parts.now()) })
     const { waitingSince = run.instant, isolationMs } = crashMarkOf(run)
     this.quarantine.enter(run, waitingSince, isRemote, done, isolationMs)
   }
@@ -226,6 +235,8 @@ export class Recovery implements RunGate<LiveRun> {
   /** Called at shutdown. No further quarantined run starts, and no run is blamed for the exit. */
   pause(): void {
     this.quarantine.pause()
+    if (!this.possibleStarts.isEmpty)
+      for (const record of this.#parts.store.records()) this.storeSuspicions(record)
     this.#withdrawBlame()
   }
 
@@ -276,7 +287,10 @@ export class Recovery implements RunGate<LiveRun> {
     // An attempt that has outlasted its isolation may still crash, because it no longer shares the memory with other runs.
     const isSpared = isIsolated && this.#outlasting.size > 0 && isSlowSuspect(mark) && mark.wasSpared !== true
     const stage = this.#stageAtStart(run, isIsolated && !isSpared)
-    if (stage !== 'cleared') this.#watched.set(run, { stage, ms: survivalMsOf(run, stage) })
+    // A backlog from before a crash can take hours. If its runs withdrew the blame, no isolation could have a verdict.
+    const sharesBlame = !(wasOnlyDue(run) && this.possibleStarts.isStable)
+    if (stage !== 'cleared') this.#watched.set(run, { stage, ms: survivalMsOf(run, stage), sharesBlame })
+    if (run.precaution === 'due') run.precaution = 'written'
     if (stage === 'suspect' && probedBy(run) !== undefined) this.#probes.add(run)
     this.#windows.add(run)
     updateCrashMark(run, { stage, lostIn: undefined, ...(isSpared && { wasSpared: true }) })
@@ -304,8 +318,9 @@ export class Recovery implements RunGate<LiveRun> {
 
   #stageAtStart(run: LiveRun, isIsolated: boolean): CrashStage {
     if (isQuarantined(run)) return isIsolated ? 'isolated' : 'quarantined'
-    // A backlog from before a crash can take hours. Its runs are suspects only while the crash is recent.
-    return wasOnlyDue(run) && this.possibleStarts.isStable ? 'cleared' : 'suspect'
+    // A probe without evidence against it is a suspect only while the crash is recent.
+    const isOnlyProbe = run.precaution === 'written' && crashMarkOf(run).stage === 'cleared'
+    return isOnlyProbe && this.possibleStarts.isStable ? 'cleared' : 'suspect'
   }
 
   #startAfterCommit(run: LiveRun, start: () => void): void {
@@ -319,7 +334,7 @@ export class Recovery implements RunGate<LiveRun> {
   /** Returns a function that begins the time for which the attempt must survive. */
   #prepareStart(run: LiveRun): () => void {
     const attempt = this.#watched.get(run)
-    if (attempt !== undefined && run !== this.quarantine.isolatedRun) {
+    if (attempt?.sharesBlame === true && run !== this.quarantine.isolatedRun) {
       // This attempt may cause the next crash, so no other run can be blamed for that crash.
       this.#withdrawBlame()
       if (crashMarkOf(run).losses > 0) this.possibleStarts.restartStablePeriod()
@@ -418,6 +433,13 @@ export class Recovery implements RunGate<LiveRun> {
     requestTurnEnd()
   }
 
+  #writeQueued(run: LiveRun, change: Partial<CrashMark>): void {
+    updateCrashMark(run, change)
+    // The higher count makes this state win the merge against the queued state that another node wrote.
+    run.returned++
+    this.#write(run)
+  }
+
   #write(run: LiveRun): void {
     const { store, requestTurnEnd } = this.#parts
     store.updated(run.record, { times: true, runs: [run] })
@@ -439,7 +461,8 @@ export class Recovery implements RunGate<LiveRun> {
 
 /** Returns true if the run was due during a crash, but no start of it is known. */
 function wasOnlyDue(run: LiveRun): boolean {
-  return run.precaution === 'written' && crashMarkOf(run).stage === 'cleared'
+  const { stage, losses } = crashMarkOf(run)
+  return run.precaution !== 'alone' && (stage === 'cleared' || (stage === 'suspect' && losses === 0))
 }
 
 /** Returns how long the run's next attempt must survive to end the suspicion. */

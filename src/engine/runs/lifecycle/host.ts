@@ -100,6 +100,8 @@ interface CrashRecovery {
   }
   /** Decides whether the run needs quarantine. False if the run must not start. */
   prepare(run: LiveRun): boolean
+  /** Journals that the task's waiting runs were due during a crash. */
+  storeSuspicions(record: LiveRecord): void
   /** The handler of a suspect was invoked. */
   onHandlerStarted(run: LiveRun): void
   /** An attempt was lost together with its node or client. */
