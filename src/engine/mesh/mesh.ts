@@ -32,6 +32,7 @@ import { ownershipMismatchError, ownershipModeOf, rangeCountMismatchError } from
 import { MeshBulkScan } from './peers/bulk-scan.ts'
 import { PeerChannels } from './peers/channels.ts'
 import { type ClockSkews, WRONG_CLOCK, wrongClockMessage } from './peers/clock-skew.ts'
+import { CountPositions } from './peers/counted-changes.ts'
 import { OtherNodes, RangeFanOut } from './peers/fan-out.ts'
 import { Forwarder } from './peers/forwarder.ts'
 import { HistoryListing } from './peers/history-listing.ts'
@@ -232,6 +233,11 @@ export class Mesh implements MeshCalls {
         ...peers,
         past: history.runHistory,
         copies: historyTransfer,
+        positions: new CountPositions({
+          ...peers,
+          store,
+          applied: range => this.ranges.replica(range)?.applied,
+        }),
         applyDeferredIn: ranges => store.mesh.applyDeferredIn(ranges),
         links: () => this.links.all,
       })

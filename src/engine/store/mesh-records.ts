@@ -652,9 +652,11 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   /** Called when all replicas of the range cover `vector`. Tasks that finished within it no longer need a record. */
   stable(range: number, vector: VersionVector): void {
-    const { reader, host } = this.#parts
+    const { reader, host, history } = this.#parts
     this.#retention.setStableVector(range, vector)
-    if (this.#deferred.has(range) && !this.#pendingLoadByRange.has(range)) {
+    // The counts of a copied range need the change that ended each run, and only a record provides it.
+    const needsRecords = history.runHistory?.counts.sinceCopy.has(range) === true
+    if (this.#deferred.has(range) && !this.#pendingLoadByRange.has(range) && !needsRecords) {
       this.#skipStaged(range)
       const isNew = (id: string): boolean => reader.isKnownAbsent(range, id)
       // An unreadable change is noticed when it is applied.

@@ -71,7 +71,19 @@ export interface CopiedRuns {
   readonly successes?: readonly unknown[]
   /** The counts of the latest minutes. Only a replica's first page has them. */
   readonly minutes?: readonly RangeMinute[]
+  /** The changes that the counts include. Only a replica's first page has them, and version 0.6.1 omits them. */
+  readonly counted?: CountedChanges
   readonly after: string | null
+}
+
+/** A version vector can have thousands of entries, so only the actors of the members' current processes are described. */
+export interface CountedChanges {
+  /** The start ID prefixes of those processes. */
+  readonly processes: readonly string[]
+  /** The number of each actor's last counted change. A range is omitted if the sender does not know those numbers. */
+  readonly ranges: ReadonlyArray<
+    readonly [range: number, changes: ReadonlyArray<readonly [actor: string, n: number]>]
+  >
 }
 
 /** The runs that finished in one range in one minute. `minute` is the number of minutes since the epoch. */

@@ -80,6 +80,9 @@ const COPIED_RUNS = object({
   starts: ANY_OBJECT,
   counts: list(list(anything)),
   successes: optional(list(anything)),
+  counted: optional(
+    object({ processes: list(string), ranges: list(pair(integer, list(pair(string, integer)))) }),
+  ),
   after: CURSOR,
 })
 

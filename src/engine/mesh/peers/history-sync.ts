@@ -8,6 +8,7 @@
 
 import { isCarillonError } from '../../../errors.ts'
 import { CorruptBytes, toBase64 } from '../../../lib/bytes.ts'
+import { waitUntil } from '../../../lib/time/try-again.ts'
 import type { CallRequest } from '../../../model/wire/calls.ts'
 import type { CopiedRuns, EncodedNotes } from '../../../model/wire/history.ts'
 import { encodeRangeSet } from '../../../model/wire/range-set.ts'
@@ -16,12 +17,14 @@ import type { MemberView } from '../../../protocols/membership/view.ts'
 import type { HistoryTransfer } from '../../store/history/history-transfer.ts'
 import type { RunHistoryStore, UnflushedRangeRun, WrittenNotes } from '../../store/history/run-history.ts'
 import { ask, type Peers } from './ask.ts'
+import type { CountPositions } from './counted-changes.ts'
 import type { PeerLink } from './links.ts'
 
 interface HistorySyncParts extends Peers {
   readonly self: string
   readonly past: RunHistoryStore
   readonly copies: HistoryTransfer
+  readonly positions: CountPositions
   /** Returns the range's replica nodes, owner first. */
   readonly replicas: (range: number) => readonly string[]
   readonly applyDeferredIn: (ranges: Iterable<number>) => Promise<unknown> | undefined
@@ -37,6 +40,8 @@ const MESSAGE_CHARS_MAX = 1024 * 1024
 const SEND_QUEUE_CHARS_MAX = 8 * 1024 * 1024
 const RESPONSE_TIMEOUT_MS = 5000
 const RETRY_MS = 5000
+/** The wait is limited, because a range that waits for a copy must not delay the history of the other ranges. */
+const CATCH_UP_WAIT = { pauseMs: 20, forMs: 2000 }
 /** In a mesh, queries stop waiting for a member's history after this many consecutive failed fetches. */
 const FAILED_FETCHES_MAX = 3
 /** Beyond this number of tasks, a repeated query fetches its task's runs again. */
@@ -79,6 +84,7 @@ export class HistorySync {
   constructor(parts: HistorySyncParts) {
     this.#parts = parts
     parts.past.onNotesWritten = (notes, runs) => this.#replicateNotes(notes, runs)
+    parts.copies.countedChanges = parts.positions
     parts.copies.onMissing = range => {
       this.#taskFetches.clear()
       this.#fetchedFrom.delete(range)
@@ -223,8 +229,7 @@ export class HistorySync {
     const { others, awaited } = this.#sources()
     const isFetchedFrom = (members: typeof others, range: number): boolean =>
       members.every(({ node }) => this.#wasFetchedFrom(node, range))
-    for (const range of copies.arrivedRanges)
-      if (isFetchedFrom(awaited, range)) copies.arrivedRanges.delete(range)
+    for (const range of copies.arrivedRanges) if (isFetchedFrom(awaited, range)) copies.markServable(range)
     const fetched = [...copies.missingSince.keys()].filter(range => isFetchedFrom(others, range))
     if (this.#isStopped || fetched.length === 0) return
     for (const range of fetched) this.#fetchedFrom.delete(range)
@@ -286,7 +291,7 @@ export class HistorySync {
     ranges: ReadonlyMap<number, number>,
     task?: string,
   ): Promise<boolean> {
-    const { link, copies, requestTurnEnd } = this.#parts
+    const { clock, link, copies, positions, requestTurnEnd } = this.#parts
     const text = encodeRangeSet(ranges.keys())
     const since = Math.min(...ranges.values())
     let after: string | null | undefined
@@ -297,9 +302,12 @@ export class HistorySync {
       requestTurnEnd()
       try {
         const page = await response
-        // The page's counts include the runs of changes that this node has deferred. They must not be added twice.
+        const { counted } = page
+        // The page's counts include runs whose changes are in transit or deferred here. They must not be added twice.
+        if (counted !== undefined)
+          await waitUntil(clock, () => this.#isStopped || positions.hasReceived(counted), CATCH_UP_WAIT)
         if (after === undefined) await this.#parts.applyDeferredIn(ranges.keys())
-        after = await copies.adopt(page)
+        after = await copies.adopt(page, positions.unseenBy(counted))
       } catch (error) {
         if (isCarillonError(error) || error instanceof CorruptBytes) return false
         throw error

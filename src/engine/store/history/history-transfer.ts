@@ -8,8 +8,9 @@
 
 import { CorruptBytes, fromBase64, hexOf, toBase64, tryDecode } from '../../../lib/bytes.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
+import { Deque } from '../../../lib/collections/deque.ts'
 import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
-import type { CopiedRuns } from '../../../model/wire/history.ts'
+import type { CopiedRuns, CountedChanges, RangeMinute } from '../../../model/wire/history.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import type { RetryingStore } from '../retrying-store.ts'
 import { decodeNotes, encodeNotes } from './attempt-notes.ts'
@@ -33,7 +34,7 @@ import {
 } from './history-format.ts'
 import type { HistoryReader } from './history-reader.ts'
 import { type CopiedSuccess, parseSuccess, SUCCESSES_PER_PAGE } from './last-successes.ts'
-import { parseCounts } from './run-counts.ts'
+import { type CountedRun, parseCounts } from './run-counts.ts'
 import type { RunHistoryStore } from './run-history.ts'
 
 const PAGE_SIZE = 500
@@ -47,6 +48,16 @@ const FETCH_OVERLAP_MS = 600_000
  * sorts before every real run.
  */
 const SUCCESS_CURSOR_TIME = Number.MAX_SAFE_INTEGER
+
+/** Tells which changes the counts of a range include (engine/mesh/peers/counted-changes.ts). */
+export interface CountedChangesSource {
+  processes(): CountedChanges['processes']
+  applyDeferred(range: number): Promise<void> | undefined
+  of(range: number, processes: readonly string[]): CountedChanges['ranges'][number][1] | undefined
+}
+
+/** How often a page waits for a range's deferred changes. More can arrive during each wait. */
+const DEFERRED_WAITS_MAX = 5
 
 export class HistoryTransfer {
   readonly #history: RunHistoryStore
@@ -66,6 +77,8 @@ export class HistoryTransfer {
   #completeUntil = 0
   /** Called when a range's history needs to be fetched. */
   onMissing: (range: number) => void = () => undefined
+  /** Undefined on a standalone node. */
+  countedChanges: CountedChangesSource | undefined
   /** Calls `save` before the journal's next commit. It may combine the calls for ranges that move together. */
   saveBeforeCommit: (save: () => void) => void = save => save()
 
@@ -76,7 +89,7 @@ export class HistoryTransfer {
     past.onIncomplete = (range, isCopied) => this.#markMissing(range, isCopied)
     past.onRangeDeleted = range => {
       this.#heldRanges.delete(range)
-      this.arrivedRanges.delete(range)
+      this.markServable(range)
       if (this.missingSince.delete(range)) this.saveBeforeCommit(this.#save)
     }
   }
@@ -112,13 +125,23 @@ export class HistoryTransfer {
 
   #markMissing(range: number, isCopied: boolean): void {
     const since = this.#heldRanges.has(range) ? this.#completeUntil : 0
-    if (isCopied || !this.#heldRanges.has(range)) this.arrivedRanges.add(range)
+    if (isCopied || !this.#heldRanges.has(range)) {
+      const { sinceCopy } = this.#history.counts
+      this.arrivedRanges.add(range)
+      if (!sinceCopy.has(range)) sinceCopy.set(range, new Deque())
+    }
     this.#heldRanges.add(range)
     if (since < (this.missingSince.get(range) ?? Number.POSITIVE_INFINITY)) {
       this.missingSince.set(range, since)
       this.saveBeforeCommit(this.#save)
     }
     this.onMissing(range)
+  }
+
+  /** Lets queries stop waiting for the range's history. */
+  markServable(range: number): void {
+    this.arrivedRanges.delete(range)
+    this.#history.counts.sinceCopy.delete(range)
   }
 
   /** Marks the history of these ranges as missing from the given times, unless they have left this store. */
@@ -150,11 +173,11 @@ export class HistoryTransfer {
     since: number,
     after: Uint8Array | undefined,
   ): Promise<HistoryTransferPage> {
-    const page = await this.#withLargeResults(await this.page(ranges, since, after))
+    const page = await this.#withLargeResults(await this.#runsPage(ranges, since, after))
+    const counts = after === undefined ? await this.#readCounts(ranges, since) : undefined
     this.pagesServed++
     if (page.after === undefined) for (const range of ranges) this.servedRanges.add(range)
-    const minutes = after === undefined ? this.#history.counts.minutes.export(since, ranges) : []
-    return { ...page, ...(minutes.length > 0 && { minutes }) }
+    return { ...page, ...counts }
   }
 
   /**
@@ -166,18 +189,52 @@ export class HistoryTransfer {
     since: number,
     after: Uint8Array | undefined,
   ): Promise<HistoryTransferPage> {
-    const hours: Array<CopiedRuns['counts'][number]> = []
-    const { counts } = this.#history
-    if (after === undefined)
-      for await (const { hour, range, counts: all } of counts.between(hourOf(since), Number.MAX_SAFE_INTEGER))
-        if (ranges.has(range)) hours.push([hour, range, Object.fromEntries(all)])
+    const counts = after === undefined ? (await this.#readCounts(ranges, since)).counts : []
+    return { ...(await this.#runsPage(ranges, since, after)), counts }
+  }
+
+  /** Reads all counts of a range in the same instant as the changes that they include. */
+  async #readCounts(
+    ranges: ReadonlySet<number>,
+    since: number,
+  ): Promise<Pick<CopiedRuns, 'counts' | 'minutes' | 'counted'>> {
+    const own = this.#history.counts
+    const source = this.countedChanges
+    const buckets = []
+    for await (const bucket of own.between(hourOf(since), Number.MAX_SAFE_INTEGER))
+      if (ranges.has(bucket.range)) buckets.push(bucket)
+    const processes = source?.processes() ?? []
+    const counts: Array<CopiedRuns['counts'][number]> = []
+    const minutes: RangeMinute[] = []
+    const changesByRange: Array<CountedChanges['ranges'][number]> = []
+    for (const [range, hours] of Map.groupBy(buckets, bucket => bucket.range)) {
+      for (let waits = 0; waits < DEFERRED_WAITS_MAX; waits++) {
+        const applying = source?.applyDeferred(range)
+        if (applying === undefined) break
+        await applying
+      }
+      for (const { hour, counts: all } of hours)
+        counts.push([hour, range, Object.fromEntries([...all].map(([name, states]) => [name, [...states]]))])
+      minutes.push(...own.minutes.export(since, range))
+      const changes = source?.of(range, processes)
+      if (changes !== undefined) changesByRange.push([range, changes])
+    }
+    if (counts.length === 0) return { counts }
+    return { counts, minutes, counted: { processes, ranges: changesByRange } }
+  }
+
+  async #runsPage(
+    ranges: ReadonlySet<number>,
+    since: number,
+    after: Uint8Array | undefined,
+  ): Promise<HistoryTransferPage> {
     const position = after && decodePosition(after)
     const isBeforeRuns = position === undefined || position.endedAt === SUCCESS_CURSOR_TIME
     const successes = isBeforeRuns ? await this.#history.successes.exportPage(ranges, position) : []
     if (successes.length === SUCCESSES_PER_PAGE) {
       const [range, id] = successes.at(-1) as CopiedSuccess
       const next = encodePosition({ endedAt: SUCCESS_CURSOR_TIME, range, instant: 0, id })
-      return { runs: [], starts: {}, counts: hours, successes, after: next }
+      return { runs: [], starts: {}, counts: [], successes, after: next }
     }
     const page = await this.#reader.page({
       since,
@@ -188,7 +245,7 @@ export class HistoryTransfer {
       limit: PAGE_SIZE,
       fits: () => true,
     })
-    return { ...(await this.#copyOf(page.runs)), counts: hours, successes, after: page.after }
+    return { ...(await this.#copyOf(page.runs)), counts: [], successes, after: page.after }
   }
 
   /** Returns a page of one task's newest runs. */
@@ -242,14 +299,18 @@ export class HistoryTransfer {
     return { runs, starts: named }
   }
 
-  /** Stores a page from another replica, and returns the next cursor. Throws CorruptBytes without changing anything. */
-  async adopt(response: unknown): Promise<string | null> {
+  /**
+   * Stores a page from another replica, and returns the next cursor. `unseen` returns the runs of a range that the page's
+   * counts lack. Throws CorruptBytes without changing anything.
+   */
+  async adopt(response: unknown, unseen?: (range: number) => CountedRun[]): Promise<string | null> {
     const { runs, notes, starts, counts, successes, after } = decodeHistoryPage(response)
-    this.#history.counts.minutes.merge((response as CopiedRuns).minutes)
+    this.#history.counts.minutes.merge((response as CopiedRuns).minutes, unseen)
     for (const [range, id, success] of successes) this.#history.successes.merge({ range, id }, success)
     for (const [start, node] of starts) this.#history.nodesByStartId.learn(Buffer.from(start, 'hex'), node)
     const ops = [...notes, ...this.#history.nodesByStartId.takeOps()]
-    for (const [hour, range, all] of counts) ops.push(await this.#history.counts.merge({ hour, range }, all))
+    for (const [hour, range, all] of counts)
+      ops.push(await this.#history.counts.merge({ hour, range }, all, unseen))
     await this.#history.adopt(runs.flatMap(splitLargeResult), ops)
     return after
   }

@@ -44,22 +44,25 @@ export class MinuteCounts {
         : this.#countsToChange(number, range)
     if (counts === undefined) return
     counts[0] += count
-    if (state === 'failed' || state === 'unknown' || state === 'missed') counts[1] += count
+    if (countsAsFailed(state)) counts[1] += count
   }
 
-  /** Merges the result of `export`. The higher count wins, because either replica may have started counting late. */
-  merge(rows: unknown): void {
+  /** Merges the result of `export`, in the same way as `RunCounts.merge`. */
+  merge(rows: unknown, unseen?: (range: number) => ReadonlyArray<{ state: RunEnd; endedAt: number }>): void {
     for (const [minute, range, finished, failed] of Array.isArray(rows) ? rows.filter(isRangeMinute) : []) {
       const counts = this.#countsToChange(minute, range)
-      if (counts !== undefined)
-        counts.splice(0, 2, Math.max(counts[0], finished), Math.max(counts[1], failed))
+      if (counts === undefined) continue
+      const more = unseen?.(range).filter(({ endedAt }) => Math.floor(endedAt / MINUTE_MS) === minute) ?? []
+      counts[0] = Math.max(counts[0], finished + more.length)
+      counts[1] = Math.max(counts[1], failed + more.filter(({ state }) => countsAsFailed(state)).length)
     }
   }
 
-  export(since: number, ranges: ReadonlySet<number>): RangeMinute[] {
-    return this.#minutesSince(since)
-      .flatMap(rowsOf)
-      .filter(([, range]) => ranges.has(range))
+  export(since: number, range: number): RangeMinute[] {
+    return this.#minutesSince(since).flatMap(({ number, byRange }): RangeMinute[] => {
+      const counts = byRange.get(range)
+      return counts === undefined ? [] : [[number, range, ...counts]]
+    })
   }
 
   /** Returns the writes for the minutes that have changed since the last call. */
@@ -117,6 +120,10 @@ export class MinuteCounts {
     this.#changedSlots.clear()
     this.#latest = undefined
   }
+}
+
+function countsAsFailed(state: RunEnd): boolean {
+  return state === 'failed' || state === 'unknown' || state === 'missed'
 }
 
 function rowsOf({ number, byRange }: Minute): RangeMinute[] {

@@ -2,11 +2,17 @@
  * Counts finished runs by range, handler and hour, including runs that the history does not store. Each replica counts
  * the outcomes that it applies. A flush writes the counts together with the journal position that they cover, so replay
  * counts only later runs.
+ *
+ * A replica that has copied a range lacks the earlier runs, and fetches the counts of other replicas. Runs keep ending
+ * meanwhile, so the replica remembers which change ended each run, and adds the runs that the sender had not seen.
+ * A merged count never includes a run twice, so the highest count is the best one (test/engine/mesh/queries/run-counts.slow.test.ts).
  */
 
 import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
+import type { Deque } from '../../../lib/collections/deque.ts'
 import { LastLookupCachingMap } from '../../../lib/collections/fast-maps.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
+import type { Dot } from '../../../model/task/versions.ts'
 import type { KeyRange, StoreOp } from '../../../ports/store.ts'
 import type { SharedStore } from '../retrying-store.ts'
 import { countKeysBetween, countsKey, decodeCountsKey, hourOf } from './history-format.ts'
@@ -30,11 +36,22 @@ interface HourBucket {
   readonly range: number
 }
 
+/** A counted run, with the change that ended it. */
+export interface CountedRun extends Dot {
+  readonly name: string
+  readonly state: RunEnd
+  readonly endedAt: number
+}
+
+/** The maximum number of remembered runs per range. The other replicas have normally seen the older ones. */
+const SINCE_COPY_RUNS_MAX = 1000
 /** The maximum number of cached (hour, range) entries. This is enough for the current hour of all ranges. */
 const CACHE_SIZE_MAX = 2048
 
 export class RunCounts {
   readonly minutes = new MinuteCounts()
+  /** For each copied range whose history has not followed yet, the latest runs that this replica has counted. */
+  readonly sinceCopy = new Map<number, Deque<CountedRun>>()
   readonly #store: Pick<SharedStore, 'getMany' | 'cursor'>
   /** The counts since the last flush, by hour and range. */
   #unflushed = new LastLookupCachingMap<number, HourCounts>()
@@ -54,6 +71,13 @@ export class RunCounts {
       this.#unflushed.set(bucketId, counts)
     }
     addStateCount(counts, name, COUNTED_STATES.indexOf(state), count)
+  }
+
+  /** Remembers a run that was just counted, if its range is in `sinceCopy`. */
+  remember(range: number, run: CountedRun): void {
+    const runs = this.sinceCopy.get(range)
+    runs?.push(run)
+    if (runs !== undefined && runs.length > SINCE_COPY_RUNS_MAX) runs.shift()
   }
 
   /** Reads the stored counts of the hours that have changed. Call this before `takeOps`. */
@@ -88,13 +112,19 @@ export class RunCounts {
 
   /**
    * Merges another replica's counts for an hour, and returns the write. The higher count wins, because either replica
-   * may have started counting late.
+   * may have started counting late. `unseen` returns the range's runs that the other replica had not counted.
    */
-  async merge(place: HourBucket, theirs: HourCounts): Promise<StoreOp> {
+  async merge(
+    place: HourBucket,
+    theirs: HourCounts,
+    unseen?: (range: number) => CountedRun[],
+  ): Promise<StoreOp> {
     const bucketId = bucketIdOf(place.hour, place.range)
     const [value] = await this.#store.getMany([keyOf(bucketId)])
     const known = this.#cache.get(bucketId) ?? (value === undefined ? new Map() : decodeCounts(value))
     const unflushed = this.#unflushed.get(bucketId)
+    for (const { name, state, endedAt } of unseen?.(place.range) ?? [])
+      if (hourOf(endedAt) === place.hour) addStateCount(theirs, name, COUNTED_STATES.indexOf(state), 1)
     for (const [name, states] of theirs) {
       const [written = [], unwritten = []] = [known.get(name), unflushed?.get(name)]
       // Subtract the unflushed counts. The other replica has included those runs, and the next flush adds them here.
@@ -108,7 +138,10 @@ export class RunCounts {
     return { type: 'put', key: keyOf(bucketId), value: encodeCounts(known) }
   }
 
-  /** Yields the counts from hour `from` (inclusive) to hour `to` (exclusive), in no particular order. */
+  /**
+   * Yields the counts from hour `from` (inclusive) to hour `to` (exclusive), in no particular order. Reading `counts`
+   * returns the current counts.
+   */
   async *between(from: number, to: number): AsyncGenerator<HourBucket & { readonly counts: HourCounts }> {
     const seen = new Set<number>()
     const cursor = this.#store.cursor(countKeysBetween(from, to))
@@ -120,10 +153,7 @@ export class RunCounts {
           const place = decodeCountsKey(key)
           const bucketId = bucketIdOf(place.hour, place.range)
           seen.add(bucketId)
-          yield {
-            ...place,
-            counts: this.#withUnflushed(bucketId, this.#cache.get(bucketId) ?? decodeCounts(value)),
-          }
+          yield this.#bucket(place, value)
         }
       }
     } finally {
@@ -133,8 +163,26 @@ export class RunCounts {
     for (const bucketId of new Set([...this.#unflushed.keys(), ...this.#cache.keys()])) {
       const hour = Math.floor(bucketId / BUCKETS_PER_HOUR)
       if (hour < from || hour >= to || seen.has(bucketId)) continue
-      const counts = this.#withUnflushed(bucketId, this.#cache.get(bucketId) ?? new Map())
-      yield { hour, range: bucketId % BUCKETS_PER_HOUR, counts }
+      yield this.#bucket({ hour, range: bucketId % BUCKETS_PER_HOUR }, undefined)
+    }
+  }
+
+  #bucket(
+    { hour, range }: HourBucket,
+    stored: Uint8Array | undefined,
+  ): HourBucket & { readonly counts: HourCounts } {
+    const bucketId = bucketIdOf(hour, range)
+    const read = (): HourCounts =>
+      this.#withUnflushed(
+        bucketId,
+        this.#cache.get(bucketId) ?? (stored === undefined ? new Map() : decodeCounts(stored)),
+      )
+    return {
+      hour,
+      range,
+      get counts() {
+        return read()
+      },
     }
   }
 

@@ -190,7 +190,7 @@ export class RunHistoryStore {
     const { name, policy, recurring } = definition
     if (isBulkHandler(name) || hasEndedBeforeMove(record, run)) return false
     if (recurring && run.state === 'completed' && !record.gone) this.successes.add(record, run)
-    if (this.#isCounting && !isCopy) this.counts.add(range, name, run.state as RunEnd, run.endedAt)
+    if (this.#isCounting && !isCopy) this.#count(record, run)
     const kind = this.#retention.classOf(name, policy, run, definition.tenant)
     if (kind === undefined) return false
     const { id, life, firstLife, fired, lastAt } = record
@@ -201,6 +201,18 @@ export class RunHistoryStore {
       wasReplacedDuring(record, run),
     )
     return true
+  }
+
+  #count(record: TaskRecord, run: Run): void {
+    const {
+      range,
+      definition: { name },
+    } = record
+    const state = run.state as RunEnd
+    this.counts.add(range, name, state, run.endedAt)
+    if (this.counts.sinceCopy.size === 0) return
+    const { actor, n } = record.matchingRun(run) ?? run
+    if (n > 0) this.counts.remember(range, { actor, n, name, state, endedAt: run.endedAt })
   }
 
   /**
