@@ -86,7 +86,9 @@ test.each([3, 5])('the minority of %i nodes never denies a task of the majority'
   ])
   // A change whose retry is in flight at the deadline has an unknown outcome.
   expect(outcomes.filter(code => code !== 'NOT_DURABLE')).toEqual(['NOT_OWNER'])
-  expect(await Array.fromAsync(node.tasks())).toHaveLength(IDS.length + 1)
+  // Two of five nodes are a write quorum, so they may have tasks that the majority cannot list.
+  if (nodes === 3) expect(await Array.fromAsync(node.tasks())).toHaveLength(IDS.length + 1)
+  expect(await outcomesOf(mesh, [...reads(node), node.task(generated)])).toEqual(['found'])
 
   mesh.heal()
   const whileHealing: Promise<unknown>[] = []
@@ -118,6 +120,54 @@ test('the majority never denies a task that two of five nodes have accepted', as
     await mesh.advance(600)
   }
   expect(await outcomesOf(mesh, whileHealing)).toEqual(['found'])
+})
+
+test.each(['stay cut off', 'crash'])(
+  'the majority never misses a task from the first seconds of a partition if the other two nodes %s',
+  async fate => {
+    const mesh = await meshOf({ nodes: 5, handlers })
+    await mesh.advance('2s')
+    mesh.partition([3, 4])
+    const accepted: string[] = []
+    for (let i = 0; i < 100; i++) {
+      mesh.nodes[4]?.schedule({ id: `order-${i}`, name: 'renew', after: '30d' }).then(
+        ({ id }) => accepted.push(id),
+        () => undefined,
+      )
+      await mesh.advance(10)
+    }
+    expect(accepted).not.toEqual([])
+    const read = () => accepted.map(id => mesh.node.task(id))
+    if (fate === 'crash') {
+      for (const i of [3, 4]) mesh.crash(i)
+      mesh.heal()
+    }
+    // The replica sets change when the two nodes have been unreachable for a minute.
+    for (const wait of ['15s', '90s'] as const) {
+      await mesh.advance(wait)
+      expect(await outcomesOf(mesh, [...read(), ...lists(mesh.node)])).toEqual(['NOT_OWNER'])
+      expect((await mesh.node.queues()).partial).toBe(true)
+    }
+    await mesh.node.schedule(IDS.map(id => ({ id: `new-${id}`, name: 'renew', after: '30d' })))
+
+    if (fate === 'crash') await mesh.restart(3)
+    else mesh.heal()
+    const whileHealing: Promise<unknown>[] = []
+    for (let i = 0; i < 20; i++) {
+      whileHealing.push(...read().map(each => each.catch(() => 'rejected')))
+      await mesh.advance(600)
+    }
+    expect(await outcomesOf(mesh, whileHealing)).toEqual(['found'])
+    await expectPromptAbsence(mesh, mesh.node)
+  },
+)
+
+test('a mesh lists its tasks while two of five nodes are shut down', async () => {
+  const mesh = await meshOf({ nodes: 5, handlers })
+  await mesh.node.schedule(ORDERS)
+  await Promise.all(mesh.nodes.slice(3).map(node => node.close()))
+  await mesh.advance('80s')
+  await expectPromptAbsence(mesh, mesh.node)
 })
 
 test('the node without the vote in a split pair never denies a strict task of the other node', async () => {

@@ -339,6 +339,7 @@ export class Mesh implements MeshCalls {
         durable,
         probeMs: TIMINGS[options.profile].probeMs,
         prefersAvailability: options.partitions === 'available',
+        hasShutDown: id => this.membership.hasShutDown(id as StoreId),
         ping: id => this.membership.ping(id as StoreId),
         meshId: () => this.membership.meshId,
         founders: () => this.membership.founders,

@@ -1,9 +1,10 @@
 /**
  * Decides whether this node may report that a task does not exist, or that a list is complete. A node that owns a range
- * can still lack its data, in four ways:
+ * can still lack its data, in five ways:
  *
  * - The node is cut off from the majority, which may have created the task or reused its ID.
  * - The node took the range over while the replicas were unreachable.
+ * - A write quorum of the range has vanished at once. It can have acknowledged new tasks until its lease expired.
  * - Unreachable nodes have acknowledged a new task with a generated ID, just before a partition or with `partitions: 'available'`.
  * - Another owner has committed strict changes that this node has not applied yet.
  */
@@ -20,6 +21,7 @@ import { missingDataError } from '../requests/merge-responses.ts'
 import type { LiveRun } from '../runs/live-run.ts'
 import { findStagedItems } from '../store/strict/staged-records.ts'
 import type { TaskStore } from '../store/task-store.ts'
+import { PARTITION_DETECTION_MS } from './ranges/owners.ts'
 import type { Ranges } from './ranges/ranges.ts'
 import type { CatchUpResult } from './replica-catch-up.ts'
 
@@ -64,7 +66,11 @@ export class MissingData implements MissingDataChecks {
     const isKnown = store.lastGenerationOf(id) !== undefined
     const reason =
       this.#minorityReason(range) ??
-      (isKnown ? undefined : (this.#replicaReason(range, 'quorum') ?? this.#otherSideReason(id, range))) ??
+      (isKnown
+        ? undefined
+        : (this.#replicaReason(range, 'quorum') ??
+          this.#lostQuorumReason(range, generatedAt(id)) ??
+          this.#otherSideReason(id, range))) ??
       this.#strictReason(range) ??
       (isKnown && generatedAt(id) !== undefined ? undefined : this.#votersReason(range))
     return reason === undefined ? undefined : missingDataError(id, reason, self)
@@ -113,9 +119,13 @@ export class MissingData implements MissingDataChecks {
     return this.#copyReason(range) !== undefined
   }
 
-  /** A list needs only one replica of each range. With a quorum, the loss of any two nodes would stop all lists. */
+  /** A list needs only one replica of each range, unless a write quorum has vanished. */
   #copyReason(range: number): string | undefined {
-    return this.#minorityReason(range) ?? this.#replicaReason(range, 'one replica')
+    return (
+      this.#minorityReason(range) ??
+      this.#replicaReason(range, 'one replica') ??
+      this.#lostQuorumReason(range)
+    )
   }
 
   #minorityReason(range: number): string | undefined {
@@ -128,12 +138,46 @@ export class MissingData implements MissingDataChecks {
   #replicaReason(range: number, evidence: Evidence): string | undefined {
     const replica = this.#parts.ranges.replica(range)
     if (replica === undefined) return undefined
-    const { stores, replicas } = this.#parts.view()
-    const missing = missingReplicas(replica, replicas, evidence)
-    if (missing.length === 0) return undefined
-    const nodes = stores.filter(({ store, state }) => state !== 'live' && missing.includes(store))
+    const missing = missingReplicas(replica, this.#parts.view().replicas, evidence)
+    return missing.length === 0 ? undefined : this.#unreachableReason(missing)
+  }
+
+  #unreachableReason(missing: readonly string[]): string {
+    const nodes = this.#parts
+      .view()
+      .stores.filter(({ store, state }) => state !== 'live' && missing.includes(store))
     if (nodes.length === 0) return CATCHING_UP
     return `The data is stored on unreachable nodes (${nodes.map(({ node }) => node).join(', ')}). Retry when they are back, or remove lost nodes with \`carillon forget\`.`
+  }
+
+  /**
+   * Members that vanish one by one or shut down gracefully pass their changes on. A write quorum that vanishes at once
+   * may not have done so. `createdAt` is the time in a task's generated ID.
+   */
+  #lostQuorumReason(range: number, createdAt = Number.POSITIVE_INFINITY): string | undefined {
+    const { ranges, view } = this.#parts
+    const replica = ranges.replica(range)
+    const { stores } = view()
+    // If a write needs most members, the majority has every acknowledged task.
+    if (replica === undefined || replica.quorum === 1 || 2 * replica.quorum > stores.length) return undefined
+    const vanished = ranges.absences
+      .within(RETURN_GRACE_MS)
+      .filter(({ store, isSudden }) => isSudden === true && !replica.activation.isGone(store))
+      .filter(({ noticedAt }) => noticedAt <= createdAt + GENERATED_BEFORE_ABSENCE_MS)
+    for (const { members, quorum } of [
+      { members: replica.list, quorum: replica.quorum },
+      ...replica.lists.open,
+    ]) {
+      const absent = vanished.filter(({ store }) => members.includes(store))
+      for (const { noticedAt: from } of absent) {
+        const together = absent.filter(
+          ({ noticedAt }) => noticedAt >= from && noticedAt - from <= PARTITION_DETECTION_MS,
+        )
+        if (together.length >= Math.max(quorum, 2))
+          return this.#unreachableReason(together.map(({ store }) => store))
+      }
+    }
+    return undefined
   }
 
   /** A write quorum of unreachable members may have stored the task, unless their hosts show that they have stopped. */

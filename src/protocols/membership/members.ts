@@ -76,6 +76,8 @@ export class Members {
   readonly #awaySince = new Map<StoreId, number>()
   /** The unreachable members whose crash had a witness. */
   readonly #crashed = new Set<StoreId>()
+  /** The unreachable members that have announced their own shutdown to this node. */
+  readonly #shutDown = new Set<StoreId>()
   /** Members whose addresses have changed within a boot. Their updates carry the whole record. */
   readonly #movedMembers = new Set<StoreId>()
   /** The reports that wait for a refutation (M5), each with the time at which it takes effect. */
@@ -199,6 +201,7 @@ export class Members {
     if (before !== undefined && after.boot > before.boot) this.crash.forget(after.store)
     if (after.state !== 'away') this.#awaySince.delete(after.store)
     else if (before?.state !== 'away') this.#awaySince.set(after.store, this.#actions.now())
+    if (after.state === 'live' || after.boot !== before?.boot) this.#shutDown.delete(after.store)
     if (after.state === 'live' || after.boot !== before?.boot) this.#crashed.delete(after.store)
     else if (this.crash.witnesses(after.store, after.boot, this.#actions.now()) > 0)
       this.#crashed.add(after.store)
@@ -253,6 +256,10 @@ export class Members {
     return this.#crashed.has(store)
   }
 
+  hasShutDown(store: StoreId): boolean {
+    return this.#shutDown.has(store)
+  }
+
   /**
    * Removes a member permanently, and calls `then` once the marker is synced. Returns false if the member was already
    * removed.
@@ -267,6 +274,7 @@ export class Members {
     this.#startHistories.delete(store)
     this.#awaySince.delete(store)
     this.#crashed.delete(store)
+    this.#shutDown.delete(store)
     this.#movedMembers.delete(store)
     this.#unsavedMembers.delete(store)
     this.#updates.delete(recordKey(store))
@@ -424,6 +432,7 @@ export class Members {
     const record = this.roster.get(store)
     if (record === undefined || record.boot !== update.boot) return
     if (kind === 'state') {
+      if (store === sender && update.state === 'away') this.#shutDown.add(store)
       this.mergeReported({ ...record, incarnation: update.incarnation, state: update.state }, sender, now)
     } else if (kind === 'suspect') {
       const known = this.detector.isSuspect(store)

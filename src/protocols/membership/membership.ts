@@ -32,7 +32,6 @@ import { MAINTENANCE_INTERVALS, quorumOf, scaleByHealth, TIMINGS, Ticker, type T
 import type { MemberRecord, MemberView, StoreId } from './view.ts'
 
 const NO_VIEW_ID = '0'.repeat(16)
-const SHUTDOWN_FANOUT = 8
 
 export class Membership {
   readonly #ports: MembershipPorts
@@ -132,11 +131,11 @@ export class Membership {
     this.#ticker.start()
   }
 
-  /** Announces the shutdown, so that peers need not detect it, and flushes pending writes. */
+  /** Announces the shutdown to every peer, so that none takes it for a failure, and flushes pending writes. */
   async stop(): Promise<void> {
     const ran = this.#state === 'running'
     if (ran && this.#admitted)
-      this.#gossip.sendUrgent(this.#loadedMembers().shutdownUpdate(), SHUTDOWN_FANOUT)
+      this.#gossip.sendUrgent(this.#loadedMembers().shutdownUpdate(), Number.POSITIVE_INFINITY)
     this.#state = 'stopped'
     this.#ticker.stop()
     if (ran) this.#members?.flush()
@@ -257,6 +256,11 @@ export class Membership {
   /** Returns true if the member is unreachable and a node has witnessed its crash. Silence alone is not enough. */
   hasCrashed(store: StoreId): boolean {
     return this.#members?.hasCrashed(store) === true
+  }
+
+  /** Returns true if the member is unreachable, and has announced its shutdown to this node. */
+  hasShutDown(store: StoreId): boolean {
+    return this.#members?.hasShutDown(store) === true
   }
 
   /** Exchanges full states with a member whose messages show a different view. */

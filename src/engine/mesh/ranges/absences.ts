@@ -16,6 +16,7 @@ interface AbsencesParts {
   readonly store: Pick<Store, 'write'>
   readonly identity: Pick<Identity, 'meta' | 'absences'>
   readonly isConnected: (store: string) => boolean
+  readonly hasShutDown: (store: string) => boolean
   readonly failed: (error: unknown) => void
 }
 
@@ -28,6 +29,8 @@ interface Absence {
   readonly earliestAt: number
   /** When the first of several absences in quick succession was noticed. */
   readonly firstNoticedAt?: number | undefined
+  /** True if this node saw the member as live, and the member then vanished without a graceful shutdown. */
+  isSudden?: boolean
   returnedAt?: number | undefined
 }
 
@@ -39,6 +42,8 @@ export class Absences {
   readonly #absences: Map<string, Absence>
   /** The members that this process has been connected to. */
   readonly #met = new Set<string>()
+  /** The members that were live at the last update. */
+  #wereLive = new Set<string>()
   #members: MemberView['stores'] = []
 
   constructor(parts: AbsencesParts) {
@@ -88,6 +93,7 @@ export class Absences {
   /** Returns true if an absence has changed. */
   #update(): boolean {
     const now = this.#parts.clock.now()
+    const { hasShutDown } = this.#parts
     let hasChanged = false
     for (const { store, state } of this.#members) {
       const absence = this.#absences.get(store)
@@ -101,12 +107,16 @@ export class Absences {
           noticedAt: now,
           earliestAt: this.#met.has(store) ? now : 0,
           firstNoticedAt: absence?.firstNoticedAt ?? absence?.noticedAt,
+          isSudden: this.#wereLive.has(store) && !hasShutDown(store),
         })
+      // The news of a shutdown can arrive through another member first.
+      else if (isAbsent && absence.isSudden === true && hasShutDown(store)) absence.isSudden = false
       else if (isPresent && isAbsent) absence.returnedAt = now
       else if (now - (absence?.returnedAt ?? now) > ABSENCE_MEMORY_MS) this.#absences.delete(store)
       else continue
       hasChanged = true
     }
+    this.#wereLive = new Set(this.#members.flatMap(({ store, state }) => (state === 'live' ? store : [])))
     return hasChanged
   }
 

@@ -62,7 +62,7 @@ export interface OwnershipChanges {
 const OWNER_UNKNOWN_TIMEOUT_MS = 5000
 
 /** Time for this node to detect a partition that has just begun, ms. */
-const PARTITION_DETECTION_MS = 30_000
+export const PARTITION_DETECTION_MS = 30_000
 
 /** How long this node waits for the changes of a member that has returned. */
 const RETURN_WAIT_MS = 30_000

@@ -69,6 +69,7 @@ interface RangesParts {
   /** Whether `mesh.partitions` is `available`. */
   readonly prefersAvailability: boolean
   readonly ping: (store: string) => void
+  readonly hasShutDown: (store: string) => boolean
   readonly meshId: () => string | undefined
   /** Returns the members that bootstrapped the mesh. */
   readonly founders: () => readonly string[]
@@ -142,6 +143,7 @@ export class Ranges {
       identity: store.identity,
       failed: parts.failed,
       isConnected: id => this.transport.isConnected(id),
+      hasShutDown: parts.hasShutDown,
     })
     this.rebalancing = new Rebalancing(clock)
     this.primacy = new Primacy({
