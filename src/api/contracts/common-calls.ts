@@ -464,6 +464,11 @@ export interface SetLimitOptions extends CallOptions {
    * @default Until the next change.
    */
   readonly for?: Duration | undefined
+  /**
+   * Accepts a name that no running process declares. The change applies as soon as a process declares the name.
+   * @default false
+   */
+  readonly force?: boolean | undefined
 }
 
 /** The result of `setLimit()`. */

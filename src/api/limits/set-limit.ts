@@ -37,21 +37,23 @@ export async function setLimit(
   name: string,
   options: SetLimitOptions,
 ): Promise<LimitChange> {
-  const { rate: text, concurrency, tenant, for: duration, signal } = checkedOptions(options)
+  const { rate: text, concurrency, tenant, for: duration, force, signal } = checkedOptions(options)
   const target = checkedTarget('concurrency', name, tenant)
   const changesRate = text !== undefined || concurrency === undefined
   const rate = text === null || !changesRate ? null : parseRate(text, 'rate')
   const forMs = duration === undefined ? undefined : parseDuration(duration, 'for')
   if (forMs !== undefined && (forMs < 1000 || !(rate ?? concurrency)))
     throw invalid('for', duration, 'a duration of at least 1 s, together with a rate or a concurrency')
-  const hasOverride = changesRate && (await client.settings.read('limits', { signal })).has(name)
-  const status = await client.status({ signal })
-  if (changesRate && !(rate === null && (hasOverride || concurrency !== undefined))) {
-    const names = (status.limits ?? []).flatMap(limit =>
-      rate !== null && limit.undeclared ? [] : limit.name,
-    )
-    if (!names.includes(name)) throw unknownLimitError('name', name, names)
-  } else if (!hasOverride) checkKnown(name, status)
+  if (force !== true) {
+    const hasOverride = changesRate && (await client.settings.read('limits', { signal })).has(name)
+    const status = await client.status({ signal })
+    if (changesRate && !(rate === null && (hasOverride || concurrency !== undefined))) {
+      const names = (status.limits ?? []).flatMap(limit =>
+        rate !== null && limit.undeclared ? [] : limit.name,
+      )
+      if (!names.includes(name)) throw unknownLimitError('name', name, names)
+    } else if (!hasOverride) checkKnown(name, status)
+  }
   const until = forMs === undefined ? null : now() + forMs
   let change: LimitChange = { name, rate: rate && rateText(rate), until }
   if (concurrency !== undefined) {
@@ -79,7 +81,7 @@ export async function setLimit(
 }
 
 function checkedOptions(options: SetLimitOptions): SetLimitOptions {
-  const checked = checkedCallOptions(options, ['rate', 'concurrency', 'tenant', 'for', 'signal'])
+  const checked = checkedCallOptions(options, ['rate', 'concurrency', 'tenant', 'for', 'force', 'signal'])
   const { rate, concurrency, tenant } = checked
   const count = concurrency ?? 1
   if (!Number.isInteger(count) || count < 1 || count > CONCURRENCY_MAX)

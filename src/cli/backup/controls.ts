@@ -1,6 +1,5 @@
 /** Backs up and restores what operators have changed at run time: queue pauses, rates and concurrency limits. */
 
-import { isCarillonError } from '../../errors.ts'
 import { printable } from '../../lib/text.ts'
 import { CONTROL_MS_MAX } from '../../model/task/controls/queue-controls.ts'
 import type { StatusView } from '../../model/task/views.ts'
@@ -68,25 +67,17 @@ export function subjectOf(control: BackupControl): string {
   return printable(`the ${what} of "${control.name}"${scope}`)
 }
 
-/** Applies the changes, and returns a message for each limit that the destination does not know. */
+/** Applies the changes. The application usually starts after the restore, so its limits may not be declared yet. */
 export async function restoreControls(
   node: RemoteNode,
   controls: readonly BackupControl[],
   now: number,
-): Promise<string[]> {
-  const rejections: string[] = []
+): Promise<void> {
   for (const control of controls) {
     const { name, tenant, rate, concurrency, until } = control
     const forMs = until === null ? undefined : Math.max(CONTROL_MS_MIN, Math.ceil(until - now))
     const scope = { tenant, for: forMs && rate === undefined ? Math.min(forMs, CONTROL_MS_MAX) : forMs }
     if (isPause(control)) await node.pauseQueue(name, scope)
-    else
-      await node.setLimit(name, { ...scope, rate, concurrency }).catch(error => {
-        if (!isCarillonError(error, 'INVALID')) throw error
-        rejections.push(
-          `Cannot restore ${subjectOf(control)} (${rate ?? concurrency}). Start a process that has the handler or the limit, and repeat the restore. Cause: ${error.message}`,
-        )
-      })
+    else await node.setLimit(name, { ...scope, rate, concurrency, force: true })
   }
-  return rejections
 }

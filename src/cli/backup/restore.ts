@@ -113,7 +113,7 @@ export async function restore(context: CommandContext, [path = '']: readonly str
     return EXIT.failed
   }
   await addCalendars(context, node, plan.calendars)
-  const lostLimits = await restoreControls(node, plan.controls, context.now)
+  await restoreControls(node, plan.controls, context.now)
   for (const id of plan.toPause) await node.pause(id)
   const refused = await restoreTasks(context, node, backup, plan)
   const tasks = summary.tasks - known.size - new Set(refused.map(({ id }) => id)).size
@@ -133,9 +133,8 @@ export async function restore(context: CommandContext, [path = '']: readonly str
     context.warn(
       `carillon: Part of the run history was not restored. Fix the cause and repeat the restore. Cause: ${omitted.reason}`,
     )
-  for (const message of lostLimits) context.warn(`carillon: ${message}`)
   await warnOfMissingAlertsAndKeys(context, node, backup)
-  return refused.length + lostLimits.length === 0 && omitted.reason === undefined ? EXIT.done : EXIT.failed
+  return refused.length === 0 && omitted.reason === undefined ? EXIT.done : EXIT.failed
 }
 
 function isEmpty({ runs, counts, successes = [] }: CopiedRuns): boolean {

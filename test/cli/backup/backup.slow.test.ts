@@ -342,12 +342,15 @@ test('a restore preserves finished and incomplete periods, and a run that waits 
   expect(await there.node.task('sms')).toMatchObject({ nextAt: Date.UTC(year, 0, 1) })
 })
 
-test('a restore keeps queue pauses and limit changes, and names a limit that it cannot set', async () => {
+test('a restore keeps queue pauses and limit changes, even before their handlers are declared', async () => {
   const ran: string[] = []
   const payout = () => void ran.push('payout')
   const [from, to] = [await realNode({}), await realNode({ payout })]
-  for (const { node } of [from, to]) node.handle('mail', () => undefined, { limit: { rate: '100/s' } })
-  from.node.handle('sync', () => undefined)
+  const declare = (node: Node<Handlers>): void => {
+    node.handle('mail', () => undefined, { limit: { rate: '100/s' } })
+    node.handle('sync', () => undefined)
+  }
+  declare(from.node)
   await from.node.pauseQueue('payout')
   await from.node.pauseQueue('mail', { tenant: 'acme', for: '1h' })
   await from.node.setLimit('mail', { rate: '5/m', concurrency: 2 })
@@ -356,13 +359,10 @@ test('a restore keeps queue pauses and limit changes, and names a limit that it 
   const path = fileOf('')
   await from.cli('backup', path)
 
-  const first = await to.cli('restore', path)
-  expect([first.code, first.err]).toEqual([
-    1,
-    expect.stringContaining('concurrency of "sync" for tenant "acme" (3)'),
-  ])
-  to.node.handle('sync', () => undefined)
-  expect((await to.cli('restore', path)).code).toBe(0)
+  expect(await to.cli('restore', path)).toMatchObject({ code: 0, err: '' })
+  for (const change of [{ rate: '5/m' }, { concurrency: 2 }])
+    await expect(to.node.setLimit('mial', change)).rejects.toMatchObject({ code: 'INVALID' })
+  declare(to.node)
   const { changes } = controlsOf(await from.node.status())
   expect(changes).toHaveLength(5)
   await expect

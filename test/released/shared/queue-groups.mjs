@@ -77,13 +77,7 @@ export function groupsBeforeDeploy({ nodes, node, kind, source, isSoon, expected
         log: false,
       })
       await carillon(['backup', file], node.http.url)
-      // The empty node has no handlers, so the command restores everything except the two changed limits.
-      const outcome = await carillon(['restore', file, '--yes'], other.http.url).catch(error => error)
-      same(
-        String(outcome).match(/Cannot restore [^(]*/g),
-        ['Cannot restore the rate of "bank" ', 'Cannot restore the concurrency of "letter" '],
-        'the failures',
-      )
+      await carillon(['restore', file, '--yes'], other.http.url)
       const runs = await other.runs(EVERY_HOST.id).finally(() => other.close())
       fits(runs, expected.answers.runs[EVERY_HOST.id], 'the restored runs')
     })
