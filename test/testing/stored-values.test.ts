@@ -90,6 +90,10 @@ test('generated values return as their JSON form from every place, or are reject
     restart: (run: Run) => (run.payload === undefined ? run.restart(value) : run.payload),
     message: (run: Run) => run.waitFor('value'),
     corrected: (run: Run) => (run.payload === undefined ? Promise.reject(new Error('empty')) : run.payload),
+    progress: (run: Run) => {
+      run.progress(value)
+      return JSON.parse(JSON.stringify(value))
+    },
     cursor: async (run: Run) => {
       const page = (cursor?: unknown[]) => (cursor ? { items: cursor } : { items: [], cursor: [value] })
       for await (const item of run.each('a', page)) return item
@@ -117,10 +121,9 @@ test('generated values return as their JSON form from every place, or are reject
   }
   const places: Record<string, () => Promise<unknown>> = {
     ...Object.fromEntries(
-      ['result', 'step', 'retriedStep', 'childPayload', 'childResult', 'restart', 'cursor'].map(name => [
-        name,
-        () => resultOf(name),
-      ]),
+      ['result', 'step', 'retriedStep', 'childPayload', 'childResult', 'restart', 'cursor', 'progress'].map(
+        name => [name, () => resultOf(name)],
+      ),
     ),
     payload: () => resultOf('echo', value),
     followUp: async () => (await node.result((await resultOf('followUp')) as string)).result,

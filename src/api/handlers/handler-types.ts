@@ -126,6 +126,7 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
   /**
    * Reports the run's progress as a JSON value of up to 8,192 characters. `node.runs()` and the dashboard
    * show the latest value.
+   * @throws `INVALID` if JSON cannot represent the value, such as `NaN` or a `Map`.
    * @example
    * ```ts
    * run.progress({ percent: 50 })

@@ -18,6 +18,7 @@ import type { ChildOrigin } from '../../model/task/definition.ts'
 import { idempotencyKeyOf } from '../../model/task/failures/moved-dead-letters.ts'
 import { hashText } from '../../model/task/ids/derived-ids.ts'
 import { backfillSourceOf, runIdOf } from '../../model/task/ids/ids.ts'
+import { serializeJson } from '../../model/task/json-value.ts'
 import type { Duration, TaskOptions } from '../../model/task/options/options.ts'
 import { type Meta, parseMeta } from '../../model/task/policy/meta.ts'
 import type { Instant } from '../../model/task/schedule/instant.ts'
@@ -357,7 +358,7 @@ export class HandlerRun implements Run {
 
   progress(value: unknown): void {
     if (this.#ended) return
-    const json = JSON.stringify(value) ?? 'null'
+    const json = serializeJson(value ?? null, 'progress')
     if (json.length > LOG_LINE_LENGTH_MAX)
       throw new CarillonError(
         'INVALID',
