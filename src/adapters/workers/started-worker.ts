@@ -17,6 +17,7 @@ export interface WorkerSpec {
   /** The application thread has a `backoff` function for the handler. */
   readonly hasBackoff?: boolean | undefined
   readonly hasBreaker?: boolean | undefined
+  readonly hasLimit?: boolean | undefined
   /** These values override the options in the handler's file. */
   readonly defaults?: HandlerDefaults | undefined
   readonly run: 'thread' | 'process'

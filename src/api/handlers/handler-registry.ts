@@ -15,7 +15,7 @@ import type { Clock } from '../../ports/clock.ts'
 import type { EngineCalls } from '../calls/calls.ts'
 import { CostGate, type CostsOf, serveCosts } from '../limits/cost-gate.ts'
 import { DeclaredLimits } from '../limits/declared-limits.ts'
-import type { Permits } from '../limits/permits.ts'
+import { type Permits, sharingSlots } from '../limits/permits.ts'
 import { decodeStepError } from '../steps/step-values.ts'
 import { HandlerWorkers } from '../thread.ts'
 import type { Worker } from '../workers/worker.ts'
@@ -168,13 +168,13 @@ export class HandlerRegistry {
     const options = { ...metadata?.options, ...omitUndefined(given) }
     this.#declareLimit(name, options, metadata?.batches?.max)
     const { concurrency, version, payload, broadcast, capture = this.#options.capture } = options
-    const { worker, clock, permits } = this.#parts
+    const { worker, clock } = this.#parts
     if (payload !== undefined) this.#payloadSchemas.set(name, payload)
     const middleware = (): readonly Middleware[] =>
       ofFile === undefined ? this.#middleware : [...this.#middleware, ...ofFile]
     if (metadata?.batches === undefined) {
       const call: AnyHandler = run => callThrough(middleware(), handle, run)
-      const wrapped: AnyHandler = options.limit === undefined ? call : run => permits.withinRun(run, call)
+      const wrapped: AnyHandler = options.limit === undefined ? call : sharingSlots(call)
       const executor = new InlineExecutor(
         capture === 'console' ? withConsoleCapture(wrapped) : wrapped,
         sourceOf(handle),
@@ -224,6 +224,7 @@ export class HandlerRegistry {
     await handlerWorkers.start({
       ...place,
       ...(hasCostFunction && { hasCostFunction }),
+      ...(options.limit !== undefined && { hasLimit: true }),
       defaults: parseHandlerDefaults(options),
       ...(hasBackoff && { hasBackoff }),
       ...(options.circuitBreaker === true && { hasBreaker: true }),

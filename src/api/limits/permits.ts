@@ -43,8 +43,13 @@ interface ActiveCall {
 
 /** The innermost `withLimit()` call of the current async context. */
 const activeCall = new AsyncLocalStorage<ActiveCall>()
-/** The run of the current async context, if its handler has a limit. */
-const activeRun = new AsyncLocalStorage<{ readonly owner: Permits; readonly run: LimitedRun }>()
+/** The run of the current async context, if its handler has a limit. A thread or process calls through its own client. */
+const activeRun = new AsyncLocalStorage<LimitedRun>()
+
+/** Wraps a handler that has a limit, so that its `withLimit()` calls can reuse the run's concurrency slots. */
+export function sharingSlots<R extends LimitedRun>(handle: (run: R) => unknown): (run: R) => unknown {
+  return run => activeRun.run(run, handle, run)
+}
 
 export class Permits {
   readonly #parts: PermitsParts
@@ -66,11 +71,6 @@ export class Permits {
     return call?.owner === this && !call.hasEnded ? call.limit : undefined
   }
 
-  /** Calls a handler that has a limit, so that its `withLimit()` calls can reuse the run's concurrency slots. */
-  withinRun<R extends LimitedRun>(run: R, handle: (run: R) => unknown): unknown {
-    return activeRun.run({ owner: this, run }, handle, run)
-  }
-
   /**
    * Calls `fn` while holding a permit of the limit. The call reuses the concurrency slot of an enclosing run, step or call.
    * Callers that hold all slots would otherwise wait forever for a second one.
@@ -86,7 +86,7 @@ export class Permits {
     // A loop that starts each call from the previous one must not keep all of them in memory.
     const parent = outer?.hasEnded === true ? undefined : outer
     const within = activeRun.getStore()
-    const handler = within?.owner === this && !within.run.hasEnded ? within.run.name : undefined
+    const handler = within?.hasEnded === false ? within.name : undefined
     const hasSlot = stepLimit?.name === name || this.#isWithinCall(parent, name)
     const permit = await this.#take({ name, tenant, handler, hasSlot, costs: [[name, cost]] }, signal)
     const call = { owner: this, limit: { name, cost, tenant: tenant ?? '' }, parent, hasEnded: false }

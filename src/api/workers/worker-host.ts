@@ -34,7 +34,7 @@ import { callThrough } from '../handlers/middleware.ts'
 import type { Executor, ExecutorHost } from '../handlers/run.ts'
 import { tracingLoaded } from '../handlers/tracing.ts'
 import { CostGate, remoteCosts } from '../limits/cost-gate.ts'
-import { Permits } from '../limits/permits.ts'
+import { Permits, sharingSlots } from '../limits/permits.ts'
 import { Worker, type WorkerOptions } from './worker.ts'
 
 /**
@@ -105,7 +105,8 @@ async function runWorkerHost(
   }
   await tracingLoaded()
   link.start(engineCalls, worker)
-  const wrapped: AnyHandler = run => callThrough(middleware, handle, run)
+  const call: AnyHandler = run => callThrough(middleware, handle, run)
+  const wrapped: AnyHandler = spec.hasLimit === true ? sharingSlots(call) : call
   const executor = new InlineExecutor(
     capture === 'console' ? withConsoleCapture(wrapped) : wrapped,
     sourceOf(handle),

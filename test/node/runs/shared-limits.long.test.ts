@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto'
 import { expect, onTestFinished, test } from 'vitest'
 import { createNode, defineHandler } from '../../../src/index.ts'
 import { fetchOnce } from '../../../src/integrations/guard/fetch-once.ts'
@@ -15,6 +16,21 @@ test.each(['thread', 'process'] as const)('cost functions and step limits apply 
   await expect.poll(async () => (await node.status()).limits?.map(each => each.waiting), POLL).toEqual([1, 1])
   for (const name of ['steps', 'work']) await node.setLimit(name, { rate: '11/h' })
   expect(await Promise.all(calls)).toEqual(['steps', 'work'])
+})
+
+test.each(['thread', 'process'] as const)('withLimit reuses the slot of its run in a %s', async run => {
+  const secret = randomBytes(32).toString('hex')
+  const node = await createNode({
+    store: 'memory',
+    log: false,
+    listen: '127.0.0.1:0',
+    mesh: { secret, expect: 1 },
+  })
+  onTestFinished(() => node.close({ graceMs: 0 }))
+  const file = new URL('../../support/limited-call.ts', import.meta.url)
+  await node.handle('work', file, { run, concurrency: 1, limit: { name: 'db', concurrency: 1 } })
+  const payload = { join: [String(node.address)], mesh: { secret }, log: false }
+  expect(await (await node.schedule({ name: 'work', payload, retry: false })).result()).toBe('called')
 })
 
 test('a retry of fetchOnce waits for the limit of its step', async () => {
