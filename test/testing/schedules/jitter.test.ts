@@ -112,6 +112,18 @@ describe('a skip', () => {
     expect(ran(mesh)).toBe('11T00:10 13T00:10')
   })
 
+  test.each([
+    ['0 12 * * *', '10T12:20 12T12:20'],
+    ['0 12,18 * * *', '10T12:20 10T18:20 11T12:20 11T18:20 12T12:20 12T18:20'],
+  ])('follows its occurrence to %s only if that is the one run of its day', async (cron, expected) => {
+    const mesh = await meshOf(OPTIONS)
+    await mesh.node.schedule(delayed(20, LATE))
+    await mesh.node.skip('task', '2030-02-11T23:50')
+    for (const _deploy of [1, 2]) await mesh.node.schedule(delayed(20, { cron }))
+    await mesh.advance('3d')
+    expect(ran(mesh)).toBe(expected)
+  })
+
   test('of an occurrence that was moved to opening time survives a change of the jitter', async () => {
     const mesh = await meshOf(OPTIONS)
     await mesh.node.calendars.set('office', { hours: '10:00-17:00' })

@@ -142,7 +142,7 @@ function create(
   const original = before?.id === id ? before.definition : undefined
   const given = original === undefined ? requested : withExistingJitter(original, requested)
   const isSame = original !== undefined && isSameTask(original, given)
-  const definition = isSame ? original : before === undefined ? given : withSkipsOf(before, given)
+  const definition = isSame ? original : before === undefined ? given : withSkipsOf(lifecycle, before, given)
   checkNewSchedule(lifecycle.exceptions, given)
   const previousGeneration = store.lastGenerationOf(id) ?? store.copiedGenerations.of(id)?.life
   const isSingleUseId = definition.isGenerated || isFollowUpId(id)

@@ -7,7 +7,7 @@
  * - A one-off task is moved and runs once at its new time. A run that a worker already has also continues.
  *   That run keeps its payload for further attempts, unless the handler changes.
  * - The unread messages of a run that the replacement ends move to the next run.
- * - Manually skipped occurrences stay skipped.
+ * - Manually skipped occurrences stay skipped, also if they move to another time of their day.
  * - A change of the jitter neither repeats nor drops an occurrence.
  * - `max` keeps counting from the first definition that had one.
  */
@@ -15,12 +15,12 @@
 import { type Definition, withSchedule } from '../../../model/task/definition.ts'
 import { BEFORE_ALL_TIMES, NEVER } from '../../../model/task/record.ts'
 import { keepsAutoJitter } from '../../../model/task/schedule/auto-jitter.ts'
-import type { ScheduleExceptions } from '../../../model/task/schedule/calendars/exceptions.ts'
 import { Jitter } from '../../../model/task/schedule/jitter.ts'
 import { withExistingRhythm } from '../../../model/task/schedule/moving-start.ts'
 import { stableJitter } from '../../../model/task/schedule/recurrence.ts'
-import type { RecurringSchedule, Schedule } from '../../../model/task/schedule/schedule.ts'
+import { type RecurringSchedule, type Schedule, zoneNameOf } from '../../../model/task/schedule/schedule.ts'
 import { dependencyIdsOf } from '../../../model/task/schedule/when.ts'
+import { instantOfLocal, localFields } from '../../../model/task/schedule/zone.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
 import { workflowStepsOf } from '../../../model/task/steps/steps.ts'
 import {
@@ -56,11 +56,7 @@ export function replaceTask(
   const { store, lifecycle, now } = parts
   const before = record.definition
   lifecycle.occurrences.redefining(record)
-  const definition = withSkipsOf(
-    record,
-    given,
-    before.hasExtendedSchedule ? lifecycle.exceptions.of(before) : undefined,
-  )
+  const definition = withSkipsOf(lifecycle, record, given)
   // Cancel these runs first, because their cleanup needs the old definition.
   const obsolete = record.runs.filter(run => record.isOpen(run) && changesWorkflow(run, before, definition))
   for (const run of obsolete) lifecycle.cancellation.cancelRun(run, 'replaced')
@@ -127,24 +123,51 @@ export function replaceTask(
  * Returns the definition with the record's skips. Past skips stay, because a later backfill needs them. They do not
  * replace skips that the definition already has, such as those from a backup.
  */
-export function withSkipsOf(
-  record: LiveRecord,
-  definition: Definition,
-  exceptions?: ScheduleExceptions,
-): Definition {
+export function withSkipsOf(lifecycle: Lifecycle, record: LiveRecord, definition: Definition): Definition {
   if (!record.definition.hasExtendedSchedule || !definition.recurring) return definition
   const schedule = definition.schedule as RecurringSchedule
   if (dependencyIdsOf(schedule) !== undefined) return definition
   const since = schedule.skips === undefined ? BEFORE_ALL_TIMES : lastProcessedAt(record)
   const skips = (record.definition.schedule as RecurringSchedule).skips?.filter(({ to }) => to > since) ?? []
   if (skips.length === 0) return definition
-  const jitter = new Jitter(record.definition, exceptions)
+  const jitter = new Jitter(record.definition, lifecycle.exceptions.of(record.definition))
   const byMs = new Jitter(definition).delayMs - jitter.delayMs
+  const isRetimed = scheduleComparisonKey(record.definition.schedule) !== scheduleComparisonKey(schedule)
   const moved = skips.map(skip => {
     const { from, to } = skip
-    return from === to && !jitter.appliesTo(from) ? skip : { ...skip, from: from + byMs, to: to + byMs }
+    if (from < to) return { ...skip, from: from + byMs, to: to + byMs }
+    const shifted = jitter.appliesTo(from) ? from + byMs : from
+    const isKept = !isRetimed || occurrenceAfter(lifecycle, definition, shifted - 1) === shifted
+    const at = isKept ? shifted : (successorOf(lifecycle, record.definition, definition, from) ?? shifted)
+    return { ...skip, from: at, to: at }
   })
   return withSchedule(definition, { ...schedule, skips: moved.sort((a, b) => a.from - b.from) })
+}
+
+/** Returns the new time of the occurrence at `at`. That time is known if both schedules run once on the occurrence's day. */
+function successorOf(
+  lifecycle: Lifecycle,
+  before: Definition,
+  after: Definition,
+  at: number,
+): number | undefined {
+  if ([before, after].some(({ schedule }) => isFromCompletion(schedule as RecurringSchedule)))
+    return undefined
+  const zoneOf = ({ schedule }: Definition): string => zoneNameOf(schedule as RecurringSchedule)
+  const { year, month, day } = localFields(zoneOf(before), at - new Jitter(before).delayMs)
+  const [was, is] = [before, after].map(definition => {
+    const startOf = (date: number): number =>
+      instantOfLocal(zoneOf(definition), year, month, date) + new Jitter(definition).delayMs
+    const first = occurrenceAfter(lifecycle, definition, startOf(day) - 1)
+    const end = startOf(day + 1)
+    return first < end && occurrenceAfter(lifecycle, definition, first) >= end ? first : undefined
+  })
+  return was === at ? is : undefined
+}
+
+/** Returns the first occurrence after `at`, even if it is skipped, or NEVER. */
+function occurrenceAfter({ exceptions, occurrences }: Lifecycle, definition: Definition, at: number): number {
+  return (exceptions.of(definition)?.unskipped() ?? occurrences.recurrence({ definition }))?.next(at) ?? NEVER
 }
 
 /**
@@ -153,7 +176,7 @@ export function withSkipsOf(
  * the pending one. Returns undefined if no conversion is needed.
  */
 function progressWithNewJitter(
-  { exceptions, occurrences }: Lifecycle,
+  lifecycle: Lifecycle,
   { definition: before, lastAt, paused }: LiveRecord,
   after: Definition,
   changedAt: number,
@@ -162,14 +185,13 @@ function progressWithNewJitter(
     return undefined
   const byMs = new Jitter(after).delayMs - new Jitter(before).delayMs
   if (byMs === 0) return undefined
-  const nextAfter = (definition: Definition, at: number): number =>
-    (exceptions.of(definition)?.unskipped() ?? occurrences.recurrence({ definition }))?.next(at) ?? NEVER
   const handled = Math.max(changedAt, lastAt)
-  const pending = nextAfter(before, handled)
-  const isFixed = pending === NEVER || !new Jitter(before, exceptions.of(before)).appliesTo(pending)
+  const pending = occurrenceAfter(lifecycle, before, handled)
+  const isFixed = pending === NEVER || !new Jitter(before, lifecycle.exceptions.of(before)).appliesTo(pending)
   const pendingAt = isFixed ? pending : pending + byMs
   if (byMs < 0) {
-    const isOverdue = !paused && pendingAt <= handled && nextAfter(after, pendingAt - 1) === pendingAt
+    const isOverdue =
+      !paused && pendingAt <= handled && occurrenceAfter(lifecycle, after, pendingAt - 1) === pendingAt
     return isOverdue ? { since: pendingAt - 1, lastAt } : undefined
   }
   if (lastAt === BEFORE_ALL_TIMES || lastAt + byMs <= changedAt) return undefined
