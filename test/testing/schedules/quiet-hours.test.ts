@@ -136,3 +136,18 @@ test('a window that never opens is rejected, and explained for an existing task'
   expect(starts(mesh)).toEqual([])
   expect((await mesh.node.explain(id)).reasons[0]?.text).toContain('allow no time')
 })
+
+test.each([1, 3])('the retry of a recurring task waits for its calendar, on %i nodes', async nodes => {
+  const mesh = await meshAt('16:58', nodes)
+  const retry = { max: 2, kind: 'fixed', base: '2m', jitter: false } as const
+  await mesh.node.schedule({ ...SMS, id: 'daily', cron: '59 16 * * *', payload: 'flaky', retry })
+  await mesh.advance('5m')
+  expect(starts(mesh)).toEqual(['07T16:59'])
+  const open = [{ state: 'retrying', retryAt: Date.parse('2030-01-08T09:00Z') }]
+  expect([await mesh.node.runs('daily'), (await mesh.node.task('daily'))?.open]).toMatchObject([open, open])
+  mesh.crash(0)
+  await mesh.restart(0)
+  await mesh.node.calendars.set('office', { hours: ['mon-fri 09:00-17:00', 'mon 17:06-18:00'] })
+  await mesh.advance('5m')
+  expect(starts(mesh)).toEqual(['07T16:59', '07T17:06'])
+})

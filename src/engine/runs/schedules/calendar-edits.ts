@@ -13,6 +13,7 @@ import type { EngineContext } from '../context.ts'
 import type { Lifecycle } from '../lifecycle.ts'
 import type { LiveRecord } from '../live-run.ts'
 import { waitsForCalendar } from './postponed-retries.ts'
+import { calendarsOfTask } from './quiet-hours.ts'
 import { lastProcessedAt, MOVED_RECHECK_MS } from './schedule-exceptions.ts'
 
 interface CalendarEditsParts extends EngineContext {
@@ -111,9 +112,9 @@ export class CalendarEdits {
 
   #mayRunEarlier(record: LiveRecord): boolean {
     const { exceptions } = this.#parts.lifecycle
-    const { calendars } = record.definition.policy
-    if (calendars === undefined) return exceptions.earlierCheckAt(record) !== undefined
-    const opensAt = exceptions.opensAt(calendars, Math.floor(this.#parts.now()))
+    if (exceptions.earlierCheckAt(record) !== undefined) return true
+    const calendars = record.runs.some(waitsForCalendar) ? calendarsOfTask(record.definition) : undefined
+    const opensAt = calendars && exceptions.opensAt(calendars, Math.floor(this.#parts.now()))
     return opensAt !== undefined && record.runs.some(run => waitsForCalendar(run) && opensAt < run.retryAt)
   }
 

@@ -1,14 +1,16 @@
 /**
- * Applies `only` and `except` to one-off tasks. No attempt is dispatched at a time that the task's calendars exclude, or
- * while one of them is unavailable. start-rules/ decides when the check happens.
+ * Applies `only` and `except` to one-off tasks, and to the retries of recurring tasks. No such attempt is dispatched at a
+ * time that the task's calendars exclude, or while one of them is unavailable. start-rules/ decides when the check happens.
  *
  * A postponed run is stored like a pending retry, and `retryAt` is the time of its next check. The run therefore keeps its
  * ID and its FIFO position, survives a failover, and does not look overdue to other replicas.
  */
 
 import { iso } from '../../../lib/text.ts'
+import type { Definition } from '../../../model/task/definition.ts'
 import type { TaskCalendars } from '../../../model/task/policy/policy.ts'
 import { NEVER } from '../../../model/task/record.ts'
+import { calendarsOf } from '../../../model/task/schedule/schedule.ts'
 import { postponeRun, requeue } from '../../../model/task/transitions.ts'
 import type { Reason, RunView } from '../../../model/task/views.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
@@ -111,10 +113,19 @@ export function withAllowedRetryTime(
 
 /** Returns the calendars that restrict the run. Triggered runs, resumed attempts and compensation are not restricted. */
 export function calendarsOfRun(run: LiveRun): TaskCalendars | undefined {
-  const { policy, extras } = run.record.definition
-  if (policy.calendars === undefined || run.manual || extras?.cleansUp !== undefined) return undefined
+  const { definition } = run.record
+  // The schedule has already applied the calendars to the first attempt of an occurrence.
+  const calendars = run.attempt > 0 ? calendarsOfTask(definition) : definition.policy.calendars
+  if (calendars === undefined || run.manual || definition.extras?.cleansUp !== undefined) return undefined
   const isContinuing = run.steps !== undefined && (run.steps.attemptStartedAt > 0 || run.steps.isCompensating)
-  return isContinuing ? undefined : policy.calendars
+  return isContinuing ? undefined : calendars
+}
+
+export function calendarsOfTask({
+  policy,
+  schedule,
+}: Pick<Definition, 'policy' | 'schedule'>): TaskCalendars | undefined {
+  return schedule.kind === 'at' || calendarsOf(schedule).length === 0 ? policy.calendars : schedule
 }
 
 /** Explains why no attempt can start at `at`. Returns undefined if the calendars allow that time. */
