@@ -58,3 +58,49 @@ test('results survive the loss of their owner', async () => {
   )
   expect(results).toEqual(wanted.map(({ result }) => result))
 })
+
+test.each([
+  { later: 'returns nothing', payload: undefined, waits: '10s', outcome: 'NO_RESULT' },
+  { later: 'returns nothing in a mesh', nodes: 3, payload: undefined, waits: '10s', outcome: 'NO_RESULT' },
+  { later: 'is cancelled', payload: undefined, waits: '10s', outcome: 'NO_RESULT' },
+  { later: 'returns a value', payload: 'later', waits: '10s', outcome: 'later' },
+  { later: 'returns a value that expires', payload: 'later', waits: '63m', outcome: 'NO_RESULT' },
+])('a reused ID never gets its earlier result if the later task $later', async each => {
+  const mesh = await meshOf({ nodes: each.nodes ?? 1, handlers: { echo: (run: Run) => run.payload } })
+  const beBusy = async (length: number): Promise<void> => {
+    await mesh.node.schedule(Array.from({ length }, () => ({ name: 'echo' })))
+    await mesh.advance('3s')
+  }
+  await mesh.node.schedule({ id: 'sync', name: 'echo', payload: 'earlier' })
+  await beBusy(COUNT)
+  expect(await read(mesh, ['sync'])).toEqual(['earlier'])
+  await mesh.node.schedule({ id: 'sync', name: 'echo', payload: each.payload, after: '1s' })
+  if (each.later === 'is cancelled') await mesh.node.cancel('sync')
+  await mesh.advance('2s')
+  await beBusy(1100)
+  await mesh.advance(each.waits)
+  expect(await read(mesh, ['sync'])).toEqual([each.outcome])
+  for (let index = 1; index < (each.nodes ?? 0); index++) {
+    await mesh.crash(index)
+    await mesh.advance('30s')
+    expect(await read(mesh, ['sync'])).toEqual([each.outcome])
+    await mesh.restart(index)
+    await mesh.advance('30s')
+  }
+})
+
+test.each([1, 3])(
+  'a quiet handler keeps its outcomes for result() and cancel(), on %i nodes',
+  async nodes => {
+    const mesh = await meshOf({ nodes, handlers })
+    await mesh.node.schedule([
+      { id: 'done', name: 'work', payload: 1 },
+      { id: 'dropped', name: 'work', after: '1h' },
+    ])
+    expect(await mesh.node.cancel('dropped')).toBe(true)
+    await mesh.advance('2h')
+    expect(await read(mesh, ['done'])).toEqual(['1'])
+    expect([await mesh.node.cancel('done'), await mesh.node.cancel('dropped')]).toEqual([false, false])
+    await expect(mesh.node.cancel('dorpped')).rejects.toMatchObject({ code: 'NOT_FOUND' })
+  },
+)

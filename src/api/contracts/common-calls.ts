@@ -121,7 +121,7 @@ export interface CommonCalls {
   /**
    * Cancels a task, or a single run if you pass a run id. Pending runs do not start, and running handlers are
    * aborted. Returns `false` if the task or run had already finished.
-   * @throws `NOT_FOUND` if the task is unknown, or finished too long ago.
+   * @throws `NOT_FOUND` if the task is unknown, or has finished and is no longer in the run history.
    * @example
    * await node.cancel('welcome-42')
    */

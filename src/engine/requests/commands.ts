@@ -373,6 +373,17 @@ export class Commands {
     else if (store.requests.find(caller, n, madeAt, now()) === undefined) store.updated(record, { request })
   }
 
+  /** The run history outlasts the recent results, so it can still show that the task has finished. */
+  #answerUnknownCancel(responder: Responder, call: number, id: string, copies: number): void {
+    this.#history.entriesOf(toTaskId(id), 1).then(
+      runs =>
+        runs.length === 0
+          ? responder.refuse(call, notFound(id))
+          : responder.answer(call, { id, cancelled: false, firm: true, copies }),
+      (error: unknown) => responder.refuse(call, error),
+    )
+  }
+
   /**
    * Responds after the commit. For a cancel, pause or skip, `firm` also reports whether all replicas have the change.
    */
@@ -386,7 +397,8 @@ export class Commands {
     const commitLog = this.#parts.commitLog()
     commitLog.committed(position, (error, copies) => {
       if (error !== undefined) responder.refuse(call, error)
-      else if ('isUnknown' in answer && 'id' in answer) responder.refuse(call, notFound(String(answer.id)))
+      else if ('isUnknown' in answer && 'id' in answer)
+        this.#answerUnknownCancel(responder, call, String(answer.id), copies)
       else if (method === 'trigger') responder.answer(call, { ...this.#withCurrentRunId(answer), copies })
       else if (!preventsRuns(method)) responder.answer(call, { ...answer, copies })
       else {

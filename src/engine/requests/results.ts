@@ -237,7 +237,10 @@ export class ResultCalls {
     } catch (error) {
       if (mesh === undefined || !isCarillonError(error)) throw error
       const end = remoteResult(id, await mesh.others.known(toTaskId(id)))
-      if (end !== 'open' && end !== undefined) return end
+      if (end !== 'open' && end !== undefined) {
+        if (await this.#parts.queries.mayBeOutdated(id, end)) throw rejection ?? error
+        return end
+      }
       if (rejection !== undefined && (error.code === 'NOT_FOUND' || error.code === 'NO_RESULT'))
         throw rejection
       if (end === undefined || error.code !== 'NOT_FOUND') throw error

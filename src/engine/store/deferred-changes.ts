@@ -404,7 +404,9 @@ export class FinishedRuns {
   /** A run without a result is only counted. A result must survive the loss of the owner, so its run is stored. */
   #evict(finished: DeferredTask, name: string, now: number): void {
     const { runHistory } = this.#history
-    if (!mayHaveOutcomeBody(finished.readEnd())) runHistory?.addCount(finished.range, name, now)
+    const isNeeded =
+      mayHaveOutcomeBody(finished.readEnd()) || runHistory?.maySupersedeValue(finished.id, name, now) === true
+    if (!isNeeded) runHistory?.addCount(finished.range, name, now)
     else for (const ended of this.#decode(finished, name)) runHistory?.addEnded(ended)
   }
 

@@ -31,6 +31,8 @@ import {
   historyPositionOf,
   hourOf,
   isNotesKey,
+  isReusableId,
+  RESULT_RETENTION_MS,
 } from '../../store/history/history-format.ts'
 import type { HistoryReader, HistoryScan } from '../../store/history/history-reader.ts'
 import { decodeHistoryPage, type HistoryTransfer } from '../../store/history/history-transfer.ts'
@@ -139,6 +141,22 @@ export class HistoryQueries {
       counts: hours.sort(newestFirst),
       ...(countsMinutes === true && { minutes: counts.minutes.since(since, ranges) }),
     }
+  }
+
+  /**
+   * Whether a later task with the run's task ID may be missing from the history, because its handler has been sampled
+   * since. A fresh value is exempt, because every run that could supersede it is stored (retention.ts).
+   */
+  async mayBeSuperseded(
+    { task, name, endedAt, result, resultError }: RunView,
+    now: number,
+  ): Promise<boolean> {
+    const { hourMax } = this.#store.history.runHistory?.options ?? {}
+    if (hourMax === undefined || endedAt === null || !isReusableId(task)) return false
+    const hasValue = result !== undefined || resultError !== undefined
+    if (hasValue && now - endedAt <= RESULT_RETENTION_MS) return false
+    const { counts } = await this.counts({ since: endedAt, name }, undefined)
+    return counts.some(({ completed, cancelled, skipped }) => completed + cancelled + skipped > hourMax)
   }
 
   /**

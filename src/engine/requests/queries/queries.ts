@@ -20,7 +20,7 @@ import type { EventReader } from '../../events/events.ts'
 import { fifoPositionOf } from '../../runs/backlog/fifo-sequence.ts'
 import type { LogPosition } from '../../runs/commit-log.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
-import { withAllowedRetryTime } from '../../runs/schedules/quiet-hours.ts'
+import { calendarsOfTask, withAllowedRetryTime } from '../../runs/schedules/quiet-hours.ts'
 import { type TaskCalendarRules, withoutPastSkips } from '../../runs/schedules/schedule-exceptions.ts'
 import { endedRunView, openRunView, RESULT_OMITTED, taskView } from '../../runs/views.ts'
 import type { RecordKey } from '../../store/indexes/index-reader.ts'
@@ -252,7 +252,7 @@ export class Queries {
             .visible(record)
             .runs.filter(run => !isRunEnd(run.state))
             .reverse()
-    const calendars = record?.definition.policy.calendars
+    const calendars = record && calendarsOfTask(record.definition)
     const runs = open.map(run =>
       withAllowedRetryTime(this.#exceptions, calendars, this.#view(record as LiveRecord, run)),
     )
@@ -317,10 +317,16 @@ export class Queries {
     const past = withoutOverriddenEnds(all.filter(isRun))
     const last = parsedRunId === undefined ? past[0] : past.find(run => run.id === id)
     const whole = last?.resultError === RESULT_OMITTED ? await this.#history.withLargeResult(last) : last
-    if (whole !== undefined) return whole
+    if (whole !== undefined && !(await this.mayBeOutdated(id, whole))) return whole
     // A generated ID implies that the task once existed, so it gets NO_RESULT instead.
     if (last === undefined && record === undefined && hashedSuffixStart(taskId) === 0) throw notFound(id)
     throw new CarillonError('NO_RESULT', `"${id}" has finished, and its result is no longer retained.`)
+  }
+
+  /** Whether a run from a node's history may belong to an earlier task than the latest task with this ID. */
+  async mayBeOutdated(id: string, run: RunView): Promise<boolean> {
+    const life = this.#store.lastGenerationOf(id) ?? this.#store.copiedGenerations.of(id)?.life
+    return id === run.task && life === undefined && this.#history.mayBeSuperseded(run, this.#clock.now())
   }
 
   /**
@@ -390,20 +396,25 @@ export async function withNextRuns<T extends Pick<ListedTask, 'view' | 'times'>>
   if (tasks.some(({ times }) => hasCalendars(times?.definition))) await exceptions.loadCalendars()
   return tasks.map(task => {
     const { view, times } = task
+    const open = view.open.map(run => withAllowedRetryTime(exceptions, calendarsOfTask(view), run))
     if (view.policy.calendars !== undefined) {
       const at = exceptions.nextStartAt(
         view.policy.calendars,
         view.nextAt ?? Number.POSITIVE_INFINITY,
         view.open,
       )
-      const open = view.open.map(run => withAllowedRetryTime(exceptions, view.policy.calendars, run))
       return { ...task, view: { ...view, open, nextAt: Number.isFinite(at) ? at : null } }
     }
     if (times?.definition.hasExtendedSchedule !== true) return task
     const nextAt = exceptions.nextRunAt(times)
     return {
       ...task,
-      view: { ...view, schedule: withoutPastSkips(times), nextAt: Number.isFinite(nextAt) ? nextAt : null },
+      view: {
+        ...view,
+        open,
+        schedule: withoutPastSkips(times),
+        nextAt: Number.isFinite(nextAt) ? nextAt : null,
+      },
     }
   })
 }

@@ -29,6 +29,7 @@ import {
   readSortableF64,
   writeSortableF64,
 } from '../../../lib/bytes.ts'
+import { hashedSuffixStart } from '../../../lib/id-generator.ts'
 import type { RunState } from '../../../model/task/states.ts'
 import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
 import { copyRunSummary, decodeEndedRun, type EndedRun, writeEndedRun } from './ended-run.ts'
@@ -75,6 +76,11 @@ type HistoryValue = Pick<HistoryRun, 'ended' | 'start' | 'restoredInto'>
 /** Whether the state counts as a failure. Failures are retained longest. */
 export function isFailure(state: RunState): boolean {
   return state === 'failed' || state === 'unknown' || state === 'missed'
+}
+
+/** Whether several tasks can have this ID in turn. */
+export function isReusableId(id: string): boolean {
+  return hashedSuffixStart(id) === 0
 }
 
 const HOUR_MS = 3_600_000

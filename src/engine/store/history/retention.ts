@@ -3,7 +3,7 @@
  * classes for failures. If the history is too large, the oldest runs of the largest class are deleted, failures last.
  * Attempt notes count too, and are deleted first while they take more than half of the limit. Notes need their own
  * rule, because unfinished and unsampled runs have notes as well. The successes of a busy handler are sampled.
- * A run outside the sample is still retained for an hour if it has a result.
+ * A run outside the sample is still retained for an hour if it has a result, or if it may supersede one.
  */
 
 import { tryDecode } from '../../../lib/bytes.ts'
@@ -31,6 +31,7 @@ import {
   historyTaskKey,
   isFailure,
   isFailureClass,
+  isReusableId,
   LARGE_RESULT_CLASS,
   NOTES_KEYS,
   notesKey,
@@ -71,6 +72,8 @@ interface SamplingQuota {
   hourCount: number
   minute: number
   minuteCount: number
+  /** When a task with a reusable ID last returned a value. */
+  valueAt: number
 }
 
 interface RetentionParts {
@@ -111,6 +114,7 @@ export class Retention {
 
   /** Returns the retention class of a finished run, or undefined if the run is only counted. */
   classOf(
+    id: string,
     name: string,
     policy: Policy | undefined,
     run: Run,
@@ -124,19 +128,27 @@ export class Retention {
     let keepMs = keep?.ageMs ?? (failure || isManualRetry ? failedMs : othersMs)
     if (keep?.runs === 0 || keepMs === 0) return undefined
     const isSampled = !failure && !isManualRetry && keep === undefined
+    const hasValue = run.body.length > 0 && run.state === 'completed'
+    if (hasValue && isReusableId(id)) this.#quotaOf(name).valueAt = run.endedAt
     if (
       isSampled &&
       !this.#takeQuota(name, run.endedAt) &&
       !this.#takeTenantQuota(name, run.endedAt, tenant)
     ) {
       // An `hourMax` of 0 means that the user wants no successes stored.
-      if (run.body.length === 0 || run.state !== 'completed' || this.#options.hourMax === 0) return undefined
+      if (this.#options.hourMax === 0) return undefined
+      if (!hasValue && !this.maySupersedeValue(id, name, run.endedAt)) return undefined
       keepMs = Math.min(keepMs, RESULT_RETENTION_MS)
     }
     if (run.endedAt < this.#clock.now() - keepMs) return undefined
     const kind = classOf(keepMs, failure)
     if (this.classes.has(kind) || this.classes.size < RETENTION_CLASSES_MAX) return kind
     return classOf(2 ** Math.ceil(Math.log2(keepMs / HOUR_MS)) * HOUR_MS, failure)
+  }
+
+  /** True if an earlier task with this ID may have a fresh result, which `result()` must no longer return. */
+  maySupersedeValue(id: string, name: string, at: number): boolean {
+    return isReusableId(id) && at - this.#quotaOf(name).valueAt <= RESULT_RETENTION_MS
   }
 
   /** Each tenant has a quota, so that a busy tenant cannot crowd out the others. All tenants also share a total quota. */
@@ -146,15 +158,20 @@ export class Retention {
     return this.#takeQuota(key, at, TENANT_QUOTA_FRACTION) && this.#takeQuota(`${name}\0`, at)
   }
 
-  #takeQuota(name: string, at: number, share = 1): boolean {
-    const hourMax = this.#options.hourMax * share
-    const minuteMax = this.#options.minuteMax * share
+  #quotaOf(name: string): SamplingQuota {
     let quota = this.#quotas.get(name)
     if (quota === undefined) {
       if (this.#quotas.size >= SAMPLING_QUOTAS_MAX) this.#quotas.clear()
-      quota = { hour: 0, hourCount: 0, minute: 0, minuteCount: 0 }
+      quota = { hour: 0, hourCount: 0, minute: 0, minuteCount: 0, valueAt: Number.NEGATIVE_INFINITY }
       this.#quotas.set(name, quota)
     }
+    return quota
+  }
+
+  #takeQuota(name: string, at: number, share = 1): boolean {
+    const hourMax = this.#options.hourMax * share
+    const minuteMax = this.#options.minuteMax * share
+    const quota = this.#quotaOf(name)
     const minute = Math.floor(at / MINUTE_MS)
     if (minute !== quota.minute) {
       quota.minute = minute

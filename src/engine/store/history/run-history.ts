@@ -191,7 +191,7 @@ export class RunHistoryStore {
     if (isBulkHandler(name) || hasEndedBeforeMove(record, run)) return false
     if (recurring && run.state === 'completed' && !record.gone) this.successes.add(record, run)
     if (this.#isCounting && !isCopy) this.#count(record, run)
-    const kind = this.#retention.classOf(name, policy, run, definition.tenant)
+    const kind = this.#retention.classOf(record.id, name, policy, run, definition.tenant)
     if (kind === undefined) return false
     const { id, life, firstLife, fired, lastAt } = record
     const task = { definition, fired, lastAt, earlier: NO_INSTANTS }
@@ -230,10 +230,14 @@ export class RunHistoryStore {
 
   /** Adds a finished run whose task has no record. */
   addEnded(ended: EndedRun): void {
-    const { range, name, run, task } = ended
+    const { taskId, range, name, run, task } = ended
     if (this.#isCounting) this.counts.add(range, name, run.state as RunEnd, run.endedAt)
-    const kind = this.#retention.classOf(name, task?.definition.policy, run, task?.definition.tenant)
+    const kind = this.#retention.classOf(taskId, name, task?.definition.policy, run, task?.definition.tenant)
     if (kind !== undefined) this.#addEntry(kind, ended)
+  }
+
+  maySupersedeValue(id: string, name: string, at: number): boolean {
+    return this.#retention.maySupersedeValue(id, name, at)
   }
 
   /** Counts a completed run without decoding or storing it. */
