@@ -120,12 +120,12 @@ describe.each([1, 3])('%i nodes', nodes => {
       skips: [{ from: at('01-02T23:00') }, { from: at('01-05T08:00') }],
     })
     expect(await reasonsOf(mesh, '01-01T08:00')).toBe('did-not-run\nskip: it was skipped manually')
-    // After the schedule changes, a skipped day still applies, but a skipped timestamp no longer matches.
+    // After the schedule changes, a skipped day still applies, and a skipped run moves to its new time.
     await mesh.node.schedule({ ...task, cron: '0 11 * * *' })
     mesh.crash(0)
     await mesh.restart(0)
     await mesh.advance('3d')
-    expect(ran(mesh)).toBe('01-02T08:00 01-04T10:00 01-05T10:00')
+    expect(ran(mesh)).toBe('01-02T08:00 01-04T10:00')
   })
 
   test('first: now runs once at creation and not on later deploys', async () => {
