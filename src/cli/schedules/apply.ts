@@ -7,6 +7,7 @@ import { collectRejections } from '../../http/route.ts'
 import type { RejectedIds } from '../../http/schemas/shared.ts'
 import { inParallel } from '../../lib/in-parallel.ts'
 import { printable } from '../../lib/text.ts'
+import { NEVER } from '../../model/task/record.ts'
 import { indexCalendars } from '../../model/task/schedule/calendars/calendar.ts'
 import { formatExactDuration } from '../../model/task/schedule/duration.ts'
 import { dependencyIdsOf } from '../../model/task/schedule/when.ts'
@@ -43,7 +44,8 @@ interface Comparison {
 }
 
 export async function plan(context: CommandContext, [path = '-']: readonly string[]): Promise<number> {
-  const { file, tasks, doubt } = await compare(context, path)
+  const { node, file, tasks: planned, doubt } = await compare(context, path)
+  const tasks = await withFinishedTasks(node, file, planned)
   if (doubt !== undefined) context.warn(`carillon: ${doubt}. Applying this file will require --force.`)
   await report(context, file, tasks, false)
   const differs = tasks.some(({ action }) => action in SYMBOL_BY_ACTION)
@@ -92,6 +94,30 @@ async function compare(context: CommandContext, path: string): Promise<Compariso
   // Only a warning, because a program or another file may create the awaited task later.
   for (const warning of missingDependencyWarnings(file, present, tasks)) context.warn(`carillon: ${warning}`)
   return { node, file, tasks, doubt }
+}
+
+/**
+ * Marks the tasks that look new, but have reached their `max`. Only an export lists such a task. `apply` still sends
+ * it, because the node forgets a finished task that is no longer scheduled.
+ */
+async function withFinishedTasks(
+  node: RemoteNode,
+  file: SchedulesFile,
+  planned: readonly PlannedTask[],
+): Promise<readonly PlannedTask[]> {
+  const maxById = new Map(
+    planned.flatMap(({ id, action, changes }) =>
+      changes.flatMap(({ option, to }) =>
+        action === 'add' && option === 'max' ? [[id, Number(to)] as const] : [],
+      ),
+    ),
+  )
+  if (maxById.size === 0) return planned
+  const finished = new Set<string>()
+  for await (const { id, schedule, occurrences } of node.tasks({ tag: tagOf(file.name), whole: true }))
+    if (schedule.kind !== 'at' && schedule.max !== undefined && occurrences >= (maxById.get(id) ?? NEVER))
+      finished.add(id)
+  return planned.map(task => (finished.has(task.id) ? { id: task.id, action: 'over', changes: [] } : task))
 }
 
 /** The tasks that exist with these ids. Lists all tasks while that is cheaper than one request per id. */
@@ -173,15 +199,7 @@ async function report(
   for (const { id, action, changes, error } of tasks) {
     if (action === 'unchanged' || action === 'over') continue
     const [mark, style] = error === undefined ? SYMBOL_BY_ACTION[action] : (['!', 'red'] as const)
-    // A task that has used up its `max` runs looks like a new task in the plan. The node remembers that the task has
-    // finished, but reports this only when the plan is applied.
-    const mayHaveFinished = !isApplied && action === 'add' && changes.some(({ option }) => option === 'max')
-    const why =
-      error === undefined
-        ? mayHaveFinished
-          ? ', unless it has already reached its maximum number of runs'
-          : ''
-        : `: ${context.withConnectionFlags(error)}`
+    const why = error === undefined ? '' : `: ${context.withConnectionFlags(error)}`
     await context.print(context.paint(style, printable(`${mark} ${id}${why}`)))
     for (const change of changes) await context.print(`    ${changeText(change, action)}`)
   }

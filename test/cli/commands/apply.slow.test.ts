@@ -153,9 +153,16 @@ test('apply does not restart finished tasks', async () => {
   expect((await cli('apply', path)).out).toBe(
     'shop: 0 added, 0 changed, 0 ended, 0 unchanged, 2 already finished\n',
   )
-  expect((await cli('plan', path)).out).toMatch(
-    /^\+ weekly, unless it has already reached its maximum number of runs\n.* 1 already finished/s,
-  )
+  expect(await cli('plan', path, '--check')).toMatchObject({
+    code: 0,
+    out: expect.stringContaining('0 to add, 0 to change, 0 to end, 0 unchanged, 2 already finished'),
+  })
+  const raised = file('shop', { ...once, max: 2 })
+  expect(await cli('plan', raised, '--check')).toMatchObject({
+    code: 1,
+    out: expect.stringMatching(/^\+ weekly\n/),
+  })
+  expect((await cli('apply', raised)).out).toContain('1 added')
 })
 
 test.each([
