@@ -95,6 +95,11 @@ function reportInstances(prototype: { onModuleInit?(): unknown }): void {
   }
 }
 
+/** Forgets the providers of earlier applications that were never initialized, as in unit tests. */
+export function beginApplication(): void {
+  awaitedPrototypes.clear()
+}
+
 function appendMetadata(target: object, key: string, entry: unknown): void {
   const reflect: typeof Reflect & MetadataApi = Reflect
   reflect.defineMetadata?.(key, [...(reflect.getMetadata?.(key, target) ?? []), entry], target)
@@ -129,25 +134,26 @@ export class HandlerProviders {
     awaitedPrototypes.clear()
   }
 
-  /** Registers all decorated methods. Throws INVALID, and registers none, if two methods use the same name. */
-  register(node: Node, warn?: (line: string) => void): void {
+  /** Registers all decorated methods. Throws INVALID, and registers none, if a name is used twice or a provider is no singleton. */
+  register(node: Node): void {
     this.#isRegistered = true
     const awaited = [...awaitedPrototypes]
     this.endStartup()
     // Nest chooses the order of providers, but a limit must be declared before a handler refers to it.
     const methods = [...this.#uniqueMethods()].sort((a, b) => referenceShare(a) - referenceShare(b))
+    for (const prototype of awaited)
+      for (const method of methodsOf(prototype))
+        if (!methods.some(({ name }) => name === method.name))
+          throw new CarillonError(
+            'INVALID',
+            `@Handler('${method.name}') on ${labelOf({ ...method, instance: prototype })} cannot receive runs, because Nest did not create its provider at startup. The provider is transient or request-scoped, or has a request-scoped dependency. Move the method to a singleton, and get such dependencies with ModuleRef.resolve().`,
+          )
     for (const { instance, name, key, options } of methods) {
       const handler = (run: unknown): unknown => Reflect.get(instance, key).call(instance, run)
       // Workflows detect changed code by the handler's source.
       handler.toString = () => String(Reflect.get(instance, key))
       node.handle(name, handler, options)
     }
-    for (const prototype of awaited)
-      for (const method of methodsOf(prototype))
-        if (!methods.some(({ name }) => name === method.name))
-          warn?.(
-            `@Handler('${method.name}') on ${labelOf({ ...method, instance: prototype })} receives no runs, because Nest did not create its provider at startup. The provider is transient or request-scoped, or has a request-scoped dependency. Move the method to a singleton, and get such dependencies with ModuleRef.resolve().`,
-          )
   }
 
   #uniqueMethods(): Iterable<BoundMethod> {

@@ -3,12 +3,11 @@
 import '../../check-node.ts'
 import { createClient } from '../../api/create-client.ts'
 import { createNode } from '../../api/create-node.ts'
-import { createLogger } from '../../api/options/node-options.ts'
 import { type CreateNodeOptions, checkNodeShape } from '../../api/options/options.ts'
 import type { Client, Handlers, Node, NoHandlers } from '../../api/types.ts'
 import { shareIdentity } from '../../class-identity.ts'
 import { invalid } from '../../model/task/options/schema.ts'
-import { HANDLER_PROVIDERS, HandlerProviders } from './nest-handlers.ts'
+import { beginApplication, HANDLER_PROVIDERS, HandlerProviders } from './nest-handlers.ts'
 
 export { Handler } from './nest-handlers.ts'
 
@@ -99,14 +98,11 @@ export class CarillonModule {
    */
   static forRootAsync(options: CarillonModuleAsyncOptions): CarillonDynamicModule {
     const { imports = [], inject = [], useFactory } = options
-    const loggers = new WeakMap<object, ReturnType<typeof createLogger>>()
+    beginApplication()
     const start = async (...injected: unknown[]) => {
       const { scheduleOnly = false, ...nodeOptions } = (await useFactory(...injected)) ?? {}
       if (typeof scheduleOnly !== 'boolean') throw invalid('scheduleOnly', scheduleOnly, 'true or false')
-      if (scheduleOnly) return startClient(nodeOptions)
-      const node = await createNode(nodeOptions)
-      loggers.set(node, createLogger({ ...nodeOptions }))
-      return node
+      return scheduleOnly ? startClient(nodeOptions) : createNode(nodeOptions)
     }
     // Nest closes its HTTP server between these two hooks, so in-flight requests can still schedule tasks.
     const hooksOf = (node: Client & Partial<Pick<Node, 'closeDashboard'>>) => ({
@@ -117,7 +113,7 @@ export class CarillonModule {
       async onApplicationBootstrap() {
         if (clients.has(node)) return providers.endStartup()
         try {
-          providers.register(node, loggers.get(node))
+          providers.register(node)
         } catch (error) {
           await node.close({ graceMs: 0 })
           throw error

@@ -15,6 +15,12 @@ test('a decorated method may refer to a limit that a later method declares', asy
   expect((await node.status()).limits).toMatchObject([{ name: 'partner', handlers: ['owner', 'user'] }])
 })
 
+test('a provider that is created after the start is rejected', async () => {
+  const providers = new HandlerProviders()
+  providers.register((await meshOf()).node)
+  expect(() => providers.add({})).toThrow(/has a @Handler.*singleton/)
+})
+
 test('a decorated method declares a default retry and timeout', async () => {
   const mesh = await meshOf()
   const provider = { work: () => mesh.sleep('5s') }

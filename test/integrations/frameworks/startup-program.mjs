@@ -34,43 +34,47 @@ const [Plain, Factory, Value] = ['plain', 'factory', 'value'].map(name => provid
 // A provider also starts without CarillonModule, as in a unit test.
 await (await start({ providers: [Plain] })).close()
 
-const warnings = []
-const log = line => warnings.push(line)
-const Dependent = providerOf('dependent')
-Reflect.defineMetadata('design:paramtypes', ['request'], Dependent)
+// The providers of an application that was never initialized do not concern the next application.
+const failing = {
+  provide: 'failing',
+  inject: ['unused'],
+  useFactory: () => Promise.reject(new Error('failed')),
+}
+await assert.rejects(start({ providers: [{ provide: 'unused', useClass: providerOf('unused') }, failing] }))
+
 const config = { module: class Config {}, providers: [Plain], exports: [Plain] }
 const app = await start({
   imports: [
     CarillonModule.forRootAsync({
       imports: [config],
       inject: [Plain],
-      useFactory: () => ({ store: 'memory', log }),
+      useFactory: () => ({ store: 'memory' }),
     }),
   ],
   controllers: [providerOf('controller')],
   providers: [
     Plain,
-    Dependent,
     class Subclass extends providerOf('inherited') {},
     providerOf('batch', { batch: 1 }),
     { provide: 'factory', useFactory: () => new Factory() },
     { provide: 'value', useValue: new Value() },
-    { provide: 'request', useClass: providerOf('request'), scope: 2 },
   ],
 })
-assert.deepEqual(
-  warnings
-    .join()
-    .match(/(?<=@Handler\(')\w+/g)
-    .sort(),
-  ['dependent', 'request'],
-)
 const resultOf = async name => (await app.get(Carillon).schedule({ name })).result()
 for (const name of ['plain', 'controller', 'inherited', 'factory', 'value'])
   assert.equal(await resultOf(name), `sent by ${name}`)
 assert.equal(await resultOf('batch'), 'batched')
-await assert.rejects(app.resolve('request'), /Mailer has a @Handler.*singleton/)
 await app.close()
+
+const Dependent = providerOf('dependent')
+Reflect.defineMetadata('design:paramtypes', ['scoped'], Dependent)
+for (const providers of [
+  [{ provide: 'request', useClass: providerOf('request'), scope: 2 }],
+  [Dependent, { provide: 'scoped', useClass: class {}, scope: 2 }],
+]) {
+  const scoped = start({ imports: [CarillonModule.forRoot({ store: 'memory' })], providers })
+  await assert.rejects(scoped, /@Handler\('(request|dependent)'\).*cannot receive runs.*singleton/)
+}
 
 // A failed start must close the node, or this process would never exit.
 const twice = start({
