@@ -4,18 +4,20 @@
  *
  * A restore adds two rules to those of an import:
  * - Existing tasks stay unchanged, so a restore can be repeated. An import would replace them, or retry them if they
- *   are dead. Only a recurring task that was created again gets its pause back.
+ *   are dead. Only a recurring task that was created again gets its pause, its skips and its run count back.
  * - Nothing runs until all tasks are restored. Otherwise a child task could finish before its parent exists.
  */
 
 import { isCarillonError } from '../../errors.ts'
 import { IMPORT_ROLE, RESTORE_HISTORY_ROLE } from '../../http/contract.ts'
 import { printable } from '../../lib/text.ts'
+import { toExportedTask } from '../../model/task/options/export.ts'
 import type { AnyTaskOptions } from '../../model/task/options/options.ts'
 import { requiredCount } from '../../model/task/schedule/when.ts'
 import { PeriodPairing } from '../../model/task/schedule/when-periods.ts'
 import { zoneOf } from '../../model/task/schedule/zone.ts'
 import { FINAL_TASK_STATES, type TaskState } from '../../model/task/states.ts'
+import type { TaskView } from '../../model/task/views.ts'
 import type { PendingNotices } from '../../model/wire/backup.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
 import { EXIT, pluralize } from '../arguments.ts'
@@ -49,6 +51,8 @@ interface RestorePlan {
   readonly unpaused: readonly string[]
   /** The skipped recurring tasks that are paused in the backup, and that startup code has created again since. */
   readonly toPause: readonly string[]
+  /** The recurring tasks that startup code has created again, with their current options and their backed-up state. */
+  readonly toContinue: ReadonlyArray<TaskLine['task']>
   readonly controls: readonly BackupControl[]
   /** Pending messages, each with the id of its task. */
   readonly pendingNotices: ReadonlyArray<{ readonly inbox: PendingNotices; readonly of: string }>
@@ -116,7 +120,7 @@ export async function restore(context: CommandContext, [path = '']: readonly str
   await restoreControls(node, plan.controls, context.now)
   for (const id of plan.toPause) await node.pause(id)
   const refused = await restoreTasks(context, node, backup, plan)
-  const tasks = summary.tasks - known.size - new Set(refused.map(({ id }) => id)).size
+  const tasks = summary.tasks - new Set([...known, ...refused.map(({ id }) => id)]).size
   const omitted = hasHistory ? await restoreHistory(node, backup, tasks) : { runs: summary.runs }
   const restored = { tasks, runs: Math.max(0, summary.runs - omitted.runs) }
   if (context.json) await context.printJson({ ...report, restored, refused })
@@ -145,14 +149,22 @@ async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: nu
   const existing = new Map<string, TaskState>()
   const status = await node.status()
   const backedUp = isFromElsewhere(summary.controls, status) ? summary.controls : undefined
-  const recreated = new Set<string>()
-  for await (const { id, state, schedule, createdAt } of node.tasks({ whole: true })) {
+  const recreated = new Map<string, TaskView>()
+  for await (const task of node.tasks({ whole: true })) {
+    const { id, state, schedule, createdAt } = task
     existing.set(id, state)
-    if (backedUp !== undefined && schedule.kind !== 'at' && createdAt > summary.at) recreated.add(id)
+    if (
+      backedUp !== undefined &&
+      schedule.kind !== 'at' &&
+      createdAt > summary.at &&
+      !FINAL_TASK_STATES.includes(state)
+    )
+      recreated.set(id, task)
   }
   const controls = backedUp === undefined ? [] : missingControls(backedUp, status)
   const pauses = new Set(controls.filter(isPause).map(({ name, tenant = '' }) => `${name}/${tenant}`))
   const toPause: string[] = []
+  const toContinue: Array<TaskLine['task']> = []
   // Read the runs after the tasks, so that a task that finishes in between appears in at least one list.
   const ran = new Set<string>()
   const since = Math.floor(summary.began ?? summary.at)
@@ -174,6 +186,9 @@ async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: nu
     const { id, name, tenant = '' } = line.task
     if (existing.has(id) || ran.has(`${id} ${line.instant}`)) {
       known.add(id)
+      const [current, { record }] = [recreated.get(id), line.task]
+      if (current !== undefined && record !== undefined && hasSkipsOrCount(line.task))
+        toContinue.push({ ...toExportedTask(current), id, record })
       const state = existing.get(id) ?? 'paused'
       if (line.state === 'paused' && state !== 'paused' && !FINAL_TASK_STATES.includes(state))
         (recreated.has(id) ? toPause : unpaused).push(id)
@@ -201,10 +216,18 @@ async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: nu
     known,
     unpaused,
     toPause,
+    toContinue,
     controls,
     states,
     atOnce: atOnce.sort((a, b) => a.at - b.at),
   }
+}
+
+/** Only the record has the skips. Searching the record avoids loading the engine's decoder. */
+function hasSkipsOrCount({ occurrences, record = '', when }: TaskLine['task']): boolean {
+  return (
+    when === undefined && (occurrences !== undefined || Buffer.from(record, 'base64').includes('"skips"'))
+  )
 }
 
 type WaitingTask = Pick<AnyTaskOptions, 'name' | 'when' | 'tz'>
@@ -253,9 +276,9 @@ async function restoreTasks(
   context: CommandContext,
   node: RemoteNode,
   { summary, lines }: Backup,
-  { known, pendingNotices }: RestorePlan,
+  { known, pendingNotices, toContinue }: RestorePlan,
 ): Promise<ReadonlyArray<{ readonly id: string; readonly message: string }>> {
-  if (summary.tasks === known.size && pendingNotices.length === 0) return []
+  if (summary.tasks === known.size && pendingNotices.length + toContinue.length === 0) return []
   const freeze = await createRestoreFreeze(context, node)
   const bar = new ProgressBar(context, 'restoring', summary.tasks - known.size)
   const refused: Array<{ id: string; message: string }> = []
@@ -288,6 +311,7 @@ async function restoreTasks(
   const dependents: Array<TaskLine['task']> = []
   const ordered: FifoLine[] = []
   try {
+    for (const task of toContinue) await add(task.id, task)
     for await (const line of lines()) {
       if ('piece' in line && !known.has(line.of)) await add(line.of, line.piece)
       if (!('task' in line) || known.has(line.task.id)) continue

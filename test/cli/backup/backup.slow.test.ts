@@ -254,6 +254,38 @@ test('a restore lists paused tasks that already exist unpaused on the target, an
   expect(states).toEqual(['paused', 'paused', 'scheduled'])
 })
 
+test.each(['at-least-once', 'exactly-once'] as const)(
+  'a restore gives recreated %s tasks their skips and run counts, and keeps their new options',
+  async guarantee => {
+    const [here, there, file] = [await noted(), await noted(), fileOf('')]
+    const yearly = { name: 'echo', cron: '0 0 1 1 *', guarantee }
+    const tasks = [
+      { ...yearly, id: 'skipped' },
+      { ...yearly, id: 'counted', max: 3 },
+      { ...yearly, id: 'finished', max: 1 },
+    ]
+    await here.node.schedule(
+      tasks.map(task => ({ ...task, ...('max' in task && { first: 'now' as const }) })),
+    )
+    const { nextAt } = await here.node.skip('skipped')
+    await expect.poll(() => here.node.task('finished'), PATIENT).toBeNull()
+    await expect.poll(async () => (await here.node.task('counted'))?.open, PATIENT).toEqual([])
+    await here.cli('backup', file)
+    const deployed = tasks.map(task => ({ ...task, payload: 'new' }))
+    await there.node.schedule(deployed)
+    for (const _repeat of [1, 2]) {
+      expect(await there.cli('restore', file)).toMatchObject({ code: 0, err: '' })
+      expect(await Promise.all(tasks.map(({ id }) => there.node.task(id)))).toMatchObject([
+        { nextAt, payload: 'new' },
+        { occurrences: 1, payload: 'new' },
+        null,
+      ])
+      await there.node.schedule(deployed)
+    }
+    expect(there.did).toEqual([])
+  },
+)
+
 test.each(['UNREACHABLE', 'CLOSED'] as const)(
   'a backup starts over after a read fails with %s',
   async code => {

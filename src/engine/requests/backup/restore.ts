@@ -15,9 +15,12 @@ import { backfillSourceOf, sequenceKeyOf } from '../../../model/task/ids/ids.ts'
 import { isStrict } from '../../../model/task/policy/policy.ts'
 import { BEFORE_ALL_TIMES, NEVER, NO_WATERMARKS, TaskRecord } from '../../../model/task/record.ts'
 import { isHidden } from '../../../model/task/record-kind.ts'
+import type { RecurringSchedule } from '../../../model/task/schedule/schedule.ts'
+import { isDependencySchedule } from '../../../model/task/schedule/when.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
 import { workflowStepsOf } from '../../../model/task/steps/steps.ts'
 import {
+  carriedOccurrenceCount,
   deadRunOf,
   isTaskFinished,
   maxOccurrencesOf,
@@ -27,7 +30,12 @@ import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
 import type { Events } from '../../events/events.ts'
 import { type LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import type { Ownership } from '../../runs/ownership.ts'
-import { withExistingJitter, withSkipsOf } from '../../runs/schedules/replace-definition.ts'
+import {
+  replaceTask,
+  withExistingJitter,
+  withExistingTiming,
+  withSkipsOf,
+} from '../../runs/schedules/replace-definition.ts'
 import { skipPausedOccurrences } from '../../runs/schedules/skips.ts'
 import { decodeExport } from '../../store/record-codec.ts'
 import type { CommandParts } from '../actions/command-parts.ts'
@@ -59,6 +67,8 @@ export function restore(
     // commit differently. Leave the task unchanged.
     if (parts.ownership.isShared && isStrict(existing.definition.policy) !== isStrict(given.policy))
       return { answer: { id, status: 'known' }, record: undefined }
+    if (continueRecreated(parts, request, existing, given))
+      return { answer: { id, status: 'known' }, record: existing }
     const failed = failedRun(existing)
     if (
       isTaskFinished(existing) &&
@@ -77,6 +87,32 @@ export function restore(
     create(parts, request, given, existing),
   )
   return { answer: { id, status: 'created' }, record }
+}
+
+/**
+ * Gives a recurring task that startup code has created again the skips and the occurrence count of its export. Returns
+ * false if there is nothing to add.
+ */
+function continueRecreated(
+  parts: RestoreParts,
+  request: RestoreRequest,
+  record: LiveRecord,
+  given: Definition,
+): boolean {
+  const { definition } = record
+  if (!definition.recurring || isDependencySchedule(definition.schedule) || isTaskFinished(record))
+    return false
+  const before = decodeRecord(request, record.range)
+  if (before?.id !== record.id || before.life >= record.life) return false
+  const wanted = withExistingTiming(record, given)
+  if (!isSameTask(definition, wanted)) return false
+  const hasSkips = (definition.schedule as RecurringSchedule).skips !== undefined
+  const withSkips = hasSkips ? wanted : withSkipsOf(parts.lifecycle, before, wanted)
+  const fired = carriedOccurrenceCount(before, definition)
+  if (withSkips === wanted && fired <= record.fired) return false
+  record.fired = Math.max(record.fired, fired)
+  replaceTask(parts, record, withSkips)
+  return true
 }
 
 /** Returns the dead child task that the request would run again. The task's parent must allow that. Throws INVALID. */
