@@ -51,12 +51,12 @@ test('the most attempts win, until that handler is replaced', async () => {
   }
 })
 
-test('a workflow times out in its sleep, and is compensated after the last attempt', async () => {
+test('a workflow times out in a step, and is compensated after the last attempt', async () => {
   const mesh = await meshOf()
   let undone = 0
   const work = async (run: Run) => {
     await run.step('book', () => 1, { undo: () => void undone++ })
-    await run.sleep('1h')
+    await run.step('hang', ({ signal }) => mesh.sleep('1h', { signal }))
   }
   mesh.node.handle('work', work, { retry: 2, timeout: '1m' })
   const { id } = await mesh.node.schedule({ name: 'work' })
@@ -66,7 +66,7 @@ test('a workflow times out in its sleep, and is compensated after the last attem
   expect([undone, (await mesh.node.task(id))?.state]).toEqual([1, 'dead'])
 })
 
-test('a workflow that passed its default timeout during downtime fails at startup', async () => {
+test('downtime during a sleep does not count towards the default timeout', async () => {
   const work = defineHandler({ retry: false, timeout: '1m' }, (run: Run) => run.sleep('30s'))
   const mesh = await meshOf({ handlers: { work } })
   const { id } = await mesh.node.schedule({ name: 'work' })
@@ -75,7 +75,7 @@ test('a workflow that passed its default timeout during downtime fails at startu
   await mesh.advance('2m')
   await mesh.restart(0)
   await mesh.advance('1s')
-  expect((await mesh.node.task(id))?.state).toBe('dead')
+  expect(await mesh.node.runs(id)).toMatchObject([{ state: 'completed' }])
 })
 
 test('a default retry raises the limit for lost attempts at startup', async () => {

@@ -46,7 +46,8 @@ export interface HandlerOptions {
    */
   readonly retry?: RetryOptions | number | boolean | undefined
   /**
-   * The time limit for each attempt of a task without a `timeout` option, from 1 ms to 24 days.
+   * The time limit for each attempt of a task without a `timeout` option, from 1 ms to 24 days. The limit
+   * starts again when a workflow resumes after a sleep or wait.
    * @default No timeout.
    */
   readonly timeout?: Duration | undefined

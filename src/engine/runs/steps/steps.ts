@@ -319,7 +319,7 @@ export class StepRecorder {
   suspendRun(run: LiveRun): void {
     run.steps ??= new Steps()
     const now = this.#parts.now()
-    const { timeoutMs } = this.#lifecycle.dispatcher.defaults.policyOf(run.record.definition)
+    const { timeoutMs } = run.record.definition.policy
     const hold = noteOf<ReplayMismatch>(run.steps, NOTE.hold)
     const endsAt = timeoutMs > 0 && hold === undefined ? run.startedAt + timeoutMs : NEVER
     const wakeAt = Math.min(run.steps.wakeAt(now), endsAt)
@@ -346,9 +346,12 @@ export class StepRecorder {
     if (note !== undefined) steps.add(note)
   }
 
-  /** Resumes a suspended run within the same attempt. Returns false if the attempt has timed out. */
+  /**
+   * Resumes a suspended run within the same attempt. Returns false if the attempt has used up its task's timeout. A
+   * handler's default timeout instead starts again, because it guards against code that hangs.
+   */
   wake(run: LiveRun, now: number): boolean {
-    const { timeoutMs } = this.#lifecycle.dispatcher.defaults.policyOf(run.record.definition)
+    const { timeoutMs } = run.record.definition.policy
     const { steps } = run
     // Time spent blocked by a replay mismatch does not count toward the timeout.
     const startedAt = timeoutMs > 0 && replayMismatchOf(run) !== undefined ? now : run.startedAt
