@@ -9,7 +9,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { attachHandlerOptions, getHandlerMetadata } from '../src/api/handlers/define-handler.ts'
 import type { Middleware } from '../src/api/handlers/handler-types.ts'
-import type { HandlerRun, Run } from '../src/api/handlers/run.ts'
+import { type HandlerRun, markHandled, type Run } from '../src/api/handlers/run.ts'
 import type { Handler } from '../src/api/types.ts'
 import { RETRY_PERMIT } from '../src/lib/retry-permit.ts'
 import type { RunFilter, TestRun } from './types.ts'
@@ -265,6 +265,7 @@ export class RunLog {
    */
   #watchSteps(run: HandlerRun, invocation: Invocation): void {
     const { step, sleep, sleepUntil, waitFor, all } = run
+    const awaitCall = <T>(call: Promise<T>): Promise<T> => markHandled(this.awaitMesh(call))
     const works = new Set<Invocation>()
     const watched =
       <Args extends unknown[], Result>(fn: (...args: Args) => Result | PromiseLike<Result>) =>
@@ -282,7 +283,7 @@ export class RunLog {
     run.step = (name, fn, options) => {
       this.#workflowInvocations.add(invocation)
       const undo = typeof options?.undo === 'function' ? { ...options, undo: watched(options.undo) } : options
-      return this.awaitMesh(
+      return awaitCall(
         step.call(run, name, typeof fn === 'function' ? watched(fn) : fn, undo as never),
       ) as never
     }
@@ -294,10 +295,10 @@ export class RunLog {
       items.next = () => this.awaitMesh(next())
       return items
     }
-    run.sleep = (duration, options) => this.awaitMesh(sleep.call(run, duration, options))
-    run.sleepUntil = (time, options) => this.awaitMesh(sleepUntil.call(run, time, options))
-    run.waitFor = (name, options) => this.awaitMesh(waitFor.call(run, name, options))
-    run.all = ((tasks: never, options: never) => this.awaitMesh(all.call(run, tasks, options))) as never
+    run.sleep = (duration, options) => awaitCall(sleep.call(run, duration, options))
+    run.sleepUntil = (time, options) => awaitCall(sleepUntil.call(run, time, options))
+    run.waitFor = (name, options) => awaitCall(waitFor.call(run, name, options))
+    run.all = ((tasks: never, options: never) => awaitCall(all.call(run, tasks, options))) as never
     const retryPermit = run[RETRY_PERMIT]
     run[RETRY_PERMIT] = signal => this.awaitMesh(Promise.resolve(retryPermit.call(run, signal)))
     const { onEnd } = run

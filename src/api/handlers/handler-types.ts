@@ -94,8 +94,8 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
   readonly backfilled: boolean
   /**
    * A key that is the same for every attempt of this run. Pass the key to external services, such as a payment
-   * API, so that a retry does not repeat a side effect. The key equals `id`, unless the task is a dead letter that
-   * got a new id when another task took its deduplication key.
+   * API, so that a retry does not repeat a side effect. Each `restart()` gives the run a new key. Until then, the key
+   * equals `id`, unless the task is a dead letter that got a new id when another task took its deduplication key.
    */
   readonly idempotencyKey: string
   /**

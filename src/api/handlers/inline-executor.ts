@@ -111,7 +111,7 @@ function completeWorkflow(run: HandlerRun, host: ExecutorHost, result: unknown):
     const names = forgotten.map(entry => `"${stepDisplayName(entry)}"`).join(', ')
     const why = `The handler returned without calling ${names}, which this run completed earlier. Restore the missing steps and retry the run, or retry with ignoreStepChanges.`
     const error = new CarillonError('STEPS_CHANGED', why)
-    steps.fail(error)
+    steps.fail(error, true)
     host.ended(run, 'failed', errorText(serializeThrown(error)), true)
   })
 }
@@ -136,8 +136,8 @@ export function decideRetry(run: HandlerRun, error: unknown): RetryHint | false 
     run.failure = { error, retry }
     return retry
   }
-  // A retry would repeat the step. The handler may have replaced the step's non-retryable error with its own.
-  if (run.hasSteps && run.steps.hasUnstorableResult) return decide(false)
+  // The handler may have replaced a call's non-retryable error with its own.
+  if (run.hasSteps && run.steps.wouldRepeatFinalCall(error)) return decide(false)
   const pauseMs = run.pauseMsAfter(error)
   if (pauseMs !== undefined) return decide({ pauseMs })
   const { backoff } = run.handler
@@ -168,7 +168,7 @@ function endFailedAttempt(
     const { steps } = run
     return steps.whenFailed(() => {
       if (steps.hasEnded || startsCompensation(run, error)) return
-      steps.fail(error)
+      steps.fail(error, retry === false || run.isLastAttempt)
       endFailedAttempt(run, host, error, isAsync, retry)
     })
   }

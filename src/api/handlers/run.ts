@@ -238,7 +238,7 @@ export class HandlerRun implements Run {
   }
 
   step<T>(name: string, fn: (context: StepContext) => T | Promise<T>, options?: StepOptions<T>): Promise<T> {
-    return this.#ended ? NEVER_SETTLED : this.steps.step(name, fn, options)
+    return this.#ended ? NEVER_SETTLED : markHandled(this.steps.step(name, fn, options))
   }
 
   each<Item, Cursor>(
@@ -251,19 +251,19 @@ export class HandlerRun implements Run {
   }
 
   sleep(duration: Duration, options?: SleepOptions): Promise<void> {
-    return this.#ended ? NEVER_SETTLED : this.steps.sleep(duration, options)
+    return this.#ended ? NEVER_SETTLED : markHandled(this.steps.sleep(duration, options))
   }
 
   sleepUntil(time: Instant, options?: SleepOptions): Promise<void> {
-    return this.#ended ? NEVER_SETTLED : this.steps.sleepUntil(time, options)
+    return this.#ended ? NEVER_SETTLED : markHandled(this.steps.sleepUntil(time, options))
   }
 
   waitFor(name: string, options?: WaitOptions): Promise<never> {
-    return this.#ended ? NEVER_SETTLED : this.steps.waitFor<never>(name, options)
+    return this.#ended ? NEVER_SETTLED : markHandled(this.steps.waitFor<never>(name, options))
   }
 
   all(tasks: readonly TaskOptions[], options?: ChildrenOptions): Promise<never> {
-    return this.#ended ? NEVER_SETTLED : (this.steps.all(tasks, options) as Promise<never>)
+    return this.#ended ? NEVER_SETTLED : markHandled(this.steps.all(tasks, options) as Promise<never>)
   }
 
   restart(payload: unknown): Promise<never> {
@@ -292,7 +292,8 @@ export class HandlerRun implements Run {
   }
 
   get idempotencyKey(): string {
-    return idempotencyKeyOf(this.id)
+    const restarts = this.hasSteps ? this.steps.restarts : 0
+    return restarts === 0 ? idempotencyKeyOf(this.id) : `${idempotencyKeyOf(this.id)}:${restarts}`
   }
 
   get fence(): string | undefined {
@@ -465,6 +466,12 @@ function cancelControllerOf(run: HandlerRun): AbortController {
 }
 
 /** Adapts a run and its worker to the interface that the workflow code needs. */
+/** A handler may await a call later, or never if another call throws first. Node.js would end the process meanwhile. */
+export function markHandled<T>(call: Promise<T>): Promise<T> {
+  call.catch(() => undefined)
+  return call
+}
+
 class RunStepsHost implements StepsHost {
   readonly #run: HandlerRun
   readonly #host: RunHost

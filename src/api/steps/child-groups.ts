@@ -293,7 +293,7 @@ export class ChildGroups {
       return ends.map(end =>
         end?.state === 'done'
           ? setChildResult({ status: 'fulfilled' }, 'value', end.body)
-          : { status: 'rejected', reason: decodeStepError(end?.body ?? NO_BODY) },
+          : { status: 'rejected', reason: permanent(decodeStepError(end?.body ?? NO_BODY)) },
       )
     }
     const failed = ends.filter(end => end?.state === 'failed')
@@ -301,7 +301,7 @@ export class ChildGroups {
       return ends.reduce<unknown[]>((all, end, i) => setChildResult(all, i, end?.body ?? NO_BODY), [])
     const cause = decodeStepError(failed[0].body)
     const text = `${failed.length} of ${children.length} child tasks failed. First error: ${cause.message}`
-    throw new CarillonError('RUN_FAILED', text, { cause })
+    throw permanent(new CarillonError('RUN_FAILED', text, { cause }))
   }
 
   #openGroupEntries(groups: readonly string[]): StepEntry[] {
@@ -436,6 +436,11 @@ function withWakeCount(entry: StepEntry, count: number, mode: AwaitedChildren['m
   if (wanted.count === count && wanted.mode === mode) return entry
   const body = jsonBody({ ...wanted, count, mode, size: totalChildCount(wanted) } satisfies AwaitedChildren)
   return { ...entry, tries: entry.tries + 1, body }
+}
+
+/** A child has had the attempts that its own options allow, so an automatic retry of the parent must not start it again. */
+function permanent(error: Error): Error {
+  return Object.assign(error, { retryable: false })
 }
 
 const isNotAbandoned = (entry: StepEntry): boolean => !isAbandonedEntry(entry)

@@ -155,6 +155,11 @@ export class RunSteps {
     return this.#log.steps.payload
   }
 
+  /** How often the run has called `restart()`. */
+  get restarts(): number {
+    return this.#log.restarts
+  }
+
   /** True while the handler is re-executing code that an earlier invocation already ran. */
   get isReplaying(): boolean {
     return this.#history.isReplaying
@@ -403,13 +408,8 @@ export class RunSteps {
       // The wait continues under a new key. Close the old entry, so that no later wait inherits its deadline.
       if (known !== undefined && known.key !== key) this.#log.settle(known, 'failed')
       if (known === undefined) this.#log.beginWait({ kind: 'wait', key })
-      return this.#waits.forMessage<T>(names, {
-        ...STEP_ENTRY_DEFAULTS,
-        kind: 'wait',
-        key,
-        state: 'open',
-        at,
-      })
+      const entry: StepEntry = { ...STEP_ENTRY_DEFAULTS, kind: 'wait', key, state: 'open', at }
+      return this.#waits.forMessage<T>(names, entry, this.#callOrder.resultCount)
     })
   }
 
@@ -560,8 +560,9 @@ export class RunSteps {
     return this.#attempt.isAborted || this.#log.steps.isCompensating
   }
 
-  get hasUnstorableResult(): boolean {
-    return this.#log.hasUnstorableResult
+  /** Returns true if a retry after this error would repeat a call that has failed permanently. */
+  wouldRepeatFinalCall(error: unknown): boolean {
+    return this.#log.wouldRepeatFinalCall(error)
   }
 
   restart(payload: unknown): Promise<never> {
@@ -727,9 +728,9 @@ export class RunSteps {
     void done.then(() => this.#attempt.endWork())
   }
 
-  /** Records the handler's failure, after its steps have settled. */
-  fail(error: unknown): void {
-    this.#log.recordHandlerFailure(error)
+  /** Records the handler's failure, after its steps have settled. `isLast` means that only a manual retry can follow. */
+  fail(error: unknown, isLast: boolean): void {
+    this.#log.recordHandlerFailure(error, isLast)
     this.end()
   }
 

@@ -203,7 +203,7 @@ export class StepCalls {
   async #executeWithRetries<T>(
     key: string,
     fn: StepFunction<T>,
-    { retry, timeoutMs, undo, limit }: StepPlan,
+    { retry, hasOwnRetry, timeoutMs, undo, limit }: StepPlan,
     before: StepEntry | undefined,
     latest = before,
   ): Promise<T> {
@@ -258,7 +258,9 @@ export class StepCalls {
         if (turn !== undefined) await turn
         if (attempt.hasEnded) return NEVER_SETTLES
         const entry = createStepEntry(key, attemptNumber, 0, false)
-        if (isLast) throw log.fail(entry, stepError(error))
+        // The run's attempts must not multiply the step's own. An abort is not the step's failure.
+        const isFinal = hasOwnRetry === true && !host.signal.aborted
+        if (isLast) throw log.fail(entry, { ...stepError(error), ...(isFinal && { retryable: false }) })
         const at = host.now() + retryDelayMs(retry, attemptNumber - 1, () => host.random())
         const failed = { ...entry, at, body: encodeStepError(serializeThrown(error)) }
         log.reportFailedTries(failed)

@@ -17,12 +17,19 @@ import {
   type StepEntry,
   type StepKind,
 } from '../../model/task/steps/entries.ts'
-import { droppedStepNoteKey, noteEntry, noteOf, waitStartNoteKey } from '../../model/task/steps/notes.ts'
+import {
+  droppedStepNoteKey,
+  NOTE,
+  noteEntry,
+  noteOf,
+  waitStartNoteKey,
+} from '../../model/task/steps/notes.ts'
 import type { Steps } from '../../model/task/steps/steps.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { encodeSteps } from '../../model/wire/steps.ts'
+import { isRetryable } from '../handlers/run-errors.ts'
 import type { StepsHost } from './step-options.ts'
-import { decodeStepError, encodeStepError, isUnstorableResultError } from './step-values.ts'
+import { decodeStepError, encodeStepError } from './step-values.ts'
 
 const NEVER = Number.POSITIVE_INFINITY
 const RESOLVED_PROMISE = Promise.resolve()
@@ -49,6 +56,8 @@ export class StepLog {
    * which the calls after that error begin.
    */
   #errorSources: Map<object, readonly [StepEntry, number]> | undefined
+  /** The entries whose errors are not retryable. */
+  #finalFailures: Set<StepEntry> | undefined
   /** The calls that the handler has made since it received its first error. */
   #callsAfterError: Array<Pick<StepEntry, 'kind' | 'key'>> | undefined
   /** When each pending wait began, by the key of its note. A start is stored only once another call overlaps the wait. */
@@ -186,14 +195,23 @@ export class StepLog {
 
   /** Remembers which entry produced an error that is delivered to the handler. */
   trackError<E extends object>(entry: StepEntry, error: E): E {
+    if (!isRetryable(error)) {
+      this.#finalFailures ??= new Set()
+      this.#finalFailures.add(entry)
+    }
     this.#errorSources ??= new Map()
     this.#errorSources.set(error, [entry, this.#callsAfterError?.length ?? 0])
     return error
   }
 
-  /** True if a step of this invocation has failed because its result cannot be stored. */
-  get hasUnstorableResult(): boolean {
-    return [...(this.#errorSources?.keys() ?? [])].some(isUnstorableResultError)
+  wouldRepeatFinalCall(by: unknown): boolean {
+    if (this.#finalFailures === undefined) return false
+    const uncaught = [...(this.#uncaughtFailures?.keys() ?? [])].filter(({ state }) => state === 'failed')
+    return [...this.#sourcesOf(by), ...uncaught].some(entry => this.#finalFailures?.has(entry))
+  }
+
+  #sourcesOf(error: unknown): StepEntry[] {
+    return [...collectErrors(error)].flatMap(each => this.#errorSources?.get(each)?.[0] ?? [])
   }
 
   /** Records a call that follows an error, because the call may be inside a `catch` block. */
@@ -274,14 +292,13 @@ export class StepLog {
 
   /**
    * Records the handler's failure. The next attempt repeats the steps that caused the error, and any step whose error
-   * was not caught.
+   * was not caught. Only a manual retry repeats a call that has failed permanently.
    */
-  recordHandlerFailure(by: unknown): void {
-    const toRepeat = new Set<StepEntry>()
-    for (const error of collectErrors(by)) {
-      const [entry] = this.#errorSources?.get(error) ?? []
-      if (entry !== undefined) toRepeat.add(entry)
-    }
+  recordHandlerFailure(by: unknown, isLast: boolean): void {
+    const toRepeat = new Set(this.#sourcesOf(by))
+    // Such a call failed in a parallel branch, after the handler had thrown.
+    for (const entry of isLast ? [] : (this.#finalFailures ?? []))
+      if (this.#uncaughtFailures?.delete(entry) === true) this.#unsent.push(entry)
     const errors = [...(this.#uncaughtFailures ?? [])]
     this.#uncaughtFailures = undefined
     const failedEntries = errors.flatMap(([entry]) => (entry.state === 'failed' ? [entry] : []))
@@ -289,15 +306,14 @@ export class StepLog {
     this.#markCatchCallsOptional(new Set([...toRepeat, ...failedEntries]))
     for (const [entry, known] of errors) {
       if (entry.state === 'done' && !toRepeat.has(entry)) this.#unsent.push(entry)
-      else if (entry.kind === 'all') toRepeat.add(entry)
+      else if (entry.kind !== 'step') toRepeat.add(entry)
       else {
         toRepeat.delete(entry)
         // The failure is not stored, so the next attempt repeats the call. A step gets its retry count reset for that.
-        // A wait needs no update, because its stored entry is still open with the original deadline.
-        if (entry.kind === 'step' && known !== undefined) this.#unsent.push(withFreshRetries(known))
+        if (known !== undefined) this.#unsent.push(withFreshRetries(known))
       }
     }
-    for (const entry of toRepeat) this.#markForReexecution(entry)
+    for (const entry of toRepeat) this.#markForReexecution(entry, isLast)
     this.flushIfNeeded()
   }
 
@@ -313,12 +329,14 @@ export class StepLog {
       if (noteOf(this.steps, note) !== handler) this.append(noteEntry(this.steps, note, handler))
   }
 
-  /**
-   * Marks an entry to be executed again. A wait keeps its deadline, and can still receive a message that arrived late.
-   */
-  #markForReexecution(entry: StepEntry): void {
-    const order = entry.kind === 'wait' ? 0 : ++this.#lastSettledOrder
+  /** Marks an entry to be executed again. A wait keeps its deadline, except for a manual retry. */
+  #markForReexecution(entry: StepEntry, isLast: boolean): void {
+    const order = entry.kind === 'wait' && !isLast ? 0 : ++this.#lastSettledOrder
     this.append({ ...entry, state: 'failed', order, tries: entry.tries + 1, body: NO_BODY })
+  }
+
+  get restarts(): number {
+    return noteOf<number>(this.steps, NOTE.restarts) ?? 0
   }
 
   /** Restarts the run with this payload and no recorded steps. */
@@ -331,7 +349,7 @@ export class StepLog {
         now: this.#host.now(),
         number: 0,
         generation,
-        entries: [begin],
+        entries: [begin, noteEntry(this.steps, NOTE.restarts, this.restarts + 1)],
         children: [],
         tried: [],
       }),

@@ -121,8 +121,8 @@ export interface DeployOptions {
 /** Options for `run.step()`. */
 export interface StepOptions<T> extends DeployOptions {
   /**
-   * The step's retry policy, in the same format as a task's `retry` option. Retries of a step do not count as
-   * attempts of the run.
+   * The step's retry policy, in the same format as a task's `retry` option. It replaces the run's policy, so an
+   * uncaught failure of the last try fails the run permanently.
    * @default false
    */
   readonly retry?: TaskOptions['retry']
@@ -207,6 +207,7 @@ export interface StepPlan extends DeployHints {
   readonly always: boolean
   readonly limit?: CallLimit | undefined
   readonly retry: RetryPolicy
+  readonly hasOwnRetry?: boolean
   /** 0 means no timeout. */
   readonly timeoutMs: number
   readonly undo: ((result: never, context: StepContext) => unknown) | undefined
@@ -263,7 +264,8 @@ export function withRetryAndTimeout<T>(plan: StepPlan, options: StepOptions<T> |
   const timeoutMs = timeout === undefined ? 0 : parseDuration(timeout, 'timeout')
   if (timeout !== undefined && (timeoutMs < 1 || timeoutMs > TIMEOUT_MS_MAX))
     throw invalid('timeout', timeout, 'a duration from 1 ms to 24 days')
-  return { ...plan, retry: retry === undefined ? NO_RETRY : parseRetry(retry, 'retry'), timeoutMs }
+  if (retry === undefined) return { ...plan, timeoutMs }
+  return { ...plan, retry: parseRetry(retry, 'retry'), hasOwnRetry: true, timeoutMs }
 }
 
 export function parseDeployHints({ was = [], added }: DeployOptions): DeployHints {

@@ -1,6 +1,6 @@
 /** Serializes and deserializes the results and errors of workflow steps. */
 
-import { CarillonError, type ErrorCode, isCarillonError } from '../../errors.ts'
+import { CarillonError, type ErrorCode } from '../../errors.ts'
 import { isObject } from '../../lib/json.ts'
 import { serializeReturned } from '../../model/task/json-value.ts'
 import { resultErrorOf } from '../../model/task/run-result.ts'
@@ -16,8 +16,6 @@ import {
   serializeThrown,
 } from '../handlers/run-errors.ts'
 
-const UNSTORABLE_RESULT = 'The step completed, but its'
-
 /** Throws a non-retryable INVALID error if the result cannot be stored, because repeating the step would not help. */
 export function encodeStepResult(value: unknown): Uint8Array {
   if (value === undefined) return NO_BODY
@@ -25,14 +23,9 @@ export function encodeStepResult(value: unknown): Uint8Array {
     return Buffer.from(serializeReturned(value, STEP_BYTES_MAX))
   } catch (cause) {
     const { message, field } = cause as CarillonError
-    const error = new CarillonError('INVALID', `${UNSTORABLE_RESULT} ${message}`, { field })
+    const error = new CarillonError('INVALID', `The step completed, but its ${message}`, { field })
     throw Object.assign(error, { retryable: false })
   }
-}
-
-/** Recognizes the error of `encodeStepResult`, also after a replay has rebuilt it. */
-export function isUnstorableResultError(error: unknown): boolean {
-  return isCarillonError(error, 'INVALID') && error.message.startsWith(UNSTORABLE_RESULT)
 }
 
 /**

@@ -63,6 +63,8 @@ interface WaitsParts {
 export class Waits {
   readonly #parts: WaitsParts
   readonly #waits = new Set<Wait>()
+  /** For each message name, the `madeAfter` of its pending waits in ascending order. */
+  readonly #receiversByName = new Map<string, number[]>()
   #timer: Timer | undefined
   #isSuspendScheduled = false
   #isPollScheduled = false
@@ -152,19 +154,29 @@ export class Waits {
 
   /**
    * Resolves with the oldest message that has one of these names. The last name is the current one, and the others are
-   * previous names from the `was` option.
+   * previous names from the `was` option. `madeAfter` counts the results that the handler had received before the call.
    */
-  forMessage<T>(names: readonly string[], entry: StepEntry): Promise<T> {
+  forMessage<T>(names: readonly string[], entry: StepEntry, madeAfter: number): Promise<T> {
     const { host, log } = this.#parts
+    const name = names.at(-1) as string
+    const receivers = this.#receiversByName.get(name) ?? []
+    this.#receiversByName.set(name, receivers)
+    receivers.push(madeAfter)
     return new Promise((resolve, reject) => {
       this.add(entry, () => {
-        const message = log.firstMessage(names)
-        if (message !== undefined) {
+        // An earlier wait may have lost a race, so that nobody awaits it. Waits that began together keep their order.
+        const message = receivers.at(-1) === madeAfter ? log.firstMessage(names) : undefined
+        // The message's time comes from another clock, so it counts only once this clock has reached the deadline too.
+        const hasExpired = host.now() >= entry.at
+        if (message !== undefined && !(hasExpired && message.at > entry.at)) {
           log.receive(entry, message)
           resolve(parseEntryBody(message.body) as T)
-        } else if (host.now() >= entry.at)
-          reject(log.fail(entry, timeoutError(`Timed out waiting for message "${names.at(-1)}".`)))
-        else return false
+        } else if (hasExpired) {
+          const error = timeoutError(`Timed out waiting for message "${name}".`)
+          reject(log.fail(entry, { ...error, retryable: false }))
+        } else return false
+        receivers.splice(receivers.lastIndexOf(madeAfter), 1)
+        if (receivers.length === 0) this.#receiversByName.delete(name)
         return true
       })
     })

@@ -126,7 +126,7 @@ test('restart() does not consume a message that is queued for delivery', async (
   send('x')
   await settle()
   await commit()
-  expect(withoutStartNotes(said).map(({ kind }) => kind)).toEqual(['begin', 'step', 'begin'])
+  expect(withoutStartNotes(said).map(({ key }) => key)).toEqual(['', 'first', '', '/restarts'])
 })
 
 test('a step that finishes while a sleep result is queued is recorded after the sleep', async () => {

@@ -156,12 +156,12 @@ describe('a dead child', () => {
       // The rollback finds no undo function while the handler fails before its first step.
       if (isBroken) throw new Error('The deploy is broken')
       await run.step('hold', () => true, { undo: () => undefined })
-      await run.all([child])
+      await run.all([{ ...child, after: '40s' }])
     }
     const { mesh, state, children } = await family(parent, { retry: { kind: 'fixed', base: '20s', max: 3 } })
     await mesh.advance('30s')
     isBroken = true
-    await mesh.advance('1m')
+    await mesh.advance('90s')
     ;[isBroken, state.isDown] = [false, false]
     expect(await mesh.node.retry('parent', { dryRun: true })).toMatchObject({ kept: ['hold'] })
     await mesh.node.retry('parent')

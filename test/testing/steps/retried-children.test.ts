@@ -8,7 +8,7 @@ import { meshOf } from '../meshes.ts'
 
 vi.setConfig({ restoreMocks: true })
 
-/** The child fails in both attempts of its parent. */
+/** The child fails, and fails again after a manual retry of its parent. */
 async function failedTwice(work: (run: Run) => unknown = () => undefined) {
   const mesh = await meshOf({ nodes: 1 })
   let child = ''
@@ -18,7 +18,9 @@ async function failedTwice(work: (run: Run) => unknown = () => undefined) {
     await work(run)
     if (run.attempt <= 2) throw new Error('broken')
   })
-  await mesh.node.schedule({ id: 't', name: 'parent', retry: { max: 2, kind: 'fixed', base: 1 } })
+  await mesh.node.schedule({ id: 't', name: 'parent' })
+  await mesh.advance('10s')
+  await mesh.node.retry('t')
   await mesh.advance('10s')
   return { mesh, child }
 }
@@ -72,10 +74,13 @@ test('a child that replaces a cancelled one keeps its steps when it is retried',
       },
     },
   })
-  await mesh.node.schedule({ id: 'a', name: 'parent', retry: { kind: 'fixed', base: '1m', max: 6 } })
+  await mesh.node.schedule({ id: 'a', name: 'parent' })
   await mesh.advance('10s')
   await mesh.node.cancel(charged[0] as string)
-  await mesh.advance('10m')
+  for (let i = 0; i < 3; i++) {
+    await mesh.node.retry('a')
+    await mesh.advance('1m')
+  }
   expect(await mesh.node.runs('a')).toMatchObject([{ state: 'completed', attempt: 4 }])
   expect(charged).toHaveLength(2)
 })

@@ -29,8 +29,6 @@ describe('the next attempt retries', () => {
       await run.sleep('1m')
       if (error !== undefined) throw new Error('it failed', { cause: error })
     },
-    'that has used up its own tries': (run, fails) =>
-      run.step('one', fails, { retry: { kind: 'fixed', base: '1m', max: 2 } }),
   }
   test.each(Object.entries(ways))('a step %s', async (_, way) => {
     let tries = 0
@@ -80,7 +78,7 @@ describe('after a failing child task is fixed', () => {
     },
   }
   describe.each(Object.entries(ways))('with `%s`', (_, way) => {
-    test.each(['an attempt', 'a retry of the parent', 'a retry of the child'])(
+    test.each(['a retry of the parent', 'a retry of the child'])(
       'the parent completes through %s',
       async by => {
         let isBroken = true
@@ -91,8 +89,7 @@ describe('after a failing child task is fixed', () => {
           return run.payload
         }
         const mesh = await meshOf({ handlers: { part, bike: way } })
-        const max = by === 'an attempt' ? 2 : 1
-        await mesh.node.schedule({ id: 'a', name: 'bike', retry: { kind: 'fixed', base: '1h', max } })
+        await mesh.node.schedule({ id: 'a', name: 'bike' })
         await mesh.advance('10m')
         isBroken = false
         if (by === 'a retry of the child') {

@@ -57,6 +57,7 @@ test('events report step retries, failures and compensations', async () => {
   const tries: number[] = []
   const order = async (run: Run) => {
     await run.step('car', () => 'booked', { undo: () => undefined })
+    await run.step('check', () => (run.attempt === 1 ? Promise.reject(new Error('busy')) : undefined))
     await run.step(
       'pay',
       ({ attempt }) => {
@@ -71,10 +72,10 @@ test('events report step retries, failures and compensations', async () => {
   await mesh.node.schedule({ id: 'a', name: 'order', retry: { kind: 'fixed', base: '1m', max: 2 } })
   await mesh.advance('10m')
   expect(events.map(textOf)).toEqual([
-    ...['start', 'step car completed', 'step pay retrying', 'step pay failed', 'retry'],
-    ...['start', 'step pay retrying', 'step pay failed', 'undo car completed', 'run'],
+    ...['start', 'step car completed', 'step check failed', 'retry'],
+    ...['start', 'step check completed', 'step pay retrying', 'step pay failed', 'undo car completed', 'run'],
   ])
-  expect(tries).toEqual([1, 2, 1, 2])
+  expect(tries).toEqual([1, 2])
   const failed = events.filter(event => event.type === 'step' && event.step === 'pay')
   for (const event of failed) expect(event).toMatchObject({ error: { name: 'Error', message: 'no money' } })
 })

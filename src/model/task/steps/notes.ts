@@ -66,6 +66,8 @@ export const NOTE = {
    * retry round that must end with the parent, or 0.
    */
   retriedAs: '/retried-as',
+  /** How often the run has called `run.restart()`. Unlike the generation, the count stays the same in a manual retry. */
+  restarts: '/restarts',
   /** In a retried child task, the parent's new task ID if the parent is a moved dead letter (moved-dead-letters.ts). */
   movedParent: '/moved-parent',
   /** The number of the latest attempt in which a `run.each()` loop advanced. That attempt renews the run's retries. */

@@ -399,12 +399,10 @@ export class Steps {
       bytes += length
       return message.body
     }
-    const retriedAs = this.get('begin', NOTE.retriedAs)
+    // These notes describe the whole run. `retriedAs` records where the parent workflow expects this child's outcome.
+    const lasting = [NOTE.retriedAs, NOTE.restarts].flatMap(key => this.get('begin', key) ?? [])
     this.#clear(generation)
-    for (const entry of retained) this.add(entry)
-    // `retriedAs` records where the parent workflow expects this child's outcome, so it must survive the child's
-    // restarts.
-    if (retriedAs !== undefined) this.add(retriedAs)
+    for (const entry of [...retained, ...lasting]) this.add(entry)
     for (const message of messages) {
       if (wasConsumedBeforeRestart(message)) this.take(message)
       else if (message.state === 'open') this.add(message)
