@@ -82,13 +82,13 @@ export class DependencyScheduler {
     const before = await Promise.all(waiting.map(({ id }) => storedOf(id)))
     // Unchanged dependencies were checked when they were stored.
     const changed = waiting.filter(({ id }, i) => given.get(id)?.join() !== before[i]?.join())
-    for (const task of changed) {
-      const cycle = await findDependencyCycle(task.id, async id =>
-        given.has(id) ? given.get(id) : storedOf(id),
-      )
-      if (cycle !== undefined)
-        throw cycleError(cycle, list.length === 1 ? 'when' : `[${list.indexOf(task)}].when`)
-    }
+    const cycle = await findDependencyCycle(
+      changed.map(({ id }) => id),
+      async id => (given.has(id) ? given.get(id) : storedOf(id)),
+    )
+    if (cycle === undefined) return
+    const index = list.findIndex(({ id }) => id === cycle[0])
+    throw cycleError(cycle, list.length === 1 ? 'when' : `[${index}].when`)
   }
 
   async #waitUntilSubscribed(id: string, call: SendOptions): Promise<void> {

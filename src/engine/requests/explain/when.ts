@@ -56,7 +56,7 @@ export async function waitReasons(
     return task === undefined ? all : task === null ? undefined : dependencyIdsOf(task.schedule)
   }
   const [cycle, ...reasons] = await Promise.all([
-    withTimeout(others, findDependencyCycle(id, awaited)),
+    withTimeout(others, findDependencyCycle([id], awaited)),
     ...missing.map(each => withTimeout(others, reasonOf(each, others))),
   ])
   return [

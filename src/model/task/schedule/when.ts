@@ -132,24 +132,65 @@ export function describeDependencies({ when, tz }: DependencySchedule): string {
   return `when ${ids} ${requiredCount(when) === 1 ? 'has' : 'have'} completed${period}`
 }
 
-/** Returns the shortest dependency cycle through the task, with `id` at both ends, or undefined if none is found. */
+type LoadDependencies = (id: string) => Promise<readonly string[] | undefined>
+/** The dependencies of each task. */
+type Graph = ReadonlyMap<string, readonly string[]>
+
+/**
+ * Returns the shortest dependency cycle through the first of these tasks that has one, with that task at both ends.
+ * Returns undefined if none is found.
+ */
 export async function findDependencyCycle(
-  id: string,
-  loadDependencies: (id: string) => Promise<readonly string[] | undefined>,
+  ids: readonly string[],
+  loadDependencies: LoadDependencies,
 ): Promise<readonly string[] | undefined> {
-  const seen = new Set<string>()
-  for (let paths = [[id]]; paths.length > 0 && seen.size < CYCLE_SEARCH_TASKS_MAX; ) {
-    const lists = await Promise.all(paths.map(path => loadDependencies(path.at(-1) as string)))
-    const longer: string[][] = []
-    for (const [i, path] of paths.entries())
-      for (const next of lists[i] ?? []) {
-        if (next === id) return [...path, id]
-        if (!seen.has(next)) longer.push([...path, next])
-        seen.add(next)
+  const graph = await loadGraph(ids, loadDependencies)
+  // Only a cycle survives the removal of its ends in both directions, so a long chain costs no search per task.
+  const core = reversed(withoutDeadEnds(reversed(withoutDeadEnds(graph))))
+  for (const id of ids) {
+    const pathTo = new Map<string, string | undefined>([[id, undefined]])
+    for (const last of pathTo.keys())
+      for (const next of core.get(last) ?? []) {
+        if (next === id) return [...pathOf(pathTo, last), id]
+        if (!pathTo.has(next)) pathTo.set(next, last)
       }
-    paths = longer
   }
   return undefined
+}
+
+async function loadGraph(ids: readonly string[], loadDependencies: LoadDependencies): Promise<Graph> {
+  const graph = new Map<string, readonly string[]>()
+  for (let level = ids; level.length > 0 && graph.size < CYCLE_SEARCH_TASKS_MAX * ids.length; ) {
+    const lists = (await Promise.all(level.map(id => loadDependencies(id)))).map(list => list ?? [])
+    for (const [i, id] of level.entries()) graph.set(id, lists[i] as readonly string[])
+    level = [...new Set(lists.flat())].filter(id => !graph.has(id))
+  }
+  return graph
+}
+
+function reversed(graph: Graph): Graph {
+  const result = new Map<string, string[]>(Array.from(graph.keys(), id => [id, []]))
+  for (const [id, dependencies] of graph) for (const each of dependencies) result.get(each)?.push(id)
+  return result
+}
+
+/** Removes the tasks from which no cycle can be reached. */
+function withoutDeadEnds(graph: Graph): Graph {
+  const dependents = reversed(graph)
+  const open = new Map(Array.from(graph, ([id, all]) => [id, all.filter(each => graph.has(each)).length]))
+  const ends = new Set([...graph.keys()].filter(id => open.get(id) === 0))
+  for (const end of ends)
+    for (const id of dependents.get(end) ?? []) {
+      open.set(id, (open.get(id) as number) - 1)
+      if (open.get(id) === 0) ends.add(id)
+    }
+  return new Map([...graph].filter(([id]) => !ends.has(id)))
+}
+
+function pathOf(predecessors: ReadonlyMap<string, string | undefined>, last: string): string[] {
+  const path: string[] = []
+  for (let id: string | undefined = last; id !== undefined; id = predecessors.get(id)) path.push(id)
+  return path.reverse()
 }
 
 export function cycleText([id, ...rest]: readonly string[]): string {
