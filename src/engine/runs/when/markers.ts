@@ -133,16 +133,22 @@ export class MarkerIndex {
       const marks = this.#byTask.get(mark.to) ?? new Map<string, StoredMarker>()
       if (!marks.has(record.id)) this.#size++
       this.#byTask.set(mark.to, marks.set(record.id, mark))
-    } else this.of(mark.to)
+    } else this.#removeIfDeleted(this.#byTask.get(mark.to)?.get(record.id))
     return mark.to
   }
 
   of(task: string): StoredMarker[] {
     const marks = this.#byTask.get(task)
     if (marks === undefined) return []
-    for (const [id, { record }] of marks)
-      if ((record.gone || !this.#isStored(record)) && marks.delete(id)) this.#size--
-    if (marks.size === 0) this.#byTask.delete(task)
+    for (const mark of marks.values()) this.#removeIfDeleted(mark)
     return [...marks.values()]
+  }
+
+  #removeIfDeleted(mark: StoredMarker | undefined): void {
+    if (mark === undefined || (!mark.record.gone && this.#isStored(mark.record))) return
+    const marks = this.#byTask.get(mark.to)
+    marks?.delete(mark.record.id)
+    this.#size--
+    if (marks?.size === 0) this.#byTask.delete(mark.to)
   }
 }

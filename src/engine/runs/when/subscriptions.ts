@@ -44,11 +44,9 @@ function latestByTask(subscriptions: readonly StoredMarker[]): Map<string, Store
   return latest
 }
 
-/** Returns true if all other subscriptions of the marker's task only renew this one. */
-export function isFirstOfRenewals({ from, stamp }: Marker, subscriptions: readonly Marker[]): boolean {
-  return subscriptions
-    .filter(each => each.from === from)
-    .every(
-      each => each.kind === 'waits' && each.stamp[0] === stamp[0] && compareStamps(each.stamp, stamp) >= 0,
-    )
+/** Returns true if the other subscriptions of the marker's task only renew this one. */
+export function isFirstOfRenewals({ stamp }: Marker, ofSameTask: readonly Marker[]): boolean {
+  return ofSameTask.every(
+    each => each.kind === 'waits' && each.stamp[0] === stamp[0] && compareStamps(each.stamp, stamp) >= 0,
+  )
 }

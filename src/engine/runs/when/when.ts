@@ -307,7 +307,8 @@ export class TaskDependencies {
     const { store, ownership, requestTurnEnd } = this.#parts
     if (!ownership().owns(store.rangeOf(id))) return
     const marks = this.#markers.of(id)
-    this.#dropStaleSubscriptions(marks.filter(isSubscription))
+    for (const ofOneTask of Map.groupBy(marks.filter(isSubscription), ({ from }) => from).values())
+      if (ofOneTask.length > 1 || ofOneTask[0]?.kind === 'leaves') this.#dropStaleSubscriptions(ofOneTask)
     if (marks.every(isSubscription)) return
     const record = store.peek(id)
     if (record !== undefined)
@@ -326,6 +327,7 @@ export class TaskDependencies {
       .catch(this.#parts.failed)
   }
 
+  /** All subscriptions come from the same dependent task. */
   #dropStaleSubscriptions(subscriptions: readonly StoredMarker[]): void {
     const latest = new Set(latestSubscriptions(subscriptions))
     const former = subscriptions.filter(mark => !latest.has(mark))
@@ -337,7 +339,7 @@ export class TaskDependencies {
     }
     for (const mark of latest) {
       if (mark.kind === 'waits') continue
-      if (former.some(({ from }) => from === mark.from)) this.#lifecycle.expiry.drop(mark.record)
+      if (former.length > 0) this.#lifecycle.expiry.drop(mark.record)
       else this.#dropWhenExpired(mark)
     }
   }
