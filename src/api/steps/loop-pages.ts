@@ -34,6 +34,7 @@ export interface Bookmark {
 
 const CHECKSUM_MODULUS = 2 ** 48
 const CURSOR_BYTES_MAX = 64 * 1024
+const ITEM_BYTES_MAX = 64 * 1024
 
 export function loopError(loop: string, problem: string): CarillonError {
   return Object.assign(new CarillonError('INVALID', `run.each("${loop}") ${problem}`), { retryable: false })
@@ -90,6 +91,20 @@ export class LoopPage<Item> {
     }
   }
 
+  /** Returns the item as JSON, or null if it cannot be stored. */
+  serialize(index: number): string | null {
+    try {
+      return serializeJson(this.items[index], 'item', ITEM_BYTES_MAX)
+    } catch {
+      return null
+    }
+  }
+
+  /** Returns true if the bookmarked item is anywhere in the page. */
+  contains({ current }: Pick<Bookmark, 'current'>): boolean {
+    return this.items.some((_, at) => this.#checksum(at, 1) === current)
+  }
+
   bookmark(index: number): Bookmark {
     const laterCount = this.items.length - index - 1
     return {
@@ -117,7 +132,7 @@ export class LoopPage<Item> {
     const startsUnfinished = (at: number): boolean => isCurrent(at) && startsLater(at + 1)
     const moved = startsUnfinished(index) ? index : this.items.findIndex((_, at) => startsUnfinished(at))
     if (moved >= 0) return { index: moved, isSameItem: true }
-    const isGone = !this.items.some((_, at) => isCurrent(at))
+    const isGone = !this.contains({ current })
     const laterAt = isGone && laterCount > 0 ? this.items.findIndex((_, at) => startsLater(at)) : -1
     const item = this.items[index]
     const isKeyedByContent = typeof item === 'object' && item !== null && this.#key(item) === item

@@ -30,6 +30,8 @@ interface Checkpoint {
   /** The current page's cursor, as JSON. */
   cursor?: string | undefined
   bookmark?: Bookmark | undefined
+  /** The current item as JSON, once it has begun a step. Null if the item cannot be stored. */
+  item?: string | null | undefined
   pages: number
   done: number
   /** Numbers the current item in step keys. Unlike `done`, it also increases if that item disappears. */
@@ -48,6 +50,8 @@ interface Checkpoint {
 
 export interface LoopCall<Item, Cursor> extends EachOptions<Item> {
   readonly name: string
+  /** True if the user has allowed the run to continue without an unfinished item. */
+  readonly ignoresStepChanges: boolean
   fetchPage(cursor: Cursor | undefined): EachPage<Item> | PromiseLike<EachPage<Item>>
   /** Returns the open step of an outermost loop, or undefined if the loop has finished earlier. */
   open(): Promise<StepEntry | undefined>
@@ -64,6 +68,7 @@ interface Loop {
   /** When the loop last advanced, in epoch ms. */
   advancedAt: number
   locate?: (() => Bookmark) | undefined
+  serializeItem?: (() => string | null) | undefined
   /** Identifies the current item. Undefined while a page is being fetched. */
   identify?: (() => Pick<LoopPosition, 'identity' | 'isStable'>) | undefined
 }
@@ -140,6 +145,8 @@ export class Loops {
         `cannot store "${name}", because the combined name is too long. Use shorter names.`,
       )
     if (loop !== undefined && this.#busy.has(loop)) {
+      // The step may remove the item from its page, and the item's later steps must still run.
+      if (loop.serializeItem !== undefined) loop.checkpoint.item = loop.serializeItem()
       this.#save(loop)
       this.#release(loop)
     }
@@ -185,8 +192,11 @@ export class Loops {
     await this.#commit(loop)
     while (!checkpoint.isFinished) {
       await this.#pauseIfNeeded(loop)
-      const page = await this.#fetch(loop, call, parent, cursors)
-      let index = this.#resumeIndex(loop, page)
+      const fetched = await this.#fetch(loop, call, parent, cursors)
+      const resumed = this.#resume(loop, call, fetched)
+      const { page } = resumed
+      let { index } = resumed
+      loop.serializeItem = () => page.serialize(index)
       loop.locate = () => page.bookmark(index)
       loop.identify = () => page.identify(index, checkpoint.pages)
       let savedAt = host.now()
@@ -212,7 +222,7 @@ export class Loops {
         checkpoint.done++
         checkpoint.serial++
         followUps = scope.followUps?.slice(checkpoint.scheduled)
-        checkpoint.scheduled = undefined
+        checkpoint.scheduled = checkpoint.item = undefined
         if (checkpoint.repeats === 'item') checkpoint.repeats = undefined
         this.#advance(loop, parent)
         this.flushExits(scope.key)
@@ -222,12 +232,12 @@ export class Loops {
           savedAt = host.now()
         }
       }
-      loop.locate = loop.identify = checkpoint.bookmark = checkpoint.repeats = undefined
+      loop.locate = loop.identify = loop.serializeItem = checkpoint.bookmark = checkpoint.repeats = undefined
       this.#advance(loop, parent)
-      cursors.recordFinished(page)
+      cursors.recordFinished(fetched)
       checkpoint.pages++
-      checkpoint.cursor = page.cursor
-      if (page.cursor === undefined) checkpoint.isFinished = true
+      checkpoint.cursor = fetched.cursor
+      if (fetched.cursor === undefined) checkpoint.isFinished = true
       await this.#commit(loop, followUps)
     }
     if (parent !== undefined) return
@@ -299,19 +309,37 @@ export class Loops {
     }
   }
 
-  #resumeIndex<Item>({ checkpoint, name }: Loop, page: LoopPage<Item>): number {
-    if (checkpoint.bookmark === undefined) return 0
-    const found = page.find(checkpoint.bookmark)
-    if (found?.isSameItem !== true) {
-      checkpoint.repeats = found === undefined ? 'page' : (checkpoint.repeats ?? 'item')
-      checkpoint.serial++
-      checkpoint.scheduled = undefined
-    }
-    if (found === undefined)
+  /** Returns where to continue. An unfinished item that has left the page is put back. */
+  #resume<Item, Cursor>(
+    { checkpoint, name }: Loop,
+    call: LoopCall<Item, Cursor>,
+    page: LoopPage<Item>,
+  ): { readonly page: LoopPage<Item>; readonly index: number } {
+    const { bookmark, item } = checkpoint
+    if (bookmark === undefined) return { page, index: 0 }
+    const found = page.find(bookmark)
+    const index = found?.index ?? 0
+    if (found?.isSameItem === true) return { page, index }
+    if (found === undefined) {
+      checkpoint.repeats = 'page'
       this.#parts.host.warn(
         `run.each("${name}") cannot find its position in a page that has changed, and starts that page again. If the items have no stable id, pass the key option.`,
       )
-    return found?.index ?? 0
+    }
+    const unfinished = page.contains(bookmark) ? undefined : item
+    if (typeof unfinished === 'string') {
+      const items = page.items.toSpliced(index, 0, JSON.parse(unfinished) as Item)
+      return { page: new LoopPage(call.name, { items }, call.key), index }
+    }
+    if (unfinished === null && !call.ignoresStepChanges)
+      throw loopError(
+        name,
+        'cannot finish an item that has left its page, because the item is too large or is no JSON value. Make the page return the item again and retry the run, or retry with ignoreStepChanges to skip the item.',
+      )
+    checkpoint.repeats ??= 'item'
+    checkpoint.serial++
+    checkpoint.scheduled = checkpoint.item = undefined
+    return { page, index }
   }
 
   #enter(loop: Loop, scope: LoopScope, position: number | `page ${number}`): LoopScope {

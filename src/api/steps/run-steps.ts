@@ -251,6 +251,7 @@ export class RunSteps {
       name,
       fetchPage,
       key,
+      ignoresStepChanges: this.#replayGuard?.ignoresStepChanges === true,
       open: () => this.#callInParallelBranch('step', name, '', () => this.#openLoop(name)),
       block: step => this.#blockIfNeeded(name, this.#log.steps.get('step', step.key)),
       onFinished: step =>
