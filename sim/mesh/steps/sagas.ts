@@ -7,7 +7,7 @@
 import type { Run } from '../../../src/api/handlers/run.ts'
 import type { Handlers } from '../../../src/api/types.ts'
 import type { Random } from '../../../src/ports/random.ts'
-import { childGuarantee, type HandlerPorts, runRecordedStep } from './step-handlers.ts'
+import { CHILD_RETRY, childGuarantee, type HandlerPorts, runRecordedStep } from './step-handlers.ts'
 import type { BatchSaga, Saga, TripSaga, WorkflowInvocation } from './step-history.ts'
 
 type Item = BatchSaga['items'][number] & { readonly n: number }
@@ -49,7 +49,7 @@ export function sagaHandlers(ports: HandlerPorts): Handlers {
     },
     batch: async (run: Run<BatchSaga>) => {
       const entry = enter(run)
-      const { items, abandonMs } = run.payload
+      const { items, retried, abandonMs } = run.payload
       const abandon = async (): Promise<void> => {
         if (abandonMs === 0) return
         await run.sleep(abandonMs)
@@ -58,7 +58,7 @@ export function sagaHandlers(ports: HandlerPorts): Handlers {
       const tasks = items.map((item, n) => ({
         name: 'item',
         payload: { ...item, n },
-        retry: false,
+        retry: retried === 'itself' && CHILD_RETRY,
         guarantee: childGuarantee(run),
       }))
       try {

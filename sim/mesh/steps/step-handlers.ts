@@ -172,7 +172,7 @@ class ScriptRunner {
   }
 }
 
-const CHILD_RETRY = { kind: 'fixed', base: 300, max: 50 } as const
+export const CHILD_RETRY = { kind: 'fixed', base: 300, max: 50 } as const
 
 /**
  * Returns the guarantee for a run's child tasks: exactly-once if the parent is strict, which its fencing token shows.

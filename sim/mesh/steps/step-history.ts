@@ -108,7 +108,7 @@ export interface BatchSaga {
   /** The child tasks. The first `fails` attempts of each throw after completing their step. */
   readonly items: ReadonlyArray<{ readonly ms: number; readonly fails: number }>
   /**
-   * How the batch recovers from failures. `itself` uses automatic retries. Otherwise it has one attempt, and a user
+   * How the batch recovers. With `itself`, the children retry automatically. Otherwise, a user
    * retries the parent or its failed children.
    */
   readonly retried: 'itself' | 'parent' | 'child'
