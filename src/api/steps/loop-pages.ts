@@ -32,6 +32,13 @@ export interface Bookmark {
   readonly laterCount: number
 }
 
+/** An item in a checkpoint. */
+export interface StoredItem {
+  readonly json: string
+  /** What the `key` option returned. That function may not accept the item's JSON form. */
+  readonly keyText?: string
+}
+
 const CHECKSUM_MODULUS = 2 ** 48
 const CURSOR_BYTES_MAX = 64 * 1024
 const ITEM_BYTES_MAX = 64 * 1024
@@ -49,11 +56,18 @@ export class LoopPage<Item> {
   /** Identifies the page's length and its last item. */
   readonly end: string
   readonly #key: (item: Item) => unknown
+  readonly #restored: { readonly index: number; readonly keyText?: string | undefined } | undefined
   /** The checksum of each prefix of the page. Most pages finish without a bookmark and never need these. */
   #prefixSums: number[] | undefined
   #identities: string[] | undefined
 
-  constructor(loop: string, page: EachPage<Item>, key: (item: Item) => unknown = defaultKey) {
+  constructor(
+    loop: string,
+    page: EachPage<Item>,
+    key: (item: Item) => unknown = defaultKey,
+    restored?: { readonly index: number; readonly keyText?: string | undefined },
+  ) {
+    this.#restored = restored
     if (!Array.isArray(page?.items))
       throw loopError(loop, 'received a page without an `items` array. Return { items, cursor }.')
     // The body may remove finished items from the original array.
@@ -91,18 +105,19 @@ export class LoopPage<Item> {
     }
   }
 
-  /** Returns the item as JSON, or null if it cannot be stored. */
-  serialize(index: number): string | null {
+  /** Returns null if the item cannot be stored. */
+  serialize(index: number): StoredItem | null {
     try {
-      return serializeJson(this.items[index], 'item', ITEM_BYTES_MAX)
+      const json = serializeJson(this.items[index], 'item', ITEM_BYTES_MAX)
+      return this.#key === defaultKey ? { json } : { json, keyText: this.#keyTextAt(index) }
     } catch {
       return null
     }
   }
 
-  /** Returns true if the bookmarked item is anywhere in the page. */
-  contains({ current }: Pick<Bookmark, 'current'>): boolean {
-    return this.items.some((_, at) => this.#checksum(at, 1) === current)
+  /** Returns the position of the bookmarked item, or -1 if the item is gone. */
+  indexOf({ current }: Pick<Bookmark, 'current'>): number {
+    return this.items.findLastIndex((_, at) => this.#checksum(at, 1) === current)
   }
 
   bookmark(index: number): Bookmark {
@@ -132,7 +147,7 @@ export class LoopPage<Item> {
     const startsUnfinished = (at: number): boolean => isCurrent(at) && startsLater(at + 1)
     const moved = startsUnfinished(index) ? index : this.items.findIndex((_, at) => startsUnfinished(at))
     if (moved >= 0) return { index: moved, isSameItem: true }
-    const isGone = !this.contains({ current })
+    const isGone = this.indexOf({ current }) < 0
     const laterAt = isGone && laterCount > 0 ? this.items.findIndex((_, at) => startsLater(at)) : -1
     const item = this.items[index]
     const isKeyedByContent = typeof item === 'object' && item !== null && this.#key(item) === item
@@ -162,6 +177,7 @@ export class LoopPage<Item> {
   }
 
   #keyTextAt(index: number): string {
+    if (this.#restored?.index === index && this.#restored.keyText !== undefined) return this.#restored.keyText
     const item = this.items[index]
     const key = item === undefined ? undefined : this.#key(item)
     const json = toJson(key, (_, value) => (typeof value === 'bigint' ? String(value) : value))

@@ -14,7 +14,14 @@ import { LOOP_NOTE_PREFIX, NOTE, noteEntry, noteOf } from '../../model/task/step
 import type { WorkflowAttempt } from './attempt.ts'
 import { CursorCheck, type SeenPages } from './loop-cursors.ts'
 import type { LoopPosition } from './loop-effects.ts'
-import { type Bookmark, type EachOptions, type EachPage, LoopPage, loopError } from './loop-pages.ts'
+import {
+  type Bookmark,
+  type EachOptions,
+  type EachPage,
+  LoopPage,
+  loopError,
+  type StoredItem,
+} from './loop-pages.ts'
 import type { StepHistory } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
 import { NEVER_SETTLES, type StepsHost } from './step-options.ts'
@@ -30,8 +37,8 @@ interface Checkpoint {
   /** The current page's cursor, as JSON. */
   cursor?: string | undefined
   bookmark?: Bookmark | undefined
-  /** The current item as JSON, once it has begun a step. Null if the item cannot be stored. */
-  item?: string | null | undefined
+  /** The current item, once it has begun a step. Null if the item cannot be stored. */
+  item?: StoredItem | null | undefined
   pages: number
   done: number
   /** Numbers the current item in step keys. Unlike `done`, it also increases if that item disappears. */
@@ -68,7 +75,7 @@ interface Loop {
   /** When the loop last advanced, in epoch ms. */
   advancedAt: number
   locate?: (() => Bookmark) | undefined
-  serializeItem?: (() => string | null) | undefined
+  serializeItem?: (() => StoredItem | null) | undefined
   /** Identifies the current item. Undefined while a page is being fetched. */
   identify?: (() => Pick<LoopPosition, 'identity' | 'isStable'>) | undefined
 }
@@ -309,7 +316,7 @@ export class Loops {
     }
   }
 
-  /** Returns where to continue. An unfinished item that has left the page is put back. */
+  /** Returns where to continue. An item that has begun a step comes first, even if it has moved or left the page. */
   #resume<Item, Cursor>(
     { checkpoint, name }: Loop,
     call: LoopCall<Item, Cursor>,
@@ -326,12 +333,16 @@ export class Loops {
         `run.each("${name}") cannot find its position in a page that has changed, and starts that page again. If the items have no stable id, pass the key option.`,
       )
     }
-    const unfinished = page.contains(bookmark) ? undefined : item
-    if (typeof unfinished === 'string') {
-      const items = page.items.toSpliced(index, 0, JSON.parse(unfinished) as Item)
+    const movedTo = item === undefined ? -1 : page.indexOf(bookmark)
+    if (movedTo >= index) {
+      const items = page.items.toSpliced(movedTo, 1).toSpliced(index, 0, page.items[movedTo] as Item)
       return { page: new LoopPage(call.name, { items }, call.key), index }
     }
-    if (unfinished === null && !call.ignoresStepChanges)
+    if (item !== undefined && item !== null) {
+      const items = page.items.toSpliced(index, 0, JSON.parse(item.json) as Item)
+      return { page: new LoopPage(call.name, { items }, call.key, { index, keyText: item.keyText }), index }
+    }
+    if (item === null && !call.ignoresStepChanges)
       throw loopError(
         name,
         'cannot finish an item that has left its page, because the item is too large or is no JSON value. Make the page return the item again and retry the run, or retry with ignoreStepChanges to skip the item.',

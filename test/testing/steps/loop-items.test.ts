@@ -3,7 +3,7 @@
 import { expect, test } from 'vitest'
 import { meshOf } from '../meshes.ts'
 
-async function collect({ interrupt, failing = 3, extra = {} }) {
+async function collect({ interrupt, failing = 3, extra = {}, key }) {
   const invoices = [1, 2, 3, 4, 5, 6].map(id => ({ id, isPaid: false }))
   const [payments, receipts] = [[], []]
   const unpaid = (after = 0) => {
@@ -11,7 +11,7 @@ async function collect({ interrupt, failing = 3, extra = {} }) {
     return { items: rows.map(({ id }) => ({ id, ...extra })), cursor: rows.at(-1)?.id }
   }
   const work = async run => {
-    for await (const { id } of run.each('invoices', unpaid)) {
+    for await (const { id } of run.each('invoices', unpaid, { key })) {
       await run.step('pay', () => {
         invoices[id - 1].isPaid = true
         payments.push(id)
@@ -47,4 +47,32 @@ test('an item that cannot be stored fails the run, unless the user skips the ite
   await mesh.node.retry('a', { ignoreStepChanges: true })
   await mesh.advance('10m')
   expect(receipts).toEqual([1, 2, 4, 5, 6])
+})
+
+test('the key function never receives the JSON form of an item', async () => {
+  const key = ({ id, due }) => id + due.getTime()
+  const { receipts } = await collect({
+    interrupt: INTERRUPTS['two retries'],
+    extra: { due: new Date(0) },
+    key,
+  })
+  expect(receipts.join('')).toBe('123456')
+})
+
+test('an item that a step moves within its page repeats no step', async () => {
+  const rows = [1, 2, 3].map(id => ({ id }))
+  const calls = []
+  const work = async run => {
+    for await (const { id } of run.each('rows', () => ({ items: rows }))) {
+      await run.step('touch', () => {
+        calls.push(id)
+        if (id === 1) rows.push(rows.shift())
+      })
+      if (id === 1) await run.sleep('1m')
+    }
+  }
+  const mesh = await meshOf({ nodes: 1, handlers: { work } })
+  await mesh.node.schedule({ name: 'work' })
+  await mesh.advance('2m')
+  expect(calls).toEqual([1, 2, 3])
 })
