@@ -249,7 +249,7 @@ test('follow-ups that cannot be delivered are included and reported', async () =
 })
 
 test('strict follow-ups that wait for a commit in the range of their run are included', async () => {
-  const source = await meshOf({ nodes: 3, handlers })
+  const source = await meshOf({ nodes: 3, handlers, partitions: 'available' })
   await source.node.schedule({ name: 'fan', after: '1m' })
   source.crash(1)
   source.crash(2)

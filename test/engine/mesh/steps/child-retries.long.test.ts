@@ -5,6 +5,19 @@ import { EXACTLY_ONCE, idsOf, StrictFixture } from '../strict/strict-fixture.ts'
 
 const ONE_ATTEMPT = { retry: { max: 1 } } as const
 
+/** Acts as an operator who retries the task as soon as it has failed. */
+async function retryFailures(node, id, times) {
+  while (times > 0) {
+    const run = await node.api.result(id).catch(() => node.sleep(100))
+    if (run?.state === 'completed') return
+    if (run !== undefined)
+      await node.api.retry(id).then(
+        () => times--,
+        () => node.sleep(100),
+      )
+  }
+}
+
 test.each([0, 100, 200, 300, 400, 500, 600])(
   'a strict child that a user retried is not executed again by its parent (%i ms)',
   async workMs => {
@@ -39,14 +52,13 @@ test.each([0, 1, 2])('all children are retried while node %i returns from a part
   const isolated = bed.nodes[number]!
   bed.isolate(isolated)
   await bed.advance(20_000)
-  const retry = { max: 10, kind: 'fixed', base: 1 } as const
   const tasks = Array.from({ length: 80 }, (_, i) => ({
     id: `t${i}`,
     name: 'parent',
     payload: 500 + 50 * i,
-    retry,
   }))
   await bed.done(bed.othersThan(isolated)[0].api.schedule(tasks), 10_000)
+  for (const { id } of tasks) void retryFailures(bed.othersThan(isolated)[0], id, 2)
   await bed.advance(100)
   bed.switch.heal()
   // The node receives the changes of one former owner later than the notices of the other.
@@ -73,16 +85,17 @@ test.each([
       return 'first'
     },
   })
-  const retry = { max: 3, kind: 'fixed', base: 1 } as const
-  await bed.done(bed.api.schedule({ id: 't', name: 'parent', retry }), 10_000)
+  await bed.done(bed.api.schedule({ id: 't', name: 'parent' }), 10_000)
   await bed.advance(1000)
   const isolated = bed.ownerOf(child)
+  void retryFailures(bed.othersThan(isolated)[0], 't', 2)
   bed.isolate(isolated)
   if (end === 'cancel')
     await expect(bed.done(isolated.api.cancel(child), 30_000)).rejects.toMatchObject({ code: 'NOT_DURABLE' })
   await bed.advance(25_000)
   expect(attempt).toBe(3)
   await bed.heal()
+  await bed.advance(5000)
   expect(await bed.resultOf('t')).toEqual([result])
 })
 
@@ -163,8 +176,8 @@ test.each([
     // The reporter's copy of the parent receives the first outcome, and still waits for this child at the merge.
     bed.handle('slow', (_, node) => (node === reporter ? node.sleep(60_000) : undefined))
     await bed.found()
-    const retry = { max: 2, kind: 'fixed', base: 1 } as const
-    await bed.done(bed.api.schedule({ id: 't', name: 'parent', after: parentAfter, retry }), 10_000)
+    await bed.done(bed.api.schedule({ id: 't', name: 'parent', after: parentAfter }), 10_000)
+    void retryFailures(retrier, 't', 1)
     await bed.advance(5000)
     bed.isolate(reporter!)
     await bed.advance(75_000)
