@@ -231,7 +231,7 @@ export class RunLog {
 
   #entryOf(node: number, run: Run): Entry {
     const at = this.#now()
-    const { taskId: task, name, attempt, payload, scheduledAt, idempotencyKey: id } = run
+    const { taskId: task, name, attempt, payload, scheduledAt, id } = run
     return {
       task,
       handler: name,

@@ -47,7 +47,7 @@ export interface HandlerOptions {
   readonly retry?: RetryOptions | number | boolean | undefined
   /**
    * The time limit for each attempt of a task without a `timeout` option, from 1 ms to 24 days. The limit
-   * starts again when a workflow resumes after a sleep or wait.
+   * starts again when a suspended workflow resumes.
    * @default No timeout.
    */
   readonly timeout?: Duration | undefined

@@ -136,7 +136,7 @@ export function decideRetry(run: HandlerRun, error: unknown): RetryHint | false 
     run.failure = { error, retry }
     return retry
   }
-  // The handler may have replaced a call's non-retryable error with its own.
+  // The handler may have wrapped a call's non-retryable error in its own.
   if (run.hasSteps && run.steps.wouldRepeatFinalCall(error)) return decide(false)
   const pauseMs = run.pauseMsAfter(error)
   if (pauseMs !== undefined) return decide({ pauseMs })

@@ -465,13 +465,13 @@ function cancelControllerOf(run: HandlerRun): AbortController {
   return controller
 }
 
-/** Adapts a run and its worker to the interface that the workflow code needs. */
 /** A handler may await a call later, or never if another call throws first. Node.js would end the process meanwhile. */
 export function markHandled<T>(call: Promise<T>): Promise<T> {
   call.catch(() => undefined)
   return call
 }
 
+/** Adapts a run and its worker to the interface that the workflow code needs. */
 class RunStepsHost implements StepsHost {
   readonly #run: HandlerRun
   readonly #host: RunHost

@@ -3,7 +3,7 @@
  *
  * A step's result is sent immediately, and the handler receives it after the commit. A wait's result is buffered until
  * the next write, because no side effect depends on it yet and it can be recomputed. An error is sent once the handler
- * has caught it and continued.
+ * has caught it and continued. An error that is not retryable is sent immediately, so that no later attempt repeats its call.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -56,8 +56,8 @@ export class StepLog {
    * which the calls after that error begin.
    */
   #errorSources: Map<object, readonly [StepEntry, number]> | undefined
-  /** The entries whose errors are not retryable. */
-  #finalFailures: Set<StepEntry> | undefined
+  /** The entries whose errors are not retryable, each with its index in `#callsAfterError`. */
+  #finalFailures: Map<StepEntry, number> | undefined
   /** The calls that the handler has made since it received its first error. */
   #callsAfterError: Array<Pick<StepEntry, 'kind' | 'key'>> | undefined
   /** When each pending wait began, by the key of its note. A start is stored only once another call overlaps the wait. */
@@ -188,16 +188,21 @@ export class StepLog {
     const ended = { ...entry }
     this.#settle(ended, state, body)
     this.#storeOtherWaitStarts(ended)
-    this.#uncaughtFailures ??= new Map()
-    this.#uncaughtFailures.set(ended, known)
+    if (state === 'done' || isRetryable(error)) {
+      this.#uncaughtFailures ??= new Map()
+      this.#uncaughtFailures.set(ended, known)
+    } else {
+      this.#unsent.push(ended)
+      this.flush()
+    }
     return this.trackError(ended, error)
   }
 
   /** Remembers which entry produced an error that is delivered to the handler. */
   trackError<E extends object>(entry: StepEntry, error: E): E {
     if (!isRetryable(error)) {
-      this.#finalFailures ??= new Set()
-      this.#finalFailures.add(entry)
+      this.#finalFailures ??= new Map()
+      this.#finalFailures.set(entry, this.#callsAfterError?.length ?? 0)
     }
     this.#errorSources ??= new Map()
     this.#errorSources.set(error, [entry, this.#callsAfterError?.length ?? 0])
@@ -205,9 +210,9 @@ export class StepLog {
   }
 
   wouldRepeatFinalCall(by: unknown): boolean {
-    if (this.#finalFailures === undefined) return false
-    const uncaught = [...(this.#uncaughtFailures?.keys() ?? [])].filter(({ state }) => state === 'failed')
-    return [...this.#sourcesOf(by), ...uncaught].some(entry => this.#finalFailures?.has(entry))
+    return (
+      this.#finalFailures !== undefined && this.#sourcesOf(by).some(entry => this.#finalFailures?.has(entry))
+    )
   }
 
   #sourcesOf(error: unknown): StepEntry[] {
@@ -296,9 +301,9 @@ export class StepLog {
    */
   recordHandlerFailure(by: unknown, isLast: boolean): void {
     const toRepeat = new Set(this.#sourcesOf(by))
-    // Such a call failed in a parallel branch, after the handler had thrown.
-    for (const entry of isLast ? [] : (this.#finalFailures ?? []))
-      if (this.#uncaughtFailures?.delete(entry) === true) this.#unsent.push(entry)
+    // The handler has not continued after these failures, although it may have thrown another error instead.
+    for (const [entry, calls] of isLast ? (this.#finalFailures ?? []) : [])
+      if (entry.state === 'failed' && calls === (this.#callsAfterError?.length ?? 0)) toRepeat.add(entry)
     const errors = [...(this.#uncaughtFailures ?? [])]
     this.#uncaughtFailures = undefined
     const failedEntries = errors.flatMap(([entry]) => (entry.state === 'failed' ? [entry] : []))
@@ -306,11 +311,11 @@ export class StepLog {
     this.#markCatchCallsOptional(new Set([...toRepeat, ...failedEntries]))
     for (const [entry, known] of errors) {
       if (entry.state === 'done' && !toRepeat.has(entry)) this.#unsent.push(entry)
-      else if (entry.kind !== 'step') toRepeat.add(entry)
+      else if (entry.kind === 'all') toRepeat.add(entry)
       else {
         toRepeat.delete(entry)
         // The failure is not stored, so the next attempt repeats the call. A step gets its retry count reset for that.
-        if (known !== undefined) this.#unsent.push(withFreshRetries(known))
+        if (entry.kind === 'step' && known !== undefined) this.#unsent.push(withFreshRetries(known))
       }
     }
     for (const entry of toRepeat) this.#markForReexecution(entry, isLast)

@@ -122,8 +122,8 @@ export interface DeployOptions {
 export interface StepOptions<T> extends DeployOptions {
   /**
    * The step's retry policy, in the same format as a task's `retry` option. It replaces the run's policy, so an
-   * uncaught failure of the last try fails the run permanently.
-   * @default false
+   * uncaught failure of the last try fails the run permanently. With `false`, the step has one try.
+   * @default One try in each attempt of the run.
    */
   readonly retry?: TaskOptions['retry']
   /**

@@ -66,10 +66,12 @@ export function waitCall(name: string, options?: WaitOptions): ParsedWait {
 }
 
 /** When a new sleep or wait ends, epoch ms. Throws INVALID. */
-export function deadlineOf({ form, length, error }: ParsedWait, now: number): number {
+export function deadlineOf({ kind, form, length, error }: ParsedWait, now: number): number {
   if (length === undefined) throw error
   if (form === 'none') return Number.POSITIVE_INFINITY
-  return form === 'time' ? Math.max(now, length) : now + length
+  if (form !== 'time') return now + length
+  // A wait keeps a past deadline, so that it can reject the messages that were sent since. A stored 0 means no time.
+  return Math.max(kind === 'wait' ? 1 : now, length)
 }
 
 function buildSleepCall(end: WaitDeadline, options: SleepOptions | undefined): ParsedWait {

@@ -164,11 +164,12 @@ export class Waits {
     receivers.push(madeAfter)
     return new Promise((resolve, reject) => {
       this.add(entry, () => {
-        // An earlier wait may have lost a race, so that nobody awaits it. Waits that began together keep their order.
-        const message = receivers.at(-1) === madeAfter ? log.firstMessage(names) : undefined
+        const message = log.firstMessage(names)
         // The message's time comes from another clock, so it counts only once this clock has reached the deadline too.
         const hasExpired = host.now() >= entry.at
         if (message !== undefined && !(hasExpired && message.at > entry.at)) {
+          // An earlier wait may have lost a race, so that nobody awaits it. Waits that began together keep their order.
+          if (receivers.at(-1) !== madeAfter) return false
           log.receive(entry, message)
           resolve(parseEntryBody(message.body) as T)
         } else if (hasExpired) {

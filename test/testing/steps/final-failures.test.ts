@@ -46,9 +46,21 @@ describe.each(Object.entries(CALLS))('%s', (_, [calls, call]) => {
   })
 
   test('is not repeated if the handler throws an unrelated error instead', async () => {
-    const { counter } = await start((run, work) =>
+    const { mesh, counter } = await start((run, work) =>
       call(run, work).catch(() => Promise.reject(new Error('No'))),
     )
+    expect(counter.calls).toBe(calls)
+    await mesh.node.retry('a')
+    await mesh.advance('10m')
+    expect(counter.calls).toBe(2 * calls)
+  })
+
+  test('does not stop the retries of a parallel step if its error is caught', async () => {
+    const { mesh, counter } = await start((run, work, mesh) => {
+      const main = () => mesh.sleep('30s').then(() => run.attempt === 1 && Promise.reject(new Error('Busy')))
+      return Promise.all([call(run, work).catch(() => null), run.step('main', main)])
+    })
+    expect(await mesh.node.runs('a')).toMatchObject([{ state: 'completed', attempt: 2 }])
     expect(counter.calls).toBe(calls)
   })
 })
@@ -69,5 +81,15 @@ test('the error of a settled child fails the run at once', async () => {
     throw (await run.all([{ name: 'child', retry: false }], { until: 'settled' }))[0].reason
   })
   expect(await mesh.node.runs('a')).toMatchObject([{ state: 'failed', attempt: 1 }])
+  expect(counter.calls).toBe(1)
+})
+
+test('a permanent failure is remembered although a parallel step hangs until a crash', async () => {
+  const { mesh, counter } = await start((run, work, mesh) =>
+    Promise.all([run.step('work', () => work('permanent')), run.step('hangs', () => mesh.sleep('1h'))]),
+  )
+  mesh.crash(0)
+  await mesh.restart(0)
+  await mesh.advance('1m')
   expect(counter.calls).toBe(1)
 })

@@ -25,6 +25,32 @@ test.each([
   expect(await run()).toMatchObject(outcome)
 })
 
+test.each([
+  ['29m', 'completed'],
+  ['31m', 'failed'],
+])('a wait that begins after its deadline judges a message that was sent after %s', async (after, state) => {
+  const { mesh, run } = await start(async run => {
+    await run.sleep('1h')
+    await run.waitFor('approved', { deadline: run.scheduledAt + 30 * 60_000 })
+  })
+  await mesh.advance(after)
+  await mesh.node.send('a', 'approved')
+  await mesh.advance('1h')
+  expect(await run()).toMatchObject({ state })
+})
+
+test('an earlier wait gets its timely message although the run wakes after the deadline', async () => {
+  const { mesh, run } = await start(run =>
+    Promise.all([approval(run), run.sleep(10).then(() => run.waitFor('approved'))]),
+  )
+  await mesh.node.pause('a')
+  for (const value of [1, 2]) await mesh.node.send('a', 'approved', value)
+  await mesh.advance('2h')
+  await mesh.node.resume('a')
+  await mesh.advance('1m')
+  expect(await run()).toMatchObject({ state: 'completed', result: [2, 1] })
+})
+
 test('a manual retry starts a wait that has timed out again', async () => {
   const { mesh, run } = await start(approval)
   await mesh.advance('2h')
