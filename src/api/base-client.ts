@@ -23,6 +23,7 @@ import { isBuiltInQueue, isBulkHandler } from '../model/task/record-kind.ts'
 import { type OccurrenceSpec, occurrences } from '../model/task/schedule/recurrence.ts'
 import type { TaskView } from '../model/task/views.ts'
 import { APP_PREFIX, type AuditPage } from '../model/wire/audit.ts'
+import type { BackupSnapshotSet } from '../model/wire/backup.ts'
 import type { EngineEvent } from '../model/wire/engine-event.ts'
 import type { MeshEvent } from '../model/wire/events.ts'
 import type { Random } from '../ports/random.ts'
@@ -65,7 +66,7 @@ import { InlineExecutor } from './handlers/inline-executor.ts'
 import type { ContainerOptions, HandlerAtOptions } from './handlers/placement-options.ts'
 import { Permits } from './limits/permits.ts'
 import { pauseQueue, resumeQueue } from './limits/queue-controls.ts'
-import { setLimit } from './limits/set-limit.ts'
+import { ratesInEffect, setLimit } from './limits/set-limit.ts'
 import { retryRun } from './retry-run.ts'
 import { OUTBOXES, type Outboxes } from './scheduling/outboxes.ts'
 import { AutoJitterPlanner } from './scheduling/quiet-minutes.ts'
@@ -447,6 +448,11 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   setLimit(name: string, options: SetLimitOptions): Promise<LimitChange> {
     const parts = { client: this, sender: this.#sender, permits: this.#permits, now: this.#defaults.now }
     return setLimit(parts, name, options)
+  }
+
+  override async openBackup(options?: CallOptions): Promise<BackupSnapshotSet> {
+    const rates = ratesInEffect(await this.settings.read('limits', options), this.#defaults.now())
+    return { ...(await super.openBackup(options)), rates }
   }
 
   pauseQueue(name: string, options?: PauseQueueOptions): Promise<QueuePaused> {

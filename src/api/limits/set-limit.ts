@@ -13,15 +13,16 @@ import {
   rateText,
   unknownLimitError,
 } from '../../model/task/controls/limits.ts'
-import { coverChange } from '../../model/task/controls/temporary-changes.ts'
+import { changeAt, coverChange } from '../../model/task/controls/temporary-changes.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import { handlerOf } from '../../model/task/policy/policy-text.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
 import type { StatusView } from '../../model/task/views.ts'
+import type { RateInEffect } from '../../model/wire/backup.ts'
 import { checkedCallOptions } from '../calls/call-options.ts'
 import type { CallSender } from '../calls/call-sender.ts'
 import type { CommonCalls, LimitChange, SetLimitOptions } from '../contracts/common-calls.ts'
-import type { SharedSettings } from '../settings/settings.ts'
+import type { SettingEntries, SharedSettings } from '../settings/settings.ts'
 import type { Permits } from './permits.ts'
 import { checkedDuration, checkedTarget, sendControl } from './queue-controls.ts'
 
@@ -78,6 +79,14 @@ export async function setLimit(
   await client.settings.update<RateOverride>('limits', name, override, { signal })
   if (rate === null) await permits.endPause(name, signal)
   return change
+}
+
+/** Unlike `status()`, this includes the limits that no running process declares. */
+export function ratesInEffect(overrides: SettingEntries, now: number): RateInEffect[] {
+  return [...overrides].flatMap(([name, { value }]) => {
+    const change = isRateOverride(value) ? changeAt<RateChange>(value, now) : undefined
+    return change === undefined ? [] : { name, rate: rateText(change.rate), until: change.until }
+  })
 }
 
 function checkedOptions(options: SetLimitOptions): SetLimitOptions {

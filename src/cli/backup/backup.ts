@@ -112,7 +112,7 @@ async function writeBackupContent(
     runs,
     alerts,
     keys,
-    controls: controlsOf(after),
+    controls: controlsOf(after, cut.rates),
     isConsistent: true,
     inDoubt: unacknowledgedFollowUpHandlers(cut),
     isUnsure,

@@ -24,7 +24,11 @@ export interface BackupControls {
 /** The shortest duration that a change accepts. */
 const CONTROL_MS_MIN = 1000
 
-export function controlsOf({ pausedQueues = [], limits = [], mesh, store }: StatusView): BackupControls {
+/** `rates` adds the rates of the limits that no running process declares, which the status omits. */
+export function controlsOf(
+  { pausedQueues = [], limits = [], mesh, store }: StatusView,
+  rates: readonly BackupControl[] = [],
+): BackupControls {
   const changes: BackupControl[] = pausedQueues.map(({ name, tenant, until }) => ({
     name,
     tenant: tenant ?? undefined,
@@ -36,7 +40,11 @@ export function controlsOf({ pausedQueues = [], limits = [], mesh, store }: Stat
     if (concurrencyChangedUntil !== undefined)
       changes.push({ name, tenant, concurrency, until: concurrencyChangedUntil })
   }
-  return { source: mesh?.id ?? store, changes }
+  const listed = new Set(changes.map(subjectOf))
+  return {
+    source: mesh?.id ?? store,
+    changes: [...changes, ...rates.filter(each => !listed.has(subjectOf(each)))],
+  }
 }
 
 /** True if the backup comes from another mesh. The backed-up mesh itself has newer pauses and limits than its backup. */

@@ -12,7 +12,11 @@ export const BACKUP_ROUTES = [
     role: 'viewer',
     summary: 'Start a backup',
     description: 'Takes consistent snapshots on all nodes. Used by `carillon backup`.',
-    answer: Type.Object({ id: Type.String(), snapshots: opaqueArraySchema('the snapshot of each node') }),
+    answer: Type.Object({
+      id: Type.String(),
+      snapshots: opaqueArraySchema('the snapshot of each node'),
+      rates: Type.Optional(opaqueArraySchema('the rates that were set at run time')),
+    }),
     handle: (node, { signal }) => node.openBackup({ signal }),
   }),
   route('GET /v1/backups/{id}', 'readBackup', {

@@ -9,6 +9,15 @@ import type { CopiedRuns } from './history.ts'
 export interface BackupSnapshotSet {
   readonly id: string
   readonly snapshots: readonly NodeSnapshot[]
+  /** The rates that were set at run time. The caller's side adds them. */
+  readonly rates?: readonly RateInEffect[]
+}
+
+export interface RateInEffect {
+  readonly name: string
+  readonly rate: string
+  /** When the change expires, in epoch ms, or null for never. */
+  readonly until: number | null
 }
 
 export interface NodeSnapshot {

@@ -394,6 +394,8 @@ test('a restore keeps queue pauses and limit changes, even before their handlers
   expect(await to.cli('restore', path)).toMatchObject({ code: 0, err: '' })
   for (const change of [{ rate: '5/m' }, { concurrency: 2 }])
     await expect(to.node.setLimit('mial', change)).rejects.toMatchObject({ code: 'INVALID' })
+  const again = JSON.parse((await to.cli('backup', fileOf(''), '--json')).out)
+  expect(again.controls.changes).toContainEqual({ name: 'mail', rate: '5/m', until: null })
   declare(to.node)
   const { changes } = controlsOf(await from.node.status())
   expect(changes).toHaveLength(5)
