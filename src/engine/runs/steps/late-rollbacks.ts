@@ -90,7 +90,7 @@ export class LateRollbacks {
     // The replay reaches the late steps only with the sender's results.
     for (const entry of ownSteps?.values() ?? [])
       if (!haveDifferentResults(entry, steps.get(entry.kind, entry.key))) steps.take(entry)
-    const earlier = await this.#readCleanUps(report, retained?.definition.recurring === true)
+    const earlier = await this.#readCleanUps(report, retained?.definition.recurring === true, own?.end)
     await store.loadForEngine([of.task, earlier.unusedId, ...earlier.runs.map(({ id }) => id)])
     const range = store.rangeOf(of.task)
     const subject = store.changeTargetIn(range, isStrict(definition.policy))
@@ -129,7 +129,11 @@ export class LateRollbacks {
     return cleanUp !== undefined && this.#cleanUps.isCommitted(cleanUp)
   }
 
-  async #readCleanUps({ request, of, steps }: ParsedReport, isRecurring: boolean): Promise<EarlierCleanUps> {
+  async #readCleanUps(
+    { request, of, steps }: ParsedReport,
+    isRecurring: boolean,
+    end: RunEnd | undefined,
+  ): Promise<EarlierCleanUps> {
     const { task, life, firstLife, instant } = of
     const runId = runIdOf(task, life, firstLife, instant)
     const found = new Map<string, CleanUp>()
@@ -155,7 +159,9 @@ export class LateRollbacks {
     const generationOf = ({ run }: CleanUp): number => run.steps?.generation ?? 0
     const hasRolledBack = lastRound?.run.steps !== undefined && hasCoverageNote(lastRound.run.steps)
     const proof = first ?? (hasRolledBack ? lastRound : undefined)
-    const isFirst = (first ?? lastRound) === undefined && !hasCoverageNote(steps)
+    // The task that records a cancellation executes no `finally` block, so it does not count as a cleanup.
+    const isFirst =
+      first === undefined && (lastRound === undefined || end === 'cancelled') && !hasCoverageNote(steps)
     return {
       runs: [...found.values()].filter(each => generationOf(each) >= steps.generation),
       provesRollback: proof?.isRevoked === false && generationOf(proof) <= steps.generation,

@@ -127,7 +127,7 @@ export class StepBarrier {
     const { ownership, requestTurnEnd } = this.#lifecycle.context
     if (run.isFenced || run === this.#releasing || !ownership().isShared) return false
     this.#workflowHandlers.add(run.record.definition.name)
-    if (run.steps === undefined) this.#begun.add(run)
+    if ((run.steps?.version ?? 0) === 0) this.#begun.add(run)
     this.#releaseIfDecidable(run)
     const earlier = this.#held.get(run)
     if (earlier?.startCount === run.dispatchedStartCount) {

@@ -19,6 +19,7 @@ import { STEP_ENTRY_DEFAULTS, type StepEntry } from '../../../model/task/steps/e
 import {
   isCleanUp,
   NOTE,
+  noteEntry,
   noteOf,
   type ReplayMismatch,
   replayMismatchOf,
@@ -161,6 +162,12 @@ export class StepRecorder {
     // Before its first step, a handler only waits for the commit of its task.
     const isConfirmation = run.steps === undefined && message.entries.length + message.children.length === 0
     if (!isConfirmation) this.#recordSteps(run, message, () => this.#lifecycle.writer.writeRun(run))
+    else if (run.record.definition.recurring && !run.isFenced && this.#parts.ownership().isShared) {
+      // The next owner must know that the run is a workflow, so that it records the run's end.
+      run.steps = new Steps()
+      run.steps.add(noteEntry(run.steps, NOTE.firstStep, true))
+      this.#lifecycle.writer.writeRun(run)
+    }
     if (number > 0) this.#acknowledgeOnCommit(run, run.handle, number)
   }
 
@@ -536,22 +543,24 @@ export class StepRecorder {
       ...this.#children.discardNoticesOf(run, state),
       ...this.#children.endNoticesOf(record, run, state, body),
       ...cleanUp,
-      ...(rollback.length > 0 ? rollback : this.#endRecordOf(run, state, body)),
+      ...(cleanUp.length + rollback.length > 0 ? rollback : this.#endRecordOf(run, state, body)),
       ...this.#chunks.sweepOf(run, sweepAt),
     ]
   }
 
   /**
    * A recurring task forgets its runs, but an unreachable member may report a step of one. A cleanup task therefore records
-   * a failure, and the completion of a manual retry that overrides the failure. A cancelled run has its own cleanup task.
+   * a failure, and the completion of a manual retry that overrides the failure. It also records a cancellation during
+   * the first step. Any other cancelled run has its own cleanup task.
    */
   #endRecordOf(run: LiveRun, state: RunEnd, body: Uint8Array): readonly Uint8Array[] {
-    const hasFailed = state === 'failed'
-    if (!hasFailed && (state !== 'completed' || run.retryRound === 0)) return NO_FOLLOW_UPS
-    if (!run.record.definition.recurring || !this.#parts.ownership().hasUnreachableMember)
-      return NO_FOLLOW_UPS
-    if ((run.steps?.version ?? 0) === 0 && !this.barrier.concernsWorkflow(run)) return NO_FOLLOW_UPS
-    const isRolledBack = hasFailed && !isPoison(run, body) && errorCodeOf(body) !== 'STEPS_CHANGED'
+    const { record, steps } = run
+    const hasBegun = steps !== undefined && noteOf(steps, NOTE.firstStep) === true
+    const isUndone = state === 'failed' || (state === 'cancelled' && hasBegun && !record.cancelled)
+    if (!isUndone && (state !== 'completed' || run.retryRound === 0)) return NO_FOLLOW_UPS
+    if (!record.definition.recurring || !this.#parts.ownership().hasUnreachableMember) return NO_FOLLOW_UPS
+    if (!hasBegun && (steps?.version ?? 0) === 0 && !this.barrier.concernsWorkflow(run)) return NO_FOLLOW_UPS
+    const isRolledBack = isUndone && !isPoison(run, body) && errorCodeOf(body) !== 'STEPS_CHANGED'
     return this.cleanUps.recordEnd(run, isRolledBack)
   }
 

@@ -37,6 +37,8 @@ export const NOTE = {
    * not record this.
    */
   received: '/received',
+  /** A run of a recurring task may have executed its first step. Unlike the `begin` entry, this note fixes no version. */
+  firstStep: '/first-step',
   /** Written only by version 0.4.0 and earlier, to count lost attempts. */
   lost: '/lost',
   /**

@@ -377,6 +377,28 @@ test.each([
   expect(undone).toEqual(expected)
 })
 
+test.each(['is cancelled', 'fails'])(
+  'a recurring run that %s before it has stored a step is known after 100 later runs',
+  async end => {
+    const { undone, book } = ledger()
+    let firstRun: string | undefined
+    const order: FixtureHandlers[string] = async (run, node) => {
+      firstRun ??= run.id
+      if (run.id !== firstRun) return
+      if (run.attempt > 1) await (end === 'fails' ? outOfStock() : node.sleep(30_000))
+      await book(run, 'charge', () => node.sleep(2000))
+      await run.waitFor('never')
+    }
+    const { bed, api } = await cutOff(3, order, '0s', { after: undefined, every: '1s', overlap: 'skip' })
+    await bed.advance(15_000)
+    if (end === 'is cancelled') await bed.done(api.cancel(firstRun as string))
+    await bed.advance(130_000)
+    await bed.heal()
+    await bed.advance(30_000)
+    expect(undone).toEqual(['charge'])
+  },
+)
+
 async function drain(bed: StrictFixture, node: FixtureNode): Promise<void> {
   await bed.done(node.api.drain())
   await bed.until(() => node.engine.mesh?.departure.drain?.view.step === 'left', 90_000)
