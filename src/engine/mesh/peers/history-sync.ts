@@ -79,7 +79,7 @@ export class HistorySync {
   /** Queries about one task share its fetch, until another range arrives. */
   readonly #taskFetches = new Map<string, Promise<boolean>>()
   #runningTaskFetches = 0
-  #isStopped = false
+  readonly #stopped = new AbortController()
 
   constructor(parts: HistorySyncParts) {
     this.#parts = parts
@@ -93,8 +93,12 @@ export class HistorySync {
     if (parts.copies.missingSince.size > 0) this.#scheduleFetch(BATCH_WINDOW_MS)
   }
 
+  get #isStopped(): boolean {
+    return this.#stopped.signal.aborted
+  }
+
   stop(): void {
-    this.#isStopped = true
+    this.#stopped.abort()
     this.#sendTimer?.cancel()
     this.#copyTimer?.cancel()
   }
@@ -305,7 +309,11 @@ export class HistorySync {
         const { counted } = page
         // The page's counts include runs whose changes are in transit or deferred here. They must not be added twice.
         if (counted !== undefined)
-          await waitUntil(clock, () => this.#isStopped || positions.hasReceived(counted), CATCH_UP_WAIT)
+          await waitUntil(clock, () => positions.hasReceived(counted), {
+            ...CATCH_UP_WAIT,
+            signal: this.#stopped.signal,
+          })
+        if (this.#isStopped) return false
         if (after === undefined) await this.#parts.applyDeferredIn(ranges.keys())
         after = await copies.adopt(page, positions.unseenBy(counted))
       } catch (error) {
