@@ -83,6 +83,7 @@ test('a claimed but unstarted run is requeued when its range is released', () =>
     store: { rangeRecords: () => [record], actorOf: () => 1 },
     dispatcher: { withdraw: (each: LiveRun) => Object.assign(each, { place: 'idle' }) },
     lifecycle: {
+      context: { host: { recovery: { storeSuspicions: () => undefined } } },
       attempts: { heldOutcomes: new Set() },
       writer: {
         writeRunning: () => undefined,
