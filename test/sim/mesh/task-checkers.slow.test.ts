@@ -1314,12 +1314,14 @@ describe('timeliness', () => {
     test.each([
       ['a pending call needs a majority of the voters', 103_005, [0, 3, 4], 0],
       ['a pending call needs no more than that majority', 103_005, [0, 1, 2, 3, 4], 1],
-      ['an acknowledged task needs no voter', 100_005, [0, 3, 4], 1],
-    ])('%s', (_, ackAt, voters, failures) => {
+      ['a start needs a majority of the voters', 100_005, [0, 3, 4], 0],
+      ['a start needs no more than that majority', 100_005, [0, 1, 2, 3, 4], 1],
+      ['a start needs no voter if both sides decide', 100_005, [0, 3, 4], 1, 'available'],
+    ])('%s', (_, ackAt, voters, failures, partitions = 'majority') => {
       ran(oneShot('a', 100_000, 100_000, { ackAt }), 103_000)
       strike('crash', 99_000, 103_000, [3, 4])
       history.voterSets.push({ at: 99_000, node: 0, voters })
-      expect(judged(timelinessChecker)).toHaveLength(failures)
+      expect(judged(timelinessChecker, partitions)).toHaveLength(failures)
     })
 
     test('a member that has lost its disk is missing from the quorum', () => {
