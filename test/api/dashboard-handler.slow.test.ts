@@ -24,6 +24,6 @@ test('the Fastify plugin adds routes for the option dashboard', async () => {
     addContentTypeParser() {},
     all: (path: string, handler: DashboardHandler<object>) => routes.set(path, handler),
   }
-  await carillon(fastify, { dashboard: { path: '/admin', authorize: () => 'viewer' } })
+  await carillon(fastify, { store: 'memory', dashboard: { path: '/admin', authorize: () => 'viewer' } })
   expect((await routes.get('/admin/*')?.(statusRequest('/admin')))?.status).toBe(200)
 })

@@ -209,11 +209,8 @@ describe.runIf(hasPostgres)('a client on a database', () => {
 
     const node = await startNode(store)
     await node.task(id)
-    // The node reads the two tasks from the database separately.
-    const list = () => carillon(['ls'], { nodes: SYSTEM_NODES, env: { CARILLON_STORE: store } })
-    await expect
-      .poll(list, { timeout: 20_000 })
-      .toMatchObject({ out: expect.stringMatching(/echo.*report|report.*echo/s) })
+    const { out } = await carillon(['ls'], { nodes: SYSTEM_NODES, env: { CARILLON_STORE: store } })
+    expect(out).toMatch(/echo.*report|report.*echo/s)
     expect((await client.status()).handlers).toEqual([])
     expect((await carillon(['ls', '--store', store, '--data', 'x'])).code).toBe(2)
     shutdown.useFactory(client).beforeApplicationShutdown()
