@@ -1,6 +1,6 @@
 /** In a partition, only the majority side changes tasks and advances workflows. */
 
-import { describe, expect, test, vi } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { HeldOutcomes } from '../../src/engine/runs/held-outcomes.ts'
 import { meshOf } from './meshes.ts'
 
@@ -274,6 +274,64 @@ describe('workflows', () => {
     expect(mails.filter(id => ids.includes(id))).toEqual([])
     expect(mails).toHaveLength(IDS.length - ids.length)
   })
+
+  describe.each(SPLITS)(
+    'if a partition of $nodes nodes begins just before a completion',
+    ({ nodes, minority }) => {
+      /** Each order of the first minority node is completed there, and no other side receives that completion. */
+      async function completeUnseen(task) {
+        const did = []
+        const unseen = []
+        const handlers = {
+          async order(run) {
+            await run.step('charge', () => 1, { undo: () => void did.push(`refund ${run.payload}`) })
+            await mesh.sleep('5s', { signal: run.signal })
+            run.schedule({ name: 'mail', payload: run.payload })
+          },
+          parent: run => run.all([{ name: 'order', payload: run.payload }]),
+          mail: run => void did.push(`mail ${run.payload}`),
+        }
+        const mesh = await meshOf({ nodes, handlers })
+        const { releaseIfResolved } = HeldOutcomes.prototype
+        const spy = vi.spyOn(HeldOutcomes.prototype, 'releaseIfResolved').mockImplementation(function (run) {
+          const attempt = mesh
+            .ran({ handler: 'order', node: minority[0] })
+            .find(({ task }) => task === run.record.id)
+          if (attempt !== undefined && unseen.push(attempt.payload) === 1) mesh.partition(minority)
+          releaseIfResolved.call(this, run)
+        })
+        onTestFinished(() => spy.mockRestore())
+        for (const id of IDS) {
+          if (unseen.length > 0) break
+          await mesh.until(mesh.node.schedule({ id, name: task, payload: id }))
+          await mesh.advance('6s')
+        }
+        const [id] = unseen
+        // The majority takes the order over, and replays it.
+        while (mesh.ran('order').filter(({ payload }) => payload === id).length < 2) await mesh.advance('1s')
+        const effects = async () => {
+          await mesh.advance('3m')
+          mesh.heal()
+          await mesh.advance('3m')
+          return [...new Set(did.filter(each => each.endsWith(` ${id}`)))]
+        }
+        return { mesh, id, effects }
+      }
+
+      test('cancel() reports that the order has ended', async () => {
+        const { mesh, id, effects } = await completeUnseen('order')
+        expect(await mesh.until(mesh.node.cancel(id))).toBe(false)
+        expect(await effects()).toEqual([`mail ${id}`])
+        expect((await mesh.until(mesh.node.result(id))).state).toBe('completed')
+      })
+
+      test('a parent that is cancelled does not roll the order back', async () => {
+        const { mesh, id, effects } = await completeUnseen('parent')
+        expect(await mesh.until(mesh.node.cancel(id))).toBe(true)
+        expect(await effects()).toEqual([`mail ${id}`])
+      })
+    },
+  )
 
   test('an isolated node does not cancel a running order while another node is down', async () => {
     const rest = async (run, did, mesh) => {

@@ -3,7 +3,7 @@
  * A repeated command gets the response of the first one.
  */
 
-import { type CarillonError, isCarillonError } from '../../errors.ts'
+import { CarillonError, isCarillonError } from '../../errors.ts'
 import { waitUntil } from '../../lib/time/try-again.ts'
 import type { RequestDedupEntry } from '../../model/task/change.ts'
 import { parseRunId, runIdOf } from '../../model/task/ids/ids.ts'
@@ -71,7 +71,6 @@ export interface CommandsParts {
  * so the limit is short.
  */
 const BLOCKED_REPLAY_WAIT = { pauseMs: 10, forMs: 3000 }
-const PRIMACY_POLL_MS = 250
 
 export class Commands {
   readonly #parts: CommandsParts
@@ -100,7 +99,6 @@ export class Commands {
       !needsCalendars(request, record) &&
       !mayRevokeRollback(request, record) &&
       (!isNew || retriedChildOf(request, record) === undefined) &&
-      !this.#needsMajority(request, record) &&
       (isNew || !this.#isUnknownTask(request.id, record))
     )
       return this.#apply(responder, call, request, round, record)
@@ -173,10 +171,6 @@ export class Commands {
   async #loadForCommand(request: CallRequest<Command>): Promise<LiveRecord | undefined> {
     const { method, id } = request
     const record = await this.#load(toTaskId(id))
-    if (this.#needsMajority(request, record)) {
-      await this.#confirmMajority()
-      return this.#load(toTaskId(id))
-    }
     const child = request.method === 'restore' ? retriedChildOf(request, record) : undefined
     if (child !== undefined || needsCalendars(request, record) || mayRevokeRollback(request, record)) {
       if (child !== undefined)
@@ -188,23 +182,14 @@ export class Commands {
     return method === 'retry' && record !== undefined ? this.#prepareRetry(record, request) : record
   }
 
-  #needsMajority({ method }: CallRequest<Command>, record: LiveRecord | undefined): boolean {
-    return (
-      method === 'cancel' && record !== undefined && this.#parts.lifecycle.cancellation.needsMajority(record)
+  /** The caller repeats the call until the run has ended here, or until the other node's changes have arrived. */
+  #cancelRejection(record: LiveRecord | undefined): CarillonError | undefined {
+    const { barrier } = this.#parts.lifecycle.steps
+    if (!record?.runs.some(run => record.isOpen(run) && barrier.mayLackCompletion(run))) return undefined
+    return new CarillonError(
+      'NOT_OWNER',
+      'An unreachable node may have completed this workflow, so it cannot be rolled back yet. Retry later, or remove a lost node with `carillon forget`.',
     )
-  }
-
-  /** Also resolves when this node stops being primary. The command is then rejected. */
-  async #confirmMajority(): Promise<void> {
-    const { clock, ownership } = this.#parts
-    if (!ownership().isPrimary) return
-    const confirmed = new AbortController()
-    const cancel = ownership().confirmMajority(() => confirmed.abort())
-    await waitUntil(clock, () => !ownership().isPrimary, {
-      pauseMs: PRIMACY_POLL_MS,
-      signal: confirmed.signal,
-    })
-    cancel()
   }
 
   #apply(
@@ -251,6 +236,7 @@ export class Commands {
     const refusal =
       (isFirm ? undefined : this.#parts.refusal()) ??
       ownership.decisionRejection(range) ??
+      (method === 'cancel' ? this.#cancelRejection(record) : undefined) ??
       (mayHaveRequestId(request, this.#parts.waitedCalls)
         ? store.requestIdRefusal(now(), isFirm ? 'essential' : 'ordinary')
         : undefined)

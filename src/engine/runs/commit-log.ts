@@ -25,6 +25,8 @@ interface Tenures {
 export class LogPosition {
   /** True for a decision, which a write quorum on the minority side of a new partition must not confirm. */
   needsMajority = false
+  /** True if a write quorum on the minority side of a later partition must not have the only copies. */
+  needsLiveReplicas = false
   /** The latest change of each writer (actor), by range. */
   readonly dots = new LastLookupCachingMap<number, Dot[]>()
   /**

@@ -46,6 +46,8 @@ export interface Ownership {
   confirm(task: OwnedTask, done: (isOwner: boolean) => void): void
   /** True while this node is in contact with a majority. Always true if both sides of a partition may decide. */
   readonly isPrimary: boolean
+  /** False if this node stays primary without hearing from any other node. */
+  readonly needsMajority: boolean
   /** True if the membership view confirms that this node is cut off from the majority. */
   readonly isInMinority: boolean
   /** Returns true if this node is primary, and has caught up with the range since it was last cut off. */
@@ -66,6 +68,10 @@ export interface Ownership {
   /** True if both sides of a partition would decide, as in a pair. */
   readonly mayBothSidesDecide: boolean
   readonly hasUnreachableMember: boolean
+  /** When the latest of the current absences was noticed, in epoch ms, or -Infinity. */
+  readonly latestAbsenceAt: number
+  /** The name by which other members know this node. */
+  readonly node: string
   /** When the members that have returned in the last hour became unreachable, in epoch ms, or Infinity. It survives restarts. */
   readonly recentOutageAt: number
   /** Returns true if work that became due `lateMs` ago has waited for ranges to move, while this node was serving. */
@@ -117,6 +123,9 @@ export const STANDALONE_OWNERSHIP: Ownership = {
   awaitsChangesOf: () => false,
   mayBothSidesDecide: false,
   hasUnreachableMember: false,
+  latestAbsenceAt: Number.NEGATIVE_INFINITY,
+  node: '',
+  needsMajority: false,
   recentOutageAt: Number.POSITIVE_INFINITY,
   wasDelayedByRebalancing: () => false,
   ownedForMs: () => Number.POSITIVE_INFINITY,

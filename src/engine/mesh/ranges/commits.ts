@@ -192,13 +192,17 @@ export class Commits implements CommitLog {
       if (--waiting.unconfirmed > 0 || !queue.delete(waiting)) return
       done(true, Number.isFinite(waiting.copies) ? waiting.copies : 0)
     }
-    const awaitCopies = (): void => {
+    const awaitLevel = (level: AckLevel): void => {
       for (const [range, dots] of position.dots) {
         for (const dot of dots) {
           waiting.unconfirmed++
-          waiting.cancelWaits.push(replication.acknowledge(range, dot, copies, confirmed))
+          waiting.cancelWaits.push(replication.acknowledge(range, dot, level, confirmed))
         }
       }
+    }
+    const awaitCopies = (): void => {
+      awaitLevel(copies)
+      if (position.needsLiveReplicas && !primacy.isProvenByWrites) awaitLevel('up')
       confirmed(Number.POSITIVE_INFINITY)
     }
     // A Raft commit proves contact with a majority too.

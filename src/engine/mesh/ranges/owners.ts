@@ -28,7 +28,7 @@ export interface OwnersParts {
     QuorumContact,
     'hasWriteQuorum' | 'hasUnreachableMember' | 'mayBePartitioned' | 'hasSpares' | 'canDiverge'
   >
-  readonly absences: Pick<Absences, 'earliestEndedAt' | 'within'>
+  readonly absences: Pick<Absences, 'earliestEndedAt' | 'latestAt' | 'within'>
   readonly primacy: Pick<Primacy, 'isPrimary' | 'minorityReason' | 'isUnconditional' | 'confirm'>
   readonly rebalancing: Pick<Rebalancing, 'progressed' | 'resumed' | 'hasDelayed' | 'areWorkersReconnecting'>
   readonly incarnations: Pick<IncarnationTracker, 'isLive'>
@@ -276,6 +276,18 @@ export class Owners implements Ownership {
 
   get hasUnreachableMember(): boolean {
     return this.#parts.contact.hasUnreachableMember
+  }
+
+  get latestAbsenceAt(): number {
+    return this.#parts.absences.latestAt(0)
+  }
+
+  get node(): string {
+    return this.#parts.nodeOf(this.#parts.self) ?? ''
+  }
+
+  get needsMajority(): boolean {
+    return !this.#parts.primacy.isUnconditional
   }
 
   get recentOutageAt(): number {

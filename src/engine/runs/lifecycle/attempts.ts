@@ -179,7 +179,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     const { barrier } = this.#lifecycle.steps
     const needsMajority = this.#needsMajority(run, outcome)
     if (needsMajority)
-      barrier.confirmEnd(run, () => {
+      barrier.confirmEnd(run, outcome?.kind === 'completed', () => {
         this.heldOutcomes.releaseIfResolved(run)
         this.#context.requestTurnEnd()
       })

@@ -76,23 +76,10 @@ export class Cancellation {
     return !attempts.heldOutcomes.has(run) || attempts.isRestartedElsewhere(run)
   }
 
-  /**
-   * Returns true if the task's cancellation would win the merge against a completion on another node. A node that has
-   * been cut off unnoticed must not write such a cancellation, so the caller first confirms contact with a majority.
-   */
-  needsMajority(record: LiveRecord): boolean {
-    const { isShared, mayBothSidesDecide } = this.#lifecycle.context.ownership()
-    if (!isShared || mayBothSidesDecide) return false
-    return record.runs.some(run => !isRunEnd(run.state) && this.#overridesCompletion(run))
-  }
-
-  /** Whether the run will be rolled back, although another node may complete it. */
-  #overridesCompletion(run: LiveRun): boolean {
-    if (run.steps === undefined || run.isFenced || !hasUndoableStep(run.steps)) return false
-    const ownership = this.#lifecycle.context.ownership()
-    if (ownership.mayBothSidesDecide || this.#mayRunElsewhere(run)) return true
-    // A minority cannot complete a suspended run, because the replay must pass the step barrier first.
-    return run.state !== 'waiting' && ownership.hasUnreachableMember
+  /** If both sides of a partition decide, a rollback wins the merge against a completion on the other side. */
+  #overridesCompletion({ steps, isFenced }: LiveRun): boolean {
+    if (steps === undefined || isFenced || !hasUndoableStep(steps)) return false
+    return this.#lifecycle.context.ownership().mayBothSidesDecide
   }
 
   /**

@@ -50,9 +50,13 @@ interface WorkflowSteps {
   readonly late: {
     attemptEnded(run: LiveRun, attempt: number): void
   }
+  readonly commits: {
+    add(run: LiveRun, number: number): void
+  }
   readonly barrier: {
     holdsOutcome(run: LiveRun): boolean
-    confirmEnd(run: LiveRun, confirmed: () => void): void
+    mayLackCompletion(run: LiveRun): boolean
+    confirmEnd(run: LiveRun, isCompletion: boolean, confirmed: () => void): void
     outcomeReleased(run: LiveRun): void
   }
   onStepMessage(run: LiveRun, bytes: Uint8Array, isLate: boolean): void

@@ -247,9 +247,10 @@ export class CleanUps {
     else this.#lifecycle.settle(record)
   }
 
-  /** Postpones the cleanup and returns true if the cancelled attempt's handler is still running. */
+  /** Postpones the cleanup and returns true if the cancelled attempt is still running, or may have completed the run. */
   postponeIfBlocked(run: LiveRun): boolean {
-    if (!this.#awaitingAttempt.has(run)) return false
+    if (run.record.definition.extras?.cleansUp === undefined) return false
+    if (!this.#awaitingAttempt.has(run) && !this.#lifecycle.steps.barrier.mayLackCompletion(run)) return false
     run.retryAt = this.#parts.now() + CLEANUP_WAIT_MS
     this.#lifecycle.writer.writeRun(run)
     return true

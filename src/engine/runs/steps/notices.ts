@@ -24,7 +24,7 @@ import {
   noticeTargetOf,
 } from '../../../model/task/steps/notices.ts'
 import { isTaskFinished } from '../../../model/task/transitions.ts'
-import { ENDED_RUNS_MAX } from '../../store/change-applier.ts'
+import { CLIENT_RETRY_MS, ENDED_RUNS_MAX } from '../../store/change-applier.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { OwnedTask } from '../ownership.ts'
@@ -231,7 +231,9 @@ export class NoticeProcessor {
     const { chunks, ownership, now } = this.#parts
     const { parent, awaitsLateSteps }: ChunkDeletionNotice = decodeNotice(record)
     const ageMs = now() - record.hlc / 1000
-    if (awaitsLateSteps === true && ownership().mayLackChanges(record.range, ageMs))
+    // An absent member may have completed a step of any run that was due before the absence.
+    const wasOpenAtAbsence = parent.instant <= ownership().latestAbsenceAt + CLIENT_RETRY_MS
+    if (awaitsLateSteps === true && (wasOpenAtAbsence || ownership().mayLackChanges(record.range, ageMs)))
       return () => {
         if (this.#isStillOwned(record)) this.#postpone(record, ageMs)
       }

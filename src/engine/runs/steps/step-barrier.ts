@@ -10,10 +10,14 @@
  * - An outcome that ends a workflow is written only after new frames have arrived from a majority. The same holds for
  *   every final failure, because a run without steps here may be a workflow on the majority side. The exceptions
  *   are lost attempts, and the tasks of a connected host that are no workflows.
+ * - A saga is either completed or rolled back. Its completion is written only after the note `returned` has passed the
+ *   barrier, and no rollback starts while a node in that note may hold the completion.
  */
 
 import { EarliestTimer } from '../../../lib/time/earliest-timer.ts'
 import type { StepEntry } from '../../../model/task/steps/entries.ts'
+import { NOTE, noteEntry, noteOf } from '../../../model/task/steps/notes.ts'
+import { hasUndoableStep } from '../../../model/task/steps/rollback.ts'
 import { encodeHandOverRequest } from '../../../model/wire/steps.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import { isAtLeastOnceWorkflow, type LiveRecord, type LiveRun } from '../live-run.ts'
@@ -22,10 +26,15 @@ import type { CatchUpState } from '../ownership.ts'
 /** The polling interval while changes are in transit, and while this node is cut off. */
 const CATCH_UP_POLL_MS = 20
 const MINORITY_POLL_MS = 250
+const NO_NODES: readonly string[] = []
+
+/** Takes the place of a step message's number in the commit of the note `returned`. */
+export const RETURN_NOTE_NUMBER = -1
 
 /** An outcome that would end its run. */
 interface HeldEnd {
   awaitsMajority: boolean
+  readonly confirm: () => void
   cancelWait?: () => void
 }
 
@@ -74,19 +83,45 @@ export class StepBarrier {
   }
 
   /** Call for an outcome that would end the run. Calls `confirmed` later, unless this node needs no majority. */
-  confirmEnd(run: LiveRun, confirmed: () => void): void {
+  confirmEnd(run: LiveRun, isCompletion: boolean, confirmed: () => void): void {
     const { ownership } = this.#lifecycle.context
     if (run.isFenced || !ownership().isShared) return
     // A host's recurring task continues without a majority, and a held run would overlap with its next run.
     if (this.#lifecycle.majority.isExempt(run.record.definition.queue) && !this.#isWorkflow(run)) return
-    const end: HeldEnd = { awaitsMajority: true }
-    end.cancelWait = ownership().confirmMajority(() => {
-      end.awaitsMajority = false
-      if (this.#ends?.get(run) === end) confirmed()
-    })
+    const end: HeldEnd = {
+      awaitsMajority: true,
+      confirm: () => {
+        end.awaitsMajority = false
+        if (this.#ends?.get(run) === end) confirmed()
+      },
+    }
+    if (!isCompletion || !this.#tryCommitReturn(run))
+      end.cancelWait = ownership().confirmMajority(end.confirm)
     if (!end.awaitsMajority) return
     this.#ends ??= new WeakMap()
     this.#ends.set(run, end)
+  }
+
+  /** Returns false if no other node can roll the run back, or if such a rollback would win the merge. */
+  #tryCommitReturn(run: LiveRun): boolean {
+    const { context, writer, steps: recorder } = this.#lifecycle
+    const { node, needsMajority } = context.ownership()
+    const { steps } = run
+    if (!needsMajority || steps === undefined || !hasUndoableStep(steps)) return false
+    steps.add(noteEntry(steps, NOTE.returned, [...new Set([...returnedOn(run), node])]))
+    writer.writeIncomingEntries(run)
+    recorder.commits.add(run, RETURN_NOTE_NUMBER)
+    return true
+  }
+
+  returnCommitted(run: LiveRun): void {
+    this.#ends?.get(run)?.confirm()
+  }
+
+  /** Returns true if another node may have completed the saga, or the saga that this cleanup would roll back. */
+  mayLackCompletion(run: LiveRun): boolean {
+    const ownership = this.#lifecycle.context.ownership()
+    return returnedOn(run).some(node => ownership.awaitsChangesOf(node, run.record.range))
   }
 
   /** Also true for a run without steps that may be a workflow on another node. */
@@ -155,7 +190,7 @@ export class StepBarrier {
   }
 
   #releaseIfDecidable(run: LiveRun): void {
-    if (this.#held.get(run)?.awaitsMajority !== false) return
+    if (this.#held.get(run)?.awaitsMajority !== false || this.mayLackCompletion(run)) return
     if (this.#lifecycle.context.ownership().mayDecide(run.record.range)) this.release(run)
   }
 
@@ -242,6 +277,15 @@ export class StepBarrier {
   stop(): void {
     this.#timer.stop()
   }
+}
+
+/** Returns true if the run's next action is a compensation or the completion of a saga. */
+export function isEnding(run: LiveRun): boolean {
+  return run.steps?.isCompensating === true || returnedOn(run).length > 0
+}
+
+function returnedOn({ steps }: LiveRun): readonly string[] {
+  return noteOf<string[]>(steps, NOTE.returned) ?? NO_NODES
 }
 
 /** Returns true for an entry that fails a call, begins a rollback or starts child tasks. */

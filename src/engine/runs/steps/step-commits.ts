@@ -9,7 +9,7 @@
 import type { LogPosition } from '../commit-log.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRun } from '../live-run.ts'
-import type { StepBarrier } from './step-barrier.ts'
+import { isEnding, type StepBarrier } from './step-barrier.ts'
 
 interface StepCommitsParts extends Pick<RunContext, 'commitLog' | 'ownership' | 'requestTurnEnd'> {
   readonly barrier: StepBarrier
@@ -73,6 +73,7 @@ export class StepCommits {
   #awaitCommit(range: number, { position, steps }: RangeSteps): void {
     const { commitLog, ownership } = this.#parts
     position.needsMajority = true
+    position.needsLiveReplicas = steps.some(({ run }) => isEnding(run))
     commitLog().committed(position, error => {
       if (error !== undefined) {
         if (error.code !== 'STORE_FAILED') this.#retry(steps.filter(({ isAwaited }) => isAwaited))

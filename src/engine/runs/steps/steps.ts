@@ -52,7 +52,7 @@ import { LateRollbacks } from './late-rollbacks.ts'
 import { LateSteps } from './late-steps.ts'
 import { NoticeProcessor } from './notices.ts'
 import { ResultChunks } from './result-chunks.ts'
-import { StepBarrier } from './step-barrier.ts'
+import { RETURN_NOTE_NUMBER, StepBarrier } from './step-barrier.ts'
 import { StepCommits } from './step-commits.ts'
 import type { StepReport } from './step-report.ts'
 import { TimedOutSteps } from './timed-out-steps.ts'
@@ -112,7 +112,8 @@ export class StepRecorder {
     this.commits = new StepCommits({
       ...parts,
       barrier: this.barrier,
-      acknowledge: (run, number) => this.acknowledge(run, number),
+      acknowledge: (run, number) =>
+        number === RETURN_NOTE_NUMBER ? this.barrier.returnCommitted(run) : this.acknowledge(run, number),
       retryLater: retry => this.#retryLater(retry),
     })
     this.family = new FamilyCheck(lifecycle, parts)

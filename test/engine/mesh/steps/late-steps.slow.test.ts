@@ -2,6 +2,7 @@
 
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { Execution } from '../../../../src/engine/assembly/execution.ts'
+import { Owners } from '../../../../src/engine/mesh/ranges/owners.ts'
 import { LateRollbacks } from '../../../../src/engine/runs/steps/late-rollbacks.ts'
 import { LATE_REPORT_KEYS, lateReportKey, META_KEY } from '../../../../src/engine/store/keys.ts'
 import { encodeMeta } from '../../../../src/engine/store/meta.ts'
@@ -170,6 +171,19 @@ test.each(['cancellation', 'failure'])('a cut-off exactly-once step is undone lo
   if (end === 'cancellation') await bed.done(api.cancel('t'))
   await bed.advance(100_000)
   expect(undone).toEqual(['charge'])
+  await bed.heal()
+  await bed.advance(70_000)
+  expect(undone).toEqual(['charge', 'pack'])
+})
+
+test('a cut-off step is undone after a chunked result, although the mesh has stopped waiting for its node', async () => {
+  // The mesh stops waiting after 24 hours, which take too long to simulate.
+  const spy = vi.spyOn(Owners.prototype, 'mayLackChanges').mockReturnValue(false)
+  onTestFinished(() => spy.mockRestore())
+  const { bed, api, undone } = await cutOffWhilePacking({}, 1_100_000)
+  await bed.advance(20_000)
+  await bed.done(api.cancel('t'))
+  await bed.advance(200_000)
   await bed.heal()
   await bed.advance(70_000)
   expect(undone).toEqual(['charge', 'pack'])
