@@ -79,14 +79,46 @@ test.each([
   await mesh.advance('2s')
   await beBusy(1100)
   await mesh.advance(each.waits)
-  expect(await read(mesh, ['sync'])).toEqual([each.outcome])
+  // A replica can still have the later task among its recent results.
+  const outcomes = [[each.outcome], ...(each.nodes === undefined ? [] : [[each.payload]])]
+  expect(outcomes).toContainEqual(await read(mesh, ['sync']))
   for (let index = 1; index < (each.nodes ?? 0); index++) {
     await mesh.crash(index)
     await mesh.advance('30s')
-    expect(await read(mesh, ['sync'])).toEqual([each.outcome])
+    expect(outcomes).toContainEqual(await read(mesh, ['sync']))
     await mesh.restart(index)
     await mesh.advance('30s')
   }
+})
+
+test.each([
+  { later: 'uses another busy handler', task: { name: 'quiet' } },
+  { later: 'keeps no runs', task: { name: 'quiet', keep: { runs: 0 } } },
+  { later: 'expires first', task: { name: 'quiet', keep: { age: '1h' } }, waits: '63m' },
+])('a reused ID never gets its earlier result after a restart if the later task $later', async each => {
+  const mesh = await meshOf({ handlers: { echo: run => run.payload, quiet() {} } })
+  async function restart() {
+    mesh.crash(0)
+    await mesh.restart(0)
+    await mesh.advance('20s')
+  }
+  const beBusy = async length => {
+    await mesh.node.schedule(Array.from({ length }, (_, i) => ({ id: `${length}-${i}`, name: 'quiet' })))
+    await mesh.advance('3s')
+  }
+  await mesh.node.schedule(['reused', 'unique'].map(id => ({ id, name: 'echo', payload: id })))
+  await mesh.advance('1s')
+  const [{ id: earlier }] = await mesh.node.runs('reused')
+  await restart()
+  await beBusy(COUNT)
+  await mesh.node.schedule({ id: 'reused', ...each.task })
+  await mesh.advance('1s')
+  await beBusy(1100)
+  await mesh.advance(each.waits ?? '1s')
+  expect(await read(mesh, ['reused', 'unique'])).toEqual(['NO_RESULT', 'unique'])
+  await restart()
+  expect(await read(mesh, ['reused', 'unique'])).toEqual(['NO_RESULT', 'unique'])
+  expect((await mesh.node.result(earlier)).result).toBe('reused')
 })
 
 test.each([1, 3])(

@@ -238,7 +238,7 @@ export class ResultCalls {
       if (mesh === undefined || !isCarillonError(error)) throw error
       const end = remoteResult(id, await mesh.others.known(toTaskId(id)))
       if (end !== 'open' && end !== undefined) {
-        if (await this.#parts.queries.mayBeOutdated(id, end)) throw rejection ?? error
+        if (await this.#parts.queries.isOutdated(id, end)) throw rejection ?? error
         return end
       }
       if (rejection !== undefined && (error.code === 'NOT_FOUND' || error.code === 'NO_RESULT'))

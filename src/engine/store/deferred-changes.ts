@@ -19,6 +19,7 @@ import {
   readChange,
   readChangeKind,
   readChangeTaskId,
+  readCreatedLife,
 } from '../../model/task/change.ts'
 import { isStagedId } from '../../model/task/staged.ts'
 import { isRunEnd } from '../../model/task/states.ts'
@@ -26,6 +27,7 @@ import type { ActorCodec } from '../../model/task/versions.ts'
 import { type ChangeBatch, changesOf } from '../../protocols/replication/change-batch.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
 import type { EndedRun } from './history/ended-run.ts'
+import { isReusableId } from './history/history-format.ts'
 import type { RecentResults } from './history/recent-results.ts'
 
 /** A batch of encoded changes that has not been applied yet. */
@@ -404,10 +406,14 @@ export class FinishedRuns {
   /** A run without a result is only counted. A result must survive the loss of the owner, so its run is stored. */
   #evict(finished: DeferredTask, name: string, now: number): void {
     const { runHistory } = this.#history
-    const isNeeded =
-      mayHaveOutcomeBody(finished.readEnd()) || runHistory?.maySupersedeValue(finished.id, name, now) === true
-    if (!isNeeded) runHistory?.addCount(finished.range, name, now)
-    else for (const ended of this.#decode(finished, name)) runHistory?.addEnded(ended)
+    if (mayHaveOutcomeBody(finished.readEnd())) {
+      for (const ended of this.#decode(finished, name)) runHistory?.addEnded(ended)
+      return
+    }
+    const { range, id } = finished
+    runHistory?.addCount(range, name, now)
+    if (isReusableId(id))
+      runHistory?.superseded.taskFinished(range, id, readCreatedLife(finished.readCreation()))
   }
 
   /** Adds the waiting runs to the history. */

@@ -9,12 +9,12 @@
 
 import { TASK_PREFIX } from '../../../engine/store/keys.ts'
 import { CarillonError, isTransientStoreError } from '../../../errors.ts'
+import { KeyFilter } from '../../../lib/key-filter.ts'
 import type { InboxTable } from '../../../ports/inbox.ts'
 import type { EraseSqlRows, SqlTables } from '../../../ports/sql-tables.ts'
 import type { CursorOptions, KeyRange, Space, Store, StoreCursor, StoreOp } from '../../../ports/store.ts'
 import type { StoreLease } from '../../../ports/store-lease.ts'
 import { retryOnLostConnection, SharedServer } from './database-server.ts'
-import { KeyFilter } from './key-filter.ts'
 import { type Lease, LeasedWrites } from './lease.ts'
 import { MeshRecord } from './mesh-record.ts'
 import { RecentWrites, type SequencedWrite, type Statement } from './recent-writes.ts'
@@ -124,7 +124,7 @@ export class DatabaseStore implements Store {
   #closed: Promise<void> | undefined
   #space = UNLIMITED_SPACE
   readonly #taskKeys = new KeyFilter({
-    prefix: TASK_PREFIX,
+    prefix: [TASK_PREFIX],
     writesApplied: async () => this.#requireOpen().writes.enqueue(async () => undefined),
     cursor: range => this.cursor({ ...range, values: false }),
   })

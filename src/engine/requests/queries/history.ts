@@ -32,12 +32,12 @@ import {
   hourOf,
   isNotesKey,
   isReusableId,
-  RESULT_RETENTION_MS,
 } from '../../store/history/history-format.ts'
 import type { HistoryReader, HistoryScan } from '../../store/history/history-reader.ts'
 import { decodeHistoryPage, type HistoryTransfer } from '../../store/history/history-transfer.ts'
 import { COUNTED_STATES } from '../../store/history/run-counts.ts'
 import type { RunHistoryStore, WrittenNotes } from '../../store/history/run-history.ts'
+import { isSupersededBy } from '../../store/history/superseded-runs.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 
 const PAGE_SIZE_MAX = 1000
@@ -143,20 +143,14 @@ export class HistoryQueries {
     }
   }
 
-  /**
-   * Whether a later task with the run's task ID may be missing from the history, because its handler has been sampled
-   * since. A fresh value is exempt, because every run that could supersede it is stored (retention.ts).
-   */
-  async mayBeSuperseded(
-    { task, name, endedAt, result, resultError }: RunView,
-    now: number,
-  ): Promise<boolean> {
-    const { hourMax } = this.#store.history.runHistory?.options ?? {}
-    if (hourMax === undefined || endedAt === null || !isReusableId(task)) return false
-    const hasValue = result !== undefined || resultError !== undefined
-    if (hasValue && now - endedAt <= RESULT_RETENTION_MS) return false
-    const { counts } = await this.counts({ since: endedAt, name }, undefined)
-    return counts.some(({ completed, cancelled, skipped }) => completed + cancelled + skipped > hourMax)
+  /** Whether a later task with the run's task ID has finished. The history may lack that task's runs. */
+  async isSuperseded({ task, endedAt }: RunView): Promise<boolean> {
+    const pendingLife = this.#store.history.runHistory?.superseded.pendingLifeOf(task)
+    if (pendingLife === undefined || endedAt === null || !isReusableId(task)) return false
+    const [last] = await this.entriesOf(task, 1)
+    return (
+      last !== undefined && endedAt <= Math.ceil(last.ended.run.endedAt) && isSupersededBy(last, pendingLife)
+    )
   }
 
   /**

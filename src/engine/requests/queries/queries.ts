@@ -317,16 +317,15 @@ export class Queries {
     const past = withoutOverriddenEnds(all.filter(isRun))
     const last = parsedRunId === undefined ? past[0] : past.find(run => run.id === id)
     const whole = last?.resultError === RESULT_OMITTED ? await this.#history.withLargeResult(last) : last
-    if (whole !== undefined && !(await this.mayBeOutdated(id, whole))) return whole
+    if (whole !== undefined && !(await this.isOutdated(id, whole))) return whole
     // A generated ID implies that the task once existed, so it gets NO_RESULT instead.
     if (last === undefined && record === undefined && hashedSuffixStart(taskId) === 0) throw notFound(id)
     throw new CarillonError('NO_RESULT', `"${id}" has finished, and its result is no longer retained.`)
   }
 
-  /** Whether a run from a node's history may belong to an earlier task than the latest task with this ID. */
-  async mayBeOutdated(id: string, run: RunView): Promise<boolean> {
-    const life = this.#store.lastGenerationOf(id) ?? this.#store.copiedGenerations.of(id)?.life
-    return id === run.task && life === undefined && this.#history.mayBeSuperseded(run, this.#clock.now())
+  /** Whether a run from a node's history belongs to an earlier task than the latest task with this ID. */
+  async isOutdated(id: string, run: RunView): Promise<boolean> {
+    return id === run.task && this.#history.isSuperseded(run)
   }
 
   /**

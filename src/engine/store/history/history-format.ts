@@ -32,6 +32,7 @@ import {
 import { hashedSuffixStart } from '../../../lib/id-generator.ts'
 import type { RunState } from '../../../model/task/states.ts'
 import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
+import type { StoreEntry } from '../pages.ts'
 import { copyRunSummary, decodeEndedRun, type EndedRun, writeEndedRun } from './ended-run.ts'
 
 const HISTORY_PREFIX = 0x68
@@ -62,14 +63,17 @@ export interface HistoryRun {
   /** The start ID prefix of the process that wrote the outcome. It identifies the node and its attempt notes. */
   readonly start: Uint8Array
   /**
-   * For a run from a backup, the generation that its recurring task had after the restore. The field follows the run in
-   * the stored value, where older versions ignore it.
+   * For a run from a backup, the generation that its recurring task had after the restore. SUPERSEDED once a later task
+   * with the same ID has finished. The field follows the run in the stored value, where older versions ignore it.
    */
   readonly restoredInto?: number | undefined
   /** The retention class, as encoded by `classOf`. */
   readonly kind: number
   readonly value: Uint8Array
 }
+
+/** No task has this generation (superseded-runs.ts). */
+export const SUPERSEDED = -1
 
 type HistoryValue = Pick<HistoryRun, 'ended' | 'start' | 'restoredInto'>
 
@@ -161,6 +165,8 @@ export interface UnflushedRun {
   readonly place: Uint8Array
   readonly value: Uint8Array
   readonly runsMax: number | undefined
+  /** The generation of the run's task. */
+  readonly life: number
 }
 
 // --- keys
@@ -232,6 +238,19 @@ export function historyKeysOfTask(range: number, id: string): { gte: Uint8Array;
   const lt = gte.slice()
   lt[lt.length - 1] = 1
   return { gte, lt }
+}
+
+export const HISTORY_TASK_KEY_PREFIX: readonly number[] = [HISTORY_PREFIX, BY_TASK_PREFIX]
+
+/** Returns the start of the key range of the task that a key made by `historyTaskKey` belongs to. */
+export function taskOfHistoryTaskKey(key: Uint8Array): Uint8Array {
+  return key.subarray(0, -16)
+}
+
+/** Returns the class and the key of the run that an entry of the index by task refers to. */
+export function historyKeyOfTaskEntry([key, value]: StoreEntry): { kind: number; key: Uint8Array } {
+  const kind = ((value[0] as number) << 8) | (value[1] as number)
+  return { kind, key: historyKey(kind, encodePosition(positionOfTaskKey(key))) }
 }
 
 /** Decodes the position from a key made by `historyTaskKey`. Throws CorruptBytes. */

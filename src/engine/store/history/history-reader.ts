@@ -19,6 +19,7 @@ import {
   type HistoryPosition,
   type HistoryRun,
   historyKey,
+  historyKeyOfTaskEntry,
   historyKeysOfTask,
   historyKeysOlderThan,
   historyPositionOf,
@@ -158,11 +159,8 @@ export class HistoryReader {
           instant === undefined ? Math.min(CURSOR_PAGE_SIZE, limit - keys.length) : CURSOR_PAGE_SIZE,
         )
         if (page.length === 0) break
-        for (const [key, kind] of page) {
-          const place = positionOfTaskKey(key)
-          if (matchesOccurrence(place))
-            keys.push(historyKey(((kind[0] as number) << 8) | (kind[1] as number), encodePosition(place)))
-        }
+        for (const entry of page)
+          if (matchesOccurrence(positionOfTaskKey(entry[0]))) keys.push(historyKeyOfTaskEntry(entry).key)
       }
     } finally {
       await cursor.close()

@@ -3,7 +3,7 @@
  * classes for failures. If the history is too large, the oldest runs of the largest class are deleted, failures last.
  * Attempt notes count too, and are deleted first while they take more than half of the limit. Notes need their own
  * rule, because unfinished and unsampled runs have notes as well. The successes of a busy handler are sampled.
- * A run outside the sample is still retained for an hour if it has a result, or if it may supersede one.
+ * A run outside the sample is still retained for an hour if it has a result.
  */
 
 import { tryDecode } from '../../../lib/bytes.ts'
@@ -22,21 +22,18 @@ import {
   classOf,
   decodeHistoryRun,
   decodePosition,
-  encodePosition,
   HISTORY_KEY_PREFIX_BYTES,
   type HistoryPosition,
-  historyKey,
+  historyKeyOfTaskEntry,
   historyKeysOfTask,
   historyKeysOlderThan,
   historyTaskKey,
   isFailure,
   isFailureClass,
-  isReusableId,
   LARGE_RESULT_CLASS,
   NOTES_KEYS,
   notesKey,
   notesKeysBefore,
-  positionOfTaskKey,
   RESULT_RETENTION_MS,
   retentionMsOf,
   type UnflushedRun,
@@ -72,8 +69,6 @@ interface SamplingQuota {
   hourCount: number
   minute: number
   minuteCount: number
-  /** When a task with a reusable ID last returned a value. */
-  valueAt: number
 }
 
 interface RetentionParts {
@@ -114,41 +109,34 @@ export class Retention {
 
   /** Returns the retention class of a finished run, or undefined if the run is only counted. */
   classOf(
-    id: string,
     name: string,
     policy: Policy | undefined,
     run: Run,
     tenant: string | undefined,
+    endsRecurrence = false,
   ): number | undefined {
     const { failedMs, othersMs } = this.#options
     const failure = isFailure(run.state)
-    // A manual retry is retained as long as the failure before it. Otherwise the failure would look unresolved.
-    const isManualRetry = run.retryRound > 0
+    // These runs are retained as long as a failure before them, which would otherwise look like the task's outcome.
+    const mayFollowFailure = run.retryRound > 0 || endsRecurrence
     const keep = policy?.keep
-    let keepMs = keep?.ageMs ?? (failure || isManualRetry ? failedMs : othersMs)
+    let keepMs = keep?.ageMs ?? (failure || mayFollowFailure ? failedMs : othersMs)
     if (keep?.runs === 0 || keepMs === 0) return undefined
-    const isSampled = !failure && !isManualRetry && keep === undefined
+    const isSampled = !failure && !mayFollowFailure && keep === undefined
     const hasValue = run.body.length > 0 && run.state === 'completed'
-    if (hasValue && isReusableId(id)) this.#quotaOf(name).valueAt = run.endedAt
     if (
       isSampled &&
       !this.#takeQuota(name, run.endedAt) &&
       !this.#takeTenantQuota(name, run.endedAt, tenant)
     ) {
       // An `hourMax` of 0 means that the user wants no successes stored.
-      if (this.#options.hourMax === 0) return undefined
-      if (!hasValue && !this.maySupersedeValue(id, name, run.endedAt)) return undefined
+      if (this.#options.hourMax === 0 || !hasValue) return undefined
       keepMs = Math.min(keepMs, RESULT_RETENTION_MS)
     }
     if (run.endedAt < this.#clock.now() - keepMs) return undefined
     const kind = classOf(keepMs, failure)
     if (this.classes.has(kind) || this.classes.size < RETENTION_CLASSES_MAX) return kind
     return classOf(2 ** Math.ceil(Math.log2(keepMs / HOUR_MS)) * HOUR_MS, failure)
-  }
-
-  /** True if an earlier task with this ID may have a fresh result, which `result()` must no longer return. */
-  maySupersedeValue(id: string, name: string, at: number): boolean {
-    return isReusableId(id) && at - this.#quotaOf(name).valueAt <= RESULT_RETENTION_MS
   }
 
   /** Each tenant has a quota, so that a busy tenant cannot crowd out the others. All tenants also share a total quota. */
@@ -162,7 +150,7 @@ export class Retention {
     let quota = this.#quotas.get(name)
     if (quota === undefined) {
       if (this.#quotas.size >= SAMPLING_QUOTAS_MAX) this.#quotas.clear()
-      quota = { hour: 0, hourCount: 0, minute: 0, minuteCount: 0, valueAt: Number.NEGATIVE_INFINITY }
+      quota = { hour: 0, hourCount: 0, minute: 0, minuteCount: 0 }
       this.#quotas.set(name, quota)
     }
     return quota
@@ -373,11 +361,9 @@ export class Retention {
         if (page.length === 0) return
         const over = page.slice(Math.max(0, runsMax - seen))
         seen += page.length
-        for (const [key, kind] of over) {
-          const number = ((kind[0] as number) << 8) | (kind[1] as number)
-          const run = historyKey(number, encodePosition(positionOfTaskKey(key)))
-          const [value] = await this.#store.getMany([run])
-          if (value !== undefined) await this.#delete(number, [[run, value]])
+        for (const { kind, key } of over.map(historyKeyOfTaskEntry)) {
+          const [value] = await this.#store.getMany([key])
+          if (value !== undefined) await this.#delete(kind, [[key, value]])
         }
       }
     } finally {

@@ -13,6 +13,7 @@ import { hasEndedBeforeMove } from '../../../model/task/failures/moved-dead-lett
 import type { Run, TaskRecord } from '../../../model/task/record.ts'
 import { isBulkHandler } from '../../../model/task/record-kind.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
+import { isTaskFinished } from '../../../model/task/transitions.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import type { RetryingStore } from '../retrying-store.ts'
@@ -29,11 +30,13 @@ import {
   historyKey,
   historyPositionOf,
   historyTaskKey,
+  isReusableId,
   isRun,
   LARGE_RESULT_CLASS,
   NOTES_SIZE_KEY,
   notesKey,
   RESULT_RETENTION_MS,
+  SUPERSEDED,
   type UnflushedRun,
 } from './history-format.ts'
 import { HistorySize, sizeOf } from './history-size.ts'
@@ -43,6 +46,7 @@ import type { RunHistoryOptions } from './options.ts'
 import { LAST_OBSERVED_KEY, NodesByStartId, OwnershipHistory } from './ownership-history.ts'
 import { Retention } from './retention.ts'
 import { RunCounts } from './run-counts.ts'
+import { type RewrittenRun, SupersededRuns } from './superseded-runs.ts'
 
 /** Encoded attempt notes, as stored and as sent to other replicas. */
 export interface WrittenNotes {
@@ -92,6 +96,7 @@ export class RunHistoryStore {
   readonly nodesByStartId: NodesByStartId
   readonly owners: OwnershipHistory
   readonly successes: LastSuccesses
+  readonly superseded: SupersededRuns
   readonly #size = new HistorySize()
   readonly #retention: Retention
   #unflushed: UnflushedRun[] = []
@@ -131,6 +136,11 @@ export class RunHistoryStore {
     this.nodesByStartId = new NodesByStartId(store)
     this.owners = new OwnershipHistory(store, () => clock.now())
     this.successes = new LastSuccesses(store)
+    this.superseded = new SupersededRuns({
+      store,
+      writesApplied: () => this.#lastAdoption,
+      rewrite: runs => this.#rewrite(runs),
+    })
     const { counts, owners, successes } = this
     this.#retention = new Retention(options, {
       clock,
@@ -191,7 +201,9 @@ export class RunHistoryStore {
     if (isBulkHandler(name) || hasEndedBeforeMove(record, run)) return false
     if (recurring && run.state === 'completed' && !record.gone) this.successes.add(record, run)
     if (this.#isCounting && !isCopy) this.#count(record, run)
-    const kind = this.#retention.classOf(record.id, name, policy, run, definition.tenant)
+    const endsRecurrence = recurring && isTaskFinished(record)
+    if (!recurring || endsRecurrence) this.superseded.taskFinished(range, record.id, record.life)
+    const kind = this.#retention.classOf(name, policy, run, definition.tenant, endsRecurrence)
     if (kind === undefined) return false
     const { id, life, firstLife, fired, lastAt } = record
     const task = { definition, fired, lastAt, earlier: NO_INSTANTS }
@@ -232,12 +244,9 @@ export class RunHistoryStore {
   addEnded(ended: EndedRun): void {
     const { taskId, range, name, run, task } = ended
     if (this.#isCounting) this.counts.add(range, name, run.state as RunEnd, run.endedAt)
-    const kind = this.#retention.classOf(taskId, name, task?.definition.policy, run, task?.definition.tenant)
+    this.superseded.taskFinished(range, taskId, ended.life)
+    const kind = this.#retention.classOf(name, task?.definition.policy, run, task?.definition.tenant)
     if (kind !== undefined) this.#addEntry(kind, ended)
-  }
-
-  maySupersedeValue(id: string, name: string, at: number): boolean {
-    return this.#retention.maySupersedeValue(id, name, at)
   }
 
   /** Counts a completed run without decoding or storing it. */
@@ -257,10 +266,10 @@ export class RunHistoryStore {
     const entry = { taskId, name, range, life, firstLife, recurring, run, task, payload }
     const { value, whole } = encodeHistoryValues({ ended: entry, start: this.nodesByStartId.of(run.actor) })
     if (whole !== undefined && run.endedAt >= this.#clock.now() - RESULT_RETENTION_MS) {
-      this.#unflushed.push({ kind: LARGE_RESULT_CLASS, place, value: whole, runsMax: undefined })
+      this.#unflushed.push({ kind: LARGE_RESULT_CLASS, place, value: whole, runsMax: undefined, life })
       this.unflushedBytes += whole.length
     }
-    this.#unflushed.push({ kind, place, value, runsMax: ended.task?.definition.policy.keep?.runs })
+    this.#unflushed.push({ kind, place, value, runsMax: ended.task?.definition.policy.keep?.runs, life })
     this.unflushedBytes += UNFLUSHED_OVERHEAD_BYTES + value.length
     this.onRunChanged?.(historyKey(kind, place), value.length)
     this.version++
@@ -293,6 +302,7 @@ export class RunHistoryStore {
   async load(): Promise<void> {
     await this.counts.load()
     await this.successes.load()
+    await this.superseded.markStored()
   }
 
   /**
@@ -313,6 +323,7 @@ export class RunHistoryStore {
     ops.push(...this.#size.counted([this.#metaOp()]))
     const stored = (): void => {
       successes.stored()
+      this.superseded.flushed()
       const written = new Set(taken)
       this.#unflushed = this.#unflushed.filter(run => !written.has(run))
       this.version++
@@ -321,16 +332,26 @@ export class RunHistoryStore {
     return { runOps, ops, stored }
   }
 
-  #put({ kind, place, value }: Pick<UnflushedRun, 'kind' | 'place' | 'value'>, ops: StoreOp[]): void {
+  #put(run: Pick<UnflushedRun, 'kind' | 'place' | 'value'> & { life?: number }, ops: StoreOp[]): void {
+    const { kind, place } = run
     const key = historyKey(kind, place)
+    const value = isRun(run) ? this.superseded.valueOf(place, run.value, run.life) : run.value
     ops.push({ type: 'put', key, value })
-    if (kind !== LARGE_RESULT_CLASS)
-      ops.push({
-        type: 'put',
-        key: historyTaskKey(decodePosition(place)),
-        value: Uint8Array.of(kind >> 8, kind & 255),
-      })
     this.#size.addRuns(kind, sizeOf([key, value]))
+    if (!isRun(run)) return
+    const position = decodePosition(place)
+    const entry: StoreOp = {
+      type: 'put',
+      key: historyTaskKey(position),
+      value: Uint8Array.of(kind >> 8, kind & 255),
+    }
+    ops.push(entry)
+    if (isReusableId(position.id)) this.superseded.addWrite([entry])
+  }
+
+  async #rewrite(runs: readonly RewrittenRun[]): Promise<void> {
+    for (const { kind, before, value } of runs) this.#size.addRuns(kind, value.length - before.length)
+    await this.#store.write(this.#size.counted(runs.map(toPutOp)), false)
   }
 
   #metaOp(): StoreOp {
@@ -483,7 +504,8 @@ export class RunHistoryStore {
       const { ended } = (existing && tryDecode(() => decodeHistoryRun(existing, range))) ?? copy
       // Only a backup has the steps of a finished run.
       ended.run.steps ??= copy.ended.run.steps
-      const value = encodeHistoryRun({ ended, start: copy.start, restoredInto: generations.get(id) })
+      const restoredInto = copy.restoredInto === SUPERSEDED ? SUPERSEDED : generations.get(id)
+      const value = encodeHistoryRun({ ended, start: copy.start, restoredInto })
       if (existing !== undefined && Buffer.compare(existing, value) === 0) return []
       return [{ kind, place, value, before: stored[i] }]
     })
@@ -534,6 +556,6 @@ function runKeyOf({ range, instant, id }: Omit<HistoryPosition, 'endedAt'>): str
   return `${range} ${instant} ${id}`
 }
 
-function toPutOp({ key, value }: WrittenNotes): StoreOp {
+function toPutOp({ key, value }: Pick<WrittenNotes, 'key' | 'value'>): StoreOp {
   return { type: 'put', key, value }
 }

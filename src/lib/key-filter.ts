@@ -1,17 +1,17 @@
 /**
- * A Bloom filter of the stored keys in one key range. A task with a new key must be looked up before it is created, and
- * the filter answers most of those lookups without a round trip to the database.
+ * A Bloom filter of the stored keys in one key range. It answers most lookups of absent keys without a read, such as the
+ * lookup of a new task before its creation.
  *
- * Invariant: once the filter is complete, it contains every stored key in the range. Only the slot's holder can write,
- * and it adds each key before the write is sent. The scan of existing keys starts after all earlier writes have been
+ * Invariant: once the filter is complete, it contains every stored key in the range. The range has one writer,
+ * which adds each key before the write is sent. The scan of existing keys starts after all earlier writes have been
  * applied, so each key is either scanned or added.
  *
  * The filter is built only after many lookups have missed. Each further miss scans one page of keys, so the scan never
  * costs more than a fixed multiple of those lookups.
  */
 
-import { hash128 } from '../../../lib/hash.ts'
-import type { KeyRange, StoreCursor, StoreOp } from '../../../ports/store.ts'
+import type { KeyRange, StoreCursor, StoreOp } from '../ports/store.ts'
+import { hash128 } from './hash.ts'
 
 export interface KeyFilterOptions {
   /** The filter's size. It must be a power of two. */
@@ -22,8 +22,10 @@ export interface KeyFilterOptions {
 }
 
 interface KeyFilterParts {
-  /** The first byte of all keys in the range. */
-  readonly prefix: number
+  /** The first bytes of all keys in the range. The last of them must be below 255. */
+  readonly prefix: readonly number[]
+  /** Returns the part of a stored key that lookups ask for. Default: the whole key. */
+  readonly lookupKeyOf?: (key: Uint8Array) => Uint8Array
   /** Resolves once all earlier writes have been applied. Rejects if the outcome of one is unknown. */
   readonly writesApplied: () => Promise<void>
   readonly cursor: (range: KeyRange) => StoreCursor
@@ -58,7 +60,7 @@ export class KeyFilter {
   /** Returns true only if the key is certainly not stored. */
   isAbsent(key: Uint8Array): boolean {
     const filter = this.#filter
-    if (filter === undefined || filter.scan !== undefined || key[0] !== this.#parts.prefix) return false
+    if (filter === undefined || filter.scan !== undefined || !this.#covers(key)) return false
     const { bits } = filter
     return hash128(key).some(hash => ((bits[byteOf(hash, bits)] as number) & bitOf(hash)) === 0)
   }
@@ -67,21 +69,27 @@ export class KeyFilter {
   addWrite(ops: readonly StoreOp[]): void {
     const filter = this.#filter
     if (filter === undefined) return
-    for (const { type, key } of ops)
-      if (type === 'put' && key[0] === this.#parts.prefix) this.#add(filter, key)
+    for (const { type, key } of ops) if (type === 'put' && this.#covers(key)) this.#add(filter, key)
   }
 
-  /** Records that the database did not have this key. Call this at most once per lookup. */
+  /** Records that the store did not have this key. Call this at most once per lookup. */
   recordMiss(key: Uint8Array): void {
-    if (key[0] !== this.#parts.prefix) return
+    if (!this.#covers(key)) return
     if (this.#filter === undefined && --this.#missesUntilScan > 0) return
     this.#filter ??= this.#newFilter()
     void this.#scanPage(this.#filter)
   }
 
+  #covers(key: Uint8Array): boolean {
+    return this.#parts.prefix.every((byte, i) => key[i] === byte)
+  }
+
   #newFilter(): Filter {
     const { prefix, writesApplied, cursor } = this.#parts
-    const range = { gte: Uint8Array.of(prefix), lt: Uint8Array.of(prefix + 1) }
+    const range = {
+      gte: Uint8Array.from(prefix),
+      lt: Uint8Array.from(prefix.with(-1, (prefix.at(-1) as number) + 1)),
+    }
     const scan = { cursor: writesApplied().then(() => cursor(range)), isReading: false }
     return { bits: new Uint8Array(this.#options.bytes), keyCount: 0, scan }
   }
@@ -91,12 +99,14 @@ export class KeyFilter {
     if (scan === undefined || scan.isReading) return
     scan.isReading = true
     try {
-      const page = await (await scan.cursor).next(this.#options.keysPerPage)
+      const cursor = await scan.cursor
+      const page = await cursor.next(this.#options.keysPerPage)
       for (const [key] of page) this.#add(filter, key)
       if (page.length === 0) filter.scan = undefined
+      if (page.length === 0) await cursor.close()
       scan.isReading = false
     } catch {
-      // Lookups still go to the database, and they report its errors.
+      // Lookups still go to the store, and they report its errors.
       this.#discard(filter, this.#options.missesBeforeScan)
     }
   }
@@ -104,13 +114,13 @@ export class KeyFilter {
   #add(filter: Filter, key: Uint8Array): void {
     const { bits } = filter
     let isNew = false
-    for (const hash of hash128(key)) {
+    for (const hash of hash128(this.#parts.lookupKeyOf?.(key) ?? key)) {
       const at = byteOf(hash, bits)
       isNew ||= ((bits[at] as number) & bitOf(hash)) === 0
       bits[at] = (bits[at] as number) | bitOf(hash)
     }
     if (!isNew || ++filter.keyCount <= this.#capacity) return
-    // A complete filter fills up with deleted keys, so a new scan helps. If the scan itself fills the filter, the slot
+    // A complete filter fills up with deleted keys, so a new scan helps. If the scan itself fills the filter, the range
     // has too many keys, and an early retry would fail too.
     this.#discard(filter, filter.scan === undefined ? this.#options.missesBeforeScan : this.#capacity)
   }

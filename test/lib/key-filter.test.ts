@@ -1,12 +1,12 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { DatabaseStore } from '../../../../src/adapters/stores/databases/database-store.ts'
-import { KeyFilter } from '../../../../src/adapters/stores/databases/key-filter.ts'
-import { recordDatabase } from '../../../../src/adapters/stores/databases/records/database.ts'
-import { taskKey } from '../../../../src/engine/store/keys.ts'
-import { NEVER_MS } from '../../../conformance/database.ts'
-import { MemoryDatabase } from '../../../support/memory-driver.ts'
+import { DatabaseStore } from '../../src/adapters/stores/databases/database-store.ts'
+import { recordDatabase } from '../../src/adapters/stores/databases/records/database.ts'
+import { taskKey } from '../../src/engine/store/keys.ts'
+import { KeyFilter } from '../../src/lib/key-filter.ts'
+import { NEVER_MS } from '../conformance/database.ts'
+import { MemoryDatabase } from '../support/memory-driver.ts'
 
 const keyOf = (n: number) => Uint8Array.of(1, n)
 
@@ -17,7 +17,7 @@ function slowDatabase(initial: number[], bytes: number) {
   const pages: Array<(fails: boolean) => void> = []
   const filter = new KeyFilter(
     {
-      prefix: 1,
+      prefix: [1],
       writesApplied: () => new Promise(resolve => writes.push(resolve)),
       cursor: () => {
         let after = -1
