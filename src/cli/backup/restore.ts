@@ -187,7 +187,7 @@ async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: nu
     if (existing.has(id) || ran.has(`${id} ${line.instant}`)) {
       known.add(id)
       const [current, { record }] = [recreated.get(id), line.task]
-      if (current !== undefined && record !== undefined && hasSkipsOrCount(line.task))
+      if (current !== undefined && record !== undefined)
         toContinue.push({ ...toExportedTask(current), id, record })
       const state = existing.get(id) ?? 'paused'
       if (line.state === 'paused' && state !== 'paused' && !FINAL_TASK_STATES.includes(state))
@@ -221,13 +221,6 @@ async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: nu
     states,
     atOnce: atOnce.sort((a, b) => a.at - b.at),
   }
-}
-
-/** Only the record has the skips. Searching the record avoids loading the engine's decoder. */
-function hasSkipsOrCount({ occurrences, record = '', when }: TaskLine['task']): boolean {
-  return (
-    when === undefined && (occurrences !== undefined || Buffer.from(record, 'base64').includes('"skips"'))
-  )
 }
 
 type WaitingTask = Pick<AnyTaskOptions, 'name' | 'when' | 'tz'>

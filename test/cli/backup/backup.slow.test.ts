@@ -286,6 +286,27 @@ test.each(['at-least-once', 'exactly-once'] as const)(
   },
 )
 
+test('a restore reports the unfinished workflow of a recreated task, and restores it after a cancel', async () => {
+  const [here, there, file] = [await noted(), await noted(), fileOf('')]
+  const task = { id: 'yearly', name: 'order', cron: '0 0 1 1 *' }
+  await here.node.schedule({ ...task, first: 'now' })
+  await expect.poll(() => here.node.runs('yearly'), PATIENT).toMatchObject([{ state: 'waiting' }])
+  await here.cli('backup', file)
+  await there.node.schedule(task)
+  const { code, out, err } = await there.cli('restore', file)
+  expect([code, out + err]).toEqual([
+    1,
+    expect.stringContaining('Cancel the task, and then repeat the restore'),
+  ])
+  await there.node.cancel('yearly')
+  for (const _repeat of [1, 2]) expect(await there.cli('restore', file)).toMatchObject({ code: 0, err: '' })
+  await there.node.send('yearly', 'paid', 'yes')
+  await expect
+    .poll(() => there.node.runs('yearly'), PATIENT)
+    .toContainEqual(expect.objectContaining({ result: [LARGE.length, 'yes'] }))
+  expect(there.did).toEqual([])
+})
+
 test.each(['UNREACHABLE', 'CLOSED'] as const)(
   'a backup starts over after a read fails with %s',
   async code => {

@@ -1,4 +1,4 @@
-/** Tests `only` and `except` on one-off tasks. */
+/** Tests `only` and `except` on one-off tasks, and on the delayed runs of recurring tasks. */
 
 import { describe, expect, test } from 'vitest'
 import type { Run } from '../../../src/index.ts'
@@ -44,6 +44,19 @@ describe.each([
     await mesh.advance('4m')
     expect(starts(mesh)).toEqual(['07T08:00'])
     expect(mesh.ran('sms')[0]?.attempt).toBe(1)
+  })
+
+  test('a recurring run that waits for a worker past closing time starts when the office opens', async () => {
+    const mesh = await meshAt('16:58', nodes)
+    await mesh.node.calendars.set('brief', { hours: ['mon-fri 16:00-17:00', 'mon-fri 17:03-18:00'] })
+    await mesh.node.schedule({ id: 'late', name: 'late', cron: '59 16 * * *', only: 'brief', guarantee })
+    await mesh.advance('150s')
+    mesh.node.handle('late', () => undefined)
+    await mesh.advance('10s')
+    expect((await mesh.node.explain('late')).reasons[0]?.text).toMatch(/"brief".*2030-01-07T17:03/)
+    await mesh.advance('3m')
+    expect(starts(mesh, 'late')).toEqual(['07T17:03'])
+    expect(await mesh.node.runs('late')).toMatchObject([{ state: 'completed', attempt: 1 }])
   })
 
   test('a changed calendar releases a waiting task, which is never reported as retried', async () => {

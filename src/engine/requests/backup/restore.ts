@@ -100,10 +100,11 @@ function continueRecreated(
   given: Definition,
 ): boolean {
   const { definition } = record
-  if (!definition.recurring || isDependencySchedule(definition.schedule) || isTaskFinished(record))
-    return false
+  if (!definition.recurring || isTaskFinished(record)) return false
   const before = decodeRecord(request, record.range)
   if (before?.id !== record.id || before.life >= record.life) return false
+  checkNoWorkflowIsLost(before, record)
+  if (isDependencySchedule(definition.schedule)) return false
   const wanted = withExistingTiming(record, given)
   if (!isSameTask(definition, wanted)) return false
   const hasSkips = (definition.schedule as RecurringSchedule).skips !== undefined
@@ -113,6 +114,18 @@ function continueRecreated(
   record.fired = Math.max(record.fired, fired)
   replaceTask(parts, record, withSkips)
   return true
+}
+
+/** A run cannot move into another generation of its task, because its children and step keys belong to its own. */
+function checkNoWorkflowIsLost(exported: LiveRecord, existing: LiveRecord): void {
+  const wasRestored = existing.definition.madeAt === exported.definition.madeAt
+  const isLost = (run: LiveRun): boolean =>
+    !isRunEnd(run.state) && workflowStepsOf(run) !== undefined && existing.findRun(run.instant) === undefined
+  if (wasRestored || !exported.runs.some(isLost)) return
+  throw new CarillonError(
+    'CONFLICT',
+    `Cannot restore the unfinished workflow of "${existing.id}", because the task has been created again. Cancel the task, and then repeat the restore.`,
+  )
 }
 
 /** Returns the dead child task that the request would run again. The task's parent must allow that. Throws INVALID. */

@@ -17,6 +17,7 @@ import { isPoison } from '../crashes/crash-marks.ts'
 import { HeldOutcomes } from '../held-outcomes.ts'
 import { awaitsFirstAttempt, continueRunning, isAtLeastOnceWorkflow, type LiveRun } from '../live-run.ts'
 import { setProgress } from '../progress-rate.ts'
+import { calendarsOfTask } from '../schedules/quiet-hours.ts'
 import { countForBreaker } from './breaker-counts.ts'
 import type { LifecycleCore } from './core.ts'
 import type { RunContext } from './host.ts'
@@ -126,10 +127,11 @@ export class Attempts implements OwnRunsHost<LiveRun> {
   }
 
   startByOf(run: LiveRun): number | undefined {
-    const { startWithinMs, calendars } = run.record.definition.policy
+    const { definition } = run.record
+    const { startWithinMs } = definition.policy
     const deadline =
       startWithinMs !== undefined && this.#uncalled.has(run) ? run.instant + startWithinMs : undefined
-    if (calendars === undefined) return deadline
+    if (calendarsOfTask(definition) === undefined) return deadline
     // A calendar can close only at the start of a minute.
     const nextMinute = (Math.floor(this.#context.now() / MINUTE_MS) + 1) * MINUTE_MS
     return Math.min(deadline ?? nextMinute, nextMinute)

@@ -1,5 +1,5 @@
 /**
- * Applies `only` and `except` to one-off tasks, and to the retries of recurring tasks. No such attempt is dispatched at a
+ * Applies `only` and `except` to one-off tasks, and to the delayed runs and retries of recurring tasks. No such attempt is dispatched at a
  * time that the task's calendars exclude, or while one of them is unavailable. start-rules/ decides when the check happens.
  *
  * A postponed run is stored like a pending retry, and `retryAt` is the time of its next check. The run therefore keeps its
@@ -24,6 +24,7 @@ const RECHECK_MS = 3_600_000
 const UNAVAILABLE_RECHECK_MS = 30_000
 /** Maximum tasks that react immediately when the calendars are loaded or changed. A search finds the others (calendar-edits.ts). */
 const WATCHED_TASKS_MAX = 10_000
+const MINUTE_MS = 60_000
 
 export class QuietHours {
   readonly #lifecycle: FeatureLifecycle
@@ -72,7 +73,7 @@ export class QuietHours {
 
   #opensAt(run: LiveRun, now: number): number | undefined {
     const calendars = calendarsOfRun(run)
-    if (calendars === undefined) return now
+    if (calendars === undefined || isPunctualOccurrence(run, now)) return now
     return run.record.paused ? NEVER : this.#lifecycle.exceptions.opensAt(calendars, now)
   }
 
@@ -114,11 +115,16 @@ export function withAllowedRetryTime(
 /** Returns the calendars that restrict the run. Triggered runs, resumed attempts and compensation are not restricted. */
 export function calendarsOfRun(run: LiveRun): TaskCalendars | undefined {
   const { definition } = run.record
-  // The schedule has already applied the calendars to the first attempt of an occurrence.
-  const calendars = run.attempt > 0 ? calendarsOfTask(definition) : definition.policy.calendars
+  const calendars = calendarsOfTask(definition)
   if (calendars === undefined || run.manual || definition.extras?.cleansUp !== undefined) return undefined
   const isContinuing = run.steps !== undefined && (run.steps.attemptStartedAt > 0 || run.steps.isCompensating)
   return isContinuing ? undefined : calendars
+}
+
+/** The schedule has already applied the calendars to the minute of an occurrence. */
+export function isPunctualOccurrence({ record, attempt, instant }: LiveRun, now: number): boolean {
+  const isSameMinute = Math.floor(now / MINUTE_MS) <= Math.floor(instant / MINUTE_MS)
+  return isSameMinute && attempt === 0 && record.definition.policy.calendars === undefined
 }
 
 export function calendarsOfTask({

@@ -22,7 +22,13 @@ import {
 } from '../live-run.ts'
 import { waitsForEarlierCall } from '../schedules/coalescing.ts'
 import { isBlockedByOverlap, isDroppedByMisfire, OUTAGE_CAUSE } from '../schedules/occurrences.ts'
-import { calendarsOfRun, type QuietHours, quietHoursReason } from '../schedules/quiet-hours.ts'
+import {
+  calendarsOfRun,
+  calendarsOfTask,
+  isPunctualOccurrence,
+  type QuietHours,
+  quietHoursReason,
+} from '../schedules/quiet-hours.ts'
 import { pausedText, QUEUE_PAUSED_CAUSE } from '../task-pauses.ts'
 import type { StartRule } from './rule.ts'
 
@@ -144,10 +150,11 @@ function calendars(lifecycle: FeatureLifecycle, quietHours: QuietHours): StartRu
     postpone: run => quietHours.postpone(run),
     reason(run, now) {
       const names = calendarsOfRun(run)
-      return names && quietHoursReason(lifecycle.exceptions, names, Math.floor(now))
+      if (names === undefined || isPunctualOccurrence(run, now)) return undefined
+      return quietHoursReason(lifecycle.exceptions, names, Math.floor(now))
     },
     cause: ({ record, returned }) =>
-      record.definition.policy.calendars !== undefined && returned > 0
+      calendarsOfTask(record.definition) !== undefined && returned > 0
         ? 'the calendars of the task postponed it'
         : undefined,
     allowsAt({ record, run }, at) {
