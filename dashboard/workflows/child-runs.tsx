@@ -3,6 +3,7 @@
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import { isCarillonError } from '../../src/errors.ts'
+import { childIdOf } from '../../src/model/task/ids/ids.ts'
 import type { RunView } from '../../src/model/task/views.ts'
 import { useLoaded, useMesh } from '../data/mesh.ts'
 import { formatDuration, numberText, resultText } from '../parts/format.ts'
@@ -17,36 +18,32 @@ const PAGE_SIZE = 10
 
 export type ChildGroup = NonNullable<RunView['children']>[number]
 
-export function ChildRuns({
-  group: { idPrefix, count },
-  axis,
-}: {
-  group: ChildGroup
-  axis: Span
-}): JSX.Element {
+export function ChildRuns({ groups, axis }: { groups: readonly ChildGroup[]; axis: Span }): JSX.Element {
   const { calls } = useMesh()
   const [first, setFirst] = useState(1)
+  const count = groups.reduce((sum, group) => sum + group.count, 0)
   const numbers = Array.from({ length: Math.min(PAGE_SIZE, count - first + 1) }, (_, i) => first + i)
+  const ids = numbers.map(number => idOfChild(groups, number))
   const { value, at, error, again } = useLoaded(
-    `children ${idPrefix} ${first}`,
+    `children ${ids[0]} ${ids.length}`,
     signal =>
       Promise.all(
-        numbers.map(number =>
-          calls.runs(`${idPrefix}${number}`, { limit: 1, signal }).catch((cause: unknown) => {
+        ids.map(id =>
+          calls.runs(id, { limit: 1, signal }).catch((cause: unknown) => {
             if (isCarillonError(cause, 'NOT_FOUND')) return null
             throw cause
           }),
         ),
       ),
     15_000,
-    event => 'task' in event && event.task.startsWith(idPrefix),
+    event => 'task' in event && ids.includes(event.task),
   )
   return (
     <>
       <ErrorBanner error={error} at={at} again={again} />
       <ol class="steps children">
         {numbers.map((number, i) => (
-          <Child key={number} id={`${idPrefix}${number}`} number={number} runs={value?.[i]} axis={axis} />
+          <Child key={number} id={ids[i] as string} number={number} runs={value?.[i]} axis={axis} />
         ))}
         {count > PAGE_SIZE && (
           <li>
@@ -68,6 +65,16 @@ export function ChildRuns({
       </ol>
     </>
   )
+}
+
+/** `number` counts the children of all groups, from 1. */
+function idOfChild(groups: readonly ChildGroup[], number: number): string {
+  let n = number
+  for (const { idPrefix, count, slot } of groups) {
+    if (n <= count) return childIdOf(idPrefix, n, slot)
+    n -= count
+  }
+  return ''
 }
 
 interface ChildProps {

@@ -91,9 +91,7 @@ function Row({ group: { name, steps }, workflow }: { group: StepGroup; workflow:
   if (children === undefined) return <li class="step">{cells}</li>
   return (
     <ExpandableRow cells={cells} startsOpen={childrenByStep.size <= EXPANDED_CHILD_GROUPS_MAX}>
-      {children.map(group => (
-        <ChildRuns key={group.idPrefix} group={group} axis={axis} />
-      ))}
+      <ChildRuns groups={children} axis={axis} />
     </ExpandableRow>
   )
 }

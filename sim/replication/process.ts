@@ -428,6 +428,10 @@ export class Process implements ReplicaRecords, FollowUpHost {
     this.engine.deliverFollowUp(followUp, done)
   }
 
+  isPending({ source, id }: FollowUp): boolean {
+    return this.outbox(source).some(each => each.id === id)
+  }
+
   followUpDelivered(source: number, id: string): void {
     this.engine.followUpDelivered(source, id)
   }

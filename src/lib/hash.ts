@@ -14,11 +14,19 @@ export const NOTICE_ID_SEPARATOR = '/>'
 
 /** Hashes `text` from index `from` to an unsigned 32-bit integer. Only the low 8 bits of each character are used. */
 export function hash32(text: string, seed = 0, from = 0): number {
-  const end = text.length
-  const length = end - from
-  const tail = from + (length & ~3)
-  let h = seed | 0
-  for (let i = from; i < tail; i += 4) {
+  return finishHash(text, seed, from, text.length - from)
+}
+
+/** Returns a function that computes `hash32(prefix + suffix)`, and that reads the prefix only once. */
+export function hashAfter(prefix: string): (suffix: string) => number {
+  const cut = prefix.length & ~3
+  const [state, rest] = [mixWords(prefix, 0, 0, cut), prefix.slice(cut)]
+  return suffix => finishHash(rest + suffix, state, 0, prefix.length + suffix.length)
+}
+
+function mixWords(text: string, state: number, from: number, to: number): number {
+  let h = state | 0
+  for (let i = from; i < to; i += 4) {
     h ^= scrambleWord(
       (text.charCodeAt(i) & 255) |
         ((text.charCodeAt(i + 1) & 255) << 8) |
@@ -28,6 +36,13 @@ export function hash32(text: string, seed = 0, from = 0): number {
     h = (h << 13) | (h >>> 19)
     h = (Math.imul(h, 5) + 0xe6546b64) | 0
   }
+  return h
+}
+
+function finishHash(text: string, state: number, from: number, length: number): number {
+  const end = text.length
+  const tail = from + ((end - from) & ~3)
+  let h = mixWords(text, state, from, tail)
   if (end > tail) {
     let k = 0
     for (let i = end - 1; i >= tail; i--) k = (k << 8) | (text.charCodeAt(i) & 255)

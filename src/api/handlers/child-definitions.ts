@@ -10,6 +10,7 @@ import { invalid } from '../../model/task/options/schema.ts'
 import { defineTask, type TaskDefaults } from '../../model/task/options/validate.ts'
 import type { Meta } from '../../model/task/policy/meta.ts'
 import { PROFILES, type Profile, policyText } from '../../model/task/policy/policy.ts'
+import { withWindow } from '../../model/task/policy/policy-text.ts'
 import { limitJitterToMinute } from '../../model/task/schedule/auto-jitter.ts'
 import type { EngineCalls } from '../calls/calls.ts'
 import type { HandlerRun, RunHost, WorkflowServices } from './run.ts'
@@ -92,7 +93,13 @@ export class ChildDefinitions
     return { id, bytes: encodeChildDefinition(input, `${run.id}${stepSuffix}`, index + 1) }
   }
 
-  child(run: HandlerRun, task: TaskOptions, id: string, child: string, origin: ChildOrigin): Uint8Array {
+  child(
+    run: HandlerRun,
+    task: TaskOptions,
+    id: string,
+    child: string,
+    { window, ...origin }: ChildOrigin,
+  ): Uint8Array {
     const { message } = run
     // Here `key` only distinguishes the child from its siblings. It is not a deduplication key.
     const { key, ...rest } = task ?? {}
@@ -119,8 +126,9 @@ export class ChildDefinitions
         'a child task that runs once, without every, cron or when',
       )
     const parent = { task: message.taskId, life: message.life, instant: message.scheduledAt, child }
+    const text = window === undefined ? input.policyText : withWindow(input.policyText, window)
     return encodeChildDefinition(
-      { ...input, id, isGenerated: false, ifAbsent: true, extras: { parent, ...origin } },
+      { ...input, id, policyText: text, isGenerated: false, ifAbsent: true, extras: { parent, ...origin } },
       `${run.id} ${id}`,
       1,
     )

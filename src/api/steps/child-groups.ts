@@ -3,54 +3,42 @@
  * its payload or key, plus a counter for duplicates. After a code change, the handler therefore reuses the results of
  * unchanged children, and only new children start.
  *
- * The children that one call starts form a group, with the keys `all/1`, `all/2` and so on. A separate entry lists
- * their identities. Older versions did not write that entry, so their children are matched by position.
+ * The children that one commit starts form a group, with the keys `all/1`, `all/2` and so on. A large call has many
+ * groups (child-pages.ts). A separate entry lists a group's identities. Older versions did not write that entry, so their children are matched by position.
  */
 
 import { captureStack } from '../../adapters/system/call-stack.ts'
 import { callersOf, callSiteId } from '../../adapters/system/function-sources.ts'
 import { CarillonError } from '../../errors.ts'
-import { childGroupIdPrefix, hashText, retryIdOf } from '../../model/task/ids/derived-ids.ts'
+import { hashText } from '../../model/task/ids/derived-ids.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import {
   type AwaitedChildren,
   awaitedChildrenOf,
+  CHILDREN_MAX,
   type GroupMembers,
+  groupMembersOf,
   isAbandonedEntry,
   jsonBody,
   NO_BODY,
-  parseEntryBody,
-  STEP_ENTRY_DEFAULTS,
   type StepEntry,
   totalChildCount,
 } from '../../model/task/steps/entries.ts'
 import { groupOfChild, originalKeyOf, parseStepKey, stepKeyOf } from '../../model/task/steps/keys.ts'
-import {
-  noteEntry,
-  noteOf,
-  retriedChildNoteKey,
-  substituteChildNoteKey,
-} from '../../model/task/steps/notes.ts'
+import { noteOf, substituteChildNoteKey } from '../../model/task/steps/notes.ts'
 import type { Steps } from '../../model/task/steps/steps.ts'
-import { FOLLOW_UPS_MAX } from '../../model/wire/worker-protocol.ts'
 import { checkedCallOptions } from '../calls/call-options.ts'
+import {
+  type ChildPage,
+  ChildPages,
+  type ChildRef,
+  type ChildrenPlan,
+  type FailedChild,
+} from './child-pages.ts'
 import { startsChildren } from './handler-source.ts'
 import { type ChildrenOptions, checkStepName, parseDeployHints, type StepsHost } from './step-options.ts'
 import { decodeStepError, setChildResult } from './step-values.ts'
-
-/** Refers to a child task by its group key and its 1-based number in the group. */
-interface ChildRef {
-  readonly all: string
-  readonly n: number
-}
-
-interface ChildrenPlan {
-  readonly name: string
-  readonly until: AwaitedChildren['mode']
-  readonly detached: boolean
-  readonly added: boolean
-}
 
 /** The children that one `run.all()` call waits for. */
 export interface RequestedChildren {
@@ -68,14 +56,18 @@ export function parseChildrenOptions(
   tasks: readonly TaskOptions[],
   options: ChildrenOptions | undefined,
 ): ChildrenPlan {
-  const checked = checkedCallOptions(options, ['name', 'until', 'detached', 'added'])
-  const { name = 'all', until = 'all', detached = false } = checked
+  const checked = checkedCallOptions(options, ['name', 'until', 'detached', 'concurrency', 'added'])
+  const { name = 'all', until = 'all', detached = false, concurrency } = checked
   if (checkStepName(name, 'name').includes('/')) throw invalid('name', name, 'a string without a slash')
   if (!['all', 'first-failure', 'settled'].includes(until))
     throw invalid('until', until, "one of 'all', 'first-failure', 'settled'")
-  if (!Array.isArray(tasks) || tasks.length > FOLLOW_UPS_MAX)
-    throw invalid('tasks', tasks, `an array of at most ${FOLLOW_UPS_MAX} tasks`)
-  return { name, until, detached, added: parseDeployHints(checked).added }
+  if (concurrency !== undefined && !(Number.isSafeInteger(concurrency) && concurrency >= 1))
+    throw invalid('concurrency', concurrency, 'a whole number of at least 1')
+  if (!Array.isArray(tasks) || tasks.length > CHILDREN_MAX)
+    throw Object.assign(invalid('tasks', tasks, `an array of at most ${CHILDREN_MAX} tasks`), {
+      retryable: false,
+    })
+  return { name, until, detached: Boolean(detached), concurrency, added: parseDeployHints(checked).added }
 }
 
 type GroupsHost = Pick<StepsHost, 'id' | 'child' | 'fingerprint' | 'source'>
@@ -91,7 +83,7 @@ export class ChildGroups {
    * Children that failed permanently, by the hash of their definition. If the parent requests one again, the new task
    * is linked to the original child's key and retry round.
    */
-  readonly #failedChildren = new Map<string, { readonly key: string; readonly round: number }>()
+  readonly #failedChildren = new Map<string, FailedChild>()
   readonly #matchedChildKeys = new Set<string>()
   /** The hash of the function that started each group, by group key. */
   readonly #callerHashByGroup = new Map<string, readonly string[] | undefined>()
@@ -176,107 +168,86 @@ export class ChildGroups {
     }).length
   }
 
-  /** Creates a group for the unmatched children. Returns the group's entries and the encoded task definitions. */
+  /** Creates the groups of the unmatched children. Throws if any child is invalid, so that none starts. */
   begin(
     { call, ids, children, groups, caller }: MatchedChildren,
     tasks: readonly TaskOptions[],
-    { until: mode, detached }: ChildrenPlan,
-  ): NewGroup {
-    const all = stepKeyOf('all', ...parseStepKey(call), this.#startedGroups(call).length + 1)
-    const at = children.flatMap((child, i) => (child === undefined ? [i] : []))
-    const prefix = this.#childIdPrefixOf(all)
-    const firstKeys: Record<number, string> = {}
-    const firstIds: Record<number, string> = {}
-    const notes: StepEntry[] = []
-    const isDetached = Boolean(detached)
-    const definitions = at.map((i, index) => {
-      const [task, n] = [tasks[i] as TaskOptions, index + 1]
-      const { key: dead, round } = this.#failedChildren.get(ids[i] as string) ?? {}
-      if (dead === undefined) return this.#host.child(task, `${prefix}${n}`, `${all}/${n}`, { isDetached })
-      const group = groupOfChild(dead)
-      const again =
-        noteOf<string>(this.#steps, substituteChildNoteKey(dead)) ??
-        `${this.#childIdPrefixOf(group)}${dead.slice(group.length + 1)}`
-      firstKeys[n] = dead
-      firstIds[n] = again
-      notes.push(noteEntry(this.#steps, retriedChildNoteKey(dead), `${all}/${n}`))
-      return this.#host.child(task, retryIdOf(`${prefix}${n}`, again), `${all}/${n}`, {
-        again,
-        againRound: round,
-        isDetached,
-      })
+    plan: ChildrenPlan,
+  ): { readonly pages: readonly ChildPage[]; readonly requested: RequestedChildren } {
+    const pages = new ChildPages(this.#host, this.#steps, plan, {
+      call,
+      caller,
+      taskCount: tasks.length,
+      startedCount: this.#startedGroups(call).length,
     })
-    const wanted: AwaitedChildren = {
-      count: at.length,
-      prefix,
-      mode,
-      ...(detached ? { detached } : {}),
-      ...(notes.length > 0 ? { again: firstIds } : {}),
-    }
-    const members: GroupMembers = {
-      of: at.map(i => ids[i] as string),
-      ...(at.length < tasks.length ? { at } : {}),
-      by: this.#host.fingerprint,
-      callerHashes: caller,
-      ...(notes.length > 0 ? { again: firstKeys } : {}),
-    }
-    let n = 0
-    return {
-      entries: [
-        ...notes,
-        { ...STEP_ENTRY_DEFAULTS, kind: 'begin', key: all, state: 'done', body: jsonBody(members) },
-        { ...STEP_ENTRY_DEFAULTS, kind: 'all', key: all, state: 'open', at: NEVER, body: jsonBody(wanted) },
-      ],
-      definitions,
-      requested: {
-        children: children.map(child => child ?? { all, n: ++n }),
-        groups: [...groups.map(({ key }) => key), all],
-        until: mode,
-      },
-    }
+    const all = children.map((child, i) => {
+      const id = ids[i] as string
+      return child ?? pages.add(tasks[i] as TaskOptions, id, i, this.#failedChildren.get(id))
+    })
+    const created = pages.finish()
+    const keys = [...groups, ...created].map(({ key }) => key)
+    return { pages: created, requested: { children: all, groups: keys, until: plan.until } }
   }
 
-  #childIdPrefixOf(all: string): string {
-    return childGroupIdPrefix(this.#host.id, this.#steps.generation, all)
-  }
-
-  /** Returns true if the `run.all()` call can settle. */
-  canSettle({ children, groups, until }: RequestedChildren): boolean {
+  /** Returns a function that tells whether the `run.all()` call can settle. It runs after every child's outcome. */
+  settlementOf({ children, groups, until }: RequestedChildren): () => boolean {
     const steps = this.#steps
     const endOf = (child: ChildRef): StepEntry | undefined => steps.get('child', keyOfChild(child))
-    const mayHaveFailed =
-      until === 'first-failure' && groups.some(all => steps.childOutcomeCounts(all).failed > 0)
-    if (mayHaveFailed && children.some(child => endOf(child)?.state === 'failed')) return true
-    // This runs after every child finishes, so search from the end, where unfinished children are most likely.
     const isOpen = (child: ChildRef): boolean =>
       endOf(child) === undefined && steps.get('all', child.all)?.state === 'open'
-    return children.findLast(isOpen) === undefined
+    let endedCount = 0
+    return () => {
+      while (endedCount < children.length && !isOpen(children[endedCount] as ChildRef)) endedCount++
+      return endedCount === children.length || this.#hasFirstFailure({ children, groups, until })
+    }
+  }
+
+  #hasFirstFailure({ children, groups, until }: RequestedChildren): boolean {
+    const steps = this.#steps
+    if (until !== 'first-failure' || groups.every(all => steps.childOutcomeCounts(all).failed === 0))
+      return false
+    return children.some(child => steps.get('child', keyOfChild(child))?.state === 'failed')
   }
 
   /**
-   * Returns the groups of child tasks that have finished, so that their outcome can be recorded. Other groups stay
-   * open, because a later `run.all()` call may still request their children.
+   * Returns the groups whose outcome can be recorded, which cancels their unfinished children. A group stays open if a
+   * later `run.all()` call may still request some of its children.
    */
-  ended({ groups, until }: RequestedChildren): readonly StepEntry[] {
-    return this.#openGroupEntries(groups).filter(entry => {
-      const { ended, failed } = this.#steps.childOutcomeCounts(entry.key)
-      return ended >= this.#sizeOf(entry) || (until === 'first-failure' && failed > 0)
+  ended(requested: RequestedChildren): readonly StepEntry[] {
+    const hasFailure = this.#hasFirstFailure(requested)
+    return this.#openGroupsOf(requested).flatMap(({ entry, size, isWhole, ended, failed }) => {
+      const isStopped = requested.until === 'first-failure' && (failed > 0 || (hasFailure && isWhole))
+      return ended >= size || isStopped ? [entry] : []
     })
   }
 
   /**
-   * Returns the entries that will wake the suspended run. If the handler awaits only part of a group, every child that
-   * finishes wakes the run to check again.
+   * Returns the entries that will wake the suspended run. Only the end of the last unfinished group wakes it, because
+   * each wake replays all children. If the handler awaits only part of a group, each of its children wakes the run.
    */
-  wakeEntries({ children, groups, until }: RequestedChildren): readonly StepEntry[] {
-    return this.#openGroupEntries(groups).map(entry => {
-      const size = this.#sizeOf(entry)
-      const isWhole = children.filter(({ all }) => all === entry.key).length === size
-      const { ended, failed } = this.#steps.childOutcomeCounts(entry.key)
-      // This group is complete, so only the other groups should wake the run.
+  wakeEntries(requested: RequestedChildren): readonly StepEntry[] {
+    const { until } = requested
+    const groups = this.#openGroupsOf(requested)
+    const last = groups.findLast(({ size, ended, isWhole }) => isWhole && ended < size)
+    return groups.map(group => {
+      const { entry, size, isWhole, ended, failed } = group
       if (ended >= size) return withWakeDisabled(entry)
       const mode = until === 'first-failure' && failed > 0 ? 'all' : until
-      return withWakeCount(entry, isWhole ? size : ended + 1, mode)
+      return withWakeCount(entry, !isWhole ? ended + 1 : group === last ? size : size + 1, mode)
+    })
+  }
+
+  /** `isWhole` is true if the call awaits all children of the group. */
+  #openGroupsOf({ children, groups }: RequestedChildren) {
+    const awaited = new Map<string, number>()
+    for (const { all } of children) awaited.set(all, (awaited.get(all) ?? 0) + 1)
+    return groups.flatMap(all => {
+      const entry = this.#steps.get('all', all)
+      if (entry?.state !== 'open') return []
+      const size = totalChildCount(awaitedChildrenOf(entry))
+      return [
+        { entry, size, isWhole: (awaited.get(all) ?? 0) === size, ...this.#steps.childOutcomeCounts(all) },
+      ]
     })
   }
 
@@ -304,13 +275,6 @@ export class ChildGroups {
     throw permanent(new CarillonError('RUN_FAILED', text, { cause }))
   }
 
-  #openGroupEntries(groups: readonly string[]): StepEntry[] {
-    return groups.flatMap(all => {
-      const entry = this.#steps.get('all', all)
-      return entry?.state === 'open' ? [entry] : []
-    })
-  }
-
   /** Returns the groups that this call has already started. */
   #startedGroups(call: string): StepEntry[] {
     const entries: StepEntry[] = []
@@ -333,8 +297,8 @@ export class ChildGroups {
   }
 
   #membersOf(all: string): GroupMembers | undefined {
-    const body = this.#steps.get('begin', all)?.body ?? NO_BODY
-    return body.length === 0 ? undefined : (parseEntryBody(body) as GroupMembers)
+    const entry = this.#steps.get('begin', all)
+    return entry && groupMembersOf(entry)
   }
 
   #sizeOf(entry: StepEntry): number {
@@ -351,6 +315,7 @@ export class ChildGroups {
       const members = entry.kind === 'all' ? this.#membersOf(entry.key) : undefined
       if (members === undefined) continue
       const { of, at, by, again, callerHashes } = members
+      const call = originalKeyOf(entry.key)
       this.#callerHashByGroup.set(entry.key, callerHashes)
       for (const [i, id] of of.entries()) {
         const child = { all: entry.key, n: i + 1 }
@@ -360,18 +325,19 @@ export class ChildGroups {
           const end = this.#steps.get('child', keyOfChild(child))
           if (end === undefined || end.tries === 0) continue
           const isSubstitute = noteOf(this.#steps, substituteChildNoteKey(end.key)) !== undefined
+          const key = isSubstitute ? end.key : (again?.[child.n] ?? end.key)
           this.#failedChildren.set(id, {
-            key: isSubstitute ? end.key : (again?.[child.n] ?? end.key),
+            key,
             round: end.tries - 1,
+            slot: this.#membersOf(groupOfChild(key))?.slot,
           })
           continue
         }
         known.set(id, child)
-        this.#childrenByPosition.set(positionKey(originalKeyOf(entry.key), at?.[i] ?? i, id), child)
+        this.#childrenByPosition.set(positionKey(call, at?.[i] ?? i, id), child)
         // A child's payload may differ on every replay, for example if it contains a timestamp. If the parent's code
         // and payload are unchanged, children are therefore also matched by array position.
-        if (by === this.#host.fingerprint)
-          known.set(fallbackMatchKey(originalKeyOf(entry.key), at?.[i] ?? i, id), child)
+        if (by === this.#host.fingerprint) known.set(fallbackMatchKey(call, at?.[i] ?? i, id), child)
       }
     }
     return known
@@ -412,12 +378,6 @@ interface MatchedChildren {
   readonly requested: RequestedChildren | undefined
 }
 
-interface NewGroup {
-  readonly entries: readonly StepEntry[]
-  readonly definitions: readonly Uint8Array[]
-  readonly requested: RequestedChildren
-}
-
 /**
  * Returns a group entry that never wakes the run. The children keep running while the handler waits for something else.
  */
@@ -425,7 +385,6 @@ export function withWakeDisabled(entry: StepEntry): StepEntry {
   return withWakeCount(entry, totalChildCount(awaitedChildrenOf(entry)) + 1, 'all')
 }
 
-const NEVER = Number.POSITIVE_INFINITY
 const HANDLER_HASH_LENGTH = 6
 /** The suffix on the identity of a child that has an explicit `key`. */
 const EXPLICIT_KEY_SUFFIX = 'k'

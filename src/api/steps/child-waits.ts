@@ -26,16 +26,18 @@ export class ChildWaits {
     this.groups = new ChildGroups(parts.host, parts.log.steps)
   }
 
-  /** Starts new children. They are created in the same write as their group's entries. */
+  /** Starts new children. Each group's children are created in the same write as its entries. */
   begin(...what: Parameters<ChildGroups['begin']>): RequestedChildren {
     const { log, history } = this.#parts
-    const { entries, definitions, requested } = this.groups.begin(...what)
+    const { pages, requested } = this.groups.begin(...what)
+    log.checkCapacity(pages.length + what[0].newCount, 0)
     history.markResumed()
-    const key = requested.groups.at(-1) as string
-    log.trackCall('all', key)
-    log.beginWait({ kind: 'all', key })
-    for (const entry of entries) log.append(entry)
-    log.flush(definitions)
+    for (const { key, entries, definitions } of pages) {
+      log.trackCall('all', key)
+      log.beginWait({ kind: 'all', key })
+      for (const entry of entries) log.append(entry)
+      log.flush(definitions)
+    }
     return requested
   }
 
@@ -43,9 +45,10 @@ export class ChildWaits {
   wait(requested: RequestedChildren): Promise<unknown[]> {
     const { groups } = this
     const [first] = groups.wakeEntries(requested)
+    const canSettle = groups.settlementOf(requested)
     return new Promise((resolve, reject) => {
       const trySettle = (): boolean => {
-        if (!groups.canSettle(requested)) return false
+        if (!canSettle()) return false
         try {
           resolve(this.#end(requested))
         } catch (error) {

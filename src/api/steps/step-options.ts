@@ -195,6 +195,11 @@ export interface ChildrenOptions extends Pick<SleepOptions, 'name'>, Pick<Deploy
    * @default false
    */
   readonly detached?: boolean | undefined
+  /**
+   * The maximum number of these children that are active at a time. The children start in the order of the list. A child
+   * keeps its place while it sleeps or waits for a retry. Default: no limit.
+   */
+  readonly concurrency?: number | undefined
 }
 
 export interface DeployHints {

@@ -17,6 +17,7 @@ import { storedProgress } from '../../model/task/steps/continuation.ts'
 import {
   awaitedChildrenOf,
   durationOf,
+  groupMembersOf,
   isAbandonedEntry,
   isVisibleStep,
   type StepEntry,
@@ -24,6 +25,7 @@ import {
   totalChildCount,
   visibleStateOf,
 } from '../../model/task/steps/entries.ts'
+import { childTaskIdsOf } from '../../model/task/steps/family.ts'
 import { stepDisplayName } from '../../model/task/steps/keys.ts'
 import {
   describeReplayMismatch,
@@ -152,10 +154,19 @@ export function endedTaskView(ended: EndedRun): TaskView {
 
 export function runView(record: LiveRecord, run: LiveRun, id: string): RunView {
   const view = viewOf(record.id, record.definition.name, id, run, record.definition.meta)
-  const progress = run.progress ?? (isRunEnd(run.state) ? undefined : storedProgress(run.steps))
+  const progress =
+    run.progress ??
+    (isRunEnd(run.state) ? undefined : (storedProgress(run.steps) ?? progressOfChildren(view)))
   return progress === undefined
     ? view
     : { ...view, ...progressFields(run, progress, json => parseStoredJson(Buffer.from(json))) }
+}
+
+/** Returns the share of the awaited children that have ended, as JSON. */
+function progressOfChildren({ steps = [] }: RunView): string | undefined {
+  const awaited = steps.flatMap(({ tasks }) => tasks ?? [])
+  const sumOf = (field: 'ended' | 'count'): number => awaited.reduce((sum, tasks) => sum + tasks[field], 0)
+  return sumOf('count') === 0 ? undefined : JSON.stringify({ done: sumOf('ended'), total: sumOf('count') })
 }
 
 /** `record` supplies the meta of a run that was stored without its task's definition. */
@@ -245,13 +256,20 @@ function stepViews(steps: Steps, hasEnded: boolean, hold: ReplayMismatch | undef
   const isUnasked = (entry: StepEntry): boolean =>
     noteOf(steps, droppedStepNoteKey(entry)) === true ||
     (entry.kind !== 'sleep' && hold?.left.includes(stepDisplayName(entry)) === true)
-  return [...steps.values()]
+  const entries = [...steps.values()]
     .filter(entry => isVisibleStep(entry) && !isAbandonedEntry(entry))
     .sort((a, b) => (a.order || NEVER) - (b.order || NEVER))
-    .map(entry => ({ ...stepView(entry, steps, hasEnded), ...(isUnasked(entry) ? { unasked: true } : {}) }))
+  // The groups of one `run.all()` call appear as one step.
+  const calls = Map.groupBy(entries, entry =>
+    entry.kind === 'all' ? `${entry.state} ${stepDisplayName(entry)}` : entry,
+  )
+  return [...calls.values()].map(same => {
+    const entry = same[0] as StepEntry
+    return { ...stepView(entry, same, steps, hasEnded), ...(isUnasked(entry) ? { unasked: true } : {}) }
+  })
 }
 
-function stepView(entry: StepEntry, steps: Steps, hasEnded: boolean): StepView {
+function stepView(entry: StepEntry, groups: readonly StepEntry[], steps: Steps, hasEnded: boolean): StepView {
   const { kind, at, body } = entry
   const isOpen = entry.state === 'open'
   const [ms, tries] = isOpen ? [0, entry.tries - entry.ms] : [durationOf(entry), entry.tries]
@@ -266,7 +284,7 @@ function stepView(entry: StepEntry, steps: Steps, hasEnded: boolean): StepView {
     ...(start === undefined ? {} : { startedAt: start.at }),
     endedAt: isOpen ? null : at,
     ...(isWaiting ? { until: finiteOrNull(at) } : {}),
-    ...(isWaiting && kind === 'all' ? { tasks: childrenView(entry, steps) } : {}),
+    ...(isWaiting && kind === 'all' ? { tasks: childrenView(groups, steps) } : {}),
     ...(isChunked(entry) ? { bytes: bytesOfBody(entry) } : {}),
     ...(ms > 0 ? { ms } : {}),
     ...(tries > 1 ? { attempt: tries } : {}),
@@ -281,28 +299,35 @@ function stepView(entry: StepEntry, steps: Steps, hasEnded: boolean): StepView {
 /** Includes the groups of failed attempts, because a later attempt reuses their children. */
 function childrenField(runId: string, steps: Steps): Pick<RunView, 'children'> {
   const children = []
-  for (const entry of steps.values()) {
-    const members = entry.kind === 'all' ? steps.get('begin', entry.key) : undefined
+  const groups = [...steps.values()].filter(({ kind }) => kind === 'all')
+  // The keys of one call's groups differ in a number at their end.
+  for (const entry of groups.sort((a, b) => a.key.length - b.key.length || (a.key < b.key ? -1 : 1))) {
+    const members = steps.get('begin', entry.key)
     const count = members === undefined ? 0 : startedChildCount(members)
     if (count === 0) continue
     const idPrefix = childGroupIdPrefix(runId, steps.generation, entry.key)
-    children.push({ step: stepDisplayName(entry), idPrefix, count })
+    const slot = members && groupMembersOf(members)?.slot
+    children.push({ step: stepDisplayName(entry), idPrefix, count, ...(slot === undefined ? {} : { slot }) })
   }
-  return children.length === 0
-    ? {}
-    : { children: children.sort((a, b) => (a.idPrefix < b.idPrefix ? -1 : 1)) }
+  return children.length === 0 ? {} : { children }
 }
 
 const CHILDREN_SHOWN_MAX = 10
 
-function childrenView(entry: StepEntry, steps: Steps): StepView['tasks'] & object {
-  const wanted = awaitedChildrenOf(entry)
-  const { prefix } = wanted
-  const count = totalChildCount(wanted)
-  const open: string[] = []
-  for (let i = 1; i <= count && open.length < CHILDREN_SHOWN_MAX; i++)
-    if (steps.get('child', `${entry.key}/${i}`) === undefined) open.push(wanted.again?.[i] ?? `${prefix}${i}`)
-  return { count, ...steps.childOutcomeCounts(entry.key), open }
+function childrenView(groups: readonly StepEntry[], steps: Steps): StepView['tasks'] & object {
+  const view = { count: 0, ended: 0, failed: 0, open: [] as string[] }
+  for (const entry of groups) {
+    const group = awaitedChildrenOf(entry)
+    const { ended, failed } = steps.childOutcomeCounts(entry.key)
+    const count = totalChildCount(group)
+    for (let n = 1; n <= count && ended < count && view.open.length < CHILDREN_SHOWN_MAX; n++)
+      if (steps.get('child', `${entry.key}/${n}`) === undefined)
+        view.open.push(childTaskIdsOf(group, n).at(-1) as string)
+    view.count += count
+    view.ended += ended
+    view.failed += failed
+  }
+  return view
 }
 
 /** Returns the `code` field of a stored error. */

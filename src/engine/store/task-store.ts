@@ -766,6 +766,10 @@ export class TaskStore<R extends Run> {
     return this.#memory.range(range)?.outbox.values() ?? []
   }
 
+  outboxRecord(range: number, id: string): TaskRecord<R> | undefined {
+    return this.#memory.range(range)?.outbox.get(id)
+  }
+
   /** A record of a range that is in memory, live or ended. */
   recordIn(range: number, id: string): TaskRecord<R> | undefined {
     return this.#mesh?.drafts.in(range)?.records.get(id) ?? this.stored(range, id)

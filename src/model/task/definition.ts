@@ -494,4 +494,5 @@ function scheduleOf(text: string): Schedule {
 }
 
 /** How a parent has started a child: detached or not, and possibly as the retry of a failed child. */
-export type ChildOrigin = Pick<DefinitionExtras, 'isDetached' | 'again' | 'againRound'>
+export type ChildOrigin = Pick<DefinitionExtras, 'isDetached' | 'again' | 'againRound'> &
+  Pick<Policy, 'window'>

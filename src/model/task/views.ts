@@ -202,7 +202,7 @@ export interface RunView {
   readonly resultError?: string
   /** The latest error, or the reason why the run did not execute. */
   readonly error?: RunErrorView
-  /** The latest value passed to `run.progress()`. */
+  /** The latest value passed to `run.progress()`. Without one, `{ done, total }` counts the awaited child tasks. */
   readonly progress?: unknown
   /** The finished share of the work, from 0 to 1. Set if `progress` is a number, `{ percent }` or `{ done, total }`. */
   readonly fractionDone?: number
@@ -215,12 +215,14 @@ export interface RunView {
   readonly wakeAt?: number | null
   /** The finished and pending workflow steps. Absent if the run has no steps. */
   readonly steps?: readonly StepView[]
-  /** The child tasks that the run has started, with one entry per `run.all()` call. Absent if there are none. */
+  /** The child tasks that the run has started, with one entry per `run.all()` call and 1,000 children. Absent if there are none. */
   readonly children?: ReadonlyArray<{
     /** The name of the `run.all()` call, as in `steps`. */
     readonly step: string
     /** A child's task id is this prefix followed by a number from 1 to `count`. A retried child keeps its first id. */
     readonly idPrefix: string
+    /** Set if the call has `concurrency`. Each id then ends with a hyphen and a number, which put it into this hash slot. */
+    readonly slot?: Integer
     /** The number of child tasks. */
     readonly count: Integer
   }>

@@ -9,8 +9,12 @@
  *
  * Invariant: a follow-up is delivered only after the completion is replicated. If the completion were lost, the run
  * would restart and could end differently.
+ *
+ * Only a limited number of deliveries are unacknowledged at a time. Otherwise, the retries of a large fan-out would
+ * overload the receivers, and cause further retries.
  */
 
+import { Deque } from '../../lib/collections/deque.ts'
 import { isVectorReplicated } from './acknowledgements.ts'
 import type { DeliverFollowUp, FollowUpDelivered } from './messages.ts'
 import type { Replica } from './range/replica.ts'
@@ -18,6 +22,7 @@ import type { FollowUp, ReplicaHost } from './replica-host.ts'
 import type { VersionVector } from './version-vector.ts'
 
 const HOPS_MAX = 2
+const IN_FLIGHT_MAX = 1000
 
 export class FollowUpDelivery {
   readonly #host: ReplicaHost
@@ -32,6 +37,11 @@ export class FollowUpDelivery {
    */
   #firstSeenVectors: ReadonlyMap<string, VersionVector> = new Map()
   #deliveryPause: { readonly except: ReadonlySet<string>; readonly held: Map<string, FollowUp> } | undefined
+  /** The IDs of the unacknowledged deliveries. */
+  readonly #inFlight = new Set<string>()
+  /** The follow-ups that wait for room in `#inFlight`, by source range. The ranges take turns. */
+  readonly #waiting = new Map<number, Deque<FollowUp>>()
+  #hasProgressed = false
 
   constructor(
     host: ReplicaHost,
@@ -48,9 +58,13 @@ export class FollowUpDelivery {
   tick(replicas: Iterable<Replica>, now: number): void {
     if (now - this.#sentAt < this.#retryMs) return
     this.#sentAt = now
+    // An unreachable receiver must not block the other deliveries.
+    if (!this.#hasProgressed || this.#waiting.size === 0) this.#inFlight.clear()
+    this.#hasProgressed = false
+    this.#sendWaiting()
     const found = new Map<string, VersionVector>()
     for (const replica of replicas) {
-      if (!replica.isOpen || !replica.hasData) continue
+      if (!replica.isOpen || !replica.hasData || this.#waiting.has(replica.range)) continue
       for (const followUp of this.#host.followUps.outbox(replica.range)) {
         const since = this.#firstSeenVectors.get(followUp.id) ?? replica.applied
         found.set(followUp.id, since)
@@ -58,7 +72,7 @@ export class FollowUpDelivery {
       }
     }
     this.#firstSeenVectors = found
-    this.#hasUndelivered = found.size > 0
+    this.#hasUndelivered = found.size + this.#inFlight.size > 0
   }
 
   /**
@@ -66,7 +80,9 @@ export class FollowUpDelivery {
    * retry.
    */
   get nextAt(): number {
-    return this.#hasUndelivered ? this.#sentAt + this.#retryMs : Number.POSITIVE_INFINITY
+    return this.#hasUndelivered || this.#waiting.size > 0
+      ? this.#sentAt + this.#retryMs
+      : Number.POSITIVE_INFINITY
   }
 
   /**
@@ -88,13 +104,38 @@ export class FollowUpDelivery {
   send(followUp: FollowUp, source: Replica): void {
     const { range, id } = followUp
     if (this.#deliveryPause?.except.has(id) === false) return void this.#deliveryPause.held.set(id, followUp)
+    if (this.#inFlight.size >= IN_FLIGHT_MAX) return this.#enqueue(followUp)
+    this.#inFlight.add(id)
     const to = this.#ownerOf(range, source)
     if (to === this.#self)
-      this.#host.followUps.deliverFollowUp(followUp, () =>
-        this.#host.followUps.followUpDelivered(followUp.source, id),
-      )
+      this.#host.followUps.deliverFollowUp(followUp, () => this.#onDelivered(followUp.source, id))
     else if (to !== undefined) {
       this.#host.transport.send(to, { type: 'deliver', ...followUp, origin: this.#self, hops: HOPS_MAX })
+    }
+  }
+
+  #enqueue(followUp: FollowUp): void {
+    if (this.#inFlight.has(followUp.id)) return
+    const queue = this.#waiting.get(followUp.source) ?? new Deque()
+    this.#waiting.set(followUp.source, queue)
+    queue.push(followUp)
+  }
+
+  #onDelivered(source: number, id: string): void {
+    this.#host.followUps.followUpDelivered(source, id)
+    this.#hasProgressed = this.#inFlight.delete(id) || this.#hasProgressed
+    this.#sendWaiting()
+  }
+
+  #sendWaiting(): void {
+    // The loop also visits the ranges that it adds again.
+    for (const [range, queue] of this.#waiting) {
+      if (this.#inFlight.size >= IN_FLIGHT_MAX) return
+      const followUp = queue.shift() as FollowUp
+      this.#waiting.delete(range)
+      if (queue.length > 0) this.#waiting.set(range, queue)
+      const source = this.#replicaOf(range)
+      if (source?.isOpen === true && this.#host.followUps.isPending(followUp)) this.send(followUp, source)
     }
   }
 
@@ -107,7 +148,7 @@ export class FollowUpDelivery {
 
   receive(message: DeliverFollowUp | FollowUpDelivered): void {
     const { range, source, id } = message
-    if (message.type === 'delivered') return this.#host.followUps.followUpDelivered(source, id)
+    if (message.type === 'delivered') return this.#onDelivered(source, id)
     const replica = this.#replicaOf(range)
     const { origin, hops } = message
     if (replica?.isOpen === true) {

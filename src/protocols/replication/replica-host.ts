@@ -184,6 +184,8 @@ export interface ReplicaHost {
 export interface FollowUpHost {
   /** Returns the follow-ups that this range's runs created for other ranges and that are not acknowledged yet. */
   outbox(range: number): readonly FollowUp[]
+  /** Returns true if `outbox` would still return the follow-up. */
+  isPending(followUp: FollowUp): boolean
   /** Creates a follow-up if it does not exist; calls `done` once that is acknowledged. */
   deliverFollowUp(followUp: FollowUp, done: () => void): void
   /** Called when the target range has acknowledged the follow-up, so it can leave the outbox. */

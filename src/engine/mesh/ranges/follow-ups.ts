@@ -23,6 +23,10 @@ export function followUpHost(
   const delivering = new Set<string>()
   return {
     outbox: range => followUpsOf([...store.outboxOf(range)], store, ownsTask),
+    isPending: ({ source, id }) => {
+      const record = store.outboxRecord(source, id)
+      return record !== undefined && ownsTask({ range: source, definition: record.definition })
+    },
     deliverFollowUp: ({ id, definition, source }, done) => {
       if (delivering.has(id)) return
       delivering.add(id)
@@ -49,19 +53,15 @@ export function followUpHost(
  */
 export function followUpsOf(
   all: readonly LiveRecord[],
-  store: Pick<TaskStore<LiveRun>, 'rangeOf' | 'outboxOf'>,
+  store: Pick<TaskStore<LiveRun>, 'rangeOf' | 'outboxRecord'>,
   ownsTask: (task: OwnedTask) => boolean,
 ): FollowUp[] {
   // Deliver at-most-once and exactly-once follow-ups only if Raft has confirmed this node as the range's owner. Any
   // other node could resend one that was delivered long ago (engine/runs/strict/receipts.ts).
   const records = all.filter(({ range, definition }) => ownsTask({ range, definition }))
-  const notices = records.filter(({ definition }) => definition.kind === 'notice')
-  if (notices.length === 0) return records.map(record => followUpOf(record, store))
-  const { range } = notices[0] as LiveRecord
-  const waiting = new Set(Array.from(store.outboxOf(range), ({ id }) => id))
-  return records
-    .filter(({ id, definition }) => definition.kind !== 'notice' || !waiting.has(noticeTargetOf(id)))
-    .map(record => followUpOf(record, store))
+  const precedesTarget = ({ range, id, definition }: LiveRecord): boolean =>
+    definition.kind === 'notice' && store.outboxRecord(range, noticeTargetOf(id)) !== undefined
+  return records.filter(record => !precedesTarget(record)).map(record => followUpOf(record, store))
 }
 
 function followUpOf(

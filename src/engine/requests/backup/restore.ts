@@ -339,12 +339,12 @@ function updateRunPayload(run: LiveRun | undefined, { payload }: Definition): vo
 }
 
 /**
- * Whether the exported options are unedited. Ignores what exports omit: debounce, throttle, backfill and the DST
+ * Whether the exported options are unedited. Ignores what exports omit: debounce, throttle, backfill, window and the DST
  * defaults of earlier versions.
  */
 function isSameTask(before: Definition, given: Definition): boolean {
-  const { debounce: _, throttleMs, backfill, ...policy } = before.policy
-  if (backfill !== undefined) policy.inOrder = undefined
+  const { debounce: _, throttleMs, backfill, window, ...policy } = before.policy
+  if ((backfill ?? window) !== undefined) policy.inOrder = undefined
   return (
     before.name === given.name &&
     before.tenant === given.tenant &&

@@ -62,7 +62,7 @@ export class FollowUps {
     if (findRequest(this.#parts, definition, isForOutbox) !== undefined)
       return this.#requestChildOutcome(definition, source)
     if (isForOutbox) {
-      for (const { id } of store.outboxOf(source)) if (id === definition.id) return undefined
+      if (store.outboxRecord(source, definition.id) !== undefined) return undefined
       return this.#parts.creator.createRecord(definition, source, 0, true)
     }
     if (this.#wasCreated(definition.id)) return this.#requestChildOutcome(definition, source)
@@ -147,16 +147,13 @@ export class FollowUps {
   /** Removes a follow-up from the outbox after its target range has acknowledged it. */
   removeFromOutbox(source: number, id: string): void {
     const { store, ownership } = this.#parts
-    if (ownership().rejection(source) !== undefined) return
-    for (const record of store.outboxOf(source)) {
-      if (record.id !== id) continue
-      // For an at-most-once or exactly-once follow-up, commit the removal through Raft. The receiver drops its
-      // deduplication receipt on the strength of that removal.
-      const task = { range: source, definition: record.definition }
-      if (ownership().ownsTask(task))
-        store.mesh.drafts.together(task, () => store.updated(record, { times: true, dropped: true }))
-      return
-    }
+    const record = store.outboxRecord(source, id)
+    if (record === undefined || ownership().rejection(source) !== undefined) return
+    // For an at-most-once or exactly-once follow-up, commit the removal through Raft. The receiver drops its
+    // deduplication receipt on the strength of that removal.
+    const task = { range: source, definition: record.definition }
+    if (ownership().ownsTask(task))
+      store.mesh.drafts.together(task, () => store.updated(record, { times: true, dropped: true }))
   }
 
   reinstate(record: LiveRecord, definition: Definition, hlc: number): void {

@@ -3,6 +3,7 @@
 import type { Heap } from '../../../lib/collections/heap.ts'
 import { hash32 } from '../../../lib/hash.ts'
 import { sequenceKeyOf } from '../../../model/task/ids/ids.ts'
+import { windowOf } from '../../../model/task/policy/policy.ts'
 import type { FifoPosition } from '../../../model/wire/bulk.ts'
 import { sequencePrefixOf } from '../../store/indexes/lane-index.ts'
 import type { ByteString } from '../../store/sorted-lists.ts'
@@ -91,7 +92,7 @@ export function sequenceEntryOf(record: LiveRecord): SequenceEntry {
 /** Returns the place that the task has in its sequence, or will have after a resume or a retry. */
 export function fifoPositionOf(record: LiveRecord): FifoPosition {
   const { definition, hlc } = record
-  const isWaiting = openRunOf(record) === undefined && definition.policy.backfill === undefined
+  const isWaiting = openRunOf(record) === undefined && windowOf(definition.policy) === undefined
   const at = isWaiting ? Math.max(definition.at, hlc / 1000) : sortTimeOf(record)
   return [hash32(sequenceKeyOf(definition), 0), at, hlc]
 }
@@ -149,13 +150,13 @@ function sortTimeOf(record: LiveRecord): number {
     (run.roundAttempts > 0 || crashMarkOf(run).losses > 0 || (run.steps?.attemptStartedAt ?? 0) > 0)
   )
     return 0
-  if (record.definition.policy.backfill !== undefined) return record.definition.at
+  if (windowOf(record.definition.policy) !== undefined) return record.definition.at
   // A manually triggered run has its own scheduled time.
   return Math.max(run?.instant ?? record.nextAt, record.hlc / 1000)
 }
 
 export function concurrencyOf({ definition }: LiveRecord): number {
-  return definition.policy.backfill?.concurrency ?? 1
+  return windowOf(definition.policy)?.concurrency ?? 1
 }
 
 export function firstWaitingEntry({ waiting, order }: FifoSequence): SequenceEntry | undefined {

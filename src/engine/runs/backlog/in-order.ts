@@ -11,7 +11,8 @@
  * - A cancelled task blocks its sequence until its worker has released the attempt.
  * - A due task stays due when the clock is set back (order-horizon.ts).
  *
- * The backfills of a task also form a sequence. They are ordered by occurrence, and several can be active concurrently.
+ * The backfills of a task also form a sequence, and so do the children of a `run.all()` call with `concurrency`. Such a
+ * sequence has a window, in which several tasks are active. Its tasks are ordered by their scheduled times.
  *
  * The record of a task that is waiting or in a long sleep may be evicted. If many tasks wait, an evicted task's position
  * moves to a tail of the sequence, which is a sorted list that can extend into the store. If there are many sequences,
@@ -22,7 +23,7 @@ import { Heap } from '../../../lib/collections/heap.ts'
 import { EarliestTimer } from '../../../lib/time/earliest-timer.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import { rangeOfSequence, sequenceKeyOf } from '../../../model/task/ids/ids.ts'
-import { DEFAULT_POLICY } from '../../../model/task/policy/policy.ts'
+import { DEFAULT_POLICY, windowOf } from '../../../model/task/policy/policy.ts'
 import { NEVER, TaskRecord } from '../../../model/task/record.ts'
 import { CLOCK_SKEW_TOLERANCE_MS, type Clock } from '../../../ports/clock.ts'
 import type { RunDispatcher } from '../../dispatch/dispatcher.ts'
@@ -342,10 +343,10 @@ export class OrderedTasks {
     else lookup.changes.push(() => this.removeUnlessDue(record, now))
   }
 
-  /** Blocks the sequence of a cancelled run until `attemptReleased` is called. The backfills of a task may overlap. */
+  /** Blocks the sequence of a cancelled run until `attemptReleased` is called. The tasks in a window may overlap. */
   awaitAttempt(run: LiveRun): void {
     const { definition } = run.record
-    if (definition.policy.backfill === undefined) this.#cancelledAttempts.set(sequenceKeyOf(definition), run)
+    if (windowOf(definition.policy) === undefined) this.#cancelledAttempts.set(sequenceKeyOf(definition), run)
   }
 
   attemptReleased(run: LiveRun): void {
@@ -602,7 +603,7 @@ export class OrderedTasks {
       horizon.raiseMaxTimestamp(range, Math.round(entry.at * 1000))
     }
     this.#addWaiting(sequence, entry)
-    const isBlocked = definition.policy.backfill === undefined && sequence.active.length > 0
+    const isBlocked = windowOf(definition.policy) === undefined && sequence.active.length > 0
     if (isBlocked && mayHaveReturned(record) && firstWaitingEntry(sequence) === entry)
       this.#yieldTo(sequence, entry).catch(this.#parts.failed)
   }

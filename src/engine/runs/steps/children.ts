@@ -12,6 +12,7 @@ import type { Definition, ParentRun } from '../../../model/task/definition.ts'
 import { requestedPayloadHashOf } from '../../../model/task/failures/corrected-payload.ts'
 import { childIdPrefix } from '../../../model/task/ids/derived-ids.ts'
 import { runIdOf } from '../../../model/task/ids/ids.ts'
+import { PAYLOAD_BYTES_MAX } from '../../../model/task/json-value.ts'
 import { isStrict } from '../../../model/task/policy/policy.ts'
 import type { Run } from '../../../model/task/record.ts'
 import { isRunEnd, type RunEnd } from '../../../model/task/states.ts'
@@ -40,9 +41,7 @@ import type { WireError } from '../../../model/wire/frame.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
-
-/** The maximum size of a child's result in bytes. The result must fit into a notice. */
-const CHILD_RESULT_BYTES_MAX = 200 * 1024
+import { parseStoredJson } from '../views.ts'
 
 export class ChildTasks {
   readonly #lifecycle: FeatureLifecycle
@@ -117,7 +116,9 @@ export class ChildTasks {
       if (group.detached === true) continue
       const own = `${group.prefix}${n}`
       for (const id of childTaskIdsOf(group, n))
-        notices.push(writeNotice('cancel', id, id === own ? id : `${id} ${own}`, this.#parts.now()))
+        notices.push(
+          writeNotice('cancel', id, group.again?.[n] === undefined ? id : `${id} ${own}`, this.#parts.now()),
+        )
     }
     return notices
   }
@@ -163,8 +164,10 @@ export class ChildTasks {
 
   #recordEnd(
     target: LiveRecord,
-    { parent, id, ok, body, isDead, isAnswer, round = 0, retriedAs }: ChildNotice,
+    { parent, id, unescaped, isDead, isAnswer, round = 0, retriedAs, ...outcome }: ChildNotice,
   ): boolean {
+    const { ok, body } =
+      unescaped === undefined ? outcome : { ok: unescaped.ok, body: JSON.stringify(unescaped.value) }
     // An at-most-once or exactly-once parent ignores repeated outcomes. It never exists twice, so it receives the
     // child's original notice.
     if (isAnswer && isStrict(target.definition.policy)) return true
@@ -319,17 +322,21 @@ function canResumeAfterFix({ state, record }: LiveRun, steps: Steps, group: Step
   return ![...steps.values()].some(({ kind, order }) => CALL_KINDS.includes(kind) && order > group.order)
 }
 
-function childNotice(id: string, state: RunEnd, body: Uint8Array): Pick<ChildNotice, 'ok' | 'body'> {
-  const isLarge = body.length > CHILD_RESULT_BYTES_MAX
-  if (state === 'completed') {
-    if (isLarge)
-      return {
-        ok: false,
-        body: resultTooLargeError(`accepts at most ${CHILD_RESULT_BYTES_MAX} bytes per child`),
-      }
-    return body.length === 0 ? { ok: true } : { ok: true, body: utf8Of(body) }
+function childNotice(
+  id: string,
+  state: RunEnd,
+  bytes: Uint8Array,
+): Pick<ChildNotice, 'ok' | 'body' | 'unescaped'> {
+  const ok = state === 'completed'
+  if (ok && bytes.length === 0) return { ok }
+  if (ok || (state === 'failed' && bytes.length > 0)) {
+    const body = utf8Of(bytes)
+    // Escapes at most double the length of JSON text.
+    if (2 * bytes.length <= PAYLOAD_BYTES_MAX || Buffer.byteLength(JSON.stringify(body)) <= PAYLOAD_BYTES_MAX)
+      return { ok, body }
+    const error = resultTooLargeError('has an owner of an earlier release')
+    return { ok: false, body: error, unescaped: { ok, value: parseStoredJson(bytes) } }
   }
-  if (state === 'failed' && body.length > 0 && !isLarge) return { ok: false, body: utf8Of(body) }
   const error: WireError = {
     name: 'CarillonError',
     message: `task "${id}" is ${state}`,

@@ -6,7 +6,7 @@
  * cannot contain `@`, `~` or `/`, so they never collide with run ids or follow-up ids (`runId/k`).
  */
 
-import { hash32, rangeOf } from '../../../lib/hash.ts'
+import { hash32, hashAfter, rangeOf } from '../../../lib/hash.ts'
 import type { Definition } from '../definition.ts'
 
 export { parseRunId, runIdOf } from './run-ids.ts'
@@ -60,6 +60,16 @@ export function findIdInSlot(slot: number, make: (n: number) => string): string 
   throw new Error(`no id is at place ${slot}`)
 }
 
+/** Returns the id of child `n` of a group. The children of a `run.all()` call with `concurrency` share a hash slot. */
+export function childIdOf(prefix: string, n: number | string, slot: number | undefined): string {
+  if (slot === undefined) return `${prefix}${n}`
+  // Hashing each candidate as a whole would take most of the time that a child needs.
+  const hashOf = hashAfter(`${prefix}${n}-`)
+  let i = 0
+  while (Math.floor((hashOf(String(i)) * HASH_SLOTS) / 2 ** 32) !== slot && i < ID_CANDIDATES_MAX) i++
+  return `${prefix}${n}-${i}`
+}
+
 /** Scopes the deduplication key of an `inOrder` task to its tenant. */
 export function inOrderKey(key: string, tenant: string | undefined): string {
   return `${key}\0${tenant}`
@@ -70,11 +80,11 @@ export function keyedIdInSlot(slot: number, hashed: string): string {
   return findIdInSlot(slot, n => `${hashed.slice(0, -4)}${n.toString(16).padStart(4, '0')}`)
 }
 
-/** Names the FIFO sequence of an `inOrder` task or of a backfill. */
+/** Names the FIFO sequence of an `inOrder` task, of a backfill or of a `run.all()` call with `concurrency`. */
 export function sequenceKeyOf({
   name,
   tenant = '',
   policy,
 }: Pick<Definition, 'name' | 'tenant' | 'policy'>): string {
-  return policy.backfill === undefined ? `${name}\0${tenant}` : policy.backfill.of
+  return (policy.backfill ?? policy.window)?.of ?? `${name}\0${tenant}`
 }

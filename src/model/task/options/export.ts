@@ -46,9 +46,11 @@ function hasLegacyInOrderId({ inOrder }: Partial<AnyTaskOptions>, id: string): b
 
 export function toExportedTask(task: TaskView): ExportedTask {
   const { id, name, payload, schedule, tenant, occurrences, state, record } = task
-  // Omit `inOrder` and `keyTtl` for a backfill task, because its record carries them.
+  // Omit `inOrder` and `keyTtl` for a task in a window, because its record carries them.
   const { keyTtlMs, policy } =
-    task.policy.backfill === undefined ? task : { policy: { ...task.policy, inOrder: undefined } }
+    (task.policy.backfill ?? task.policy.window) === undefined
+      ? task
+      : { policy: { ...task.policy, inOrder: undefined } }
   const isCounted = schedule.kind !== 'at' && schedule.max !== undefined && occurrences > 0
   return {
     id,

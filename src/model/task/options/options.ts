@@ -558,7 +558,7 @@ export const RECURRING_OPTIONS: OptionMappings<Omit<Recurring, 'autoJitter'>> = 
  * `calendars` combines several options, and `ownRetry` follows from `retry`.
  */
 export const POLICY_OPTIONS: OptionMappings<
-  Omit<Policy, 'debounce' | 'throttleMs' | 'backfill' | 'calendars' | 'ownRetry'>
+  Omit<Policy, 'debounce' | 'throttleMs' | 'backfill' | 'window' | 'calendars' | 'ownRetry'>
 > = {
   guarantee: { option: 'guarantee' },
   precision: { option: 'precision' },

@@ -47,6 +47,11 @@ export function encodePolicy(
   return trace === undefined ? text : withTrace(text, trace)
 }
 
+/** Puts the task into a FIFO sequence in which several tasks may be active. */
+export function withWindow(policyText: string, window: Policy['window']): string {
+  return `${openForAppend(policyText)}"inOrder":true,"window":${JSON.stringify(window)}}`
+}
+
 /** Decodes stored policy JSON. Each distinct policy is parsed once. Throws CorruptBytes. */
 export function decodePolicy(stored: string): DecodedPolicy {
   if (stored === '') return NO_POLICY

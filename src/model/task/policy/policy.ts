@@ -105,6 +105,20 @@ export interface Policy {
         readonly concurrency: number
       }
     | undefined
+  /** Set on the children of a `run.all()` call with `concurrency`. */
+  readonly window?:
+    | {
+        /** Identifies the call. */
+        readonly of: string
+        /** The maximum number of the call's children that are active at a time. */
+        readonly concurrency: number
+      }
+    | undefined
+}
+
+/** Returns the name and width of the task's FIFO sequence, if several of its tasks may be active. */
+export function windowOf({ backfill, window }: Pick<Policy, 'backfill' | 'window'>): Policy['window'] {
+  return backfill ?? window
 }
 
 /** A policy as the engine applies it. It differs from the user's policy only for a task with `on` (fan-out.ts). */

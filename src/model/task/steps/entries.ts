@@ -38,8 +38,10 @@ export type StepKind = (typeof STEP_KINDS)[number]
 export const STEP_STATES = ['open', 'failed', 'done'] as const
 type StepState = (typeof STEP_STATES)[number]
 
-/** Maximum total number of steps, messages and child outcomes per run. */
-export const STEPS_MAX = 100_000
+/** Maximum number of tasks in one `run.all()` call. */
+export const CHILDREN_MAX = 100_000
+/** Maximum total number of steps, messages and child outcomes per run. It leaves room beside the largest `run.all()`. */
+export const STEPS_MAX = 110_000
 /** Maximum total size of the results of one run. */
 export const STEPS_BYTES_MAX = 64 * 1024 * 1024
 /** Maximum size of one step result. */
@@ -118,6 +120,8 @@ export interface AwaitedChildren {
   readonly size?: number
   /** Each child's id is this prefix followed by the child's number, starting at 1. */
   readonly prefix: string
+  /** The hash slot of the children, if the call has `concurrency`. Their ids then have a suffix (`childIdOf`). */
+  readonly slot?: number | undefined
   /** With `first-failure`, the wait finishes as soon as any child fails. */
   readonly mode: 'all' | 'first-failure' | 'settled'
   /** If set, the children keep running after the parent run ends. */
@@ -126,8 +130,16 @@ export interface AwaitedChildren {
   readonly again?: Readonly<Record<number, string>>
 }
 
+/** Each child's outcome makes its parent read the bodies of the groups again. */
+const parsedBodies = new WeakMap<Uint8Array, unknown>()
+
+function parseOnce(body: Uint8Array): unknown {
+  if (!parsedBodies.has(body)) parsedBodies.set(body, parseEntryBody(body))
+  return parsedBodies.get(body)
+}
+
 export function awaitedChildrenOf({ body }: StepEntry): AwaitedChildren {
-  return parseEntryBody(body) as AwaitedChildren
+  return parseOnce(body) as AwaitedChildren
 }
 
 /** Returns the total number of children, including any that the wait does not need to finish. */
@@ -150,15 +162,31 @@ export interface GroupMembers {
    * field of version 0.4.0 is not comparable with them.
    */
   readonly callerHashes?: readonly string[] | undefined
+  /** As in `AwaitedChildren`. */
+  readonly slot?: number | undefined
   /** The original key of each retried child, by child number. */
   readonly again?: Readonly<Record<number, string>>
 }
 
+/** Takes a group's `begin` entry. The summary of a finished run keeps at most the `slot` of a large group. */
+export function groupMembersOf({ body }: StepEntry): GroupMembers | undefined {
+  return parseOnce(body) as GroupMembers | undefined
+}
+
 /** Returns the size of a group of children, given its `begin` entry, or 0 if the group only retries earlier children. */
-export function startedChildCount({ body, ms }: StepEntry): number {
-  if (body.length === 0) return ms
-  const { of, again = {} } = parseEntryBody(body) as GroupMembers
-  return Object.keys(again).length === of.length ? 0 : of.length
+export function startedChildCount(entry: StepEntry): number {
+  const { of = [], again = {} } = groupMembersOf(entry) ?? {}
+  return entry.ms || (Object.keys(again).length === of.length ? 0 : of.length)
+}
+
+/** Shrinks a group's `begin` entry for the summary of a finished run. */
+export function summarizeGroup(entry: StepEntry): StepEntry {
+  const slot = groupMembersOf(entry)?.slot
+  return {
+    ...entry,
+    ms: startedChildCount(entry),
+    body: slot === undefined ? NO_BODY : jsonBody({ of: [], slot }),
+  }
 }
 
 // --- Encoding.

@@ -2,6 +2,7 @@
 
 import type { ParentRun } from '../definition.ts'
 import { childGenerationOf, childIdPrefix, retryIdOf } from '../ids/derived-ids.ts'
+import { childIdOf } from '../ids/ids.ts'
 import { hasEnded } from '../merge.ts'
 import type { Run, TaskRecord } from '../record.ts'
 import { isTaskFinished } from '../transitions.ts'
@@ -34,9 +35,12 @@ export function* childrenWithoutOutcome(steps: Steps | undefined, all?: string):
 }
 
 /** Returns the task IDs of child `n`. A retried child has two: the retry request and the failed task. */
-export function childTaskIdsOf({ prefix, again }: AwaitedChildren, n: number): [string] | [string, string] {
-  const [own, failed] = [`${prefix}${n}`, again?.[n]]
-  return failed === undefined ? [own] : [retryIdOf(own, failed), failed]
+export function childTaskIdsOf(
+  { prefix, slot, again }: AwaitedChildren,
+  n: number,
+): [string] | [string, string] {
+  const failed = again?.[n]
+  return failed === undefined ? [childIdOf(prefix, n, slot)] : [retryIdOf(`${prefix}${n}`, failed), failed]
 }
 
 /** True for an unfinished child task, and for a task with a run that waits for children. */

@@ -34,6 +34,11 @@ export interface ChildNotice {
   readonly ok: boolean
   /** The result or error as JSON. Absent if the result is `undefined`. */
   readonly body?: string | undefined
+  /**
+   * The result or error itself, if the escapes in `body` would make the notice too large. It takes the place of `ok`
+   * and `body`, which then hold an error for releases that do not know this field.
+   */
+  readonly unescaped?: { readonly ok: boolean; readonly value: unknown }
   /** Set if the child has failed permanently and can be retried manually. */
   readonly isDead?: true
   /** The retry round of the failure. Absent means 0. */

@@ -7,9 +7,10 @@
  */
 
 import { childGenerationOf, childGroupIdPrefix } from '../ids/derived-ids.ts'
+import { childIdOf } from '../ids/ids.ts'
 import type { Run } from '../record.ts'
 import type { RunEnd } from '../states.ts'
-import { type GroupMembers, isAbandonedEntry, type StepEntry } from './entries.ts'
+import { groupMembersOf, isAbandonedEntry, type StepEntry } from './entries.ts'
 import { groupOfChild, originalKeyOf } from './keys.ts'
 import { noteOf, retriedChildNoteKey, substituteChildNoteKey } from './notes.ts'
 import { wasCompensated } from './retry.ts'
@@ -35,9 +36,10 @@ export function deadChildrenOf(runId: string, steps: Steps | undefined): Map<str
     const n = key.slice(group.length + 1)
     const substitute = noteOf<string>(steps, substituteChildNoteKey(key))
     // A retried child is listed under its first key.
-    const isRetried = noteOf<GroupMembers>(steps, group)?.again?.[Number(n)] !== undefined
-    if (substitute !== undefined || !isRetried)
-      ids.set(key, substitute ?? childGroupIdPrefix(runId, steps.generation, group) + n)
+    const members = steps.get('begin', group)
+    const { again, slot } = (members && groupMembersOf(members)) ?? {}
+    if (substitute !== undefined || again?.[Number(n)] === undefined)
+      ids.set(key, substitute ?? childIdOf(childGroupIdPrefix(runId, steps.generation, group), n, slot))
   }
   return ids
 }

@@ -32,7 +32,7 @@ import {
   STEPS_MAX,
   type StepEntry,
   type StepKind,
-  startedChildCount,
+  summarizeGroup,
   TOTAL_STEP_KEY_LENGTH_MAX,
   writeEntries,
 } from './entries.ts'
@@ -236,7 +236,8 @@ export class Steps {
 
   /** Returns the counts of ended and failed child tasks for the `run.all()` call with this key. */
   childOutcomeCounts(all: string): Readonly<ChildCounts> {
-    return { ended: 0, failed: 0, ...this.#childCounts?.get(all) }
+    const { ended = 0, failed = 0 } = this.#childCounts?.get(all) ?? {}
+    return { ended, failed }
   }
 
   // --- messages
@@ -547,7 +548,7 @@ export class Steps {
       const isSmall = entry.body.length <= SUMMARY_BODY_BYTES_MAX
       if (isSmall) summary.add(entry)
       else if (entry.kind === 'begin' && this.get('all', entry.key) !== undefined)
-        summary.add({ ...entry, ms: startedChildCount(entry), body: NO_BODY })
+        summary.add(summarizeGroup(entry))
       else summary.add({ ...entry, body: summarizeBody(entry) })
     }
     for (const entry of [...summary.values()]) {
