@@ -5,6 +5,7 @@ import { redrive } from '../../dashboard/runs/redrive.ts'
 import { CarillonError } from '../../src/errors.ts'
 import { HttpClient } from '../../src/http/client.ts'
 import { retryFailures } from '../../src/http/retry-failures.ts'
+import { matrix } from '../support/matrix.ts'
 import { ApiFixture } from './api-fixture.ts'
 
 vi.setConfig({ testTimeout: 60_000 })
@@ -93,10 +94,12 @@ async function retryAllFailures(): Promise<void> {
     after = (await retryFailures(bed.node, { after })).after
 }
 
-test.each([
-  ['all failures', retryAllFailures],
-  ['listed tasks', ({ client, ids }) => Array.fromAsync(client.each('retry', ids))],
-])('a retry of %s ends at a temporary rejection that later tasks would overtake', async (_, retry) => {
+test.each(
+  matrix([
+    ['all failures', retryAllFailures],
+    ['listed tasks', ({ client, ids }) => Array.fromAsync(client.each('retry', ids))],
+  ]),
+)('a retry of %s ends at a temporary rejection that later tasks would overtake', async (_, retry) => {
   const queue = await deadQueue()
   vi.spyOn(bed.node, 'retry').mockRejectedValueOnce(new CarillonError('NOT_OWNER', 'No node has responded.'))
   await expect(retry(queue)).rejects.toMatchObject({ code: 'NOT_OWNER' })

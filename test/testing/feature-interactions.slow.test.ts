@@ -3,6 +3,7 @@
 import { describe, expect, test } from 'vitest'
 import type { Run, TaskOptions } from '../../src/index.ts'
 import type { TestMesh } from '../../testing/index.ts'
+import { matrix } from '../support/matrix.ts'
 import { meshOf } from './meshes.ts'
 
 const handlers = { job: (): void => undefined }
@@ -146,7 +147,7 @@ describe("jitter: 'auto'", () => {
   })
 })
 
-describe.each([DAILY, RULE])('in a freeze, %j', task => {
+describe.each(matrix([DAILY, RULE]))('in a freeze, %j', task => {
   test.each([
     ['once', '01-01T00:00 01-01T09:00'],
     ['all', '01-01T00:00 01-01T09:00'],

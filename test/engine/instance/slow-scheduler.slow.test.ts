@@ -5,6 +5,7 @@ import { SeededRandom } from '../../../sim/seeded-random.ts'
 import { GatewayClient } from '../../../src/engine/client/gateway-client.ts'
 import { OrderHorizon } from '../../../src/engine/runs/backlog/order-horizon.ts'
 import { RetryingStore } from '../../../src/engine/store/retrying-store.ts'
+import { matrix } from '../../support/matrix.ts'
 import { loadModules, type Member, onSharedDatabase, type SharedDatabase } from './shared-database.ts'
 
 beforeAll(loadModules)
@@ -74,7 +75,7 @@ describe('a slow commit', () => {
     }))
 })
 
-describe.each([1, 2, 3])('with %i schedulers,', schedulers => {
+describe.each(matrix([2, 1, 3]))('with %i schedulers,', schedulers => {
   const KEYS = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h']
   const GUARANTEES = ['at-least-once', 'exactly-once']
 

@@ -7,6 +7,7 @@ import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
 import { LOW_PRIORITY_INTERVAL } from '../../../src/engine/dispatch/run-queue.ts'
 import { TaskStore } from '../../../src/engine/store/task-store.ts'
 import { toExportedTask } from '../../../src/model/task/options/export.ts'
+import { matrix } from '../../support/matrix.ts'
 import { listed, NodeFixture, SHORT_SEGMENTS } from '../fixture.ts'
 
 const TINY = {
@@ -356,7 +357,7 @@ test('imported FIFO tasks keep their order if the lookup of the first one is slo
   expect(await drain(target)).toEqual([0, 1, 2, 3, 4])
 })
 
-test.each([0, 2000])(
+test.each(matrix([0, 2000]))(
   'a tenant beyond the limit on lanes keeps its order after a pause of %i ms',
   async ms => {
     const bed = await started()

@@ -5,10 +5,11 @@ import { below, pickOf, SeededRandom } from '../../../sim/seeded-random.ts'
 import { DueScans } from '../../../src/engine/runs/backlog/due-scans.ts'
 import { OrderedTasks } from '../../../src/engine/runs/backlog/in-order.ts'
 import { LaneCursors } from '../../../src/engine/runs/backlog/lane-cursors.ts'
+import { matrix } from '../../support/matrix.ts'
 import { NodeFixture, SHORT_SEGMENTS } from '../fixture.ts'
 import { fill, record, removeLaneIndex, restart, started, times } from './backlog-fixture.ts'
 
-describe.each(['shutdown', 'crash'])('after a %s', how => {
+describe.each(matrix(['crash', 'shutdown']))('after a %s', how => {
   test('startup takes equally long with ten times the backlog', async () => {
     const durations = []
     for (const count of [400, 4000]) {
@@ -366,11 +367,13 @@ test('a FIFO backlog starts in order during the scan', async () => {
   await bed.stop()
 })
 
-test.each([
-  ['one handler', 1, SHORT_SEGMENTS],
-  ['50 handlers', 50, SHORT_SEGMENTS],
-  ['the journal', 1, {}],
-])('a turn after a restart checks few of the FIFO queues of %s', async (_, handlers, options) => {
+test.each(
+  matrix([
+    ['one handler', 1, SHORT_SEGMENTS],
+    ['50 handlers', 50, SHORT_SEGMENTS],
+    ['the journal', 1, {}],
+  ]),
+)('a turn after a restart checks few of the FIFO queues of %s', async (_, handlers, options) => {
   const queues = 3000
   const bed = new NodeFixture(options)
   await bed.start()

@@ -6,6 +6,7 @@ import { SimulatedStore } from '../../../sim/simulated-store.ts'
 import { watchAlerts } from '../../../src/adapters/alerts/node-alerts.ts'
 import type { LocalNode } from '../../../src/api/local-node.ts'
 import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
+import { matrix } from '../../support/matrix.ts'
 import { NodeFixture, SHORT_SEGMENTS } from '../fixture.ts'
 
 /** The first 64 tenants of a handler and priority get a lane. */
@@ -304,11 +305,13 @@ async function withThrottledTenants(): Promise<{ bed: NodeFixture; order: Task[]
   return { bed, order }
 }
 
-test.each([
-  { tasksEach: 2, limit: {} },
-  { tasksEach: 3, limit: {} },
-  { tasksEach: 2, limit: { cost: () => 1 } },
-])(
+test.each(
+  matrix([
+    { tasksEach: 2, limit: {} },
+    { tasksEach: 3, limit: {} },
+    { tasksEach: 2, limit: { cost: () => 1 } },
+  ]),
+)(
   'throttled tenants with $tasksEach tasks keep no lane and no run in memory ($limit)',
   async ({ tasksEach, limit }) => {
     const bed = await started()

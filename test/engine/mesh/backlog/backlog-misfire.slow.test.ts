@@ -2,6 +2,7 @@
 
 import { expect, test } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../../../src/engine/config.ts'
+import { matrix } from '../../../support/matrix.ts'
 import { StrictFixture } from '../strict/strict-fixture.ts'
 
 const TINY = { dispatcher: { ...DEFAULT_OPTIONS.dispatcher, queueMax: 8 }, backlogMax: 8 }
@@ -68,39 +69,41 @@ test.each([
   },
 )
 
-test.each([
-  ['its owner', 'crash', 120_000, true],
-  ['its owner', 'stop', 120_000, true],
-  ['every node', 'crash', 1000, true],
-  ['every node', 'stop', 1000, true],
-  ['every node', 'crash', 120_000, false],
-  ['every node', 'stop', 120_000, false],
-])(
-  'a queued task waits while %s is down (%s) for %i ms, and runs: %s',
-  async (who, how, downMs, expected) => {
-    const bed = await StrictFixture.start({})
-    const owner = bed.ownerOf('reminder')
-    const [host] = bed.othersThan(owner)
-    const ran = new Set()
-    const blocked = Promise.withResolvers()
-    const work = run => {
-      ran.add(run.taskId)
-      return blocked.promise
-    }
-    host.addWorker('first', { work })
-    await bed.done(host.api.schedule(Array.from({ length: 3000 }, (_, i) => ({ id: `t${i}`, name: 'work' }))))
-    await bed.done(host.api.schedule({ id: 'reminder', name: 'work', misfire: 'skip' }))
-    await bed.advance(90_000)
-    const down = who === 'every node' ? bed.nodes : [owner]
-    for (const node of down) await node[how]()
-    await bed.advance(downMs)
-    for (const node of down) await bed.restart(node)
-    await bed.settled()
-    await bed.advance(20_000)
-    expect(ran.has('reminder')).toBe(false)
-    blocked.resolve()
-    host.addWorker('second', { work })
-    await bed.advance(180_000)
-    expect([ran.has('t2999'), ran.has('reminder')]).toEqual([true, expected])
-  },
-)
+test.each(
+  matrix(
+    [
+      ['its owner', 'crash', 120_000, true],
+      ['every node', 'crash', 120_000, false],
+      ['its owner', 'stop', 120_000, true],
+      ['every node', 'crash', 1000, true],
+      ['every node', 'stop', 1000, true],
+      ['every node', 'stop', 120_000, false],
+    ],
+    2,
+  ),
+)('a queued task waits while %s is down (%s) for %i ms, and runs: %s', async (who, how, downMs, expected) => {
+  const bed = await StrictFixture.start({})
+  const owner = bed.ownerOf('reminder')
+  const [host] = bed.othersThan(owner)
+  const ran = new Set()
+  const blocked = Promise.withResolvers()
+  const work = run => {
+    ran.add(run.taskId)
+    return blocked.promise
+  }
+  host.addWorker('first', { work })
+  await bed.done(host.api.schedule(Array.from({ length: 3000 }, (_, i) => ({ id: `t${i}`, name: 'work' }))))
+  await bed.done(host.api.schedule({ id: 'reminder', name: 'work', misfire: 'skip' }))
+  await bed.advance(90_000)
+  const down = who === 'every node' ? bed.nodes : [owner]
+  for (const node of down) await node[how]()
+  await bed.advance(downMs)
+  for (const node of down) await bed.restart(node)
+  await bed.settled()
+  await bed.advance(20_000)
+  expect(ran.has('reminder')).toBe(false)
+  blocked.resolve()
+  host.addWorker('second', { work })
+  await bed.advance(180_000)
+  expect([ran.has('t2999'), ran.has('reminder')]).toEqual([true, expected])
+})

@@ -5,6 +5,7 @@ import { DEFAULT_OPTIONS } from '../../../../src/engine/config.ts'
 import { OrderHorizon } from '../../../../src/engine/runs/backlog/order-horizon.ts'
 import { rangeOf } from '../../../../src/lib/hash.ts'
 import { rangeOfSequence } from '../../../../src/model/task/ids/ids.ts'
+import { matrix } from '../../../support/matrix.ts'
 import { RANGES } from '../fixture.ts'
 import { EXACTLY_ONCE, idsOf, StrictFixture } from '../strict/strict-fixture.ts'
 
@@ -183,7 +184,7 @@ test('a recurring task stays punctual while its new owner scans a backlog', asyn
   expect(ticks).toBe(8)
 })
 
-test.each(['crashes', 'shuts down'])(
+test.each(matrix(['crashes', 'shuts down']))(
   'urgent tasks, small tenants and FIFO queues do not wait for the scan after their owner %s',
   async how => {
     const bed = await StrictFixture.start({}, OPTIONS)
@@ -260,7 +261,7 @@ test('a call that must check a waiting limit outlasts a long scan, and is not ov
   expect(await bed.done(isCancelled)).toBe(true)
 })
 
-test.each(['the owner', 'another node'])(
+test.each(matrix(['the owner', 'another node']))(
   'only related calls through %s wait behind a call that must check a waiting limit',
   async via => {
     const { bed, owner } = await scanningOwner()

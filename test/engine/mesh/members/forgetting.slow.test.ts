@@ -5,6 +5,7 @@ import { meshSettings } from '../../../../src/api/options/mesh-options.ts'
 import { DEFAULT_OPTIONS } from '../../../../src/engine/config.ts'
 import { type HealthReport, isSafeToForget } from '../../../../src/engine/mesh/auto-forget.ts'
 import type { MemberView } from '../../../../src/protocols/membership/view.ts'
+import { matrix } from '../../../support/matrix.ts'
 import { type FixtureNode, MeshFixture, type MeshFixtureOptions } from '../fixture.ts'
 
 const AFTER_MS = 60_000
@@ -67,7 +68,7 @@ test('half of the members are forgotten if they have stopped one at a time', asy
   expect(mesh.entered.map(({ task }) => task).toSorted()).toEqual(IDS.toSorted())
 })
 
-test.each(['restarted', 'been replaced'])(
+test.each(matrix(['restarted', 'been replaced']))(
   'half of the members are forgotten after the running nodes have %s',
   async what => {
     // The new owners stay unconfirmed until the stopped members count as lost.

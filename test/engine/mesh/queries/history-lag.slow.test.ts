@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { rangeOf } from '../../../../src/lib/hash.ts'
+import { matrix } from '../../../support/matrix.ts'
 import { type FixtureNode, MeshFixture, RANGES } from '../fixture.ts'
 
 /** Lists the runs continuously while a node joins over a slow link. Returns the runs that a later list has omitted. */
@@ -75,17 +76,19 @@ async function omittedAfterResult(
   return omitted
 }
 
-test.each([
-  ['joins', (bed: MeshFixture) => bed.restart(bed.nodes[3])],
-  [
-    'restarts',
-    async (bed: MeshFixture) => {
-      await bed.nodes[1].stop(5000)
-      await bed.advance(500)
-      await bed.restart(bed.nodes[1])
-    },
-  ],
-])('lists and counts include a run whose result has arrived while a node %s', async (_, change) => {
+test.each(
+  matrix([
+    ['joins', (bed: MeshFixture) => bed.restart(bed.nodes[3])],
+    [
+      'restarts',
+      async (bed: MeshFixture) => {
+        await bed.nodes[1].stop(5000)
+        await bed.advance(500)
+        await bed.restart(bed.nodes[1])
+      },
+    ],
+  ]),
+)('lists and counts include a run whose result has arrived while a node %s', async (_, change) => {
   for (let seed = 0; seed < 16; seed++)
     expect(await omittedAfterResult(seed, change), `seed ${seed}`).toEqual([])
 })
@@ -117,7 +120,7 @@ async function joinWithLaggingReplica(seed: number, lagging: number) {
   return { bed, api, repair }
 }
 
-test.each([1, 2])(
+test.each(matrix([1, 2]))(
   'the history includes the latest runs while replica %i lags during a join',
   async lagging => {
     for (let seed = 0; seed < 8; seed++) {
@@ -226,7 +229,7 @@ async function expectWholeListsOrRejections(bed: MeshFixture, node: FixtureNode)
     expect([60, 'NOT_OWNER']).toContain(await listed(bed, node))
 }
 
-test.each([0, 1])(
+test.each(matrix([0, 1]))(
   'node %i lists all runs or rejects while one disk is full and a node has crashed',
   async caller => {
     const bed = await meshWithRuns(3)
@@ -243,21 +246,24 @@ test.each([0, 1])(
   },
 )
 
-test.each([0, 1])('the runs can be listed if the disk of node %i fills up during a join', async full => {
-  for (const delayMs of [100, 300, 500, 700, 900, 1100]) {
-    const bed = await meshWithRuns(1)
-    await bed.restart(bed.add())
-    await bed.advance(delayMs)
-    bed.nodes[full].fillDisk(true)
-    writeToAllRanges(bed.nodes[0])
-    await bed.advance(100)
-    writeToAllRanges(bed.nodes[1], 'last')
-    for (const until = bed.now + 15_000; bed.now < until; await bed.advance(100))
-      expect(await listed(bed, bed.nodes[0])).toBe(60)
-    bed.nodes[full].fillDisk(false)
-    await bed.stop()
-  }
-})
+test.each(matrix([0, 1]))(
+  'the runs can be listed if the disk of node %i fills up during a join',
+  async full => {
+    for (const delayMs of [100, 300, 500, 700, 900, 1100]) {
+      const bed = await meshWithRuns(1)
+      await bed.restart(bed.add())
+      await bed.advance(delayMs)
+      bed.nodes[full].fillDisk(true)
+      writeToAllRanges(bed.nodes[0])
+      await bed.advance(100)
+      writeToAllRanges(bed.nodes[1], 'last')
+      for (const until = bed.now + 15_000; bed.now < until; await bed.advance(100))
+        expect(await listed(bed, bed.nodes[0])).toBe(60)
+      bed.nodes[full].fillDisk(false)
+      await bed.stop()
+    }
+  },
+)
 
 test('the runs can be listed while waiting calls fill the link of a pair', async () => {
   const bed = await meshWithRuns(2)
