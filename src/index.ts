@@ -120,6 +120,7 @@ export {
   type CrontabOptions,
   parseCrontab,
 } from './model/task/crontab/parse.ts'
+export type { Failure } from './model/task/failures/failure-hook.ts'
 export type { HostReport, HostResult } from './model/task/hosts/host-report.ts'
 export type { ProcessIncident } from './model/task/monitoring/process-incident.ts'
 export type { RunForecast } from './model/task/monitoring/run-forecast.ts'

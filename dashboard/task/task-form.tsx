@@ -423,6 +423,7 @@ function AdvancedFields({ parts, isNew }: { parts: FormParts; isNew: boolean }):
   const at = problem === undefined ? undefined : formFieldOfError(problem)
   const advancedFields = [
     'timeout',
+    'onFailure',
     'doneBy',
     'misfire',
     'overlap',
@@ -440,6 +441,9 @@ function AdvancedFields({ parts, isNew }: { parts: FormParts; isNew: boolean }):
         <TextField parts={parts} field="doneBy" label="Done by" placeholder="no deadline">
           A time of day, such as 06:00, in {draft.tz.trim() || 'UTC'} unless you add a time zone. Alerts
           report runs that will miss this deadline.
+        </TextField>
+        <TextField parts={parts} field="onFailure" label="On failure" placeholder="handler's default">
+          The handler that runs after a permanent failure.
         </TextField>
         {isRecurring(draft) && (
           <SelectField parts={parts} field="overlap" label="If runs overlap" values={OVERLAP_LABELS} />

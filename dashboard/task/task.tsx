@@ -408,7 +408,7 @@ function Dependencies({ task, all }: { task: TaskView; all: readonly string[] })
 
 function Settings({ task, now }: { task: TaskView; now: number }): JSX.Element {
   const { policy, schedule, name, payload, createdAt } = task
-  const { retry, timeoutMs, guarantee, misfire, overlap, tags, precision } = {
+  const { retry, timeoutMs, onFailure, guarantee, misfire, overlap, tags, precision } = {
     ...policy,
     ...task.handlerDefaults,
   }
@@ -439,6 +439,14 @@ function Settings({ task, now }: { task: TaskView; now: number }): JSX.Element {
         <dd>{retries}</dd>
         <dt>timeout</dt>
         <dd>{timeoutMs === 0 ? 'none' : formatDuration(timeoutMs)}</dd>
+        {onFailure && (
+          <>
+            <dt>on failure</dt>
+            <dd>
+              <a href={hrefOf('tasks', undefined, { name: onFailure })}>{onFailure}</a>
+            </dd>
+          </>
+        )}
         {policy.doneBy !== undefined && (
           <>
             <dt>done by</dt>

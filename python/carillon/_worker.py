@@ -104,13 +104,20 @@ class Worker:
         self._failure: Exception | None = None
 
     def handler(
-        self, name: str, *, retry: int | dict[str, Any] | None = None, timeout: str | None = None
+        self,
+        name: str,
+        *,
+        retry: int | dict[str, Any] | None = None,
+        timeout: str | None = None,
+        on_failure: str | None = None,
     ) -> Callable[[Handler], Handler]:
         """Returns a decorator that registers a handler. Use "name@label" for tasks with a label.
 
-        `retry` and `timeout` (a duration such as "30s") apply to tasks that lack these options.
+        `retry`, `timeout` (a duration such as "30s") and `on_failure` (the name of the handler that runs after a
+        permanent failure) apply to tasks that lack these options.
         """
-        defaults = {key: value for key, value in (("retry", retry), ("timeout", timeout)) if value is not None}
+        options = {"retry": retry, "timeout": timeout, "onFailure": on_failure}
+        defaults = {key: value for key, value in options.items() if value is not None}
 
         def register(function: Handler) -> Handler:
             self._handlers[name] = function

@@ -58,6 +58,7 @@ export const Type = {
   Unknown: (): Schema<unknown> => buildSchema({}),
   Null: (): Schema<null> => buildSchema({ type: 'null' }),
   Boolean: (about?: SchemaOptions): Schema<boolean> => buildSchema({ type: 'boolean' }, about),
+  False: (): Schema<false> => buildSchema({ type: 'boolean', const: false }),
   Number: (about?: SchemaOptions): Schema<number> => buildSchema({ type: 'number' }, about),
   Integer: (about?: SchemaOptions): Schema<number> => buildSchema({ type: 'integer' }, about),
   String: (about?: SchemaOptions): Schema<string> => buildSchema({ type: 'string' }, about),

@@ -110,6 +110,15 @@ class ClientTest(unittest.TestCase):
         self.start(lambda run: "done")
         self.assertEqual(task.result(), "done")
 
+    def test_runs_the_failure_hook_of_a_handler(self):
+        failures = []
+        worker = Worker()
+        worker.handler(self.name, retry=1, on_failure=self.name + ".hook")(lambda run: 1 / 0)
+        worker.handler(self.name + ".hook")(lambda run: failures.append(run.payload["task"]))
+        threading.Thread(target=worker.run, daemon=True).start()
+        task = self.schedule()
+        self.until(lambda: failures == [task.id])
+
     def test_retries_errors_unless_they_are_permanent(self):
         def handler(run):
             if run.attempt == 1:

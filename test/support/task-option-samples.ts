@@ -32,13 +32,14 @@ const COMMON = {
     precision: 'low',
     priority: -3,
     timeout: '90s',
+    onFailure: 'notify',
     startWithin: '5m',
     retry: { kind: 'fixed', base: '2s', max: 7, maxDelay: '3m' },
   },
   args: words(
     'job --payload {"to":["zoë",1.5,null]} --meta request=a=b --meta user=7 --tenant acme --tag eu --tag a,b',
     '--label gpu --guarantee exactly-once --precision low --priority -3 --timeout 90s --start-within 5m',
-    '--retry 7 --retry-kind fixed --retry-base 2s --retry-max-delay 3m',
+    '--retry 7 --retry-kind fixed --retry-base 2s --retry-max-delay 3m --on-failure notify',
   ),
   view: {
     name: 'job',
@@ -52,6 +53,7 @@ const COMMON = {
       precision: 'low',
       priority: -3,
       timeoutMs: 90_000,
+      onFailure: 'notify',
       startWithinMs: 5 * MINUTE,
       retry: { kind: 'fixed', baseMs: 2000, max: 7, maxDelayMs: 3 * MINUTE },
     },

@@ -34,11 +34,15 @@ export const FETCH_BODY = Type.Object(
             handler: Type.String('a name from `handlers`'),
             retry: Type.Optional(TASK_SCHEMA.properties.retry as Schema<TaskOptions['retry']>),
             timeout: Type.Optional(DURATION('the time limit for each attempt')),
+            onFailure: Type.Optional(
+              Type.String('the name of the handler that runs after a permanent failure'),
+            ),
           },
-          'an object { handler, retry, timeout }',
+          'an object { handler, retry, timeout, onFailure }',
         ),
         {
-          description: 'an array of up to 100 defaults for tasks without their own retry or timeout',
+          description:
+            'an array of up to 100 defaults for tasks without their own retry, timeout or onFailure',
           maxItems: 100,
         },
       ),

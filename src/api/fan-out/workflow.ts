@@ -100,6 +100,8 @@ export class FanOutWorkflow {
         at,
         key,
         label,
+        // The failure of a host fails this run, which has the hook.
+        onFailure: false,
       }),
     )
     const ended = run.all<unknown>(tasks, { until: 'settled' })

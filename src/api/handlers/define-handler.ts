@@ -52,6 +52,12 @@ export interface HandlerOptions {
    */
   readonly timeout?: Duration | undefined
   /**
+   * The name of a handler that runs after each permanent failure of a run, including a timeout, a crash and an
+   * `unknown` outcome. Its payload is a {@link Failure}. A task's own `onFailure` option takes precedence.
+   * @default No handler.
+   */
+  readonly onFailure?: string | undefined
+  /**
    * Chooses the delay after the handler throws, such as `attempt => attempt * 1000`. Return `false` to fail the
    * run permanently. The task's `retry` option still sets the maximum number of attempts.
    * @default The delay of the task's `retry` option.
@@ -247,6 +253,7 @@ export const HANDLER_OPTION_NAMES = [
   'circuitBreaker',
   'retry',
   'timeout',
+  'onFailure',
 ] as const
 
 /** Validates handler options. Throws INVALID. */

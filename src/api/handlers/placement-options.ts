@@ -177,6 +177,7 @@ const COMMON_OPTIONS = [
   'circuitBreaker',
   'retry',
   'timeout',
+  'onFailure',
 ] as const
 const FILE_OPTIONS = [...COMMON_OPTIONS, 'grace', 'memoryMb'] as const
 const FILE_RUN_MODES: ReadonlyArray<ParsedFileOptions['run']> = ['inline', 'thread', 'process']

@@ -130,8 +130,8 @@ async function runWorkerHost(
   }
   if (spec.hasCostFunction === true) worker.costsOf = remoteCosts(engineCalls)
   const gated = worker.costsOf === undefined ? measured : new CostGate(measured, permits, worker.costsOf)
-  const { backoff, circuitBreaker, retry, timeout } = getHandlerMetadata(handle)?.options ?? {}
-  const ofFile = parseHandlerDefaults({ retry, timeout })
+  const { backoff, circuitBreaker, ...others } = getHandlerMetadata(handle)?.options ?? {}
+  const ofFile = parseHandlerDefaults(others)
   worker.defaults.set(name, ofFile === undefined ? spec.defaults : { ...ofFile, ...spec.defaults })
   worker.backoffs.set(
     name,

@@ -178,6 +178,7 @@ function taskLines(context: CommandContext, task: TaskView): string[] {
     ['meta', task.meta === undefined ? '' : printable(JSON.stringify(task.meta))],
     ['retry', retryText],
     ['timeout', policy.timeoutMs === 0 ? 'none' : formatDuration(policy.timeoutMs)],
+    ['on failure', printable(policy.onFailure || '')],
     [
       'misfire',
       `${misfire.kind}${misfire.kind === 'all' ? ` (at most ${misfire.max})` : ''}, when more than ${formatDuration(misfire.afterMs)} late`,

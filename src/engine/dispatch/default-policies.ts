@@ -1,4 +1,4 @@
-/** Applies the default `retry` and `timeout` that workers have announced to the policies of tasks. */
+/** Applies the handler defaults that workers have announced to the policies of tasks. */
 
 import type { Definition } from '../../model/task/definition.ts'
 import { isHostQueue } from '../../model/task/hosts/hosts.ts'
@@ -38,6 +38,12 @@ export class DefaultPolicies {
       declared.policies.set(policy, effective)
     }
     return effective
+  }
+
+  /** Returns the handler that runs after a permanent failure of the task, if any. */
+  failureHookOf({ policy, name, queue }: Definition): string | undefined {
+    // The queue of a task with `on` belongs to the built-in workflow.
+    return (policy.onFailure ?? this.of(policy.on === undefined ? queue : name)?.onFailure) || undefined
   }
 
   #declaredFor(queue: string): QueueDefaults | undefined {

@@ -310,7 +310,7 @@ export class Workers<R extends DueRun> {
     return loads
   }
 
-  /** Combines the default `retry` and `timeout` of the workers that have the handler. */
+  /** Combines the defaults of the workers that have the handler. */
   defaultsOf(name: string): HandlerDefaults | undefined {
     let defaults: HandlerDefaults | undefined
     for (const worker of this)

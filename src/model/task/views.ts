@@ -30,7 +30,7 @@ export interface TaskView {
   readonly schedule: Schedule
   /** The execution options, with defaults applied. */
   readonly policy: Policy
-  /** The handler's `retry` and `timeout`, where they replace the values in `policy`. Only `task()` reports them. */
+  /** The handler's `retry`, `timeout` and `onFailure`, where they replace the values in `policy`. Only `task()` reports them. */
   readonly handlerDefaults?: HandlerDefaults
   /** The tenant that the task belongs to, if any. */
   readonly tenant?: string | undefined

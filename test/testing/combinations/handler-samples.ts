@@ -9,7 +9,7 @@ import {
   type Sample,
   SLACK,
 } from './history.ts'
-import { retries } from './task-samples.ts'
+import { reportsEachFailure, retries } from './task-samples.ts'
 
 const costOf = ({ job }: Payload): number => 1 + (job % 2)
 const byTenant = (h: History): Attempt[][] => [...Map.groupBy(h.attempts, each => each.run.tenant).values()]
@@ -97,6 +97,7 @@ export const HANDLER_SAMPLES: Record<string, Sample> = {
         )
       }),
   },
+  'onFailure:handler': { handler: { onFailure: 'notify' }, check: reportsEachFailure },
   version: {
     handler: { version: 3 },
     check: h => all(h.attempts, 'a run has the version of its handler', ({ run }) => run.version === 3),

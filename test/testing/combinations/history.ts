@@ -101,3 +101,6 @@ export function concurrentWith(attempts: readonly Attempt[], attempt: Attempt): 
 /** Returns the ID of the scheduled task. With `on`, the handler runs in a child of that task. */
 export const taskOf = ({ taskId }: Pick<Run, 'taskId'>): string =>
   taskId.replace(/(?:~\d+)?@\d+\/c0\.1\.\d+$/, '')
+
+/** The job whose runs fail permanently. */
+export const DOOMED_JOB = 98

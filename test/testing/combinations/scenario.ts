@@ -4,12 +4,19 @@
  */
 
 import { isCarillonError } from '../../../src/errors.ts'
-import { type HandlerOptions, RateLimitError, type Run, type TaskOptions } from '../../../src/index.ts'
+import {
+  type HandlerOptions,
+  NonRetryableError,
+  RateLimitError,
+  type Run,
+  type TaskOptions,
+} from '../../../src/index.ts'
 import type { TestMesh } from '../../../testing/index.ts'
 import {
   type Attempt,
   type Call,
   CRASH,
+  DOOMED_JOB,
   epochOf,
   FREEZE,
   type History,
@@ -145,6 +152,7 @@ export class Scenario implements History {
         ? Promise.all(given.map(run => this.#work(run, index, given).catch(error => error)))
         : this.#handle(given, index)
     node.handle('source', () => undefined)
+    if (this.has('onFailure', 'onFailure:handler')) node.handle('notify', () => undefined)
     node.handle('work', handler, options)
   }
 
@@ -160,6 +168,7 @@ export class Scenario implements History {
   /** The first attempt of job 0 meets the 429, and that of every third job fails. With a timeout, that of job 2 hangs. */
   async #work(run: Run<Payload>, node: number, batch: readonly unknown[]): Promise<void> {
     const { job } = run.payload
+    if (job === DOOMED_JOB) throw new NonRetryableError('HTTP 400')
     const isNewJob = !this.attempts.some(each => each.job === job)
     const attempt: Attempt = {
       ...{ ...run.payload, run, node, batch, at: this.#now, due: (run.scheduledAt - START) / 1000 },

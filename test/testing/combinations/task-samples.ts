@@ -1,8 +1,10 @@
 /** The options that decide how the runs of a task execute. */
 
+import type { Failure } from '../../../src/index.ts'
 import {
   all,
   CRASH,
+  DOOMED_JOB,
   epochOf,
   FREEZE,
   type History,
@@ -76,6 +78,40 @@ async function pendingTask(h: History, options: object = {}): Promise<string> {
     ...options,
   }
   return (await h.mesh.node.schedule(task)).id
+}
+
+/** Adds a run that fails permanently, because most combinations have none. */
+export async function reportsEachFailure(h: History): Promise<void> {
+  const { node } = h.mesh
+  await node.thaw()
+  const { onFailure, guarantee } = h.optionsOf(DOOMED_JOB)
+  const { id } = await node.schedule({
+    name: 'work',
+    payload: { job: DOOMED_JOB, edit: 0 },
+    onFailure,
+    guarantee,
+  })
+  const reported = (): Failure[] => h.mesh.ran('notify').map(({ payload }) => payload as Failure)
+  await h.mesh.until(() => reported().some(({ task }) => task === id), { within: '5m' })
+  const hooks = new Map(h.mesh.ran('notify').map(({ task, payload }) => [task, payload as Failure]))
+  all(
+    Map.groupBy(hooks.values(), ({ run }) => run).values(),
+    'a failure has one hook',
+    ({ length }) => length === 1,
+  )
+  for (const { task, run, state } of hooks.values())
+    all([await node.runs(task)], 'only a failure has a hook', runs =>
+      runs.every(each => each.id !== run || each.state === state),
+    )
+  for (const { id: task } of h.calls.filter(({ status }) => status !== 'full'))
+    all(
+      await node.runs(task),
+      'each failure has a hook',
+      ({ id, state, endedAt }) =>
+        !['failed', 'unknown'].includes(state) ||
+        (endedAt ?? 0) > h.mesh.now - 1000 ||
+        reported().some(({ run }) => run === id),
+    )
 }
 
 export const TASK_SAMPLES: Record<string, Sample> = {
@@ -221,6 +257,7 @@ export const TASK_SAMPLES: Record<string, Sample> = {
           : outcome === 'running' || end - at < 20 + SLACK,
       ),
   },
+  onFailure: { task: () => ({ onFailure: 'notify' }), check: reportsEachFailure },
   'misfire:skip': { task: () => ({ misfire: { kind: 'skip', after: '3s' } }), check: catchesUp(0) },
   'misfire:once': { needs: RECURRING, task: () => ({ misfire: 'once' }), check: catchesUp(1) },
   'misfire:all': {

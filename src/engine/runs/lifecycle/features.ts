@@ -1,10 +1,15 @@
 /**
- * Attaches calendars, FIFO order, quarantine, workflow steps, `when` and history to the lifecycle's hooks. The features
+ * Attaches calendars, FIFO order, quarantine, workflow steps, `when`, `onFailure` and history to the lifecycle's hooks. The features
  * are called directly and in a fixed order, so a task that does not use a feature pays only for one check.
  *
  * Freezes and limits need no hook, because they hold runs back in the dispatcher's queues.
  */
 
+import {
+  encodeFailureHook,
+  type Failure,
+  mayHaveFailureHook,
+} from '../../../model/task/failures/failure-hook.ts'
 import { NEVER, NO_BYTES } from '../../../model/task/record.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
 import type { AttemptNote } from '../../store/history/attempt-notes.ts'
@@ -18,6 +23,7 @@ import type { MajorityGate } from '../start-rules/majority-gate.ts'
 import { createStartRules, isUnrestricted } from '../start-rules/rules.ts'
 import { StartRules } from '../start-rules/start-rules.ts'
 import { StepRecorder } from '../steps/steps.ts'
+import { parseStoredJson } from '../views.ts'
 import { TaskDependencies } from '../when/when.ts'
 import type { FeatureLifecycle } from './feature-lifecycle.ts'
 import type { RunHooks } from './hooks.ts'
@@ -113,10 +119,20 @@ export class Features implements RunHooks {
   }
 
   runEnding(run: LiveRun, state: RunEnd, at: number, body: Uint8Array): readonly Uint8Array[] {
-    const notices = this.steps.noticesOf(run, state, body)
+    let followUps = this.steps.noticesOf(run, state, body)
+    if (state === 'failed' || state === 'unknown')
+      followUps = [...followUps, ...this.#failureHookOf(run, state, body)]
     return this.isAwaited(run.record)
-      ? [...notices, ...this.when.markersForEnd(run, state, at, body)]
-      : notices
+      ? [...followUps, ...this.when.markersForEnd(run, state, at, body)]
+      : followUps
+  }
+
+  #failureHookOf(run: LiveRun, state: Failure['state'], body: Uint8Array): Uint8Array[] {
+    const { definition } = run.record
+    const hook = this.#context.host.dispatcher.defaults.failureHookOf(definition)
+    if (hook === undefined || !mayHaveFailureHook(definition)) return []
+    const error = parseStoredJson(body) as Failure['error']
+    return [encodeFailureHook(hook, run.record, run, { state, error }, this.#context.now())]
   }
 
   runEnded(run: LiveRun, isLast: boolean): void {

@@ -319,6 +319,12 @@ export interface TaskOptions<
    */
   readonly timeout?: Duration | undefined
   /**
+   * The name of a handler that runs after each permanent failure of a run, including a timeout, a crash and an
+   * `unknown` outcome. Its payload is a {@link Failure}. `false` overrides the handler's `onFailure` option.
+   * @default The handler's `onFailure`, or else no handler
+   */
+  readonly onFailure?: string | false | undefined
+  /**
    * How a recurring task catches up on missed occurrences, for example after downtime.
    *
    * - `once`: runs the latest missed occurrence.
@@ -488,6 +494,7 @@ export const TASK_SCHEMA = object(
       'false (one attempt), a number of attempts from 1 to 1000, or { kind, base, max, maxDelay, jitter }',
     ),
     timeout: DURATION,
+    onFailure: Type.Union([NAME, Type.False()], 'the name of a handler, or false'),
     misfire: Type.Union(
       [MISFIRE_KIND, object(MISFIRE_FIELD_SCHEMAS, 'an object')],
       "'once', 'all', 'skip', or { kind, max, after }",
@@ -511,9 +518,16 @@ export const TASK_SCHEMA = object(
 
 export const checkTaskShape = createValidator(TASK_SCHEMA, optionHint)
 
-/** Validates the options that steps and handlers share with tasks. */
+/** Validates the options that steps share with tasks. */
 export const checkStepShape = createValidator(
   object({ retry: TASK_SCHEMA.properties.retry, timeout: DURATION }, 'an object { retry, timeout, undo }'),
+)
+
+const checkHandlerDefaultsShape = createValidator(
+  object(
+    { retry: TASK_SCHEMA.properties.retry, timeout: DURATION, onFailure: NAME },
+    'an object of handler options',
+  ),
 )
 
 // --- Mapping of options to stored fields. The order of each table determines the key order of the stored JSON, which
@@ -598,6 +612,7 @@ export const POLICY_OPTIONS: OptionMappings<
   },
   doneBy: { option: 'doneBy', keep: parseDoneBy },
   on: { option: 'on' },
+  onFailure: { option: 'onFailure' },
 }
 
 /** A loosely typed entry of an option table, for code that iterates over the table. */
@@ -620,16 +635,20 @@ function parseTimeout(timeout: Duration, field: string): number {
   return durationParser(2_147_483_647, 'a duration from 1 ms to 24 days')(timeout, field)
 }
 
-/** Parses a handler's `retry` and `timeout` options. Returns undefined if it has neither. Throws INVALID. */
+/** Parses the options that a handler declares for its tasks. Returns undefined if it has none. Throws INVALID. */
 export function parseHandlerDefaults({
   retry,
   timeout,
-}: Pick<TaskOptions, 'retry' | 'timeout'>): HandlerDefaults | undefined {
-  if (retry === undefined && timeout === undefined) return undefined
-  checkStepShape({ retry, timeout })
+  onFailure,
+}: Pick<TaskOptions, 'retry' | 'timeout'> & { readonly onFailure?: string | undefined }):
+  | HandlerDefaults
+  | undefined {
+  if (retry === undefined && timeout === undefined && onFailure === undefined) return undefined
+  checkHandlerDefaultsShape({ retry, timeout, onFailure })
   return {
     ...(retry !== undefined && { retry: parseRetry(retry, 'retry') }),
     ...(timeout !== undefined && { timeoutMs: parseTimeout(timeout, 'timeout') }),
+    ...(onFailure !== undefined && { onFailure }),
   }
 }
 

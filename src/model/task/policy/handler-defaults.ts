@@ -1,5 +1,6 @@
-/** A handler's default `retry` and `timeout`. Workers announce them, and a task's owner applies them to each attempt. */
+/** A handler's default `retry`, `timeout` and `onFailure`. Workers announce them, and a task's owner applies them to each attempt. */
 
+import { NAME_PATTERN } from '../ids/ids.ts'
 import { DEFAULT_POLICY, type Policy } from './policy.ts'
 import type { RetryPolicy } from './retry.ts'
 
@@ -9,18 +10,27 @@ export interface HandlerDefaults {
   readonly retry?: RetryPolicy
   /** The time limit for each attempt, in milliseconds. */
   readonly timeoutMs?: number
+  /** The handler that runs after a permanent failure. */
+  readonly onFailure?: string
 }
 
 /** Returns the defaults that the task does not override. `policy` must come from `decodePolicy`, which shares an omitted `retry`. */
-export function applicableDefaults(policy: Policy, { retry, timeoutMs }: HandlerDefaults): HandlerDefaults {
+export function applicableDefaults(
+  policy: Policy,
+  { retry, timeoutMs, onFailure }: HandlerDefaults,
+): HandlerDefaults {
   const hasOwnRetry = policy.ownRetry === true || policy.retry !== DEFAULT_POLICY.retry
   return {
     ...(retry !== undefined && !hasOwnRetry && policy.guarantee !== 'at-most-once' && { retry }),
     ...(timeoutMs !== undefined && policy.timeoutMs === 0 && { timeoutMs }),
+    ...(onFailure !== undefined && policy.onFailure === undefined && { onFailure }),
   }
 }
 
-/** Combines the declarations of two workers. The most attempts and the longest timeout win, so a deploy fails no run early. */
+/**
+ * Combines the declarations of two workers. The most attempts and the longest timeout win, so a deploy fails no run early.
+ * Of two failure hooks, every node chooses the same.
+ */
 export function mergeDefaults(
   a: HandlerDefaults | undefined,
   b: HandlerDefaults | undefined,
@@ -30,13 +40,20 @@ export function mergeDefaults(
     .flat()
     .sort((x, y) => y.max - x.max || (JSON.stringify(x) < JSON.stringify(y) ? -1 : 1))
   const timeoutMs = Math.max(a.timeoutMs ?? 0, b.timeoutMs ?? 0)
-  return { ...(retry !== undefined && { retry }), ...(timeoutMs > 0 && { timeoutMs }) }
+  const [onFailure] = [a.onFailure ?? [], b.onFailure ?? []].flat().sort()
+  return {
+    ...(retry !== undefined && { retry }),
+    ...(timeoutMs > 0 && { timeoutMs }),
+    ...(onFailure !== undefined && { onFailure }),
+  }
 }
 
 /** Validates defaults that were received from another thread or process. */
 export function isHandlerDefaults(value: unknown): value is HandlerDefaults {
   if (typeof value !== 'object' || value === null) return false
-  const { retry = DEFAULT_POLICY.retry, timeoutMs = 0 } = value as HandlerDefaults
+  const { retry = DEFAULT_POLICY.retry, timeoutMs = 0, onFailure } = value as HandlerDefaults
+  if (onFailure !== undefined && (typeof onFailure !== 'string' || !NAME_PATTERN.test(onFailure)))
+    return false
   if (typeof retry?.kind !== 'string') return false
   return [timeoutMs, retry.max, retry.baseMs, retry.maxDelayMs].every(
     each => Number.isFinite(each) && each >= 0,

@@ -63,6 +63,8 @@ export interface Policy {
   readonly startWithinMs?: number | undefined
   /** The time of day by which each run should finish. Without a time zone, the schedule's zone or else UTC applies. */
   readonly doneBy?: string | undefined
+  /** The handler that runs after a permanent failure, or `false` to override the handler's `onFailure` option. */
+  readonly onFailure?: string | false | undefined
   /** The label that a worker needs to run the task. */
   readonly label?: string | undefined
   /** Set if each run executes on every matching host (`all`), or in every process that accepts broadcasts. */

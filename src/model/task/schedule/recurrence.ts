@@ -434,6 +434,7 @@ const IGNORED_OPTIONS: Readonly<
   inOrder: true,
   retry: true,
   timeout: true,
+  onFailure: true,
   misfire: true,
   overlap: true,
   tags: true,
