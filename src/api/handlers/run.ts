@@ -57,7 +57,7 @@ export interface RunHost {
   progress(handle: number, json: string): void
   log(handle: number, json: string): void
   /**
-   * Encodes a follow-up task. Inside a step, `step` is the step's key and `index` counts only that step's follow-ups.
+   * Encodes a follow-up task. Inside a step, `step` identifies the step and `index` counts only that step's follow-ups.
    */
   followUp(
     run: HandlerRun,
@@ -406,7 +406,10 @@ export class HandlerRun implements Run {
         `A run can schedule at most ${FOLLOW_UPS_MAX} follow-ups. Use node.schedule() for more tasks.`,
       )
     }
-    const { id, bytes } = this.#host.followUp(this, task, followUps.length, step?.key)
+    // Step keys repeat after a restart, and a follow-up with an earlier round's ID would be dropped as a duplicate.
+    const restarts = this.#steps?.restarts ?? 0
+    const scope = step && (restarts === 0 ? step.key : `${restarts}/${step.key}`)
+    const { id, bytes } = this.#host.followUp(this, task, followUps.length, scope)
     // In a loop, the size limit applies to each item.
     const usedBytes =
       item === undefined ? this.#followUpBytes : followUps.reduce((sum, { length }) => sum + length, 0)
