@@ -191,7 +191,7 @@ export class Engine {
         recordCache,
         takeover,
         running,
-        followUp: (definition, range) => requests.followUps.followUp(definition, range),
+        followUp: (definition, range) => requests.followUps.createStaged(definition, range),
         ask: request => requests.internalCalls.ask(request),
       },
       followUps: requests.followUps,

@@ -1,4 +1,4 @@
-/** Encodes the tasks that a handler creates with `run.schedule()` and `run.all()`. Their IDs derive from the run ID. */
+/** Encodes the tasks that a handler creates with `run.schedule()` and `run.all()`. Their IDs derive from the run ID, unless a follow-up has an `id` or a `key`. */
 
 import { CarillonError } from '../../errors.ts'
 import { ByteWriter } from '../../lib/bytes.ts'
@@ -11,6 +11,7 @@ import { defineTask, type TaskDefaults } from '../../model/task/options/validate
 import type { Meta } from '../../model/task/policy/meta.ts'
 import { PROFILES, type Profile, policyText } from '../../model/task/policy/policy.ts'
 import { limitJitterToMinute } from '../../model/task/schedule/auto-jitter.ts'
+import { encodeScheduleNotice } from '../../model/task/steps/schedule-notice.ts'
 import type { EngineCalls } from '../calls/calls.ts'
 import type { HandlerRun, RunHost, WorkflowServices } from './run.ts'
 import { tracing } from './tracing.ts'
@@ -62,15 +63,6 @@ export class ChildDefinitions
     index: number,
     step?: string,
   ): { id: string; bytes: Uint8Array } {
-    const { id: given, key } = task ?? {}
-    if (given !== undefined || key !== undefined) {
-      const field = given !== undefined ? 'id' : 'key'
-      throw invalid(
-        field,
-        given ?? key,
-        `this option to be omitted, because run.schedule() generates the task's id. Use ${this.#hostKind}.schedule() to set the ${field}`,
-      )
-    }
     if (task?.when !== undefined)
       throw invalid(
         'when',
@@ -83,11 +75,21 @@ export class ChildDefinitions
     const defined = defineTask(task, this.#defaults, '', inheritedMeta(run))
     this.#validatePayload(defined)
     const { inOrder, tenant = '' } = task
+    const schedule = limitJitterToMinute(defined.schedule, defined.madeAt)
+    if (!defined.isGenerated) {
+      // The task is created a moment after the commit, so a later follow-up could overtake it.
+      if (inOrder === true)
+        throw invalid(
+          'inOrder',
+          true,
+          `this option to be omitted for a follow-up with an id or a key. Use ${this.#hostKind}.schedule() for such a task`,
+        )
+      return { id: defined.id, bytes: encodeScheduleNotice({ ...defined, schedule, trace }, baseId) }
+    }
     const id =
       inOrder === true
         ? findIdInSlot(hashSlotOfSequence(defined.name, tenant), n => (n === 0 ? baseId : `${baseId}.${n}`))
         : baseId
-    const schedule = limitJitterToMinute(defined.schedule, defined.madeAt)
     const input: DefinitionInput = { ...defined, schedule, id, isGenerated: false, ifAbsent: true, trace }
     return { id, bytes: encodeChildDefinition(input, `${run.id}${stepSuffix}`, index + 1) }
   }

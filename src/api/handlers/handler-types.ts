@@ -146,8 +146,8 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
    * Schedules a follow-up task and returns its id. The task is created only if this run completes, in the
    * same write as the run's result. Inside a step, the task is created when that step completes.
    *
-   * A follow-up cannot have an `id` or a `key`. A run can schedule up to 1,000 follow-ups, with a total size
-   * of 2 MiB.
+   * With an `id` or a `key`, and optionally `debounce` or `throttle`, the follow-up acts like one `node.schedule()` call
+   * at the time of that write. A run can schedule up to 1,000 follow-ups, with a total size of 2 MiB.
    * @example
    * ```ts
    * run.schedule({ name: 'reminder', payload: run.payload, after: '3d' })

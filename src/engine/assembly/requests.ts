@@ -20,6 +20,7 @@ import { RejectedRequests } from '../requests/rejected-requests.ts'
 import { RequestRouter, Subscribers } from '../requests/request-router.ts'
 import { FollowUps } from '../requests/schedule/follow-ups.ts'
 import { TaskCreator } from '../requests/schedule/task-creator.ts'
+import { TaskUpsert } from '../requests/schedule/upsert.ts'
 import { WaitedCalls } from '../requests/schedule/waited-calls.ts'
 import { ScheduleCalls } from '../requests/schedule.ts'
 import type { SessionHost } from '../requests/session.ts'
@@ -80,9 +81,16 @@ export class Requests {
       lifecycle,
       stampOf: task => recordCache.orderedTasks.stampOf(task),
     })
-    this.followUps = new FollowUps({ ...context, lifecycle, creator, refusal: () => engine.writeRefusal })
+    const upsert = this.#createUpsert(context, creator)
+    this.followUps = new FollowUps({
+      ...context,
+      lifecycle,
+      creator,
+      upsert,
+      refusal: () => engine.writeRefusal,
+    })
     const pacer = new RequestPacer(context)
-    const scheduleCalls = this.#createScheduleCalls(context, creator, pacer)
+    const scheduleCalls = this.#createScheduleCalls(context, creator, upsert, pacer)
     this.inbox = this.#createInboxReader(context)
     const parts = { ...this.#callsParts(context), creator }
     this.services = createCallServices(engine.options.calls, parts)
@@ -145,16 +153,33 @@ export class Requests {
     })
   }
 
-  #createScheduleCalls(context: EngineContext, creator: TaskCreator, pacer: RequestPacer): ScheduleCalls {
+  #createUpsert(context: EngineContext, creator: TaskCreator): TaskUpsert {
     const { lifecycle, limits, recordCache } = this.#engine.execution
     // On a standalone node, the call has already waited until the count was known (`#withQueueCounts`).
     const hasReached = (limit: number, name: string, tenant?: string): boolean =>
       recordCache.waitingCounts.hasReached(limit, name, tenant) ??
       (this.#engine.mesh !== undefined && rejectWhileLoading())
+    return new TaskUpsert({
+      ...context,
+      lifecycle,
+      creator,
+      waitedCalls: this.#waitedCalls,
+      queueRefusal: ({ name, tenant }) => limits.rejectionOf(name, tenant, hasReached),
+    })
+  }
+
+  #createScheduleCalls(
+    context: EngineContext,
+    creator: TaskCreator,
+    upsert: TaskUpsert,
+    pacer: RequestPacer,
+  ): ScheduleCalls {
+    const { lifecycle, limits, recordCache } = this.#engine.execution
     return new ScheduleCalls({
       ...context,
       lifecycle,
       creator,
+      upsert,
       pacer,
       hasLimits: handler => limits.table.declared.has(handler),
       waitedCalls: this.#waitedCalls,
@@ -163,7 +188,6 @@ export class Requests {
       refusal: () => this.#engine.writeRefusal,
       hasLoaded: () => !recordCache.hasUnreadTasks,
       withQueueCounts: (tasks, use) => this.#withQueueCounts(tasks, use),
-      queueRefusal: ({ name, tenant }) => limits.rejectionOf(name, tenant, hasReached),
     })
   }
 

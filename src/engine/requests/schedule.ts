@@ -27,9 +27,10 @@ import { hasCalendars } from './controls/calendars.ts'
 import type { RejectedRequests } from './rejected-requests.ts'
 import { outboxReceiptIdOf, writeOutboxReceipt } from './schedule/outbox-receipts.ts'
 import { EXISTS, findRequest, REPLACED, type ScheduleResult } from './schedule/results.ts'
-import { sameDefinition, TaskUpsert, type TaskUpsertParts } from './schedule/upsert.ts'
+import { sameDefinition, type TaskUpsert, type TaskUpsertParts } from './schedule/upsert.ts'
 
-interface ScheduleCallsParts extends TaskUpsertParts {
+interface ScheduleCallsParts extends Omit<TaskUpsertParts, 'queueRefusal'> {
+  readonly upsert: TaskUpsert
   readonly order: TaskCallSequencer
   readonly pacer: RequestPacer
   readonly rejectedRequests: RejectedRequests
@@ -51,7 +52,7 @@ export class ScheduleCalls {
 
   constructor(parts: ScheduleCallsParts) {
     this.#parts = parts
-    this.#upsert = new TaskUpsert(parts)
+    this.#upsert = parts.upsert
   }
 
   /** Schedules one caller's batch in order. Returns a promise only if the batch must wait for a read. */

@@ -83,6 +83,8 @@ interface DefinitionExtras {
   readonly requestedPayload?: string | undefined
   /** For a cleanup task, the cancelled run whose handler is replayed to execute its compensations. */
   readonly cleansUp?: CancelledRun | undefined
+  /** For a follow-up with an `id` or a `key`, when its run or step was committed, in epoch ms with a fraction. */
+  readonly committedAt?: number | undefined
 }
 
 export interface CancelledRun {
@@ -360,6 +362,26 @@ export function withRequest(
   reader.varuint()
   out.slice(source, reader.position, end)
   return new Definition(new ByteReader(out.view()), out.position)
+}
+
+/** Returns a copy of a follow-up's definition whose only extra field is `committedAt`. */
+export function withCommitTime(definition: Definition, committedAt: number): Definition {
+  const { source, start, end, payloadStart, flags, recurring } = definition
+  const reader = new ByteReader(source, start, end)
+  definitionIdOf(reader)
+  reader.ascii()
+  if (recurring) reader.utf8(JSON_BYTES_MAX)
+  else reader.f64()
+  if ((flags & HAS_POLICY_FLAG) !== 0) reader.utf8(JSON_BYTES_MAX)
+  if ((flags & HAS_KEY_FLAG) !== 0) reader.varuint()
+  const out = new ByteWriter(end - start + 64)
+  out.u8(FORMAT_WITH_EXTRAS)
+  out.u8(flags | HAS_EXTRAS_FLAG)
+  out.slice(source, start + 2, reader.position)
+  out.utf8(JSON.stringify({ committedAt } satisfies DefinitionExtras))
+  out.slice(source, payloadStart, end)
+  const bytes = out.take()
+  return new Definition(new ByteReader(bytes), bytes.length)
 }
 
 /** Returns a copy of a recurring definition with a new schedule. */

@@ -9,7 +9,7 @@ import { isFanOutQueue } from './hosts/fan-out.ts'
 
 export type RecordKind =
   | 'task'
-  /** A message from one task to another (notices.ts). */
+  /** A message from one task to another (steps/notices.ts, steps/schedule-notice.ts). */
   | 'notice'
   /** A part of a large step result (steps/chunks.ts). */
   | 'chunk'
@@ -31,6 +31,7 @@ export const RESERVED_HANDLERS = {
   marker: `when${RESERVED_NAME_SUFFIX}`,
   staged: `strict${RESERVED_NAME_SUFFIX}`,
   receipt: `receipt${RESERVED_NAME_SUFFIX}`,
+  schedule: `schedule${RESERVED_NAME_SUFFIX}`,
 } as const
 
 const NOTICE_NAME_START = '/'.charCodeAt(0)
@@ -43,6 +44,7 @@ export function recordKind({ id, name }: { readonly id: string; readonly name: s
     return name === RESERVED_HANDLERS.chunk && id.includes(NOTICE_ID_SEPARATOR) ? 'chunk' : 'task'
   if (name === RESERVED_HANDLERS.staged) return 'staged'
   if (name === RESERVED_HANDLERS.receipt) return 'receipt'
+  if (name === RESERVED_HANDLERS.schedule) return 'notice'
   return name === RESERVED_HANDLERS.marker ? 'marker' : 'setting'
 }
 

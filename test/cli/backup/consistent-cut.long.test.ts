@@ -248,6 +248,30 @@ test('follow-ups that cannot be delivered are included and reported', async () =
   expect(err).toContain('still being sent to another node when the backup was made (tail)')
 })
 
+test('undelivered follow-ups with a key are restored as calls', async () => {
+  const check = (run: Run<number>): void => {
+    run.schedule({ name: 'alert', key: `${run.payload}`, payload: run.payload, after: '1h' })
+    run.schedule({ name: 'alert', key: 'known', payload: 'duplicate' })
+  }
+  const source = await meshOf({ nodes: 3, handlers: { check } })
+  await source.node.schedule({ name: 'alert', key: 'known', payload: 'first', after: '1h' })
+  await source.node.schedule(CHAINS.map(payload => ({ name: 'check', payload, after: '1s' })))
+  const receive = vi.spyOn(FollowUpDelivery.prototype, 'receive').mockImplementation(() => undefined)
+  await source.advance('2s')
+  const file = fileOf('')
+  expect((await cli(source, ['backup', file])).err).toContain('when the backup was made (alert)')
+  receive.mockRestore()
+  const target = await meshOf({ handlers: { alert() {} }, startAt: source.now })
+  expect(await cli(target, ['restore', file, '--yes'])).toMatchObject({ code: 0 })
+  await target.advance('2h')
+  expect(
+    target
+      .ran('alert')
+      .map(({ payload }) => payload)
+      .sort(),
+  ).toEqual([...CHAINS, 'first'].sort())
+})
+
 test('strict follow-ups that wait for a commit in the range of their run are included', async () => {
   const source = await meshOf({ nodes: 3, handlers, partitions: 'available' })
   await source.node.schedule({ name: 'fan', after: '1m' })

@@ -14,6 +14,7 @@ import {
   isOutcomeInquiry,
   noticeTargetOf,
 } from '../../../model/task/steps/notices.ts'
+import { isScheduleNotice, scheduledTaskOf } from '../../../model/task/steps/schedule-notice.ts'
 import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
 import type { TaskView } from '../../../model/task/views.ts'
 import type { BackupPage, BackupReadRequest, BackupTask, Notice } from '../../../model/wire/backup.ts'
@@ -102,6 +103,9 @@ async function pageOf(
       ...stagedFollowUps(records)
         .filter(({ isComplete }) => isComplete)
         .map(item => stagedTaskOf(parts, item)),
+      ...records
+        .filter(({ definition }) => isScheduleNotice(definition))
+        .map(record => uncreatedTaskOf(parts, record.definition, record)),
     ],
     notices: visible
       .filter(
@@ -143,10 +147,17 @@ function stagedFollowUps(records: readonly LiveRecord[]): StagedItem<LiveRecord>
   )
 }
 
-function stagedTaskOf({ store }: PageParts, item: StagedItem<LiveRecord>): BackupTask {
+function stagedTaskOf(parts: PageParts, item: StagedItem<LiveRecord>): BackupTask {
   const bytes = stagedBytes(item)
-  const definition = new Definition(new ByteReader(bytes), bytes.length)
-  const { range, hlc } = item.parts[0] as LiveRecord
+  return uncreatedTaskOf(
+    parts,
+    new Definition(new ByteReader(bytes), bytes.length),
+    item.parts[0] as LiveRecord,
+  )
+}
+
+function uncreatedTaskOf({ store }: PageParts, stored: Definition, { range, hlc }: LiveRecord): BackupTask {
+  const definition = isScheduleNotice(stored) ? scheduledTaskOf(stored) : stored
   const record = new TaskRecord<LiveRun>(
     definition.id,
     range,
@@ -156,8 +167,8 @@ function stagedTaskOf({ store }: PageParts, item: StagedItem<LiveRecord>): Backu
   )
   Object.assign(record, { hlc, outbox: true })
   // Omit the internal record of a recurring task. Its first occurrence is not computed yet, and the restore computes it
-  // when the record is absent.
-  return taskOf(record, listedView(store, record, !definition.recurring))
+  // when the record is absent. A follow-up with an `id` or a `key` has none either, so it is restored as a call.
+  return taskOf(record, listedView(store, record, !definition.recurring && definition === stored))
 }
 
 function taskOf({ outbox, definition, life, firstLife }: LiveRecord, view: TaskView): BackupTask {

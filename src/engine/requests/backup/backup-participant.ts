@@ -5,6 +5,7 @@
 
 import { waitUntil } from '../../../lib/time/try-again.ts'
 import { stagedItems } from '../../../model/task/staged.ts'
+import { isScheduleNotice, scheduledTaskOf } from '../../../model/task/steps/schedule-notice.ts'
 import {
   type BackupPage,
   type BackupReadRequest,
@@ -141,7 +142,12 @@ export class BackupParticipant {
       at: clock.now(),
       ...(ranges.some(range => mesh()?.missingData.lacksCurrentCopy(range)) && { isUnsure: true }),
       inDoubt: [
-        ...new Set(inFlight.map(({ definition }) => definition.name)),
+        ...new Set(
+          inFlight.map(
+            ({ definition }) =>
+              (isScheduleNotice(definition) ? scheduledTaskOf(definition) : definition).name,
+          ),
+        ),
         ...(intents.length > 0 ? ['strict tasks'] : []),
       ],
     }

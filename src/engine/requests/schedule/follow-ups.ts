@@ -3,11 +3,12 @@
 import { CarillonError, isCarillonError } from '../../../errors.ts'
 import { ByteReader } from '../../../lib/bytes.ts'
 import { isActive } from '../../../model/task/actions/corrections.ts'
-import { Definition } from '../../../model/task/definition.ts'
+import { Definition, withRequest } from '../../../model/task/definition.ts'
 import { hashText, isFollowUpId } from '../../../model/task/ids/derived-ids.ts'
 import { isStrict } from '../../../model/task/policy/policy.ts'
 import { toSortableKeyPart } from '../../../model/task/staged.ts'
 import { outcomeInquiriesFor } from '../../../model/task/steps/notices.ts'
+import { isScheduleNotice } from '../../../model/task/steps/schedule-notice.ts'
 import { FOLLOW_UPS_BYTES_MAX } from '../../../model/wire/worker-protocol.ts'
 import type { LogPosition } from '../../runs/commit-log.ts'
 import type { EngineContext } from '../../runs/context.ts'
@@ -16,13 +17,15 @@ import type { LiveRecord } from '../../runs/live-run.ts'
 import { replaceTask } from '../../runs/schedules/replace-definition.ts'
 import { receiptIdOf, writeReceipt } from '../../runs/strict/receipts.ts'
 import { writeStagedItem } from '../../store/strict/staged-records.ts'
-
+import { hasEndedSince, unlessOutdated } from './call-times.ts'
 import { findRequest } from './results.ts'
 import type { TaskCreator } from './task-creator.ts'
+import type { TaskUpsert } from './upsert.ts'
 
 interface FollowUpsParts extends EngineContext {
   readonly lifecycle: Lifecycle
   readonly creator: TaskCreator
+  readonly upsert: TaskUpsert
   /** Returns an error if the node currently accepts no new work. */
   readonly refusal: () => CarillonError | undefined
 }
@@ -51,8 +54,19 @@ export class FollowUps {
    * that case.
    */
   followUp(bytes: Uint8Array, source: number): LiveRecord | undefined {
-    const { store, ownership } = this.#parts
     const definition = new Definition(new ByteReader(bytes), bytes.length)
+    if (!isScheduleNotice(definition)) return this.#add(definition, source)
+    // The timestamp has microseconds, so it also orders the calls of one commit.
+    return this.#add(withRequest(definition, { madeAt: this.#parts.hlc() / 1000 }), source)
+  }
+
+  /** Creates a strict follow-up that has waited for its Raft commit (runs/strict/staged-input.ts). */
+  createStaged(bytes: Uint8Array, range: number): void {
+    this.#add(new Definition(new ByteReader(bytes), bytes.length), range)
+  }
+
+  #add(definition: Definition, source: number): LiveRecord | undefined {
+    const { store, ownership } = this.#parts
     if (!ownership().isShared) {
       if (store.inMemory(definition.id) === undefined) this.#parts.creator.create(definition)
       return undefined
@@ -73,7 +87,7 @@ export class FollowUps {
       const item = {
         kind: 'follow-up',
         key: `${toSortableKeyPart(this.#parts.hlc())}-${hashText(definition.id)}`,
-        bytes,
+        bytes: definition.source.subarray(definition.start, definition.end),
       } as const
       for (const part of writeStagedItem(store, source, item, this.#parts.now()))
         this.#parts.lifecycle.settle(part)
@@ -156,6 +170,31 @@ export class FollowUps {
       if (ownership().ownsTask(task))
         store.mesh.drafts.together(task, () => store.updated(record, { times: true, dropped: true }))
       return
+    }
+  }
+
+  /**
+   * Executes a follow-up that has an `id` or a `key`, like a `schedule()` call. The task's record must have been loaded.
+   * `endedAt` is the end of the last run of a task that has no record.
+   */
+  schedule(given: Definition, endedAt = 0): void {
+    const { store, upsert, ownership, commitLog, lifecycle } = this.#parts
+    const record = store.inMemory(given.id)
+    const call = record === undefined ? store.history.definingCallOf(given.id) : undefined
+    if (call !== undefined && hasEndedSince(given, call, endedAt)) return
+    const definition = record === undefined ? given : unlessOutdated(given, record)
+    if (definition === undefined) return
+    const position = commitLog().position()
+    position.addStrict({ range: store.rangeOf(given.id), definition })
+    position.addStrict(store.changeTargetOf(given.id))
+    try {
+      if (ownership().isShared) upsert.moveDeadLetterFor(definition, position)
+      upsert.define(definition, position)
+    } catch (error) {
+      if (!isCarillonError(error)) throw error
+      lifecycle.context.host.warn(
+        `A follow-up for the handler "${given.name}" was rejected after its run had committed: ${error.message}`,
+      )
     }
   }
 

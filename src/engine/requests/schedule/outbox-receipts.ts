@@ -20,7 +20,10 @@ const RETENTION_MS = 86_400_000
 const CALLER = new Uint8Array(CALLER_BYTES).fill(0xff)
 
 /** Returns undefined if the call needs no receipt. */
-export function outboxReceiptIdOf({ store }: TaskUpsertParts, definition: Definition): string | undefined {
+export function outboxReceiptIdOf(
+  { store }: Pick<TaskUpsertParts, 'store'>,
+  definition: Definition,
+): string | undefined {
   const call = isCoalesced(definition)
     ? decodeEmbeddedFields(definition.storedPolicyText).outboxCall
     : undefined
@@ -28,7 +31,7 @@ export function outboxReceiptIdOf({ store }: TaskUpsertParts, definition: Defini
 }
 
 export function writeOutboxReceipt(
-  { store, creator, lifecycle, now }: TaskUpsertParts,
+  { store, creator, lifecycle, now }: Pick<TaskUpsertParts, 'store' | 'creator' | 'lifecycle' | 'now'>,
   id: string,
 ): LiveRecord {
   const [range, madeAt] = [store.rangeOf(id), Math.floor(now())]

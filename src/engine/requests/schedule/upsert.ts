@@ -93,6 +93,7 @@ export class TaskUpsert {
       throw operationIdError(given.id)
     if (
       usesTaskConditions(given) &&
+      !isFollowUp(given) &&
       !(record && (given.ifAbsent || sameDefinition(record.definition, given)))
     )
       checkNewSchedule(this.#parts.lifecycle.exceptions, given)
@@ -102,6 +103,7 @@ export class TaskUpsert {
     // Validate only new or changed schedules, so that an expired calendar cannot break an application's startup.
     if (
       definition.hasExtendedSchedule &&
+      !isFollowUp(given) &&
       !(record !== undefined && isSameIgnoringSkips(record.definition, definition))
     )
       checkNewSchedule(this.#parts.lifecycle.exceptions, definition)
@@ -124,7 +126,7 @@ export class TaskUpsert {
     if (known === undefined) {
       // The caller's clock may be ahead.
       const isDue = definition.at <= Math.max(this.#parts.now(), definition.madeAt)
-      const isLimited = isDue && !this.#parts.waitedCalls.isDeferred(given)
+      const isLimited = isDue && !isFollowUp(given) && !this.#parts.waitedCalls.isDeferred(given)
       const refusal = isLimited ? this.#parts.queueRefusal(definition) : undefined
       if (refusal !== undefined) throw refusal
       return this.#parts.creator.create(definition, position)
@@ -139,6 +141,8 @@ export class TaskUpsert {
       definition.ifAbsent ||
       (!isFinished &&
         !isAdoptedByApp(known.definition, definition) &&
+        // The time of the latest follow-up must be stored (call-times.ts).
+        !(isFollowUp(definition) && isCoalesced(definition)) &&
         (sameDefinition(known.definition, definition) || isWorkflowInProgress(known, definition)))
     if (isSame) {
       this.#parts.lifecycle.actions.matched(known, definition)
@@ -222,6 +226,11 @@ function isWorkflowInProgress(record: LiveRecord, definition: Definition): boole
     samePolicy(before, definition) &&
     Buffer.compare(before.payload, definition.payload) === 0
   )
+}
+
+/** The run of a follow-up has committed, so a full queue or a missing calendar makes the task wait instead of rejecting it. */
+function isFollowUp({ extras }: Definition): boolean {
+  return extras?.committedAt !== undefined
 }
 
 /** Whether an application is scheduling a task that was created manually. The application then takes the task over. */

@@ -116,6 +116,8 @@ interface CrashRecovery {
 export interface FollowUpScheduler {
   /** Creates the task. Returns its record if the task waits in `range` for delivery to its own range. */
   followUp(definition: Uint8Array, range: number): LiveRecord | undefined
+  /** Executes the definition in a schedule notice. `endedAt` is the end of the last run of a task that has no record. */
+  schedule(definition: Definition, endedAt?: number): void
   /** Gives the task a definition that a merge or a retry has overridden. A finished task is created again. */
   reinstate(record: LiveRecord, definition: Definition, hlc: number): void
   /** The reason why these tasks cannot be created, if any. */

@@ -23,6 +23,7 @@ import {
   isOutcomeInquiry,
   noticeTargetOf,
 } from '../../../model/task/steps/notices.ts'
+import { isScheduleNotice, scheduledTaskOf } from '../../../model/task/steps/schedule-notice.ts'
 import { isTaskFinished } from '../../../model/task/transitions.ts'
 import { ENDED_RUNS_MAX } from '../../store/change-applier.ts'
 import type { RunContext } from '../lifecycle/host.ts'
@@ -75,7 +76,8 @@ export class NoticeProcessor {
   take(record: LiveRecord): boolean {
     if (this.#runAsTasks.has(record)) return false
     const { now, host, clock } = this.#parts
-    const isPostponed = record.next > record.definition.at
+    // Version 0.6.1 opens a run for a schedule notice.
+    const isPostponed = record.next > record.definition.at && !isScheduleNotice(record.definition)
     if ((isPostponed || isChunkDeletionNotice(record.definition)) && record.nextAt > now())
       host.recordCache.rearm(record)
     else if (!this.#inProgress.has(record)) {
@@ -92,6 +94,7 @@ export class NoticeProcessor {
       const { id, definition } = record
       const again = definition.extras?.again
       if (isChunkDeletionNotice(definition)) this.#loadThenApply(record, () => this.#sweep(record))
+      else if (isScheduleNotice(definition)) this.#loadThenApply(record, () => this.#schedule(record))
       else if (isOutcomeInquiry(definition)) this.#loadThenApply(record, () => this.#executeInquiry(record))
       else if (mayReopen(record)) this.#loadThenApply(record, () => this.#deliverInheritedTrigger(record))
       else if (again !== undefined) this.#loadThenApply(record, () => this.#retryChild(record, again))
@@ -237,6 +240,26 @@ export class NoticeProcessor {
       }
     await chunks.sweep(record, parent)
     return () => undefined
+  }
+
+  /** Executes a follow-up that has an `id` or a `key`. */
+  async #schedule(record: LiveRecord): Promise<() => void> {
+    const { store, commitLog, lifecycle, ownership, host, retryLater } = this.#parts
+    const definition = scheduledTaskOf(record.definition)
+    const { id } = definition
+    const [read] = await store.loadForEngine([id])
+    const [last] = read === undefined ? await store.lastRuns([id]) : []
+    return () => {
+      const subject = this.#writableTargetOf(record, id)
+      if (subject === undefined) return
+      // The task has ended or was evicted during the read.
+      if (read !== undefined && store.inMemory(id) === undefined) return lifecycle.settle(record)
+      if (!ownership().mayDecide(record.range)) return retryLater(() => lifecycle.settle(record))
+      commitLog().atomically(subject, () => {
+        host.followUps.schedule(definition, last?.run.endedAt)
+        lifecycle.expiry.drop(record)
+      })
+    }
   }
 
   /** Repeats a retry that a merge has discarded. Otherwise responds. */

@@ -70,7 +70,8 @@ function definitionCorrection(
   const cancellation = isActive(record) ? ({ kind: 'cancel', hlc } as const) : undefined
   if (kind === 'cancel') return cancellation
   // A recreated child would report a second outcome to its parent.
-  if (record.definition.extras !== undefined) return undefined
+  const { parent, cleansUp } = record.definition.extras ?? {}
+  if ((parent ?? cleansUp) !== undefined) return undefined
   if (!record.cancelled && defines === requestKeyOf(record.definition))
     return isBlockedByCancellation(record) ? cancellation : undefined
   const executions = log.actions.filter(action => action.defines === defines)
