@@ -284,7 +284,12 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
         : sender.query('task', fields, { signal })
       return (await response).task
     }
-    const when = new DependencyScheduler({ clock, task, order })
+    const when = new DependencyScheduler({
+      clock,
+      task,
+      order,
+      runs: (id, options) => this.runs(id, options),
+    })
     this.#broadcasts = new RecurringBroadcasts({
       clock,
       worker: this.#worker,

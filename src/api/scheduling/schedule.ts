@@ -240,7 +240,7 @@ export class Scheduling {
       for (const [at, i] of indices.entries()) restored[i] = answers[at] as ScheduledBody | CarillonError
     }
     const inputs = imported.map(({ input }) => input)
-    await (inputs.some(hasWhen) ? when.send(inputs, restore, call) : restore([...inputs.keys()]))
+    await (inputs.some(hasWhen) ? when.send(inputs, restore, call, true) : restore([...inputs.keys()]))
     const answers = [restored, await this.#sendEach(defined, call, origin)]
     const [ofImported, ofOthers] = answers.map(each => each.values())
     return list.map(task => (isExported(task) ? ofImported : ofOthers)!.next().value!)

@@ -52,7 +52,7 @@ export interface LifecycleHost {
   warn(line: string): void
 }
 
-export type WorkflowMethod = 'step-report' | 'parent-state' | 'parent-role' | 'child-state'
+export type WorkflowMethod = 'step-report' | 'parent-state' | 'parent-role' | 'child-state' | 'runs'
 
 /** A task's recent runs as the other reachable replicas know them. Several replicas can report the same run. */
 export interface RunsAtReplicas {

@@ -13,6 +13,7 @@ import { callerIdOfRun, hashText } from '../../../model/task/ids/derived-ids.ts'
 import { findIdInSlot, hashSlotOfId } from '../../../model/task/ids/ids.ts'
 import { RESERVED_HANDLERS } from '../../../model/task/record-kind.ts'
 import type { Completion } from '../../../model/task/schedule/when-periods.ts'
+import type { RunView } from '../../../model/task/views.ts'
 import { LOAD_FIRST_DUE_TIME } from '../../timers/due-loader.ts'
 import type { LiveRecord } from '../live-run.ts'
 
@@ -36,6 +37,8 @@ export interface Marker extends Completion {
   readonly isStrict?: true | undefined
   /** In a resent completion, the ID of the marker that it repeats. */
   readonly repeats?: string
+  /** Set if the completion preceded the subscription (earlier-completions.ts). */
+  readonly isEarlier?: true
   /** The sender's hybrid logical clock, in `completed` and `failed` markers. Earlier releases omit it. */
   readonly hlc?: number
   readonly error?: string | undefined
@@ -100,6 +103,29 @@ export function encodeWithResentCopy(mark: Marker, eventKey: string, now: number
   const original = encodeMarker(mark, eventKey, now)
   const repeats = definitionIdOf(new ByteReader(original))
   return [original, encodeMarker({ ...mark, kind: 'resent', repeats }, eventKey, now)]
+}
+
+/**
+ * Encodes a completion that preceded the subscription. The ID is new, because an earlier task with the subscriber's ID may
+ * have consumed the run's own marker. If both markers arrive, they count as one completion.
+ */
+export function encodeEarlierCompletion(
+  { to, from, stamp, at, hasPeriod }: Marker,
+  { id, endedAt, scheduledAt }: RunView,
+  now: number,
+): Uint8Array {
+  // The dependent run is scheduled at this time, which must not precede the dependent task.
+  const readyAt = Math.max(at, endedAt ?? at)
+  const mark = {
+    kind: 'completed',
+    to: from,
+    from: to,
+    stamp,
+    at: readyAt,
+    scheduledAt: hasPeriod && scheduledAt,
+  } as const
+  const repeats = definitionIdOf(new ByteReader(encodeMarker(mark, runEndKey(id), now)))
+  return encodeMarker({ ...mark, repeats, isEarlier: true }, `${runEndKey(id)} ${stamp.join()}`, now)
 }
 
 export function decodeMarker({ definition }: LiveRecord): Marker {

@@ -20,6 +20,7 @@ import { ByteReader } from '../../../lib/bytes.ts'
 import { EarliestTimer } from '../../../lib/time/earliest-timer.ts'
 import { type Definition, readDefinitionRequest } from '../../../model/task/definition.ts'
 import { backfillTimeOf, outboxRequestNumber } from '../../../model/task/ids/derived-ids.ts'
+import { isGeneratedId } from '../../../model/task/ids/ids.ts'
 import { isStrict } from '../../../model/task/policy/policy.ts'
 import { NEVER } from '../../../model/task/record.ts'
 import { Jitter } from '../../../model/task/schedule/jitter.ts'
@@ -39,6 +40,7 @@ import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import { isCreatedEarly, type LiveRecord, type LiveRun } from '../live-run.ts'
 import { wasCounted, withConsumedCompletions } from './counted.ts'
+import { EarlierCompletions } from './earlier-completions.ts'
 import {
   compareStamps,
   decodeMarker,
@@ -78,6 +80,7 @@ export class TaskDependencies {
   readonly #lifecycle: FeatureLifecycle
   readonly #parts: RunContext
   readonly #markers: MarkerIndex
+  readonly #earlier: EarlierCompletions
   /**
    * Tasks whose markers are checked after this turn. The check is deferred, because a change may still be in progress.
    */
@@ -93,6 +96,7 @@ export class TaskDependencies {
   constructor(lifecycle: FeatureLifecycle, parts: RunContext) {
     this.#lifecycle = lifecycle
     this.#parts = parts
+    this.#earlier = new EarlierCompletions(lifecycle)
     this.#timer = new EarliestTimer(parts.clock, () => this.#runDelayedChecks())
     this.#markers = new MarkerIndex(record => parts.store.recordIn(record.range, record.id) === record)
   }
@@ -259,8 +263,9 @@ export class TaskDependencies {
     if (state !== 'completed' || isStrict(record.definition.policy)) return NO_MARKERS
     if (copy?.receiver.covers(actor, n) === true) return NO_MARKERS
     const marks = this.#markers.of(awaitedIdOf(record))
+    const isGeneratedOneOff = !record.definition.recurring && isGeneratedId(record.id)
     const subscriptions = latestSubscriptions(
-      marks.filter(({ kind, at }) => kind === 'leaves' || at < endedAt),
+      marks.filter(({ kind, at }) => kind === 'leaves' || at < endedAt || isGeneratedOneOff),
     ).filter(subscription => copy?.sender.coversAll(subscription.record.dots) !== true)
     const isRepair = copy !== undefined || this.#parts.ownership().mayLackChanges(record.range)
     // Omit the completion markers that the other node did write. They replicate before the completion itself, so the
@@ -309,6 +314,7 @@ export class TaskDependencies {
     const marks = this.#markers.of(id)
     for (const ofOneTask of Map.groupBy(marks.filter(isSubscription), ({ from }) => from).values())
       if (ofOneTask.length > 1 || ofOneTask[0]?.kind === 'leaves') this.#dropStaleSubscriptions(ofOneTask)
+    if (isGeneratedId(id)) this.#earlier.send(id, marks, () => this.#checkLater(id, RECHECK_DELAY_MS))
     if (marks.every(isSubscription)) return
     const record = store.peek(id)
     if (record !== undefined)
@@ -418,7 +424,11 @@ export class TaskDependencies {
 
   /** A resent completion waits for up to a day while its strict task may still arrive from the other side of a partition. */
   #tryPostpone(mark: StoredMarker, record: LiveRecord | undefined): boolean {
-    if (mark.repeats === undefined || (record !== undefined && isStrict(record.definition.policy)))
+    if (
+      mark.repeats === undefined ||
+      mark.isEarlier ||
+      (record !== undefined && isStrict(record.definition.policy))
+    )
       return false
     if (!this.#parts.ownership().mayLackChanges(mark.record.range)) return false
     this.#checkLater(mark.to, RENEWED_RECHECK_MS)

@@ -7,12 +7,18 @@
  */
 
 import { hash32, rangeOf } from '../../../lib/hash.ts'
+import { generatedAt } from '../../../lib/id-generator.ts'
 import type { Definition } from '../definition.ts'
 
 export { parseRunId, runIdOf } from './run-ids.ts'
 
 /** Valid task ids and handler names. '.' and '..' are excluded, because they cannot be URL path segments. */
 export const NAME_PATTERN = /^(?!\.{1,2}$)[A-Za-z0-9_.:-]{1,200}$/
+
+/** Whether Carillon chose this id for a task without an `id` or a `key`. A call with a `requestId` gets the second form. */
+export function isGeneratedId(id: string): boolean {
+  return generatedAt(id) !== undefined || /^req-[0-9a-f]{40}$/.test(id)
+}
 
 const BACKFILL_ID_PATTERN = /^(.+)\/backfill(?:\.[\w-]+)?\/-?\d+\.\d+$/
 

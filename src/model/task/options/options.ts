@@ -154,7 +154,8 @@ export interface TaskOptions<
   readonly rrule?: string | undefined
   /**
    * Runs the task after other tasks, as in `{ all: ['load', 'rates'] }`. The task runs whenever all dependencies
-   * have completed since its previous run or its creation. Set `max: 1` to run only once. Add `per: 'day'` to
+   * have completed since its previous run or its creation. An earlier completion of a one-off task with a generated id
+   * counts too. Set `max: 1` to run only once. Add `per: 'day'` to
    * pair completions by their scheduled day, or use `{ any: [...] }` to run after any one of the tasks.
    */
   readonly when?: When | undefined
