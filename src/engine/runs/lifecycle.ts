@@ -34,6 +34,7 @@ import { wireError } from '../../model/wire/frame.ts'
 import { type AbortReason, errorText, type OutcomeMessage } from '../../model/wire/worker-protocol.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import { EventsPerSecond } from '../timers/grouping.ts'
+import { isPoison } from './crashes/crash-marks.ts'
 import { DeferredStartWriter } from './lazy-starts.ts'
 import { Attempts } from './lifecycle/attempts.ts'
 import { countOutcomeForBreaker } from './lifecycle/breaker-counts.ts'
@@ -273,7 +274,8 @@ export class Lifecycle implements FeatureLifecycle {
       followUps.length === 0 ? undefined : this.context.host.followUps.followUpRefusal(followUps)
     if (rejection !== undefined)
       retryOrFail(this, run, endedAt, Buffer.from(errorText(wireError(rejection))), true)
-    else if (kind === 'fatal' && isCleanedUp(run)) this.end(run, 'cancelled', endedAt, NO_BYTES)
+    else if (kind === 'fatal' && isCleanedUp(run) && !isPoison(run, body))
+      this.end(run, 'cancelled', endedAt, NO_BYTES)
     else if (kind !== 'completed') retryOrFail(this, run, endedAt, body, kind === 'fatal')
     else if (followUps.length > 0) this.#completeWithFollowUps(followUps, run, endedAt, body)
     else this.#complete(run, endedAt, body)

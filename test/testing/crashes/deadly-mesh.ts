@@ -43,12 +43,15 @@ export async function deadlyMesh(
     if (run.payload === 'in even hours' && new Date(run.scheduledAt).getUTCHours() % 2 === 1) return
     if (run.payload === '1h') return mesh.sleep('1h')
     if (run.payload === 'sleeps') await run.sleep('2m')
-    if (run.payload !== 'in a step') return crash()
+    if (run.payload !== 'in a step' && run.payload !== 'in an undo') return crash()
     await reserve(run, 'deadly')
+    if (run.payload === 'in an undo') await run.step('charge', () => 1, { undo: crash })
     await run.step('crash', crash)
   }
   const crash = async (): Promise<void> => {
-    const here = mesh.ran({ handler: 'deadly', outcome: 'running' }).at(-1)?.node as number
+    // An `undo` function can execute after its handler has thrown.
+    const invocation = mesh.ran({ handler: 'deadly', outcome: 'running' }).at(-1) ?? mesh.ran('deadly').at(-1)
+    const here = invocation?.node as number
     const ms = typeof afterMs === 'number' ? afterMs : afterMs(crashes.length)
     if (ms > 0) await mesh.sleep(ms)
     if (!down.has(here)) {

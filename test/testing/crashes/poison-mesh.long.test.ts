@@ -30,6 +30,14 @@ describe.each(['at-least-once', 'exactly-once'] as const)('%s', guarantee => {
     },
   )
 
+  test('a saga that crashes in a step is rolled back', async () => {
+    const { mesh, crashes, supervise, undone } = await deadlyMesh(3, 0)
+    await mesh.node.schedule({ id: 'deadly', name: 'deadly', guarantee, payload: 'in a step' })
+    await supervise(200_000)
+    expect(await lastRunOf(mesh, 'deadly')).toMatchObject(POISON)
+    expect([undone, crashes.length]).toEqual([['deadly'], 3])
+  })
+
   test.each(['skip', 'allow'] as const)(
     'a recurring poison task with overlap %s pauses after five crashes',
     async overlap => {

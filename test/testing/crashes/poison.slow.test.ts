@@ -90,12 +90,49 @@ describe.each(GUARANTEES)('an %s run that kills its node', guarantee => {
     expect(await lastRunOf(mesh, 'deadly')).toMatchObject(POISON)
   })
 
-  test('is not rolled back, unlike a parent that fails with the same error', async () => {
+  test('in a step is rolled back once, without another crash', async () => {
+    const { mesh, crashes, supervise, undone } = await deadlyMesh(1, 0)
+    await mesh.node.schedule({ id: 'deadly', name: 'deadly', guarantee, payload: 'in a step' })
+    await supervise(600_000)
+    expect(await lastRunOf(mesh, 'deadly')).toMatchObject(POISON)
+    expect([undone, crashes.length]).toEqual([['deadly'], 3])
+  })
+
+  test('in a step pauses its schedule after two rollbacks', async () => {
+    const { mesh, supervise, undone } = await deadlyMesh(1, 0)
+    await mesh.node.schedule({ id: 'deadly', name: 'deadly', guarantee, payload: 'in a step', every: '10m' })
+    await supervise(3_600_000)
+    expect([undone, (await mesh.node.task('deadly'))?.state]).toEqual([['deadly', 'deadly'], 'paused'])
+  })
+
+  test('between steps keeps its steps for a retry, because the rollback crashes too', async () => {
+    const { mesh, crashes, supervise, undone } = await deadlyMesh(1, 0)
+    await mesh.node.schedule({ id: 'deadly', name: 'deadly', guarantee, payload: 'reserves' })
+    await supervise(600_000)
+    expect(await lastRunOf(mesh, 'deadly')).toMatchObject(POISON)
+    expect([undone, crashes.length]).toEqual([[], 6])
+    mesh.node.handle('deadly', run => run.step('reserve', () => 'repeated'))
+    expect(await mesh.until(mesh.node.result(await mesh.node.retry('deadly')))).toMatchObject({ result: 1 })
+  })
+
+  test('in an undo function leaves its rollback to a cleanup task', async () => {
+    const { mesh, supervise, undone } = await deadlyMesh(1, 0)
+    await mesh.node.schedule({ id: 'deadly', name: 'deadly', guarantee, payload: 'in an undo' })
+    await supervise(900_000)
+    const { rollbackTask = '' } = (await lastRunOf(mesh, 'deadly')) ?? {}
+    expect(await lastRunOf(mesh, rollbackTask)).toMatchObject(POISON)
+    expect(undone).toEqual([])
+  })
+
+  test('between steps stays a dead letter after the rollback of its parent', async () => {
     const { mesh, supervise, undone } = await deadlyMesh(1, 0)
     await mesh.node.schedule({ id: 'parent', name: 'saga', payload: guarantee, guarantee })
     await supervise(600_000)
     expect(await lastRunOf(mesh, 'parent')).toMatchObject({ state: 'failed' })
     expect(undone).toEqual(['saga'])
+    await mesh.node.cancel('parent')
+    await mesh.advance('5s')
+    expect(await Array.fromAsync(mesh.node.tasks({ state: 'dead' }))).toMatchObject([{ name: 'deadly' }])
   })
 
   test('after five minutes fails after ten crashes', async () => {

@@ -413,7 +413,7 @@ describe('a run started by a newer handler version', () => {
   })
 })
 
-test('only repeated crashes in the same step fail a run as poison, without compensation', async () => {
+test('only repeated crashes in the same step fail a run as poison, and roll it back', async () => {
   const did: string[] = []
   const work = async (run: Run) => {
     await run.step('charge', () => did.push('charge'), { undo: () => did.push('refund') })
@@ -434,7 +434,7 @@ test('only repeated crashes in the same step fail a run as poison, without compe
   await mesh.until(() => mesh.ran({ outcome: 'running' }).length > 0)
   await crashAfter('100ms')
   await mesh.advance('1m')
-  expect([(await mesh.node.runs('a'))[0]?.error?.name, did]).toEqual(['SetAside', ['charge']])
+  expect([(await mesh.node.runs('a'))[0]?.error?.name, did]).toEqual(['SetAside', ['charge', 'refund']])
 })
 
 test('a replay check summarises a rename that affects several handlers once', async () => {

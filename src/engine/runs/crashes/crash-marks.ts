@@ -150,6 +150,8 @@ const ATTEMPT_LOST_CODE = 'ATTEMPT_LOST'
 const LOST_ERROR_PREFIX = Buffer.from('{"name":"AttemptLost",')
 /** A handler's error has its message before its code, so a workflow that rethrows a child's error does not match. */
 const POISON_ERROR_PREFIX = Buffer.from(`{"name":"SetAside","code":"${ATTEMPT_LOST_CODE}",`)
+/** The same error with another key order, which a worker preserves, says that the run's rollback has followed. */
+const ROLLED_BACK_POISON_PREFIX = Buffer.from(`{"code":"${ATTEMPT_LOST_CODE}","name":"SetAside",`)
 const LOST_IN_ISOLATION =
   'The run has reached its limit for lost attempts, and was isolated in its last attempt.'
 /** The cause of a crash is truncated, because it can contain arbitrary output from user code. */
@@ -200,7 +202,7 @@ export function withoutCrashMark(stored: MarkedError | undefined): WireError | u
   return crashMark.losses === 0 ? undefined : error
 }
 
-/** Marks the run as poison, so that its steps are not compensated, and returns its error. */
+/** Marks the run as poison, and returns its error. */
 export function markAsPoison(run: Run & { isFenced: boolean }, id: string): Uint8Array {
   if (!run.isFenced) run.fence = POISON_FENCE
   const why = truncateMiddle(lostErrorOf(run)?.message ?? '', POISON_CAUSE_BYTES_MAX)
@@ -208,9 +210,15 @@ export function markAsPoison(run: Run & { isFenced: boolean }, id: string): Uint
   return Buffer.from(JSON.stringify({ name: 'SetAside', code: ATTEMPT_LOST_CODE, message }))
 }
 
+/** Removes the poison mark from a run that is about to be rolled back. Returns the error with which the run will fail. */
+export function unmarkForRollback(run: Run & { isFenced: boolean }, error: Uint8Array): Uint8Array {
+  if (!run.isFenced) run.fence = 0
+  return Buffer.concat([ROLLED_BACK_POISON_PREFIX, error.subarray(POISON_ERROR_PREFIX.length)])
+}
+
 /**
- * Returns true if the run has failed as poison, or is about to fail as poison with `error`. An exactly-once run is
- * recognized by its error, because its `fence` holds a fencing token.
+ * Returns true if the run has failed as poison without a rollback, or is about to fail as poison with `error`. An
+ * exactly-once run is recognized by its error, because its `fence` holds a fencing token.
  */
 export function isPoison(
   run: Pick<Run, 'state' | 'body' | 'fence'> & { isFenced: boolean },
@@ -224,10 +232,11 @@ export function lostInIsolationError(why: string): Uint8Array {
   return lostError(`${LOST_IN_ISOLATION} Last cause: ${truncateMiddle(why, POISON_CAUSE_BYTES_MAX)}`)
 }
 
-/** Returns true if the run has failed as poison or with `lostInIsolationError()`. Only the latter is rolled back. */
+/** Returns true if the run has failed as poison or with `lostInIsolationError()`. */
 export function hasFailedInIsolation(run: Run & { isFenced: boolean }): boolean {
   return (
     isPoison(run) ||
+    (run.state === 'failed' && startsWith(run.body, ROLLED_BACK_POISON_PREFIX)) ||
     (run.state === 'failed' && lostErrorOf(run)?.message.startsWith(LOST_IN_ISOLATION) === true)
   )
 }

@@ -195,7 +195,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
   /** Returns true for a final failure, and for the completion of a workflow. */
   #needsMajority(run: LiveRun, outcome: OutcomeMessage | undefined): boolean {
     if (outcome?.kind === 'completed') return isAtLeastOnceWorkflow(run)
-    // A poison run is not rolled back. Holding its failure would let it crash the remaining nodes after a restart.
+    // Holding the failure of a poison run would let it crash the remaining nodes after a restart.
     if (outcome?.kind === 'fatal') return !isPoison(run, outcome.body)
     if (!isCountedFailure(outcome)) return false
     return !mayRetry(

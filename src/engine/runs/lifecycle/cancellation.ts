@@ -3,6 +3,7 @@
 import type { RequestDedupEntry } from '../../../model/task/change.ts'
 import { NO_BYTES } from '../../../model/task/record.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
+import { wasCompensated } from '../../../model/task/steps/retry.ts'
 import { hasUndoableStep } from '../../../model/task/steps/rollback.ts'
 import { cancelTask, deadRunOf, isTaskFinished } from '../../../model/task/transitions.ts'
 import { ROLLED_BACK_FENCE } from '../../../model/task/versions.ts'
@@ -46,8 +47,8 @@ export class Cancellation {
   cancelChild(record: LiveRecord): void {
     const { isDetached } = record.definition.extras ?? {}
     const dead = deadRunOf(record)
-    // A poison run fails without a rollback. Its dead letter is the only record of the steps that remain to be undone.
-    const owesUndo = dead?.steps !== undefined && hasUndoableStep(dead.steps) && !dead.steps.isCompensating
+    // A rollback can crash like its poison run. The dead letter is the only record of the steps that remain to be undone.
+    const owesUndo = dead?.steps !== undefined && hasUndoableStep(dead.steps) && !wasCompensated(dead.steps)
     const isDiscarded = dead?.state === 'failed' && isDetached === false && !owesUndo
     if (isDiscarded || (!isTaskFinished(record) && isDetached !== true))
       this.cancelTask(record, this.#lifecycle.context.hlc())

@@ -24,6 +24,7 @@ import {
   type ReplayMismatch,
   replayMismatchOf,
 } from '../../../model/task/steps/notes.ts'
+import { wasCompensated } from '../../../model/task/steps/retry.ts'
 import { coverageNote, hasUndoableStep } from '../../../model/task/steps/rollback.ts'
 import { Steps, SUMMARY_ENTRIES_MAX } from '../../../model/task/steps/steps.ts'
 import { deadRunOf, requeue, suspend, wakeRun } from '../../../model/task/transitions.ts'
@@ -38,7 +39,7 @@ import {
 import { errorText } from '../../../model/wire/worker-protocol.ts'
 import type { Timer } from '../../../ports/clock.ts'
 import { onceCommitted } from '../commit-log.ts'
-import { isPoison, madeProgress } from '../crashes/crash-marks.ts'
+import { isPoison, madeProgress, unmarkForRollback } from '../crashes/crash-marks.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import { isAtLeastOnceWorkflow, isCreatedEarly, type LiveRecord, LiveRun } from '../live-run.ts'
@@ -382,17 +383,18 @@ export class StepRecorder {
     const { steps, record } = run
     if (steps === undefined || steps.isCompensating || record.definition.policy.guarantee === 'at-most-once')
       return false
-    // Do not compensate after a crash or an incompatible deploy. The completed steps are valid, and the run can resume
-    // after a fix.
-    if (isPoison(run, error) || errorCodeOf(error) === 'STEPS_CHANGED') return false
-    if (!hasUndoableStep(steps)) return false
+    // Do not compensate after an incompatible deploy. The completed steps are valid, and the run can resume after a fix.
+    if (errorCodeOf(error) === 'STEPS_CHANGED' || !hasUndoableStep(steps)) return false
+    const hasCrashed = isPoison(run, error)
+    // If the replay crashes too before it undoes a step, a manual retry must resume after the steps.
+    if (hasCrashed) steps.add(noteEntry(steps, NOTE.notUndone, true))
     steps.add({
       ...STEP_ENTRY_DEFAULTS,
       kind: 'failure',
       key: '',
       state: 'done',
       at: this.#parts.now(),
-      body: error.slice(),
+      body: hasCrashed ? unmarkForRollback(run, error) : error.slice(),
     })
     requeue(run)
     this.#lifecycle.writer.writeRun(run)
@@ -535,7 +537,9 @@ export class StepRecorder {
     if (state !== 'completed' && needsCoverageNote(run, this.#parts.store.options.replicated))
       steps?.add(coverageNote(steps))
     const cleanUp = state === 'cancelled' ? this.cleanUps.definitionOf(run) : []
-    const rollback = state === 'failed' && !isPoison(run, body) ? this.cleanUps.handOverRollback(run) : []
+    // A run whose replay has crashed before the first `undo` keeps its steps, because a cleanup would crash there too.
+    const keepsSteps = isPoison(run, body) && (steps === undefined || !wasCompensated(steps))
+    const rollback = state === 'failed' && !keepsSteps ? this.cleanUps.handOverRollback(run) : []
     const isRetryable = state === 'failed' || state === 'unknown'
     const sweepAt = this.#parts.now() + (isRetryable ? this.#deadMs + CHUNK_GRACE_MS : 0)
     return [
