@@ -156,6 +156,7 @@ export type {
   RunView,
   Skipped,
   StatusView,
+  StepView,
   TaskView,
   Verdict,
 } from './model/task/views.ts'

@@ -9,6 +9,10 @@ import { substituteFor } from './node-substitute.ts'
 import type { CreateClientOptions } from './options/options.ts'
 import type { Client, DeferredIf, Handlers, NoHandlers } from './types.ts'
 
+/** Connects a client with `defer: true`. Its `schedule()` and `cancel()` calls can report `'deferred'`. */
+export function createClient<const H extends Handlers = NoHandlers>(
+  options: CreateClientOptions<H> & { readonly defer: true },
+): Promise<Client<H, 'deferred'>>
 /**
  * Connects to a mesh (a cluster of nodes) as a client. A client can schedule tasks, query them and run
  * handlers, but stores no tasks and opens no port. With `join`, resolves when a node has accepted the connection.
@@ -27,9 +31,12 @@ import type { Client, DeferredIf, Handlers, NoHandlers } from './types.ts'
  * await client.close()
  * ```
  */
-export async function createClient<
+export function createClient<
   const H extends Handlers = NoHandlers,
   Defer extends boolean | undefined = boolean | undefined,
->(options: CreateClientOptions<H> & { readonly defer?: Defer }): Promise<Client<H, DeferredIf<Defer>>> {
+>(options: CreateClientOptions<H> & { readonly defer?: Defer }): Promise<Client<H, DeferredIf<Defer>>>
+export async function createClient<H extends Handlers>(
+  options: CreateClientOptions<H>,
+): Promise<Client<H, 'deferred'>> {
   return (substituteFor(options) ?? auditOwnCalls(await openClient(options, LocalClient))) as Client<H>
 }

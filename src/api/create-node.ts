@@ -61,6 +61,10 @@ import type { DeferredIf, Handlers, Node, NoHandlers } from './types.ts'
 // This must run on import, because libuv's pool size is fixed at first use, which may precede `createNode()`.
 widenThreadPool()
 
+/** Starts a node with `defer: true`. Its `schedule()` and `cancel()` calls can report `'deferred'`. */
+export function createNode<const H extends Handlers = NoHandlers>(
+  options: CreateNodeOptions<H> & { readonly defer: true },
+): Promise<Node<H, 'deferred'>>
 /**
  * Starts a node, which stores tasks and runs their handlers when the tasks are due. The scheduler runs in a
  * worker thread, and handlers run in the calling thread by default.
@@ -83,10 +87,13 @@ widenThreadPool()
  * console.log(await task.result())
  * ```
  */
-export async function createNode<
+export function createNode<
   const H extends Handlers = NoHandlers,
   Defer extends boolean | undefined = boolean | undefined,
->(options: CreateNodeOptions<H> & { readonly defer?: Defer } = {}): Promise<Node<H, DeferredIf<Defer>>> {
+>(options?: CreateNodeOptions<H> & { readonly defer?: Defer }): Promise<Node<H, DeferredIf<Defer>>>
+export async function createNode<H extends Handlers>(
+  options: CreateNodeOptions<H> = {},
+): Promise<Node<H, 'deferred'>> {
   checkOptions(options)
   const substitute = substituteFor(options)
   if (substitute !== undefined) return substitute as Node<H>

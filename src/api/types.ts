@@ -20,7 +20,15 @@ import type {
   RecoverOptions,
 } from './contracts/common-calls.ts'
 import type { AnyHandlerOptions, HandlerOptions } from './handlers/define-handler.ts'
-import type { GivenTask, GivenTasks, MessageFor, Middleware, ResultOf } from './handlers/handler-types.ts'
+import type {
+  GivenTask,
+  GivenTasks,
+  MessageName,
+  MessageValue,
+  Middleware,
+  ResultOf,
+  WithoutMistakes,
+} from './handlers/handler-types.ts'
 import type { ContainerOptions, HandlerAtOptions } from './handlers/placement-options.ts'
 import type { Run } from './handlers/run.ts'
 
@@ -228,8 +236,13 @@ export interface Node<H = NoHandlers, Deferred extends 'deferred' = never>
    * await node.schedule({ id: 'weekly', name: 'report', cron: '0 9 * * 1', tz: 'Europe/Paris' })
    * ```
    */
-  schedule<const Name extends string, Payload = unknown, On extends Policy['on'] = undefined>(
-    task: GivenTask<H, Name, Payload> & { readonly on?: On },
+  schedule<
+    const Name extends string,
+    Payload = unknown,
+    On extends Policy['on'] = undefined,
+    const Given = unknown,
+  >(
+    task: GivenTask<H, Name, Payload> & { readonly on?: On } & WithoutMistakes<Given, H>,
     options?: ScheduleOptions,
   ): Promise<Task<undefined extends On ? ResultOf<H, Name> : HostReport, Deferred>>
   /**
@@ -239,7 +252,10 @@ export interface Node<H = NoHandlers, Deferred extends 'deferred' = never>
    * await node.schedule({ id: 'backup', command: './backup.sh', cron: '0 3 * * *' })
    * ```
    */
-  schedule(task: CommandOptions<Dependencies>, options?: ScheduleOptions): Promise<Task<unknown, Deferred>>
+  schedule<const Given = unknown>(
+    task: CommandOptions<Dependencies> & WithoutMistakes<Given, H>,
+    options?: ScheduleOptions,
+  ): Promise<Task<unknown, Deferred>>
   /**
    * Schedules several tasks in one call, which is much faster than awaiting one call per task.
    *
@@ -251,13 +267,18 @@ export interface Node<H = NoHandlers, Deferred extends 'deferred' = never>
    * await node.schedule(['ann', 'bob'].map(user => ({ name: 'email', payload: { user } })))
    * ```
    */
-  schedule<const Names extends readonly unknown[]>(
-    tasks: GivenTasks<H, Names>,
+  schedule<const Names extends readonly unknown[], const Given = unknown>(
+    tasks: GivenTasks<H, Names> & WithoutMistakes<Given, H>,
     options?: ScheduleOptions,
   ): Promise<TasksNamed<H, Names, Deferred>>
   /** Schedules either one task or an array of tasks, and resolves when they are stored. */
-  schedule<const Name extends string, const Names extends readonly unknown[], Payload = unknown>(
-    tasks: GivenTask<H, Name, Payload> | GivenTasks<H, Names>,
+  schedule<
+    const Name extends string,
+    const Names extends readonly unknown[],
+    Payload = unknown,
+    const Given = unknown,
+  >(
+    tasks: (GivenTask<H, Name, Payload> | GivenTasks<H, Names>) & WithoutMistakes<Given, H>,
     options?: ScheduleOptions,
   ): Promise<Task<unknown, Deferred> | Task<unknown, Deferred>[]>
   /**
@@ -374,10 +395,10 @@ export interface Node<H = NoHandlers, Deferred extends 'deferred' = never>
    * await node.send('order-17', 'approved', { by: 'ann' })
    * ```
    */
-  send<const Name extends string>(
+  send<const Name extends string, Value = unknown>(
     id: string,
-    name: Name,
-    value?: MessageFor<H, Name>,
+    name: MessageName<H, Name, Value>,
+    value?: MessageValue<H, Name, Value>,
     options?: ChangeOptions,
   ): Promise<string>
   /**

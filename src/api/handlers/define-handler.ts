@@ -10,6 +10,7 @@ import { checkedCallOptions, isTaskOption } from '../calls/call-options.ts'
 import type { Backoff } from './backoff.ts'
 import { type BatchConfig, type BatchOptions, checkBatch, createBatchConfig } from './batches.ts'
 import { checkHandlerParameters } from './check-handler.ts'
+import type { NoMessages } from './handler-types.ts'
 import type { AnyHandler } from './inline-executor.ts'
 import {
   type InputOf,
@@ -123,7 +124,7 @@ interface HandlerMetadata {
  * The argument of a function returned by `defineHandler()`. In a unit test, you can pass just `{ payload }`
  * instead of a complete `Run`.
  */
-type RunArgument<Payload> = Run<Payload> | Pick<Run<Payload>, 'payload'>
+type RunArgument<Payload, Messages = NoMessages> = Run<Payload, Messages> | Pick<Run<Payload>, 'payload'>
 
 type OneByOne = HandlerOptions & { readonly batch?: undefined }
 type InBatches = HandlerOptions & { readonly batch: number | BatchOptions }
@@ -168,10 +169,10 @@ export function defineHandler<Payload = unknown>(
  * const email = defineHandler({ payload }, run => sendEmail(run.payload.to))
  * ```
  */
-export function defineHandler<S extends PayloadSchema, Result>(
+export function defineHandler<S extends PayloadSchema, Result, Messages = NoMessages>(
   options: OneByOne & { readonly payload: S },
-  handler: (run: Run<OutputOf<S>>) => Result,
-): (run: RunArgument<InputOf<S>>) => Result
+  handler: (run: Run<OutputOf<S>, Messages>) => Result,
+): (run: RunArgument<InputOf<S>, Messages>) => Result
 /**
  * Attaches options to a handler, for use in the `handlers` option or in a handlers file.
  * @example
@@ -180,19 +181,20 @@ export function defineHandler<S extends PayloadSchema, Result>(
  * const node = await createNode({ handlers: { email } })
  * ```
  */
-export function defineHandler<Payload = unknown, Result = unknown>(
+export function defineHandler<Payload = unknown, Result = unknown, Messages = NoMessages>(
   options: OneByOne & { readonly payload?: undefined },
-  handler: (run: Run<Payload>) => Result,
-): (run: RunArgument<Payload>) => Result
+  handler: (run: Run<Payload, Messages>) => Result,
+): (run: RunArgument<Payload, Messages>) => Result
 /** Defines a handler with options that are typed as {@link HandlerOptions}. */
 export function defineHandler<
   Payload = unknown,
   Result = unknown,
   Options extends HandlerOptions = HandlerOptions,
+  Messages = NoMessages,
 >(
   options: Options & AnyHandlerOptions<Options>,
-  handler: (run: Run<Payload>) => Result,
-): (run: RunArgument<Payload>) => Result
+  handler: (run: Run<Payload, Messages>) => Result,
+): (run: RunArgument<Payload, Messages>) => Result
 export function defineHandler(options: HandlerOptions, handler: (of: never) => unknown): AnyHandler {
   checkHandlerParameters(handler, 'handler')
   return attachHandlerOptions(handlerOptionsOf(options), handler as (of: unknown) => unknown)

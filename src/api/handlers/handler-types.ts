@@ -1,6 +1,7 @@
 /**
  * The `Run` type, and helper types that infer payloads, messages and results from handlers for `node.schedule()`,
- * `node.send()` and `run.all()`. A name without a known handler is allowed but untyped.
+ * `node.send()` and `run.all()`. A name without a known handler is allowed but untyped, unless the application has
+ * declared `Register`.
  *
  * A handler cannot refer to the type of all handlers without a circular reference, so the application registers that
  * type once:
@@ -34,7 +35,7 @@ import type {
  * The type used when a handler does not declare the messages that it receives with `run.waitFor()`. Any
  * message name is accepted, and values are not type-checked.
  */
-type NoMessages = Record<never, never>
+export type NoMessages = Record<never, never>
 
 /**
  * A function that wraps every attempt. `next()` calls the remaining middleware and the handler, and settles with the
@@ -153,7 +154,9 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
    * run.schedule({ name: 'reminder', payload: run.payload, after: '3d' })
    * ```
    */
-  schedule<const Name extends string>(task: TaskFor<Registered, Name> & { readonly name: Name }): string
+  schedule<const Name extends string, const Given = unknown>(
+    task: TaskFor<Registered, Name> & { readonly name: Name } & WithoutMistakes<Given>,
+  ): string
   /**
    * The `version` option of the handler that started this run. Branch on this value to keep executing old
    * steps for runs that started before a deploy.
@@ -260,7 +263,7 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
    * const approval = await run.waitFor<{ by: string }>('approved', { timeout: '7d' })
    * ```
    */
-  waitFor<T = unknown>(name: string, options?: WaitOptions): Promise<T>
+  waitFor<T = unknown>(name: MessageNameAmong<keyof Messages>, options?: WaitOptions): Promise<T>
   /**
    * Runs up to 1,000 child tasks in parallel and returns each task's outcome, in the format of
    * `Promise.allSettled()`.
@@ -270,7 +273,7 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
    * ```
    */
   all<const List extends ChildTasks>(
-    tasks: List & Checked<List>,
+    tasks: List & Checked<List> & WithoutMistakes<List, Record<string, unknown>>,
     options: ChildrenOptions & { readonly until: 'settled' },
   ): Promise<SettledOf<List>>
   /**
@@ -283,7 +286,7 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
    * ```
    */
   all<const List extends ChildTasks>(
-    tasks: List & Checked<List>,
+    tasks: List & Checked<List> & WithoutMistakes<List, Record<string, unknown>>,
     options?: ChildrenOptions,
   ): Promise<ResultsOf<List>>
   /**
@@ -317,7 +320,7 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
 
 /**
  * Augment this interface with your handlers, so that `run.all()` and `run.schedule()` type-check payloads and
- * infer results.
+ * infer results. Unknown handler and message names, missing values and conflicting options then fail to compile too.
  * @example
  * ```ts
  * declare module 'carillon' {
@@ -332,6 +335,38 @@ export interface Register {}
 
 /** The handlers that the application declared in {@link Register}. */
 type Registered = Register extends { readonly handlers: infer H } ? H : Record<never, never>
+
+/**
+ * A helper type that causes a compile error for a task, or a list of tasks, that would be rejected or would never run.
+ * It applies only if the application has declared {@link Register}. `H` has the other handlers that tasks may name.
+ */
+export type WithoutMistakes<Given, H = unknown> = [keyof Registered] extends [never]
+  ? unknown
+  : Inferred<Given> &
+      Rejecting<MistakeIn<Given extends ReadonlyArray<infer Task> ? Task : Given, Registered & H>>
+
+/** A helper type that no task matches if there is a `Mistake`. The compile error then shows its text. */
+type Rejecting<Mistake> = [Mistake] extends [never] ? unknown : { readonly mistake: Mistake }
+
+/** Describes what is certainly wrong with the task, or is `never`. */
+type MistakeIn<Task, H> = Task extends { readonly id: string; readonly key: string }
+  ? 'Set either id or key'
+  : Task extends { readonly every: Duration; readonly cron: string }
+    ? 'Set either every or cron'
+    : Task extends { readonly name: infer Name extends string }
+      ? MistakeForHandler<Task, Name, H>
+      : never
+
+/** Describes an unknown handler name or a missing payload, or is `never`. A name of the type `string` is not checked. */
+type MistakeForHandler<Task, Name extends string, H> = string extends Name
+  ? never
+  : Name extends keyof H | 'command'
+    ? 'payload' extends keyof Task
+      ? never
+      : undefined extends PayloadOf<Registered, Name>
+        ? never
+        : `The handler ${Name} needs a payload`
+    : `Register has no handler ${Name}`
 
 /** The payload type of the handler `Name`, or `unknown` if `H` has no such handler. */
 type PayloadOf<H, Name> = Name extends keyof H
@@ -420,17 +455,54 @@ type IsLeftOut<Payload> = 0 extends 1 & Payload
  * handlers.
  */
 type Declared<H, Name> = {
-  [Handler in keyof H]: H[Handler] extends (run: Run<infer _, infer Messages>) => unknown
-    ? Name extends keyof Messages
-      ? Messages[Name]
-      : never
-    : never
+  [Handler in keyof H]: Name extends keyof MessagesOf<H[Handler]> ? MessagesOf<H[Handler]>[Name] : never
 }[keyof H]
+
+/** The messages that a handler declares. A function of the general type `Handler` declares none. */
+type MessagesOf<Handler> = Handler extends (run: Run<infer _, infer Messages>) => unknown
+  ? 0 extends 1 & Messages
+    ? NoMessages
+    : Messages
+  : NoMessages
 
 /**
  * The value type of the message `Name`, as declared in the second type parameter of a handler's {@link Run}.
  */
 export type MessageFor<H, Name> = [Declared<H, Name>] extends [never] ? unknown : Declared<H, Name>
+
+/** The declared message `Names` if there are any and the application has declared {@link Register}, or else any string. */
+type MessageNameAmong<Names> = [keyof Registered] extends [never]
+  ? string
+  : [Names] extends [never]
+    ? string
+    : Names & string
+
+/** The message names that the handlers in `H` declare. */
+type MessageNamesOf<H> = { [Handler in keyof H]: keyof MessagesOf<H[Handler]> }[keyof H]
+
+/**
+ * The `name` argument of `send()`. With {@link Register}, it causes a compile error for an undeclared name, and for a
+ * missing `Value` that the message needs. A name of the type `string` is not checked.
+ */
+export type MessageName<H, Name extends string, Value> = [keyof Registered] extends [never]
+  ? Name
+  : Name & Rejecting<MistakeInMessage<Registered & H, Name, Value>>
+
+/** Describes an undeclared message name or a missing value, or is `never`. */
+type MistakeInMessage<H, Name extends string, Value> = string extends Name
+  ? never
+  : Name extends MessageNameAmong<MessageNamesOf<H>>
+    ? undefined extends MessageFor<H, Name>
+      ? never
+      : IsLeftOut<Value> extends true
+        ? `The message ${Name} needs a value`
+        : never
+    : `No handler declares the message ${Name}`
+
+/** The `value` argument of `send()`, from which TypeScript also infers `Value`. */
+export type MessageValue<H, Name, Value> = [keyof Registered] extends [never]
+  ? MessageFor<H, Name>
+  : MessageFor<Registered & H, Name> & Inferred<Value>
 
 /** Any string. This type keeps editor suggestions for the known handler names. */
 type AnyName = string & {}
@@ -453,7 +525,7 @@ export type Checked<List extends ChildTasks> = {
  * appears in the compile error for an invalid task when you call `run.all()` without a type argument.
  */
 type TasksGiving<Result> = [Result] extends [never]
-  ? 'a task has an option that does not exist, or a payload that its handler does not take'
+  ? 'a task has an option that does not exist, conflicting options, or a missing or wrong payload'
   : readonly TaskOptions[]
 
 /** The result types of child tasks, in input order. */
