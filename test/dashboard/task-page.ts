@@ -108,6 +108,7 @@ try {
   await node.schedule({ id: 'report', name: 'export', cron: '0 3 29 2 *', tz: 'Asia/Tokyo', doneBy: '06:00' })
   for (const [field, value, deadline] of [
     ['timeout', '1h', '06:00'],
+    ['onFailure', 'notify', '06:00'],
     ['doneBy', '07:30', '07:30'],
   ] as const) {
     await page.evaluate(`location.hash = '#/schedule/report'`)
@@ -116,6 +117,7 @@ try {
     await page.evaluate(`document.querySelector('form.fields').requestSubmit()`)
     await holds(page, `text('[aria-labelledby=settings]').includes('done by${deadline} Asia/Tokyo')`)
   }
+  await holds(page, `text('[aria-labelledby=settings]').includes('on failurenotify')`)
   await workflowAxis()
   assert.deepEqual(page.complaints, [])
 } finally {

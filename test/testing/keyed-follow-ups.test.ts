@@ -147,32 +147,28 @@ test('inOrder with a key fails the attempt', async () => {
   )
 })
 
-test.each([
-  [1, 'at-least-once'],
-  [3, 'at-least-once'],
-  [3, 'exactly-once'],
-] as const)(
-  'a power cut on %i nodes around the commit of %s runs loses no follow-up',
-  async (nodes, guarantee) => {
-    const work = async (run: Run<number>): Promise<void> => {
-      await mesh.sleep(980 + run.payload)
-      run.schedule({
-        name: 'alert',
-        key: `own-${run.payload}`,
-        payload: run.payload,
-        guarantee,
-        after: '30s',
-      })
-      run.schedule({ name: 'alert', key: 'shared', payload: -1, guarantee, after: '30s' })
-    }
-    const mesh: TestMesh = await meshOf({ nodes, handlers: { work, alert } })
-    const numbers = Array.from({ length: 30 }, (_, i) => i)
-    await mesh.node.schedule(numbers.map(payload => ({ name: 'work', guarantee, payload })))
-    await mesh.until(() => mesh.ran({ outcome: 'completed' }).length >= 15)
-    mesh.crash(0, { powerCut: true })
-    await mesh.advance('15s')
-    await mesh.restart(0)
-    await mesh.advance('1m')
-    expect((alertsOf(mesh) as number[]).sort((a, b) => a - b)).toEqual([-1, ...numbers])
-  },
-)
+test.each([1, 3])('a power cut on %i nodes around the commit of runs loses no follow-up', async nodes => {
+  const guaranteeOf = (n: number) => (n % 2 === 0 ? 'at-least-once' : 'exactly-once')
+  const work = async (run: Run<number>): Promise<void> => {
+    await mesh.sleep(980 + run.payload)
+    run.schedule({
+      name: 'alert',
+      key: `own-${run.payload}`,
+      payload: run.payload,
+      guarantee: guaranteeOf(run.payload >> 1),
+      after: '30s',
+    })
+    run.schedule({ name: 'alert', key: 'shared', payload: -1, after: '30s' })
+  }
+  const mesh: TestMesh = await meshOf({ nodes, handlers: { work, alert } })
+  const numbers = Array.from({ length: 30 }, (_, i) => i)
+  await mesh.node.schedule(
+    numbers.map(payload => ({ name: 'work', guarantee: guaranteeOf(payload), payload }) as const),
+  )
+  await mesh.until(() => mesh.ran({ outcome: 'completed' }).length >= 15)
+  mesh.crash(0, { powerCut: true })
+  await mesh.advance('15s')
+  await mesh.restart(0)
+  await mesh.advance('1m')
+  expect((alertsOf(mesh) as number[]).sort((a, b) => a - b)).toEqual([-1, ...numbers])
+})

@@ -135,31 +135,32 @@ test('a poison run starts its hook', async () => {
   expect(failuresIn(mesh, 'slow')).toMatchObject([{ task: id, error: { name: 'SetAside' } }])
 })
 
-test.each([
-  [1, 'at-least-once'],
-  [3, 'at-least-once'],
-  [3, 'exactly-once'],
-] as const)(
-  'a power cut on %i nodes around the commit of %s failures loses no hook',
-  async (nodes, guarantee) => {
-    const work = async ({ payload }: Run<number>): Promise<void> => {
-      await mesh.sleep(payload)
-      fail()
-    }
-    const mesh: TestMesh = await meshOf({ nodes, handlers: { work, notify } })
-    const options = { name: 'work', guarantee, retry: false, onFailure: 'notify' } as const
-    const tasks = await mesh.node.schedule(
-      Array.from({ length: 40 }, (_, i) => ({ ...options, payload: 980 + i })),
-    )
-    await mesh.until(() => mesh.ran({ outcome: 'failed' }).length >= 20)
-    mesh.crash(0, { powerCut: true })
-    await mesh.advance('20s')
-    await mesh.restart(0)
-    await mesh.advance('20s')
-    const hooks = new Map(mesh.ran('notify').map(({ task, payload }) => [task, (payload as Failure).task]))
-    expect([...hooks.values()].sort()).toEqual(tasks.map(({ id }) => id).sort())
-  },
-)
+test.each([1, 3])('a power cut on %i nodes around the commit of failures loses no hook', async nodes => {
+  const work = async ({ payload }: Run<number>): Promise<void> => {
+    await mesh.sleep(payload)
+    fail()
+  }
+  const mesh: TestMesh = await meshOf({ nodes, handlers: { work, notify } })
+  const options = { name: 'work', retry: false, onFailure: 'notify' } as const
+  const tasks = await mesh.node.schedule(
+    Array.from(
+      { length: 40 },
+      (_, i) =>
+        ({
+          ...options,
+          payload: 980 + i,
+          guarantee: i % 2 === 0 ? 'at-least-once' : 'exactly-once',
+        }) as const,
+    ),
+  )
+  await mesh.until(() => mesh.ran({ outcome: 'failed' }).length >= 20)
+  mesh.crash(0, { powerCut: true })
+  await mesh.advance('20s')
+  await mesh.restart(0)
+  await mesh.advance('20s')
+  const hooks = new Map(mesh.ran('notify').map(({ task, payload }) => [task, (payload as Failure).task]))
+  expect([...hooks.values()].sort()).toEqual(tasks.map(({ id }) => id).sort())
+})
 
 test('an invalid name is rejected', async () => {
   const { node } = await meshOf()

@@ -61,7 +61,7 @@ describe('handler options', () => {
   test.each<[unknown, RegExp]>([
     [
       3,
-      /^options is 3\. Expected an object \{ concurrency, limit, version, capture, payload, batch, broadcast, backoff, circuitBreaker, retry, timeout \}/,
+      /^options is 3\. Expected an object \{ concurrency, limit, version, capture, payload, batch, broadcast, backoff, circuitBreaker, retry, timeout, onFailure \}/,
     ],
     [{ concurrency: '3' }, /^concurrency is "3"\. Expected a whole number from 1 to 100000/],
     [{ concurrency: 0 }, /^concurrency is 0/],

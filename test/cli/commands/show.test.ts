@@ -167,6 +167,7 @@ describe('show and runs', () => {
       payload: { to: '日本 \x1b[31m\u202e' },
       tags: ['x'],
       timeout: '5s',
+      onFailure: 'notify',
     })
     node.runsById.set('t', [
       run({
@@ -181,6 +182,7 @@ describe('show and runs', () => {
     expect(out).toMatch(/^id +t$/m)
     expect(out).toMatch(/^schedule +every 1h$/m)
     expect(out).toMatch(/^timeout +5s$/m)
+    expect(out).toMatch(/^on failure +notify$/m)
     expect(out).toMatch(/^next +in 1h \(2026-11-27 13:00:00\)$/m)
     expect(out).toContain('日本')
     expect(out).toContain('one | two')
