@@ -10,6 +10,7 @@ import { checkedCallOptions, isTaskOption } from '../calls/call-options.ts'
 import type { Backoff } from './backoff.ts'
 import { type BatchConfig, type BatchOptions, checkBatch, createBatchConfig } from './batches.ts'
 import { checkHandlerParameters } from './check-handler.ts'
+import type { NoMessages } from './handler-types.ts'
 import type { AnyHandler } from './inline-executor.ts'
 import {
   type InputOf,
@@ -51,6 +52,12 @@ export interface HandlerOptions {
    * @default No timeout.
    */
   readonly timeout?: Duration | undefined
+  /**
+   * The name of a handler that runs after each permanent failure of a run, including a timeout, a crash and an
+   * `unknown` outcome. Its payload is a {@link Failure}. A task's own `onFailure` option takes precedence.
+   * @default No handler.
+   */
+  readonly onFailure?: string | undefined
   /**
    * Chooses the delay after the handler throws, such as `attempt => attempt * 1000`. Return `false` to fail the
    * run permanently. The task's `retry` option still sets the maximum number of attempts.
@@ -117,7 +124,7 @@ interface HandlerMetadata {
  * The argument of a function returned by `defineHandler()`. In a unit test, you can pass just `{ payload }`
  * instead of a complete `Run`.
  */
-type RunArgument<Payload> = Run<Payload> | Pick<Run<Payload>, 'payload'>
+type RunArgument<Payload, Messages = NoMessages> = Run<Payload, Messages> | Pick<Run<Payload>, 'payload'>
 
 type OneByOne = HandlerOptions & { readonly batch?: undefined }
 type InBatches = HandlerOptions & { readonly batch: number | BatchOptions }
@@ -162,10 +169,10 @@ export function defineHandler<Payload = unknown>(
  * const email = defineHandler({ payload }, run => sendEmail(run.payload.to))
  * ```
  */
-export function defineHandler<S extends PayloadSchema, Result>(
+export function defineHandler<S extends PayloadSchema, Result, Messages = NoMessages>(
   options: OneByOne & { readonly payload: S },
-  handler: (run: Run<OutputOf<S>>) => Result,
-): (run: RunArgument<InputOf<S>>) => Result
+  handler: (run: Run<OutputOf<S>, Messages>) => Result,
+): (run: RunArgument<InputOf<S>, Messages>) => Result
 /**
  * Attaches options to a handler, for use in the `handlers` option or in a handlers file.
  * @example
@@ -174,19 +181,20 @@ export function defineHandler<S extends PayloadSchema, Result>(
  * const node = await createNode({ handlers: { email } })
  * ```
  */
-export function defineHandler<Payload = unknown, Result = unknown>(
+export function defineHandler<Payload = unknown, Result = unknown, Messages = NoMessages>(
   options: OneByOne & { readonly payload?: undefined },
-  handler: (run: Run<Payload>) => Result,
-): (run: RunArgument<Payload>) => Result
+  handler: (run: Run<Payload, Messages>) => Result,
+): (run: RunArgument<Payload, Messages>) => Result
 /** Defines a handler with options that are typed as {@link HandlerOptions}. */
 export function defineHandler<
   Payload = unknown,
   Result = unknown,
   Options extends HandlerOptions = HandlerOptions,
+  Messages = NoMessages,
 >(
   options: Options & AnyHandlerOptions<Options>,
-  handler: (run: Run<Payload>) => Result,
-): (run: RunArgument<Payload>) => Result
+  handler: (run: Run<Payload, Messages>) => Result,
+): (run: RunArgument<Payload, Messages>) => Result
 export function defineHandler(options: HandlerOptions, handler: (of: never) => unknown): AnyHandler {
   checkHandlerParameters(handler, 'handler')
   return attachHandlerOptions(handlerOptionsOf(options), handler as (of: unknown) => unknown)
@@ -247,6 +255,7 @@ export const HANDLER_OPTION_NAMES = [
   'circuitBreaker',
   'retry',
   'timeout',
+  'onFailure',
 ] as const
 
 /** Validates handler options. Throws INVALID. */
