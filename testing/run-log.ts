@@ -7,6 +7,7 @@
  */
 
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { awaitHandler } from '../src/adapters/system/call-stack.ts'
 import { attachHandlerOptions, getHandlerMetadata } from '../src/api/handlers/define-handler.ts'
 import type { Middleware } from '../src/api/handlers/handler-types.ts'
 import { type HandlerRun, markHandled, type Run } from '../src/api/handlers/run.ts'
@@ -214,7 +215,8 @@ export class RunLog {
         // Runs of a node that crashed meanwhile are not reported.
         if (this.#unreportedInvocations.has(invocation)) invocation.report = report
       }
-      Promise.resolve(result).then(
+      void awaitHandler(
+        result,
         value =>
           settle(() => {
             completed(value)

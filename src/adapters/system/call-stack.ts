@@ -19,6 +19,21 @@ export function invokeHandler<T>(handler: (run: T) => unknown, run: T): unknown 
   }
 }
 
+/** Calls back with the outcome of a handler. Unlike `then`, this leaves a frame in the stacks of the code that the handler awaits. */
+export async function awaitHandler(
+  outcome: unknown,
+  returned: (value: unknown) => void,
+  failed: (error: unknown) => void,
+): Promise<void> {
+  let value: unknown
+  try {
+    value = await outcome
+  } catch (error) {
+    return failed(error)
+  }
+  returned(value)
+}
+
 /** True until the current handler reaches its first `await`. */
 export function isHandlerStarting(): boolean {
   return isInvoking
@@ -50,4 +65,18 @@ export function captureStack(): CallStack {
 /** The caller's index in each enclosing `Promise.all`, `allSettled` or `any`. Empty if there is none, or before the branch's first `await`. */
 export function branchOf(stack: CallStack): string {
   return stack.flatMap(frame => frame.getPromiseIndex() ?? []).join('.')
+}
+
+/** Returns true if an unbroken chain of awaits leads from the handler to the caller. Limiters and callbacks break the chain. */
+export function isAwaitedByHandler(stack: CallStack): boolean {
+  return stack.some(frame => frame.isAsync() && frame.getFunctionName() === awaitHandler.name)
+}
+
+/** The positions of the calls from the innermost `Promise.all` branch to the caller, innermost first. */
+export function placeOf(stack: CallStack): string {
+  const end = stack.findIndex(frame => frame.getPromiseIndex() !== null)
+  return (end < 0 ? stack : stack.slice(0, end))
+    .filter(frame => frame.getFileName()?.startsWith('node:') === false)
+    .map(frame => `${frame.getLineNumber()}:${frame.getColumnNumber()} `)
+    .join('')
 }

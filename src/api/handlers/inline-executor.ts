@@ -1,7 +1,7 @@
 /** Calls a handler in the current thread, and converts its return value or exception into a run outcome. */
 
 import { AsyncLocalStorage } from 'node:async_hooks'
-import { invokeHandler } from '../../adapters/system/call-stack.ts'
+import { awaitHandler, invokeHandler } from '../../adapters/system/call-stack.ts'
 import { trackRun } from '../../adapters/watchdog/current-run.ts'
 import { CarillonError } from '../../errors.ts'
 import { serializeReturned } from '../../model/task/json-value.ts'
@@ -45,7 +45,8 @@ export class InlineExecutor implements Executor {
       return failAttempt(run, host, error, false)
     }
     if (promise === undefined) return completeAttempt(run, host, result, false)
-    promise.then(
+    void awaitHandler(
+      promise,
       value => completeAttempt(run, host, value, true),
       (error: unknown) => failAttempt(run, host, error, true),
     )

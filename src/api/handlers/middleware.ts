@@ -3,7 +3,7 @@
  * although the promise of a suspended workflow handler never does. `finally` blocks in middleware therefore always run.
  */
 
-import { invokeHandler } from '../../adapters/system/call-stack.ts'
+import { awaitHandler, invokeHandler } from '../../adapters/system/call-stack.ts'
 import { CarillonError } from '../../errors.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import type { Middleware } from './handler-types.ts'
@@ -112,7 +112,7 @@ function callHandler(handle: AnyHandler, run: HandlerRun, chainEnd: Promise<void
     )
   }
   try {
-    Promise.resolve(invokeHandler(handle, run)).then(returned, failed)
+    void awaitHandler(invokeHandler(handle, run), returned, failed)
   } catch (error) {
     failed(error)
   }

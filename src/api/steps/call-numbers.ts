@@ -7,9 +7,9 @@
  */
 
 import { hashText } from '../../model/task/ids/derived-ids.ts'
-import { parseEntryBody, type StepKind } from '../../model/task/steps/entries.ts'
+import { parseEntryBody, type StepEntry, type StepKind } from '../../model/task/steps/entries.ts'
 import { stepKeyOf } from '../../model/task/steps/keys.ts'
-import { BRANCH_NOTE_PREFIX, noteEntry } from '../../model/task/steps/notes.ts'
+import { BRANCH_NOTE_PREFIX, noteEntry, SHARED_NAME_NOTE_PREFIX } from '../../model/task/steps/notes.ts'
 import type { StepLog } from './step-log.ts'
 
 /** The numbering state for all workflow calls with the same kind, name and label, such as all steps named `charge`. */
@@ -44,22 +44,30 @@ class StoredBranches {
    * reordered. Holds the new index.
    */
   newBranchIndex: string | undefined
+  /** The first branch that has asked for the results of the only recorded branch. */
+  claimant: string | undefined
+  /** Where the handler made the latest call that precedes the recorded branches. */
+  firstPlace: string | undefined
+
+  /** True if there are several branches, and one of them has used the name more than once. */
+  get hasRepeats(): boolean {
+    return this.numbersByBranch.size > 1 && this.branchByNumber.size > this.numbersByBranch.size
+  }
 }
 
 export class CallNumbers {
   /** The `Promise.all` branch that makes the current call, such as '2', or '2.0' if nested. Empty if it is unknown. */
   branch = ''
   readonly #log: StepLog
-  readonly #warn: (name: string) => void
   readonly #series = new Map<string, SameNameCalls>()
   /** The recorded branches, keyed by the hash of the call series. */
   #storedBranchesBySeries: Map<string, StoredBranches> | undefined
   #hasRecordedBranch = false
+  /** True if an earlier invocation has stored a note about a shared name. */
+  hasSharedNames = false
 
-  /** `warn` is called with the name of a call that may receive the result of another branch. */
-  constructor(log: StepLog, warn: (name: string) => void) {
+  constructor(log: StepLog) {
     this.#log = log
-    this.#warn = warn
     if (log.steps.size > 0) this.#loadStoredBranches()
   }
 
@@ -92,17 +100,18 @@ export class CallNumbers {
    */
   isAmbiguous({ stored }: SameNameCalls): boolean {
     if (stored === undefined || this.branch === '' || stored.isConfirmed) return false
-    return stored.numbersByBranch.size === 1 && !stored.numbersByBranch.has(this.branch)
+    if (stored.numbersByBranch.size > 1 || stored.numbersByBranch.has(this.branch)) return false
+    // If two branches use the name, it is not the unique name of a branch that has moved.
+    stored.claimant ??= this.branch
+    stored.isConfirmed = stored.claimant !== this.branch
+    return !stored.isConfirmed
   }
 
   /** The number that the current call would get. */
   peek(series: SameNameCalls): number {
-    const { kind, stored, next } = series
+    const { stored, next } = series
     if (stored === undefined || this.branch === '' || this.isAmbiguous(series)) return next
-    if (!stored.branchByNumber.has(next) && this.#hasStoredEntry(series, next)) return next
-    // If the first calls recorded no branch, the handler probably uses a promise pool, which starts several steps
-    // synchronously. Any branch of a pool may take the next item, so number the calls by arrival.
-    if (kind === 'step' && stored.lowestNumber > 2) return next
+    if (this.lacksBranch(series)) return next
     const own = stored.numbersByBranch.get(this.branch) ?? []
     while (own.length > 0 && isNumberTaken(series, own.at(-1) as number)) own.pop()
     while (
@@ -133,13 +142,13 @@ export class CallNumbers {
     if (stored !== undefined) {
       if (this.isAmbiguous(series)) stored.newBranchIndex ??= branch
       else if (stored.numbersByBranch.has(branch)) stored.isConfirmed = true
-      if (kind !== 'sleep' && this.#mayGetOtherBranchResult(series, stored, number)) this.#warn(name)
       if (branch === stored.newBranchIndex) branch = stored.branchByNumber.get(stored.lowestNumber) as string
     }
     if (branch === '' || stored?.branchByNumber.has(number) === true || this.#hasStoredEntry(series, number))
       return
     this.#hasRecordedBranch = true
-    this.#log.append(
+    // The number is part of the step's idempotency key, so a crash must not give it to another branch.
+    this.#log.appendBeforeNextStep(
       noteEntry(
         this.#log.steps,
         `${BRANCH_NOTE_PREFIX}${hashOf(seriesIdOf(kind, name, label))} ${number}`,
@@ -148,25 +157,33 @@ export class CallNumbers {
     )
   }
 
-  #mayGetOtherBranchResult(
-    { next }: SameNameCalls,
-    { branchByNumber, numbersByBranch, newBranchIndex }: StoredBranches,
-    number: number,
-  ): boolean {
-    if (newBranchIndex !== undefined) return this.branch !== '' && this.branch !== newBranchIndex
-    if (numbersByBranch.size < 2) return false
-    // The call arrived out of order. That is unsafe if a branch used the name more than once, because the branches may
-    // take their items from a shared queue and get different items on replay.
-    if (number !== next) return branchByNumber.size > numbersByBranch.size
-    return (branchByNumber.get(number) ?? this.branch) !== this.branch
+  /** Returns true if the current call would get a number that another branch has recorded. */
+  belongsToOtherBranch(series: SameNameCalls): boolean {
+    const { branch } = this
+    const { branchByNumber, numbersByBranch, newBranchIndex } = series.stored as StoredBranches
+    if (newBranchIndex !== undefined) return branch !== '' && branch !== newBranchIndex
+    return numbersByBranch.size > 1 && (branchByNumber.get(this.peek(series)) ?? branch) !== branch
   }
 
-  #hasStoredEntry({ kind, name, label }: SameNameCalls, number: number): boolean {
-    return this.#log.steps.get(kind, stepKeyOf(kind, name, number, 1, label)) !== undefined
+  /** Returns true if the current call comes from a branch, but the next stored call recorded none. */
+  lacksBranch(series: SameNameCalls): boolean {
+    const { stored, next } = series
+    return (
+      this.branch !== '' && stored?.branchByNumber.has(next) !== true && this.#hasStoredEntry(series, next)
+    )
+  }
+
+  storedEntryOf({ kind, name, label }: SameNameCalls, number: number): StepEntry | undefined {
+    return this.#log.steps.get(kind, stepKeyOf(kind, name, number, 1, label))
+  }
+
+  #hasStoredEntry(series: SameNameCalls, number: number): boolean {
+    return this.storedEntryOf(series, number) !== undefined
   }
 
   #loadStoredBranches(): void {
     for (const { kind, key, body } of this.#log.steps.values()) {
+      if (kind === 'begin' && key.startsWith(SHARED_NAME_NOTE_PREFIX)) this.hasSharedNames = true
       if (kind !== 'begin' || !key.startsWith(BRANCH_NOTE_PREFIX)) continue
       const [hash = '', number] = key.slice(BRANCH_NOTE_PREFIX.length).split(' ')
       this.#storedBranchesBySeries ??= new Map()
@@ -182,6 +199,10 @@ export class CallNumbers {
         stored.lowestNumber = number
       }
   }
+}
+
+export function sharedNameNoteKey({ kind, name, label }: SameNameCalls): string {
+  return SHARED_NAME_NOTE_PREFIX + hashOf(seriesIdOf(kind, name, label))
 }
 
 function isNumberTaken({ next, taken }: SameNameCalls, number: number): boolean {

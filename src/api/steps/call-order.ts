@@ -17,6 +17,21 @@ export interface TrackedCall {
   readonly added: boolean
 }
 
+/**
+ * The start of the handler, or the end of some I/O or timer outside of steps. A call has the origin of the result or call
+ * that it directly follows. The calls of one origin have the same order in every invocation.
+ */
+export interface CallOrigin {
+  /** True if the handler was awaiting this code, so that only the branches of a `Promise.all` or a race run beside it. */
+  readonly isAwaited: boolean
+  /** The time since the previous origin, ms. */
+  readonly gapMs: number
+  /** The sources of the functions that made the first call. Empty if `isAwaited`. */
+  readonly sources: readonly string[]
+  /** How many results the calls of this origin have returned. */
+  resultCount: number
+}
+
 export interface DeliveredResult {
   readonly call: TrackedCall
   /** The number of results that the handler had received when it made the call. */
@@ -34,6 +49,7 @@ const MICROTASKS_AFTER_RESULT = 48
  * timer in between.
  */
 const MICROTASKS_AFTER_CALL = 4
+const NO_SOURCES: readonly string[] = []
 
 export class CallOrder {
   /** The latest result. */
@@ -42,44 +58,57 @@ export class CallOrder {
   followsResultDirectly = true
   /** True if `followsResultDirectly` was true for every call so far. */
   isDeterministic = true
-  /** True if the handler awaited a timer or I/O outside of steps just before the current call. */
-  followsOutsideWork = false
+  /** The origin of the current call. */
+  origin: CallOrigin = { isAwaited: true, gapMs: 0, sources: NO_SOURCES, resultCount: 0 }
   callCount = 0
   resultCount = 0
   /** A call from this microtask round on may have followed I/O or a timer. */
   #directUntil = 0
+  /** A call from this microtask round on has a new origin. */
+  #originUntil = 0
   readonly #onResult: (received: DeliveredResult) => void
 
   constructor(onResult: (received: DeliveredResult) => void) {
     this.#onResult = onResult
   }
 
-  /** Registers the start of a call. */
-  recordCall(): void {
-    this.followsOutsideWork = this.callCount++ > 0 && currentRound() >= this.#directUntil
-    if (this.followsOutsideWork) this.followsResultDirectly = this.isDeterministic = false
+  /** Registers the start of a call. Returns true if it directly follows no other call or result. */
+  recordCall(): boolean {
+    const round = currentRound()
+    if (this.callCount++ > 0 && round >= this.#directUntil)
+      this.followsResultDirectly = this.isDeterministic = false
     this.#directUntil = countRounds(MICROTASKS_AFTER_CALL)
+    const hasNoOrigin = round >= this.#originUntil
+    this.#originUntil = Math.max(this.#originUntil, this.#directUntil)
+    return hasNoOrigin
+  }
+
+  beginOrigin(origin: CallOrigin): void {
+    this.origin = origin
+    this.#originUntil = countRounds(MICROTASKS_AFTER_RESULT)
   }
 
   track<T>(call: TrackedCall, result: Promise<T>): Promise<T> {
-    const madeAfter = this.resultCount
+    const { origin, resultCount: madeAfter } = this
     return result.then(
       value => {
-        this.#recordResult({ call, madeAfter, hasFailed: false })
+        this.#recordResult({ call, madeAfter, hasFailed: false }, origin)
         return value
       },
       (error: unknown) => {
-        this.#recordResult({ call, madeAfter, hasFailed: true })
+        this.#recordResult({ call, madeAfter, hasFailed: true }, origin)
         throw error
       },
     )
   }
 
-  #recordResult(received: DeliveredResult): void {
+  #recordResult(received: DeliveredResult, origin: CallOrigin): void {
+    origin.resultCount++
+    this.origin = origin
     this.resultCount++
     this.last = received
     this.followsResultDirectly = true
     this.#onResult(received)
-    this.#directUntil = countRounds(MICROTASKS_AFTER_RESULT)
+    this.#directUntil = this.#originUntil = countRounds(MICROTASKS_AFTER_RESULT)
   }
 }

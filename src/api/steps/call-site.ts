@@ -4,59 +4,98 @@ import {
   branchOf,
   type CallStack,
   captureStack,
+  isAwaitedByHandler,
   isHandlerStarting,
+  placeOf,
 } from '../../adapters/system/call-stack.ts'
-import { stepKeyOf } from '../../model/task/steps/keys.ts'
-import { CallNumbers } from './call-numbers.ts'
-import type { CallOrder } from './call-order.ts'
+import type { CallNumbers } from './call-numbers.ts'
+import type { CallOrder, CallOrigin } from './call-order.ts'
 import { functionSourcesOnStack, readSleepSource, type SleepSource } from './handler-source.ts'
-import type { StepLog } from './step-log.ts'
 import type { StepsHost } from './step-options.ts'
 
 const NO_STACK: CallStack = []
 
 export class CallSite {
   readonly numbers: CallNumbers
-  readonly #host: Pick<StepsHost, 'source' | 'warn'>
-  readonly #order: CallOrder
-  readonly #log: StepLog
+  readonly order: CallOrder
+  /** True if the current call is the first one of an origin that follows work outside of steps. */
+  followsOutsideWork = false
+  readonly #host: Pick<StepsHost, 'source' | 'now'>
   readonly #isReplay: boolean
   #stack: CallStack | undefined
   #firstCallStack = NO_STACK
-  #warnedStepNames: Set<string> | undefined
+  #originCount = 0
+  #lastOriginAt: number
 
-  constructor(host: Pick<StepsHost, 'source' | 'warn'>, log: StepLog, order: CallOrder) {
+  constructor(
+    host: Pick<StepsHost, 'source' | 'now'>,
+    numbers: CallNumbers,
+    order: CallOrder,
+    isReplay: boolean,
+  ) {
     this.#host = host
-    this.#order = order
-    this.#log = log
-    this.#isReplay = log.steps.size > 0
-    this.numbers = new CallNumbers(log, name => this.#warnOfSharedName(name))
+    this.numbers = numbers
+    this.order = order
+    this.#isReplay = isReplay
+    this.#lastOriginAt = host.now()
   }
 
   /** Registers the start of a call. Must be called synchronously from the handler's code. */
   enter(): void {
-    const order = this.#order
-    order.recordCall()
+    const { order } = this
+    const hasNoOrigin = order.recordCall()
     this.#stack = undefined
     const isFirst = order.callCount === 1
     if (isFirst && this.#isReplay) this.#firstCallStack = this.stack
-    const mayVary =
-      !isHandlerStarting() && (isFirst || !order.followsResultDirectly || this.numbers.hasBranches)
+    const isStarting = isHandlerStarting()
+    const mayVary = !isStarting && (isFirst || !order.followsResultDirectly || this.numbers.hasBranches)
     this.numbers.branch = mayVary ? branchOf(this.stack) : ''
+    this.followsOutsideWork = hasNoOrigin && !isStarting
+    if (this.followsOutsideWork) this.#beginOrigin()
   }
 
-  /**
-   * Restores the call stack and parallel branch of a workflow call that was delayed to let other branches replay first.
-   */
-  resume(stack: CallStack): void {
-    this.#order.recordCall()
-    this.#stack = stack
-    this.numbers.branch = branchOf(stack)
+  #beginOrigin(): void {
+    const isAwaited = isAwaitedByHandler(this.stack)
+    const now = this.#host.now()
+    this.#originCount++
+    this.order.beginOrigin({
+      isAwaited,
+      gapMs: Math.ceil(Math.max(0, now - this.#lastOriginAt)),
+      sources: isAwaited ? [] : this.captureSources()(),
+      resultCount: 0,
+    })
+    this.#lastOriginAt = now
+  }
+
+  get origin(): CallOrigin {
+    return this.order.origin
+  }
+
+  /** False if the current call has the same position among the calls of its name in every invocation. */
+  get mayVary(): boolean {
+    return this.followsOutsideWork || this.#originCount > 1 || !this.origin.isAwaited
+  }
+
+  /** Returns a function that makes this call the current one again, after a delay that lets other branches replay. */
+  suspend(): () => void {
+    const { stack, origin, followsOutsideWork } = this
+    return () => {
+      this.order.recordCall()
+      this.order.beginOrigin(origin)
+      this.followsOutsideWork = followsOutsideWork
+      this.#stack = stack
+      this.numbers.branch = branchOf(stack)
+    }
   }
 
   get stack(): CallStack {
     this.#stack ??= captureStack()
     return this.#stack
+  }
+
+  /** The position of the call in the code of its parallel branch. */
+  get place(): string {
+    return placeOf(captureStack())
   }
 
   captureSources(): () => readonly string[] {
@@ -66,25 +105,5 @@ export class CallSite {
 
   sleepSource(): SleepSource {
     return readSleepSource(this.stack, this.#host.source)
-  }
-
-  /**
-   * Warns if two steps with the same name may swap results on replay. That can happen if the first is still running and
-   * the second starts after untracked I/O, in a parallel branch that cannot be identified.
-   */
-  checkOverlap(name: string): void {
-    if (!this.#order.followsOutsideWork || this.numbers.branch !== '') return
-    const { next } = this.numbers.seriesOf('step', name)
-    if (next > 1 && this.#log.steps.get('step', stepKeyOf('step', name, next - 1)) === undefined)
-      this.#warnOfSharedName(name)
-  }
-
-  #warnOfSharedName(name: string): void {
-    this.#warnedStepNames ??= new Set()
-    if (this.#warnedStepNames.has(name)) return
-    this.#warnedStepNames.add(name)
-    this.#host.warn(
-      `Parallel branches share the step name '${name}', so their results may be mixed up when the workflow resumes. Make each name unique, for example by adding an id.`,
-    )
   }
 }

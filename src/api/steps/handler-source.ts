@@ -44,6 +44,8 @@ const CONSTANT_SLEEP = /^sleep\(\s*(?:(['"`])[^'"`$]{1,64}\1|(?:[A-Z\d_.*+/\s]|(
  * parentheses.
  */
 const SLEEP_ARGUMENT = /^sleep(?:Until)?\((?:[^(),]|\([^()]{0,200}\)){0,200}/
+/** Matches the usual ways in which a worker takes its next item: `queue.shift()`, `items[next++]` and `i = next++`. */
+const QUEUE_PATTERN = /\.(?:shift|pop|next)\(\)|[[=]\s*[\w.]+\+\+/
 const RUN_ALL_CALL_PATTERN = /(?<!Promise|steps)\.all\s*[(<]/
 
 export class FunctionSource {
@@ -132,6 +134,14 @@ export function readSleepSource(stack: CallStack, handler: string): SleepSource 
 
 export function startsChildren(source: string): boolean {
   return RUN_ALL_CALL_PATTERN.test(source)
+}
+
+export function takesFromQueue(sources: readonly string[]): boolean {
+  return sources.some(source => QUEUE_PATTERN.test(source))
+}
+
+export function hasLiteral(sources: readonly string[], text: string): boolean {
+  return sources.some(source => [...'\'"`'].some(quote => source.includes(quote + text + quote)))
 }
 
 function namePatternOfLiteral(quote: string | undefined, literal: string): RegExp[] {

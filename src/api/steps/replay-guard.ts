@@ -34,7 +34,10 @@ interface ReplayGuardParts {
   captureSources(): () => readonly string[]
 }
 
-export type HoldReason = Pick<ReplayMismatch, 'why' | 'at' | 'left' | 'count' | 'version' | 'isDoubtful'>
+export type HoldReason = Pick<
+  ReplayMismatch,
+  'why' | 'at' | 'left' | 'count' | 'version' | 'isDoubtful' | 'isShared'
+>
 
 /** Bounds on how long a new step waits for recorded steps to be replayed. The run occupies a worker slot meanwhile. */
 const BRANCH_WAIT_MS_MIN = 1000
@@ -61,6 +64,8 @@ export class ReplayGuard {
   /** The number of new steps that are waiting for recorded steps to be replayed. */
   #waitingStepCount = 0
   #isCheckScheduled = false
+  /** True if the run will be blocked as soon as no step is in flight. No further call may start or return. */
+  isBlocking = false
 
   constructor(parts: ReplayGuardParts) {
     this.#parts = parts
@@ -135,6 +140,16 @@ export class ReplayGuard {
     )
   }
 
+  /** Blocks the run because parallel calls with this name cannot be told apart. Steps in flight finish first. */
+  holdAsShared(name: string): void {
+    const { attempt, waits } = this.#parts
+    this.isBlocking = true
+    waits.clear()
+    attempt.whenIdle(() => {
+      if (!attempt.hasEnded) this.hold({ why: 'step', at: name, left: [name], count: 1, isShared: true })
+    })
+  }
+
   /** How long a parallel branch may take to request its stored steps, ms. */
   get branchWaitMs(): number {
     const slowMs = noteOf<number>(this.#parts.log.steps, NOTE.slow) ?? 0
@@ -190,7 +205,7 @@ export class ReplayGuard {
     })
   }
 
-  #createBlockedEntry({ why, at, left, count, version, isDoubtful }: HoldReason): StepEntry {
+  #createBlockedEntry({ why, at, left, count, version, isDoubtful, isShared }: HoldReason): StepEntry {
     const { host, log } = this.#parts
     const now = host.now()
     const { since = Math.floor(now), by = [] } = this.#previousBlock ?? {}
@@ -202,6 +217,7 @@ export class ReplayGuard {
       count,
       ...(version === undefined ? {} : { version }),
       isDoubtful,
+      isShared,
       since,
       by: editions,
     }

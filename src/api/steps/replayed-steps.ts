@@ -9,11 +9,12 @@ import {
   type StepEntry,
   type StepKind,
 } from '../../model/task/steps/entries.ts'
-import { isInLoop, originalKeyOf, stepKeyOf } from '../../model/task/steps/keys.ts'
+import { isInLoop, originalKeyOf, parseStepKey, stepKeyOf } from '../../model/task/steps/keys.ts'
 import { droppedStepNoteKey, noteOf } from '../../model/task/steps/notes.ts'
 import type { Steps } from '../../model/task/steps/steps.ts'
 import { isTimedOutResult } from '../../model/task/steps/timed-out.ts'
-import type { CallNumbers } from './call-numbers.ts'
+import type { CallNumbers, SameNameCalls } from './call-numbers.ts'
+import type { CallOrigin } from './call-order.ts'
 import { UnreplayedSteps } from './unreplayed-steps.ts'
 
 const NO_ENTRIES: readonly StepEntry[] = Object.freeze([])
@@ -23,6 +24,7 @@ const INTERNAL_KINDS: readonly StepKind[] = ['begin', 'child', 'message', 'undo'
 const MUST_REPLAY_KINDS: readonly StepKind[] = ['step', 'wait', 'all']
 
 const NO_NAMES: readonly string[] = Object.freeze([])
+const NO_PAUSES: readonly Pause[] = Object.freeze([])
 const NO_UNREPLAYED_STEPS = new UnreplayedSteps(NO_ENTRIES)
 
 /** The result of looking up a call: its key, and its recorded entry if there is one. */
@@ -38,7 +40,17 @@ export interface StepLookup {
 
 interface QueuedResult {
   readonly entry: StepEntry
+  readonly origin: CallOrigin
   readonly deliver: () => void
+}
+
+/** A pause in the delivery of one origin's results, from the `order` given by `from` on. */
+interface Pause {
+  readonly origin: CallOrigin
+  readonly from: number
+  readonly onDelivered: (() => void) | undefined
+  readonly results: QueuedResult[]
+  readonly callbacks: Array<() => void>
 }
 
 export class StepHistory {
@@ -52,6 +64,7 @@ export class StepHistory {
   readonly #deliveredEarly = new Set<string>()
   /** Requested results that are queued for delivery in their recorded order. */
   #queued: Heap<QueuedResult> | undefined
+  #pauses: readonly Pause[] = NO_PAUSES
   /** True from the delivery of a result until the next microtask. */
   #hasJustDelivered = false
   readonly numbers: CallNumbers
@@ -112,9 +125,36 @@ export class StepHistory {
     return this.#results.length === 0
   }
 
-  /** True while some recorded results have not been delivered. */
+  /** True while some recorded results have not been delivered, or are withheld. */
   get hasUndelivered(): boolean {
-    return this.#nextResultIndex < this.#results.length
+    return this.#nextResultIndex < this.#results.length || this.#pauses.length > 0
+  }
+
+  isDelivered({ kind, key, order }: StepEntry): boolean {
+    const next = this.#results[this.#nextResultIndex]
+    return next === undefined || order < next.order || this.#deliveredEarly.has(`${kind} ${key}`)
+  }
+
+  /** Returns the results with this name that the handler must still request, latest first. */
+  unreplayedResultsOf({ kind, name }: SameNameCalls): StepEntry[] {
+    return this.missingCalls()
+      .filter(entry => entry.kind === kind && parseStepKey(entry.key)[0] === name)
+      .reverse()
+  }
+
+  /**
+   * Withholds the result `first` and the later results of its origin, so that races keep their winner. No new step starts
+   * and no wait ends until the returned function is called. `onDelivered` is called after each other result.
+   */
+  withhold(origin: CallOrigin, first: StepEntry | undefined, onDelivered?: () => void): () => void {
+    const from = first?.order || Number.POSITIVE_INFINITY
+    const pause: Pause = { origin, from, onDelivered, results: [], callbacks: [] }
+    this.#pauses = [...this.#pauses, pause]
+    return () => {
+      this.#pauses = this.#pauses.filter(each => each !== pause)
+      for (const result of pause.results) this.#enqueue(result)
+      for (const callback of pause.callbacks) this.#defer(() => this.afterQueuedResults(callback))
+    }
   }
 
   /** True while the handler is re-executing code that an earlier invocation already ran. */
@@ -135,7 +175,8 @@ export class StepHistory {
    * Calls back after the queued results are delivered, so that a new result cannot win a race against a recorded one.
    */
   afterQueuedResults(callback: () => void): void {
-    if (this.hasUndelivered && this.#hasQueued) this.#defer(() => this.afterQueuedResults(callback))
+    if (this.#pauses.length > 0) this.#pauses.at(-1)?.callbacks.push(callback)
+    else if (this.hasUndelivered && this.#hasQueued) this.#defer(() => this.afterQueuedResults(callback))
     else callback()
   }
 
@@ -198,8 +239,9 @@ export class StepHistory {
    * Delivers a recorded result, immediately if it is next in order. Other results each get their own event-loop turn,
    * so that races between steps keep their original winner.
    */
-  deliver(entry: StepEntry, deliver: () => void): void {
-    if (isSameEntry(this.#results[this.#nextResultIndex], entry) && !this.#hasJustDelivered) {
+  deliver(entry: StepEntry, origin: CallOrigin, deliver: () => void): void {
+    const isNext = isSameEntry(this.#results[this.#nextResultIndex], entry)
+    if (isNext && !this.#hasJustDelivered && this.#pauses.length === 0) {
       this.#hasJustDelivered = true
       microtask(() => {
         this.#hasJustDelivered = false
@@ -207,17 +249,26 @@ export class StepHistory {
       this.#markDelivered(entry)
       return deliver()
     }
+    this.#enqueue({ entry, origin, deliver })
+  }
+
+  #enqueue(result: QueuedResult): void {
     this.#queued ??= new Heap<QueuedResult>([], (a, b) => a.entry.order - b.entry.order)
-    this.#queued.push({ entry, deliver })
+    this.#queued.push(result)
     if (this.#queued.length === 1) this.#defer(() => this.#deliverQueued())
   }
 
   #deliverQueued(): void {
     const first = this.#queued?.pop()
     if (first === undefined) return
+    if (this.#hasQueued) this.#defer(() => this.#deliverQueued())
+    const pause = this.#pauses.find(
+      ({ origin, from }) => origin === first.origin && from <= first.entry.order,
+    )
+    if (pause !== undefined) return void pause.results.push(first)
     this.#markDelivered(first.entry)
     first.deliver()
-    if (this.#hasQueued) this.#defer(() => this.#deliverQueued())
+    for (const { onDelivered } of this.#pauses) onDelivered?.()
   }
 
   #markDelivered(entry: StepEntry): void {

@@ -32,6 +32,7 @@ import { timedOutKeyOf } from '../../model/task/steps/timed-out.ts'
 import { decodeStepUpdate } from '../../model/wire/steps.ts'
 import { checkedCallOptions } from '../calls/call-options.ts'
 import { WorkflowAttempt } from './attempt.ts'
+import { CallNumbers } from './call-numbers.ts'
 import { CallOrder, type TrackedCall } from './call-order.ts'
 import { CallSite } from './call-site.ts'
 import { parseChildrenOptions } from './child-groups.ts'
@@ -45,6 +46,7 @@ import { type LoopCall, type LoopScope, Loops } from './loops.ts'
 import { createHoldReason, ReplayGuard } from './replay-guard.ts'
 import { predictReplay, type ReplayPrediction, type StopPoint } from './replay-prediction.ts'
 import { StepHistory, type StepLookup } from './replayed-steps.ts'
+import { SharedNames } from './shared-names.ts'
 import { type ActiveStep, StepCalls, type StepFunction } from './step-calls.ts'
 import { StepLog } from './step-log.ts'
 import {
@@ -89,6 +91,9 @@ export class RunSteps {
   readonly #calls: StepCalls
   readonly #callOrder: CallOrder
   readonly #callSite: CallSite
+  /** Locates the steps inside loops, whose results must not count as the predecessors of sleeps. */
+  #lazyLoopSite: CallSite | undefined
+  #lazySharedNames: SharedNames | undefined
   #lazyWaitMatcher: WaitIdentity | undefined
   #loops: Loops | undefined
   #lazyEffects: LoopEffects | undefined
@@ -99,7 +104,7 @@ export class RunSteps {
     this.#host = host
     this.#log = new StepLog(host, known ?? new Steps(), known !== undefined)
     this.#callOrder = new CallOrder(received => known && this.#waitMatcher.onResultReceived(received))
-    this.#callSite = new CallSite(host, this.#log, this.#callOrder)
+    this.#callSite = new CallSite(host, new CallNumbers(this.#log), this.#callOrder, this.#log.steps.size > 0)
     this.#history = new StepHistory(known, host.source, this.#callSite.numbers, callback =>
       host.defer(callback),
     )
@@ -219,17 +224,23 @@ export class RunSteps {
     if (loop !== undefined) throw loopError(loop.name, `cannot contain ${what}. ${remedy}`)
   }
 
-  /** Looks up a call within the current loop item. Returns undefined outside of loops. */
-  #lookUpInLoop(kind: StepKind, name: string, was: readonly string[]): StepLookup | undefined {
+  /** Makes a call within the current loop item. Returns undefined outside of loops. */
+  #callInLoop<T>(
+    kind: StepKind,
+    ownName: string,
+    was: readonly string[],
+    start: (lookup: StepLookup) => Promise<T>,
+  ): Promise<T> | undefined {
     const scope = this.loopScope()
     if (scope === undefined || this.#loops === undefined) return undefined
-    this.#callSite.numbers.branch = ''
-    return this.#history.lookUp(
-      kind,
-      this.#loops.enterCall(scope, name),
-      '',
-      was.map(former => scope.key + former),
-    )
+    const name = this.#loops.enterCall(scope, ownName)
+    const formerNames = was.map(former => scope.key + former)
+    const site = this.#loopSite
+    const call = (): Promise<T> => {
+      const lookup = this.#history.lookUp(kind, name, '', formerNames)
+      return site.order.track({ kind, ...lookup, added: false }, start({ ...lookup, isNew: false }))
+    }
+    return this.#callInParallelBranch(kind, name, '', call, site)
   }
 
   // --- Workflow methods
@@ -281,10 +292,11 @@ export class RunSteps {
     if (plan.always) this.#cleanUp?.onAlwaysStep()
     if (plan.undo !== undefined)
       this.#assertNotInLoop('a step with `undo`', 'Put the compensation on a step before the loop.')
-    const inLoop = this.#lookUpInLoop('step', name, plan.was)
-    if (inLoop !== undefined) return this.#step(name, { ...inLoop, isNew: false }, fn, plan, options)
+    const inLoop =
+      this.#loops &&
+      this.#callInLoop('step', name, plan.was, lookup => this.#step(name, lookup, fn, plan, options))
+    if (inLoop !== undefined) return inLoop
     return this.#callInParallelBranch('step', name, '', () => {
-      this.#callSite.checkOverlap(name)
       const lookup = this.#lookUp('step', name, '', plan.was)
       const { key, known } = lookup
       return this.#trackCall({ kind: 'step', key, known, added: plan.added }, () =>
@@ -343,10 +355,9 @@ export class RunSteps {
 
   #startSleep(call: ParsedWait): Promise<void> {
     const within = this.#calls.current
-    const inLoop =
-      within === undefined ? this.#lookUpInLoop('sleep', call.label || call.name, call.was) : undefined
-    if (inLoop !== undefined) return this.#sleep(call, inLoop)
-    if (within === undefined) return this.#matchAndStartWait(call, lookup => this.#sleep(call, lookup))
+    const start = (lookup: StepLookup): Promise<void> => this.#sleep(call, lookup)
+    if (within === undefined)
+      return this.#callInLoop('sleep', call.name, call.was, start) ?? this.#matchAndStartWait(call, start)
     // This sleep is inside a step. A replay skips finished steps, so number the sleep within its step. Otherwise it
     // would shift the numbers of later sleeps.
     this.#callSite.numbers.branch = ''
@@ -452,26 +463,35 @@ export class RunSteps {
    * Makes a workflow call from a parallel branch. If the stored result for this name may belong to a slower branch, the
    * call is delayed so that the other branch can claim the result first.
    */
-  #callInParallelBranch<T>(kind: StepKind, name: string, label: string, call: () => Promise<T>): Promise<T> {
-    const site = this.#callSite
+  #callInParallelBranch<T>(
+    kind: StepKind,
+    name: string,
+    label: string,
+    call: () => Promise<T>,
+    site = this.#callSite,
+  ): Promise<T> {
     site.enter()
-    if (
-      this.#replayGuard === undefined ||
-      !site.numbers.isAmbiguous(site.numbers.seriesOf(kind, name, label))
-    )
-      return call()
+    if (this.#replayGuard === undefined && !site.mayVary) return call()
+    const series = site.numbers.seriesOf(kind, name, label)
+    const admit = (): Promise<T> => {
+      if (this.#isBlocking) return NEVER_SETTLES
+      // Sleeps have neither a result nor a side effect.
+      const isExempt = kind === 'sleep' || this.#isStopping
+      return isExempt || this.#sharedNames.admits(site, series) ? call() : NEVER_SETTLES
+    }
+    if (this.#replayGuard === undefined || !site.numbers.isAmbiguous(series)) return admit()
     const { branchWaitMs: patienceMs } = this.#replayGuard
     const ms = Math.min(patienceMs, Math.ceil(this.#invokedAt + patienceMs - this.#host.now()))
-    if (ms <= 0) return call()
-    const { stack } = site
+    if (ms <= 0) return admit()
+    const resume = site.suspend()
     this.#attempt.beginWork()
     return new Promise<void>(resolve => this.#host.setTimer(ms, resolve)).then(() => {
       this.#host.defer(() => this.#attempt.endWork())
-      site.resume(stack)
+      resume()
       // Reset the timer that measures the handler's work between calls. The delay is derived from that measurement, so
       // it would otherwise grow with each replay.
       this.#waits.onResultDelivered()
-      return this.hasEnded ? NEVER_SETTLES : call()
+      return this.hasEnded ? NEVER_SETTLES : admit()
     })
   }
 
@@ -556,6 +576,10 @@ export class RunSteps {
     return isFree ? begin() : this.#replayGuard.guardNewCall(kind, name, begin)
   }
 
+  get #isBlocking(): boolean {
+    return this.#replayGuard?.isBlocking === true
+  }
+
   /** True if the attempt is aborted or compensating, so that no ordinary step will start. */
   get #isStopping(): boolean {
     return this.#attempt.isAborted || this.#log.steps.isCompensating
@@ -568,7 +592,7 @@ export class RunSteps {
 
   restart(payload: unknown): Promise<never> {
     const text = serializeJson(payload ?? null, 'payload', PAYLOAD_BYTES_MAX)
-    if (this.hasEnded) return NEVER_SETTLES
+    if (this.hasEnded || this.#isBlocking) return NEVER_SETTLES
     if (this.#cleanUp !== undefined) return this.#cleanUp.cancellation('')
     this.#loops?.flushExits()
     this.#log.restart(Buffer.from(text))
@@ -581,7 +605,9 @@ export class RunSteps {
     if (this.hasEnded) return NEVER_SETTLES
     this.#attempt.beginWork()
     return new Promise((resolve, reject) => {
-      this.#history.deliver(entry, () => {
+      const { origin } = this.loopScope() === undefined ? this.#callSite : this.#loopSite
+      this.#history.deliver(entry, origin, () => {
+        if (this.#isBlocking) return this.#attempt.endWork()
         try {
           resolve(value())
         } catch (error) {
@@ -604,6 +630,7 @@ export class RunSteps {
     room = 1,
     added = false,
   ): Promise<never> | undefined {
+    if (this.#isBlocking) return NEVER_SETTLES
     if (this.#attempt.isAborted) return this.#attempt.blockIfAborted()
     if (this.#cleanUp !== undefined)
       return this.hasBegunCompensation ? NEVER_SETTLES : this.#cleanUp.cancellation(name)
@@ -638,7 +665,7 @@ export class RunSteps {
     if (this.#history.hasUndelivered)
       await new Promise<void>(resolve => this.#history.afterQueuedResults(resolve))
     try {
-      return this.#attempt.blockIfAborted() ?? begin()
+      return this.#isBlocking ? NEVER_SETTLES : (this.#attempt.blockIfAborted() ?? begin())
     } finally {
       // Do not stay busy until the step finishes, because the handler may be suspended between the step's retries.
       this.#attempt.endWork()
@@ -767,6 +794,21 @@ export class RunSteps {
       sleepSource: () => this.#callSite.sleepSource(),
     })
     return this.#lazyWaitMatcher
+  }
+
+  get #loopSite(): CallSite {
+    this.#lazyLoopSite ??= new CallSite(
+      this.#host,
+      this.#callSite.numbers,
+      new CallOrder(() => undefined),
+      false,
+    )
+    return this.#lazyLoopSite
+  }
+
+  get #sharedNames(): SharedNames {
+    this.#lazySharedNames ??= new SharedNames({ ...this.#parts, guard: this.#replayGuard })
+    return this.#lazySharedNames
   }
 
   get #children(): ChildWaits {

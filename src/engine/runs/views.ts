@@ -237,8 +237,8 @@ function resultFields(bytes: Uint8Array, result: unknown): Pick<RunView, 'result
   return resultError === undefined ? { result } : { resultError }
 }
 
-function holdView({ by: _, isDoubtful, ...hold }: ReplayMismatch): HoldView {
-  return { ...hold, text: describeReplayMismatch({ ...hold, isDoubtful }) }
+function holdView({ by: _, isDoubtful, isShared, ...hold }: ReplayMismatch): HoldView {
+  return { ...hold, text: describeReplayMismatch({ ...hold, isDoubtful, isShared }) }
 }
 
 function stepViews(steps: Steps, hasEnded: boolean, hold: ReplayMismatch | undefined): StepView[] {

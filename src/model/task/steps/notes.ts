@@ -58,6 +58,8 @@ export const NOTE = {
   waited: '/waited',
   /** Entries from this `order` on may not be in the order of the handler's code (api/steps/wait-identity.ts). */
   reordered: '/reordered',
+  /** A replay has waited in vain for a rival of a call (api/steps/shared-names.ts). */
+  probed: '/probed',
   /** The payload that the task had before it was replaced, unless the `begin` entry stores that payload. */
   payload: '/payload',
   /** The start time and the progress of an attempt that continues elsewhere (continuation.ts). */
@@ -91,6 +93,8 @@ export const DROPPED_NOTE_PREFIX = '/dropped '
 export const CALL_NOTE_PREFIX = '/call '
 /** Prefix of the notes that store the parallel branch of a call (api/steps/call-numbers.ts). */
 export const BRANCH_NOTE_PREFIX = `${CALL_NOTE_PREFIX}branch `
+/** Prefix of the notes about a name that parallel calls may share (api/steps/shared-names.ts). */
+export const SHARED_NAME_NOTE_PREFIX = `${CALL_NOTE_PREFIX}shared `
 
 /** Prefix of the notes that list the steps which were known when a run was rolled back (rollback.ts). */
 export const COVERAGE_NOTE_PREFIX = '/covered '
@@ -164,6 +168,8 @@ export interface ReplayMismatch extends Omit<HoldView, 'text'> {
   readonly by: readonly string[]
   /** With `why: 'step'`: the stored sleep or wait may belong to a different call. */
   readonly isDoubtful?: true | undefined
+  /** With `why: 'step'`: parallel calls share the name `at`, and cannot be told apart. */
+  readonly isShared?: true | undefined
 }
 
 export function noteOf<T>(steps: EntryLookup | undefined, key: string): T | undefined {
@@ -216,10 +222,13 @@ export function describeReplayMismatch({
   count,
   version,
   isDoubtful,
+  isShared,
 }: Omit<ReplayMismatch, 'by' | 'since'>): string {
   if (why === 'version')
     return `until a worker has version ${version} of its handler (the version that started the run)`
   if (why === 'pieces') return `because the stored result of '${at}' is missing`
+  if (isShared === true)
+    return `at '${at}' (parallel calls share this name, so a call could get the result of another. Give each call a unique name, for example by adding an id. For this run, a retry with --ignore-step-changes assigns the stored results anyway)`
   const names = formatMissingStepNames({ left, count })
   if (why === 'end') return `at the end of the handler (which no longer calls ${names})`
   if (why === 'tasks')

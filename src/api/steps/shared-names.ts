@@ -1,0 +1,238 @@
+/**
+ * Keeps calls that share a name from receiving each other's results or idempotency keys. The order of such calls can
+ * vary only if they have different origins (call-order.ts). An index in a `Promise.all` tells them apart
+ * (call-numbers.ts). Calls without different indexes are rivals, unless one of them led to the other.
+ *
+ * Invariant: a replay matches a call by its order only if the call has no rival. Otherwise the run is blocked. Rivals
+ * show when they overlap. A stack cannot distinguish a concurrency limiter from a sequential loop behind a wrapper, so a
+ * replay also probes once: it withholds the result of the first call, and waits for a rival. Tested by
+ * test/testing/steps/steps-branches.slow.test.ts. docs/internals/replay.md lists the limits.
+ */
+
+import { AsyncLocalStorage } from 'node:async_hooks'
+import type { StepEntry } from '../../model/task/steps/entries.ts'
+import { NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
+import { type SameNameCalls, sharedNameNoteKey } from './call-numbers.ts'
+import type { CallOrigin } from './call-order.ts'
+import type { CallSite } from './call-site.ts'
+import { hasLiteral, takesFromQueue } from './handler-source.ts'
+import type { ReplayGuard } from './replay-guard.ts'
+import type { StepHistory } from './replayed-steps.ts'
+import type { StepLog } from './step-log.ts'
+import type { StepsAttempt, StepsHost } from './step-options.ts'
+
+/** The note of a name whose calls may have rivals. */
+interface Evidence {
+  /** How long the work outside of steps took before such a call, ms. */
+  readonly gapMs: number
+  /** The number of the first call whose origin differs from that of its predecessor. */
+  readonly apartAt?: number | undefined
+  /** 'ordered' if a probe has found no rival, and 'accepted' after a retry with `ignoreStepChanges`. */
+  readonly verdict?: 'rivals' | 'ordered' | 'accepted' | undefined
+}
+
+/** A call, with the chain of the earlier calls in its async context. */
+interface Lineage {
+  /** Identifies the invocation, because an async context can outlive it. */
+  readonly owner: symbol
+  readonly index: number
+  readonly parent: Lineage | undefined
+}
+
+interface Call {
+  readonly lineage: Lineage
+  readonly origin: CallOrigin
+  /** The `resultCount` of the origin when the call was made. */
+  readonly madeAfter: number
+  isProbed: boolean
+}
+
+interface SharedNamesParts {
+  readonly host: Pick<StepsHost, 'now' | 'setTimer'>
+  readonly attempt: StepsAttempt
+  readonly log: StepLog
+  readonly history: StepHistory
+  /** Undefined unless the invocation is a replay. */
+  readonly guard: ReplayGuard | undefined
+}
+
+const NEVER = Number.POSITIVE_INFINITY
+/** Bounds on how long a probe waits for a rival. The run occupies a worker slot meanwhile. */
+const PROBE_MS_MIN = 1000
+const PROBE_MS_MAX = 60_000
+
+/** The stored order is not enforced for more branches, because the cost is quadratic and pools are small. */
+const POOL_WORKERS_MAX = 256
+
+const currentLineage = new AsyncLocalStorage<Lineage>()
+
+export class SharedNames {
+  readonly #parts: SharedNamesParts
+  /** The latest call of each name, by its index in a `Promise.all`. */
+  readonly #latest = new Map<SameNameCalls, Map<string, Call>>()
+  /** The stored results of each name that branches share and that are still to be delivered, latest first. */
+  readonly #undelivered = new Map<SameNameCalls, StepEntry[]>()
+  /** False once a branch has not arrived in time, as after a deploy. */
+  #keepsOrder = true
+  readonly #id = Symbol()
+  #callCount = 0
+
+  constructor(parts: SharedNamesParts) {
+    this.#parts = parts
+  }
+
+  /** Checks the current call before it gets its number. Returns false if the run is blocked instead. */
+  admits(site: CallSite, series: SameNameCalls): boolean {
+    if (!site.mayVary && series.stored === undefined && !site.numbers.hasSharedNames) return true
+    const { guard } = this.#parts
+    const evidence = this.#evidenceOf(series)
+    if (evidence?.verdict === 'accepted') return true
+    const hadRivals = evidence?.verdict === 'rivals' && !this.#latest.has(series)
+    const isUnsafe =
+      hadRivals ||
+      this.#mayGetOtherBranchResult(site, series) ||
+      ((site.mayVary || evidence !== undefined) && this.#meetsRival(site, series, evidence))
+    if (guard === undefined) return true
+    if (!isUnsafe) this.#keepOrder(guard, site, series)
+    else if (guard.ignoresStepChanges) this.#record(series, { gapMs: 0, verdict: 'accepted' })
+    else guard.holdAsShared(series.name)
+    return !guard.isBlocking
+  }
+
+  /** Stores what the call shows about rivals. Returns true if one of them is still waiting for a stored result. */
+  #meetsRival(site: CallSite, series: SameNameCalls, evidence: Evidence | undefined): boolean {
+    const { numbers, origin } = site
+    const lacksBranch = site.followsOutsideWork && numbers.lacksBranch(series)
+    const isLoose = lacksBranch || !origin.isAwaited
+    const branch = lacksBranch ? '' : numbers.branch
+    const latest = this.#latest.get(series) ?? new Map<string, Call>()
+    this.#latest.set(series, latest)
+    const before = latest.get(branch)
+    const call = this.#enter(origin)
+    const isIndependent = before !== undefined && !descendsFrom(call.lineage, before.lineage)
+    const isApart = isIndependent && before.origin !== origin
+    // Rivals have one origin in this replay if a cache has replaced their I/O.
+    if (before?.isProbed === true)
+      return isApart || (isIndependent && series.next >= (evidence?.apartAt ?? NEVER))
+    latest.set(branch, call)
+    if (before === undefined && latest.size === 1 && (isLoose || evidence !== undefined)) {
+      if (this.#needsProbe(site, series, evidence)) this.#probe(site, series, call, evidence?.gapMs ?? 0)
+      else if (evidence === undefined && hasLiteral(origin.sources, series.name))
+        this.#record(series, { gapMs: origin.gapMs })
+    }
+    if (!isApart || evidence?.verdict === 'rivals') return false
+    if (before.origin.resultCount === before.madeAfter) {
+      this.#record(series, { gapMs: 0, verdict: 'rivals' })
+      return this.#parts.history.hasUndelivered
+    }
+    if (evidence?.verdict !== undefined || (!isLoose && before.origin.isAwaited)) return false
+    const gapMs = Math.max(origin.gapMs, before.origin.gapMs, evidence?.gapMs ?? 0)
+    if (evidence?.apartAt === undefined || gapMs > 2 * evidence.gapMs)
+      this.#record(series, { gapMs, apartAt: evidence?.apartAt ?? series.next })
+    return false
+  }
+
+  #enter(origin: CallOrigin): Call {
+    const current = currentLineage.getStore()
+    const parent = current?.owner === this.#id ? current : undefined
+    const lineage = { owner: this.#id, index: ++this.#callCount, parent }
+    currentLineage.enterWith(lineage)
+    return { lineage, origin, madeAfter: origin.resultCount, isProbed: false }
+  }
+
+  /** A name that only one call has used is probably unique. It is probed only if it is constant, and once per run. */
+  #needsProbe(site: CallSite, series: SameNameCalls, evidence: Evidence | undefined): boolean {
+    const { guard, log } = this.#parts
+    const isStored = (number: number): boolean => site.numbers.storedEntryOf(series, number) !== undefined
+    if (guard === undefined || evidence?.verdict !== undefined) return false
+    if (evidence?.apartAt !== undefined || isStored(series.next + 1)) return true
+    if (noteOf(log.steps, NOTE.probed) === true) return false
+    return (
+      evidence !== undefined || (isStored(series.next) && hasLiteral(site.captureSources()(), series.name))
+    )
+  }
+
+  #probe({ numbers, origin }: CallSite, series: SameNameCalls, call: Call, gapMs: number): void {
+    const { attempt, log, history, guard } = this.#parts
+    call.isProbed = true
+    const release = history.withhold(origin, numbers.storedEntryOf(series, numbers.peek(series)))
+    this.#wait(Math.min(PROBE_MS_MAX, PROBE_MS_MIN + 4 * Math.max(gapMs, origin.gapMs)), () => {
+      call.isProbed = false
+      if (
+        !attempt.hasEnded &&
+        guard?.isBlocking === false &&
+        this.#evidenceOf(series)?.verdict === undefined
+      ) {
+        this.#record(series, { gapMs, verdict: 'ordered' })
+        log.append(noteEntry(log.steps, NOTE.probed, true))
+      }
+      release()
+    })
+  }
+
+  /**
+   * Returns true if the recorded branches do not identify the call. The workers of a pool, for example, get other items
+   * when the timing changes.
+   */
+  #mayGetOtherBranchResult(site: CallSite, series: SameNameCalls): boolean {
+    const { stored } = series
+    if (stored === undefined) return false
+    const { numbers } = site
+    if (numbers.belongsToOtherBranch(series)) return true
+    // The workers of a pool start their first steps synchronously, and later steps from the same place.
+    const place = series.kind === 'step' && stored.lowestNumber > 2 ? site.place : undefined
+    if (numbers.branch === '' && series.next < stored.lowestNumber) stored.firstPlace = place
+    if (numbers.peek(series) === series.next) return false
+    if (place !== undefined && stored.firstPlace?.startsWith(place) === true) return true
+    return stored.hasRepeats && takesFromQueue(site.captureSources()())
+  }
+
+  /** Delivers the results of a name in their stored order, so that the workers of a pool get the same items again. */
+  #keepOrder(guard: ReplayGuard, { numbers, origin }: CallSite, series: SameNameCalls): void {
+    const { history } = this.#parts
+    const branchCount = series.stored?.numbersByBranch.size ?? 0
+    if (!this.#keepsOrder || branchCount < 2 || branchCount > POOL_WORKERS_MAX) return
+    const results = this.#undelivered.get(series) ?? history.unreplayedResultsOf(series)
+    this.#undelivered.set(series, results)
+    const own = numbers.storedEntryOf(series, numbers.peek(series))
+    const isDue = (): boolean => {
+      while (results.length > 0 && history.isDelivered(results.at(-1) as StepEntry)) results.pop()
+      return results.length === 0 || (results.at(-1) as StepEntry).order >= (own?.order || NEVER)
+    }
+    if (isDue()) return
+    const end = this.#wait(guard.branchWaitMs, () => {
+      this.#keepsOrder &&= isDue()
+      release()
+    })
+    const release = history.withhold(origin, own, () => isDue() && end())
+  }
+
+  /** Keeps the attempt busy, and calls `done` after `ms`. The returned function ends the wait early. */
+  #wait(ms: number, done: () => void): () => void {
+    const { host, attempt } = this.#parts
+    const end = (): void => {
+      timer.cancel()
+      done()
+      attempt.endWork()
+    }
+    attempt.beginWork()
+    const timer = host.setTimer(ms, end)
+    return end
+  }
+
+  #evidenceOf(series: SameNameCalls): Evidence | undefined {
+    return noteOf<Evidence>(this.#parts.log.steps, sharedNameNoteKey(series))
+  }
+
+  /** The note precedes the call's side effect, because a crash must not give the call's idempotency key to a rival. */
+  #record(series: SameNameCalls, evidence: Evidence): void {
+    const { log } = this.#parts
+    log.appendBeforeNextStep(noteEntry(log.steps, sharedNameNoteKey(series), evidence))
+  }
+}
+
+function descendsFrom(call: Lineage, ancestor: Lineage): boolean {
+  let each = call.parent
+  while (each !== undefined && each.index > ancestor.index) each = each.parent
+  return each === ancestor
+}
