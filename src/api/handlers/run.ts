@@ -6,7 +6,7 @@
 import { format } from 'node:util'
 import { CarillonError } from '../../errors.ts'
 import { utf8Of } from '../../lib/bytes.ts'
-import { EFFECT_SCOPE } from '../../lib/effect-scope.ts'
+import { EFFECT_CALLERS, EFFECT_SCOPE } from '../../lib/effect-scope.ts'
 import {
   BACK_OFF,
   type CallPermit,
@@ -327,8 +327,12 @@ export class HandlerRun implements Run {
     return this.#host.permits?.currentLimit ?? this.#steps?.current?.limit
   }
 
-  [EFFECT_SCOPE](name: string | undefined, isRead: boolean): string {
-    return this.#steps?.effectKeySuffix(name, isRead) ?? ''
+  [EFFECT_SCOPE](name: string | undefined, isRead: boolean, isShared: boolean): string {
+    return this.#steps?.effectKeySuffix(name, isRead, isShared) ?? ''
+  }
+
+  [EFFECT_CALLERS](): readonly object[] {
+    return [...(this.#steps?.enclosingExecutions() ?? []), this]
   }
 
   [RETRY_PERMIT](signal: AbortSignal): Promise<CallPermit | undefined> | undefined {

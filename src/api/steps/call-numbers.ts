@@ -107,6 +107,11 @@ export class CallNumbers {
     return !stored.isConfirmed
   }
 
+  /** Returns true if this invocation has made the call with this number. */
+  isTaken(kind: StepKind, name: string, number: number): boolean {
+    return isNumberTaken(this.seriesOf(kind, name), number)
+  }
+
   /** The number that the current call would get. */
   peek(series: SameNameCalls): number {
     const { stored, next } = series

@@ -12,8 +12,8 @@ import { jsonBody, type StepEntry } from '../../model/task/steps/entries.ts'
 import { loopScopeOf, originalKeyOf } from '../../model/task/steps/keys.ts'
 import { LOOP_NOTE_PREFIX, NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
 import type { WorkflowAttempt } from './attempt.ts'
+import type { LoopPosition } from './effect-keys.ts'
 import { CursorCheck, type SeenPages } from './loop-cursors.ts'
-import type { LoopPosition } from './loop-effects.ts'
 import {
   type Bookmark,
   type EachOptions,

@@ -40,7 +40,7 @@ import { ChildWaits } from './child-waits.ts'
 import { ChunkFetcher } from './chunk-fetcher.ts'
 import { CancellationCleanup } from './clean-up.ts'
 import { Compensations } from './compensations.ts'
-import { LoopEffects } from './loop-effects.ts'
+import { EffectKeys } from './effect-keys.ts'
 import { type EachOptions, loopError } from './loop-pages.ts'
 import { type LoopCall, type LoopScope, Loops } from './loops.ts'
 import { createHoldReason, ReplayGuard } from './replay-guard.ts'
@@ -96,7 +96,7 @@ export class RunSteps {
   #lazySharedNames: SharedNames | undefined
   #lazyWaitMatcher: WaitIdentity | undefined
   #loops: Loops | undefined
-  #lazyEffects: LoopEffects | undefined
+  #lazyEffects: EffectKeys | undefined
   #lazyChildren: ChildWaits | undefined
   #lazyCompensations: Compensations | undefined
 
@@ -211,11 +211,17 @@ export class RunSteps {
   }
 
   /** Returns the part of a side effect's idempotency key that identifies the current loop item. */
-  effectKeySuffix(name: string | undefined, isRead: boolean): string {
+  effectKeySuffix(name: string | undefined, isRead: boolean, isShared: boolean): string {
     const positions = this.#loops?.currentPositions() ?? []
-    if (positions.length === 0) return ''
-    this.#lazyEffects ??= new LoopEffects(this.#host, this.#log)
-    return this.#lazyEffects.keySuffix(positions, name, isRead)
+    this.#lazyEffects ??= new EffectKeys(this.#host, this.#log, this.#callSite.numbers)
+    return this.#lazyEffects.keySuffix({ name, isRead, isShared, positions, step: this.current?.key })
+  }
+
+  /** Returns the step's try and the loop items that enclose the caller, innermost first. */
+  enclosingExecutions(): object[] {
+    const executions: object[] = this.current === undefined ? [] : [this.current]
+    for (let scope = this.loopScope(); scope !== undefined; scope = scope.parent) executions.push(scope)
+    return executions
   }
 
   /** Rejects a call that a replay must reach, because a replay skips the finished items of a loop. */

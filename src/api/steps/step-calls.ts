@@ -2,6 +2,7 @@
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { CarillonError, isCarillonError } from '../../errors.ts'
+import { EFFECT_CALLERS } from '../../lib/effect-scope.ts'
 import { BACK_OFF, type CallPermit, RETRY_PERMIT } from '../../lib/retry-permit.ts'
 import type { Writable } from '../../lib/writable.ts'
 import { idempotencyKeyOf } from '../../model/task/failures/moved-dead-letters.ts'
@@ -377,6 +378,10 @@ class LazyStepContext implements StepContext {
     this.#key = key
     this.attempt = attempt
     this.#timeout = timeout
+  }
+
+  [EFFECT_CALLERS](): readonly object[] {
+    return [this]
   }
 
   [RETRY_PERMIT](signal: AbortSignal): Promise<CallPermit | undefined> | undefined {

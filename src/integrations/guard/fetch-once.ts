@@ -22,6 +22,11 @@ export interface FetchOnceOptions extends RequestInit {
   /** A name that is added to the idempotency key. Required if a run sends several different requests. */
   readonly name?: string | undefined
   /**
+   * Allows several steps or loop items to send the same request with one key, so that only the first takes effect.
+   * @default false
+   */
+  readonly shared?: boolean | undefined
+  /**
    * Whether the server supports the `Idempotency-Key` header. If `false`, a request is retried only if the
    * server certainly did not process it, or if the method is idempotent, such as PUT.
    * @default true
@@ -95,12 +100,20 @@ export async function fetchOnce(
   url: string | URL,
   options: FetchOnceOptions = {},
 ): Promise<Response> {
-  const { name, keyed = true, timeout = '30s', repeatFor = '1m', fetch = globalThis.fetch, ...init } = options
+  const {
+    name,
+    shared,
+    keyed = true,
+    timeout = '30s',
+    repeatFor = '1m',
+    fetch = globalThis.fetch,
+    ...init
+  } = options
   const timeoutMs = parseDuration(timeout, 'timeout')
   const until = Date.now() + parseDuration(repeatFor, 'repeatFor')
   const signal = init.signal ? AbortSignal.any([run.signal, init.signal]) : run.signal
   signal.throwIfAborted()
-  const request = await prepareRequest(run, name, new Request(url, init))
+  const request = await prepareRequest(run, name, shared === true, new Request(url, init))
   const isRepeatable = keyed || IDEMPOTENT_METHODS.has(request.method)
   for (let tries = 1; ; tries++) {
     const permit = tries === 1 ? undefined : await retryPermitOf(run, signal)
@@ -134,6 +147,7 @@ export async function fetchOnce(
 async function prepareRequest(
   run: SendingRun,
   name: string | undefined,
+  isShared: boolean,
   request: Request,
 ): Promise<{
   readonly method: string
@@ -145,7 +159,7 @@ async function prepareRequest(
   if (!headers.has('idempotency-key'))
     headers.set(
       'idempotency-key',
-      effectKey(scopedKeyOf(run, name, method === 'GET' || method === 'HEAD'), name),
+      effectKey(scopedKeyOf(run, name, isShared, method === 'GET' || method === 'HEAD'), name),
     )
   const body = request.body === null ? null : new Uint8Array(await request.arrayBuffer())
   if (run.fence !== undefined && !headers.has('fencing-token')) headers.set('fencing-token', encodeFence(run))

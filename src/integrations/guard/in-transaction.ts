@@ -7,8 +7,8 @@
  */
 
 import type { CarillonError } from '../../errors.ts'
-import { scopedKeyOf } from '../../lib/effect-scope.ts'
-import { invalid } from '../../model/task/options/invalid-input.ts'
+import { EFFECT_CALLERS, type EffectScopes, reusedKeyError, scopedKeyOf } from '../../lib/effect-scope.ts'
+import { invalid, unknownOptionsError } from '../../model/task/options/invalid-input.ts'
 import {
   extractRows,
   isMySql,
@@ -20,6 +20,24 @@ import {
   toPromiseApi,
 } from '../outbox/sql.ts'
 import { effectKey, encodeFence, type FencedRun, type KeyedRun } from './fence.ts'
+
+/** Options for {@link once}. */
+export interface OnceOptions {
+  /** Distinguishes several transactions within one run. */
+  readonly name?: string | undefined
+  /**
+   * Allows several calls of a run to use this name. Only the first call returns `true`.
+   * @default false
+   */
+  readonly shared?: boolean | undefined
+}
+
+const ONCE_OPTIONS = ['name', 'shared']
+/** A loop uses a key for each item, so only an attempt's latest keys are remembered. */
+const REMEMBERED_KEYS_MAX = 10_000
+
+/** For each run or step, the execution that has used each key. */
+const usedKeys = new WeakMap<KeyedRun, Map<string, object>>()
 
 type Statement = ReturnType<typeof statement>
 
@@ -36,7 +54,8 @@ interface GuardQuery {
 /**
  * Records the run in your open SQLite transaction, so that the run's changes are committed only once. Call
  * `guardTables()` at startup to create the required table.
- * @param name - Distinguishes several transactions within one run.
+ * @param name - Distinguishes several transactions within one run. Pass `{ name, shared: true }` to use a name repeatedly.
+ * @throws `INVALID` if another call of the run has used the same name, or if both calls have no name.
  * @returns `true` if you should do the work, or `false` if an attempt of this run has already committed it.
  * @example
  * ```ts
@@ -45,20 +64,27 @@ interface GuardQuery {
  * sqlite.exec('commit')
  * ```
  */
-export function once(transaction: SyncDatabase, run: KeyedRun, name?: string): boolean
+export function once(transaction: SyncDatabase, run: KeyedRun, name?: string | OnceOptions): boolean
 /**
  * Records the run in your open transaction, so that the run's changes are committed only once. A concurrent
  * attempt waits until your transaction ends. Call `guardTables()` at startup to create the required table.
- * @param name - Distinguishes several transactions within one run.
+ * @param name - Distinguishes several transactions within one run. Pass `{ name, shared: true }` to use a name repeatedly.
+ * @throws `INVALID` if another call of the run has used the same name, or if both calls have no name.
  * @returns `true` if you should do the work, or `false` if an attempt of this run has already committed it.
  * @example
  * ```ts
  * if (await once(tx, run)) await tx.query('update stock set count = count - 1')
  * ```
  */
-export function once(transaction: Transaction, run: KeyedRun, name?: string): Promise<boolean>
-export function once(transaction: Transaction, run: KeyedRun, name?: string): boolean | Promise<boolean> {
-  const id = effectKey(scopedKeyOf(run, name), name)
+export function once(transaction: Transaction, run: KeyedRun, name?: string | OnceOptions): Promise<boolean>
+export function once(
+  transaction: Transaction,
+  run: KeyedRun,
+  options?: string | OnceOptions,
+): boolean | Promise<boolean> {
+  const { name, shared = false } = parseOnceOptions(options)
+  const id = effectKey(scopedKeyOf(run, name, shared), name)
+  const callers = shared ? undefined : (run as EffectScopes)[EFFECT_CALLERS]?.()
   const now = new Date().toISOString()
   return runGuardQuery(transaction, {
     upsert: statement`insert into carillon_once (id, seen_at) values (${id}, ${now}) on conflict (id) do update set tries = carillon_once.tries + 1, seen_at = excluded.seen_at returning tries`,
@@ -67,8 +93,37 @@ export function once(transaction: Transaction, run: KeyedRun, name?: string): bo
       statement`select tries from carillon_once where id = ${id} for update`,
     ],
     undo: statement`update carillon_once set tries = tries - 1 where id = ${id}`,
-    mayProceed: tries => Number(tries) === 1,
+    mayProceed(tries) {
+      const isNew = Number(tries) === 1
+      // After a rollback, the same call finds no row. Otherwise the earlier call of this attempt has committed the key.
+      if (callers !== undefined && recordUse(run, id, callers) && !isNew)
+        throw reusedKeyError(name, 'an earlier call of once()')
+      return isNew
+    },
   })
+}
+
+function parseOnceOptions(options: string | OnceOptions | undefined): OnceOptions {
+  if (typeof options !== 'object' || options === null) return { name: options }
+  const unknown = Object.keys(options).filter(name => !ONCE_OPTIONS.includes(name))
+  if (unknown.length > 0)
+    throw unknownOptionsError(
+      unknown.map(name => ({ name, field: name, hint: undefined })),
+      ONCE_OPTIONS,
+    )
+  if (options.shared !== undefined && typeof options.shared !== 'boolean')
+    throw invalid('shared', options.shared, 'true or false')
+  return options
+}
+
+/** Returns true if one of the enclosing executions has already used the key. Another try of a step has not. */
+function recordUse(run: KeyedRun, key: string, callers: readonly object[]): boolean {
+  const uses = usedKeys.get(run) ?? new Map<string, object>()
+  usedKeys.set(run, uses)
+  if (callers.includes(uses.get(key) as object)) return true
+  uses.set(key, callers[0] as object)
+  if (uses.size > REMEMBERED_KEYS_MAX) uses.delete(uses.keys().next().value as string)
+  return false
 }
 
 /**

@@ -4,10 +4,10 @@ import { DatabaseSync } from 'node:sqlite'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { StepLog } from '../../../src/api/steps/step-log.ts'
 import type { Run } from '../../../src/index.ts'
-import { fetchOnce, once } from '../../../src/integrations/guard/index.ts'
+import { fetchOnce, type OnceOptions, once } from '../../../src/integrations/guard/index.ts'
 import { meshOf } from '../meshes.ts'
 
-type Credit = (item: unknown, name?: string) => void
+type Credit = (item: unknown, name?: string | OnceOptions) => void
 
 async function start(walk: (run: Run, credit: Credit) => Promise<void>) {
   const db = new DatabaseSync(':memory:')
@@ -56,25 +56,25 @@ test('equal values, inner loops and page functions get distinct keys', async () 
   expect([(await finish()).state, keys.size]).toEqual(['completed', 2 + 4 * 2])
 })
 
-test('a name from the item keeps its key in the whole run', async () => {
+test('a shared name keeps its key in the whole run', async () => {
   const items = ['ann', 'bob', 'ann'].map((customer, id) => ({ id, customer }))
   const { keys, finish } = await start(async (run, credit) => {
-    for await (const { customer } of run.each('rows', () => ({ items }))) credit(customer, `mail-${customer}`)
+    for await (const { customer } of run.each('rows', () => ({ items })))
+      credit(customer, { name: `mail-${customer}`, shared: true })
   })
   const { id, state } = await finish()
   expect([state, keys()]).toEqual(['completed', [`${id}+mail-ann`, `${id}+mail-bob`]])
 })
 
-test('a name that items share takes effect once, with a warning even after a resume', async () => {
-  const { mesh, credited, finish } = await start(async (run, credit) => {
+test('a name that items share by accident fails the run, even after a resume', async () => {
+  const { credited, finish } = await start(async (run, credit) => {
     for await (const item of run.each('rows', () => ({ items: ['Ann', 'ANN', 'Bob'] }))) {
       await run.sleep('5s')
       credit(item, item.toLowerCase())
     }
   })
-  const { id, state } = await finish()
-  expect([state, credited]).toEqual(['completed', ['Ann', 'Bob']])
-  expect(JSON.stringify(await mesh.until(mesh.node.logs(id)))).toContain('for several items')
+  const { error, attempt } = await finish()
+  expect([error?.message, attempt, credited]).toEqual([expect.stringContaining('another item'), 1, ['Ann']])
 })
 
 test('the run fails instead of deriving a key from an item without an id', async () => {

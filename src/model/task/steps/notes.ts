@@ -78,7 +78,7 @@ export const NOTE = {
   advanced: '/advanced',
   /** Sent to a worker with a last attempt and never stored: the task allows retries, so progress can renew them. */
   renewable: '/renewable',
-  /** The loop items that have used a name in `once()` or `fetchOnce()` (api/steps/loop-effects.ts). */
+  /** The loop items that have used a name in `once()` or `fetchOnce()` (api/steps/effect-keys.ts). */
   effects: '/effects',
   /** The fencing token of an exactly-once attempt that has outlasted its crash suspicion on a former owner. */
   survived: '/survived',
@@ -88,6 +88,8 @@ export const NOTE = {
 
 /** Prefix of the checkpoints of `run.each()` (api/steps/loops.ts). Their `at` is when the loop last advanced. */
 export const LOOP_NOTE_PREFIX = '/loop '
+/** Prefix of the notes that name the step which has used a key of the run in `once()` or `fetchOnce()`. */
+export const EFFECT_NOTE_PREFIX = '/effect '
 export const DROPPED_NOTE_PREFIX = '/dropped '
 /** The key prefix of the metadata entries that help a replay match each call in the handler to its stored step. */
 export const CALL_NOTE_PREFIX = '/call '
