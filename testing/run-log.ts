@@ -222,11 +222,14 @@ export class RunLog {
             completed(value)
             resolve(value)
           }),
-        (error: unknown) =>
+        (error: unknown) => {
+          // A real worker learns of the failure before the parallel branches have made any progress.
+          for (const run of runs as readonly HandlerRun[]) if (run.hasSteps) run.steps.markFailed()
           settle(() => {
             failed(error)
             reject(error)
-          }),
+          })
+        },
       )
     })
   }

@@ -31,6 +31,8 @@ class StoredBranches {
    * this replay has used it.
    */
   readonly numbersByBranch = new Map<string, number[]>()
+  /** The branches that were recorded while `isCutOff` was true. */
+  readonly cutOffBranches = new Set<string>()
   lowestNumber = 0
   /**
    * The next candidate number for a call whose branch has no recorded number. All lower numbers are used or reserved
@@ -58,6 +60,10 @@ class StoredBranches {
 export class CallNumbers {
   /** The `Promise.all` branch that makes the current call, such as '2', or '2.0' if nested. Empty if it is unknown. */
   branch = ''
+  /** True if `branch` may lack its outer indexes. A stack ends at a `Promise.all` that has already rejected. */
+  isCutOff = false
+  /** The most indexes that a recorded branch has. */
+  #depthMax = 0
   readonly #log: StepLog
   readonly #series = new Map<string, SameNameCalls>()
   /** The recorded branches, keyed by the hash of the call series. */
@@ -74,6 +80,11 @@ export class CallNumbers {
   /** True if any parallel branch of this run has awaited I/O or a timer outside of steps. */
   get hasBranches(): boolean {
     return this.#hasRecordedBranch || this.#storedBranchesBySeries !== undefined
+  }
+
+  /** True if the current call is in a nested `Promise.all` whose outer indexes are probably missing. */
+  get lacksOuterBranch(): boolean {
+    return this.isCutOff && this.branch !== '' && depthOf(this.branch) < this.#depthMax
   }
 
   seriesOf(kind: StepKind, name: string, label = ''): SameNameCalls {
@@ -152,22 +163,26 @@ export class CallNumbers {
     if (branch === '' || stored?.branchByNumber.has(number) === true || this.#hasStoredEntry(series, number))
       return
     this.#hasRecordedBranch = true
+    this.#depthMax = Math.max(this.#depthMax, depthOf(branch))
     // The number is part of the step's idempotency key, so a crash must not give it to another branch.
-    this.#log.appendBeforeNextStep(
-      noteEntry(
-        this.#log.steps,
-        `${BRANCH_NOTE_PREFIX}${hashOf(seriesIdOf(kind, name, label))} ${number}`,
-        branch,
-      ),
-    )
+    const key = `${BRANCH_NOTE_PREFIX}${hashOf(seriesIdOf(kind, name, label))} ${number}`
+    this.#log.appendBeforeNextStep({ ...noteEntry(this.#log.steps, key, branch), ms: Number(this.isCutOff) })
   }
 
   /** Returns true if the current call would get a number that another branch has recorded. */
   belongsToOtherBranch(series: SameNameCalls): boolean {
     const { branch } = this
-    const { branchByNumber, numbersByBranch, newBranchIndex } = series.stored as StoredBranches
+    const { branchByNumber, numbersByBranch, cutOffBranches, newBranchIndex } =
+      series.stored as StoredBranches
     if (newBranchIndex !== undefined) return branch !== '' && branch !== newBranchIndex
-    return numbersByBranch.size > 1 && (branchByNumber.get(this.peek(series)) ?? branch) !== branch
+    const owner = branchByNumber.get(this.peek(series))
+    if (owner !== undefined) return numbersByBranch.size > 1 && owner !== branch
+    if (!branch.includes('.') && !this.lacksOuterBranch) return false
+    // The call looks new, but it may have been recorded with more or fewer outer indexes.
+    const relatives = this.lacksOuterBranch
+      ? [...numbersByBranch.keys()].filter(each => each.startsWith(`${branch}.`))
+      : [...cutOffBranches].filter(each => branch.startsWith(`${each}.`))
+    return relatives.some(each => numbersByBranch.get(each)?.some(number => !isNumberTaken(series, number)))
   }
 
   /** Returns true if the current call comes from a branch, but the next stored call recorded none. */
@@ -187,14 +202,17 @@ export class CallNumbers {
   }
 
   #loadStoredBranches(): void {
-    for (const { kind, key, body } of this.#log.steps.values()) {
+    for (const { kind, key, body, ms } of this.#log.steps.values()) {
       if (kind === 'begin' && key.startsWith(SHARED_NAME_NOTE_PREFIX)) this.hasSharedNames = true
       if (kind !== 'begin' || !key.startsWith(BRANCH_NOTE_PREFIX)) continue
       const [hash = '', number] = key.slice(BRANCH_NOTE_PREFIX.length).split(' ')
       this.#storedBranchesBySeries ??= new Map()
       const stored = this.#storedBranchesBySeries.get(hash) ?? new StoredBranches()
       this.#storedBranchesBySeries.set(hash, stored)
-      stored.branchByNumber.set(Number(number), parseEntryBody(body) as string)
+      const branch = parseEntryBody(body) as string
+      stored.branchByNumber.set(Number(number), branch)
+      if (ms === 1) stored.cutOffBranches.add(branch)
+      this.#depthMax = Math.max(this.#depthMax, depthOf(branch))
     }
     for (const stored of this.#storedBranchesBySeries?.values() ?? [])
       for (const [number, branch] of [...stored.branchByNumber].sort(([a], [b]) => b - a)) {
@@ -208,6 +226,10 @@ export class CallNumbers {
 
 export function sharedNameNoteKey({ kind, name, label }: SameNameCalls): string {
   return SHARED_NAME_NOTE_PREFIX + hashOf(seriesIdOf(kind, name, label))
+}
+
+function depthOf(branch: string): number {
+  return branch.split('.').length
 }
 
 function isNumberTaken({ next, taken }: SameNameCalls, number: number): boolean {

@@ -49,9 +49,15 @@ export class CallSite {
     if (isFirst && this.#isReplay) this.#firstCallStack = this.stack
     const isStarting = isHandlerStarting()
     const mayVary = !isStarting && (isFirst || !order.followsResultDirectly || this.numbers.hasBranches)
-    this.numbers.branch = mayVary ? branchOf(this.stack) : ''
+    this.#locateBranch(mayVary ? this.stack : NO_STACK)
     this.followsOutsideWork = hasNoOrigin && !isStarting
     if (this.followsOutsideWork) this.#beginOrigin()
+  }
+
+  #locateBranch(stack: CallStack): void {
+    const { numbers } = this
+    numbers.branch = stack === NO_STACK ? '' : branchOf(stack)
+    numbers.isCutOff = numbers.branch !== '' && !isAwaitedByHandler(stack)
   }
 
   #beginOrigin(): void {
@@ -84,7 +90,7 @@ export class CallSite {
       this.order.beginOrigin(origin)
       this.followsOutsideWork = followsOutsideWork
       this.#stack = stack
-      this.numbers.branch = branchOf(stack)
+      this.#locateBranch(stack)
     }
   }
 

@@ -477,6 +477,8 @@ export class RunSteps {
     site = this.#callSite,
   ): Promise<T> {
     site.enter()
+    // A replay could not recognise this branch, so its call is left to the next attempt.
+    if (this.#log.hasHandlerFailed && site.numbers.lacksOuterBranch) return NEVER_SETTLES
     if (this.#replayGuard === undefined && !site.mayVary) return call()
     const series = site.numbers.seriesOf(kind, name, label)
     const admit = (): Promise<T> => {
@@ -750,9 +752,14 @@ export class RunSteps {
     this.end()
   }
 
-  /** Called when the handler throws. Calls back once no step is in flight. */
+  /** Called as soon as the handler throws. */
+  markFailed(): void {
+    this.#log.markHandlerFailed(this.#attempt.isBusy)
+  }
+
+  /** Called when the handler has thrown. Calls back once no step is in flight. */
   whenFailed(done: () => void): void {
-    this.#log.markHandlerFailed()
+    this.markFailed()
     this.whenIdle(done)
   }
 

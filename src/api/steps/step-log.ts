@@ -62,7 +62,9 @@ export class StepLog {
   #callsAfterError: Array<Pick<StepEntry, 'kind' | 'key'>> | undefined
   /** When each pending wait began, by the key of its note. A start is stored only once another call overlaps the wait. */
   #unstoredWaitStarts: Map<string, number> | undefined
-  #hasFailed = false
+  /** The new steps that the handler has called since the latest commit. */
+  readonly #recentSteps: string[] = []
+  hasHandlerFailed = false
   #lastWrite = 0
   /** The write number that must be committed before everything the handler has seen is durable. */
   #requiredCommit = 0
@@ -221,6 +223,8 @@ export class StepLog {
 
   /** Records a call that follows an error, because the call may be inside a `catch` block. */
   trackCall(kind: StepKind, key: string): void {
+    if (this.hasHandlerFailed) this.#markOptional([{ kind, key }])
+    else if (kind === 'step' && this.steps.get(kind, key) === undefined) this.#recentSteps.push(key)
     if (this.#errorSources === undefined) return
     this.#callsAfterError ??= []
     this.#callsAfterError.push({ kind, key })
@@ -237,7 +241,7 @@ export class StepLog {
 
   /** Called when the handler starts a new call, which shows that it caught the earlier errors. */
   markErrorsCaught(): void {
-    if (!this.#hasFailed) this.recordErrors()
+    if (!this.hasHandlerFailed) this.recordErrors()
   }
 
   recordErrors(): void {
@@ -250,9 +254,13 @@ export class StepLog {
   /**
    * Records that the handler has thrown. A new call normally shows that earlier errors were caught, but from now on it
    * could come from a parallel branch that is still running.
+   *
+   * The failed branch may have freed a slot of a concurrency limiter. The next attempt cannot reach the calls in that slot
+   * before the failed branch has finished, so they are optional.
    */
-  markHandlerFailed(): void {
-    this.#hasFailed = true
+  markHandlerFailed(isBusy: boolean): void {
+    this.hasHandlerFailed = true
+    if (isBusy) this.#markOptional(this.#recentSteps.splice(0).map(key => ({ kind: 'step', key })))
   }
 
   // --- Sending entries
@@ -329,8 +337,13 @@ export class StepLog {
   #markCatchCallsOptional(forgotten: ReadonlySet<StepEntry>): void {
     const [, from] = [...(this.#errorSources?.values() ?? [])].find(([entry]) => forgotten.has(entry)) ?? []
     if (from === undefined || this.#callsAfterError === undefined) return
+    this.#markOptional(this.#callsAfterError.slice(from))
+  }
+
+  #markOptional(calls: ReadonlyArray<Pick<StepEntry, 'kind' | 'key'>>): void {
+    if (calls.length === 0) return
     const handler = hashText(this.#host.source)
-    for (const note of this.#callsAfterError.slice(from).map(droppedStepNoteKey))
+    for (const note of calls.map(droppedStepNoteKey))
       if (noteOf(this.steps, note) !== handler) this.append(noteEntry(this.steps, note, handler))
   }
 
@@ -386,6 +399,7 @@ export class StepLog {
 
   onCommitted(number: number): void {
     if (number > this.#committedThrough) this.#committedThrough = number
+    this.#recentSteps.length = 0
     if (!this.#isDelivering) this.#deliverCommitted()
   }
 

@@ -78,6 +78,10 @@ const chargeOne = (tools: Tools, name?: string, ms?: number) => async (customer:
   await tools.charge(customer, name, ms)
 }
 
+function fail(): never {
+  throw new Error('The lookup failed')
+}
+
 const UNAMBIGUOUS: Record<string, Bill> = {
   'branches with one step': tools => inParallel(chargeOne(tools)),
   'branches with two steps': ({ run, lookUp, charge }) =>
@@ -136,6 +140,25 @@ const UNAMBIGUOUS: Record<string, Bill> = {
     await lookUp('ann')
     await limited(customer => charge(customer))
   },
+  'a limiter with unique names whose first branch fails outside of steps': ({ run, lookUp, charge }) => {
+    const limit = createLimiter(1)
+    return inParallel(customer =>
+      limit(async () => {
+        if (customer === 'ann' && run.attempt === 1) await lookUp(customer).then(fail)
+        await charge(customer, `charge ${customer}`, 200)
+      }),
+    )
+  },
+  'nested branches of which one fails': ({ run, lookUp, charge }) =>
+    Promise.all(
+      [1, 2].map(month =>
+        inParallel(async customer => {
+          await lookUp(customer)
+          if (customer === 'bob' && month === 1 && run.attempt === 1) fail()
+          await charge(`${customer} ${month}`, 'charge', 200)
+        }),
+      ),
+    ),
   'a pool that shares an iterator': tools => {
     const customers = CUSTOMERS.values()
     return Promise.all(

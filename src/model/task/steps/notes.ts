@@ -93,7 +93,7 @@ export const EFFECT_NOTE_PREFIX = '/effect '
 export const DROPPED_NOTE_PREFIX = '/dropped '
 /** The key prefix of the metadata entries that help a replay match each call in the handler to its stored step. */
 export const CALL_NOTE_PREFIX = '/call '
-/** Prefix of the notes that store the parallel branch of a call (api/steps/call-numbers.ts). */
+/** Prefix of the notes that store the parallel branch of a call (api/steps/call-numbers.ts). `ms` is 1 if outer branches may be missing. */
 export const BRANCH_NOTE_PREFIX = `${CALL_NOTE_PREFIX}branch `
 /** Prefix of the notes about a name that parallel calls may share (api/steps/shared-names.ts). */
 export const SHARED_NAME_NOTE_PREFIX = `${CALL_NOTE_PREFIX}shared `
