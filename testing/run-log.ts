@@ -11,6 +11,7 @@ import { awaitHandler } from '../src/adapters/system/call-stack.ts'
 import { attachHandlerOptions, getHandlerMetadata } from '../src/api/handlers/define-handler.ts'
 import type { Middleware } from '../src/api/handlers/handler-types.ts'
 import { type HandlerRun, markHandled, type Run } from '../src/api/handlers/run.ts'
+import { CallPromise } from '../src/api/steps/call-promise.ts'
 import type { Handler } from '../src/api/types.ts'
 import { RETRY_PERMIT } from '../src/lib/retry-permit.ts'
 import type { RunFilter, TestRun } from './types.ts'
@@ -270,7 +271,12 @@ export class RunLog {
    */
   #watchSteps(run: HandlerRun, invocation: Invocation): void {
     const { step, sleep, sleepUntil, waitFor, all } = run
-    const awaitCall = <T>(call: Promise<T>): Promise<T> => markHandled(this.awaitMesh(call))
+    const awaitCall = <T>(call: Promise<T>): Promise<T> => {
+      if (!(call instanceof CallPromise)) return markHandled(this.awaitMesh(call))
+      // The handler must get the promise itself, because Carillon observes how it is used.
+      void markHandled(this.awaitMesh(call.source))
+      return call
+    }
     const works = new Set<Invocation>()
     const watched =
       <Args extends unknown[], Result>(fn: (...args: Args) => Result | PromiseLike<Result>) =>

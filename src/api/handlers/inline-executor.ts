@@ -99,7 +99,8 @@ function generatorError(): CarillonError {
  */
 function completeWorkflow(run: HandlerRun, host: ExecutorHost, result: unknown): void {
   const { steps } = run
-  steps.whenReturned(() => {
+  const failed = (error: unknown): void => failAttempt(run, host, error, true)
+  steps.whenReturned(failed, () => {
     if (steps.hasEnded || steps.undo() || steps.suspendIfPostponed()) return
     const forgotten = steps.missingSteps()
     if (forgotten.length === 0) {

@@ -92,7 +92,7 @@ function callHandler(handle: AnyHandler, run: HandlerRun, chainEnd: Promise<void
   const returned = (result: unknown): void => {
     if (!run.hasSteps) return resolve(result)
     const { steps } = run
-    steps.whenReturned(() =>
+    steps.whenReturned(failed, () =>
       deliver(
         () => resolve(result),
         () => steps.undo() || steps.suspendIfPostponed(),

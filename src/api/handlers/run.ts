@@ -238,7 +238,7 @@ export class HandlerRun implements Run {
   }
 
   step<T>(name: string, fn: (context: StepContext) => T | Promise<T>, options?: StepOptions<T>): Promise<T> {
-    return this.#ended ? NEVER_SETTLED : markHandled(this.steps.step(name, fn, options))
+    return this.#ended ? NEVER_SETTLED : this.steps.step(name, fn, options)
   }
 
   each<Item, Cursor>(
@@ -251,15 +251,15 @@ export class HandlerRun implements Run {
   }
 
   sleep(duration: Duration, options?: SleepOptions): Promise<void> {
-    return this.#ended ? NEVER_SETTLED : markHandled(this.steps.sleep(duration, options))
+    return this.#ended ? NEVER_SETTLED : this.steps.sleep(duration, options)
   }
 
   sleepUntil(time: Instant, options?: SleepOptions): Promise<void> {
-    return this.#ended ? NEVER_SETTLED : markHandled(this.steps.sleepUntil(time, options))
+    return this.#ended ? NEVER_SETTLED : this.steps.sleepUntil(time, options)
   }
 
   waitFor(name: string, options?: WaitOptions): Promise<never> {
-    return this.#ended ? NEVER_SETTLED : markHandled(this.steps.waitFor<never>(name, options))
+    return this.#ended ? NEVER_SETTLED : this.steps.waitFor<never>(name, options)
   }
 
   all(tasks: readonly TaskOptions[], options?: ChildrenOptions): Promise<never> {

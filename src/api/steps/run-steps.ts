@@ -34,6 +34,7 @@ import { checkedCallOptions } from '../calls/call-options.ts'
 import { WorkflowAttempt } from './attempt.ts'
 import { CallNumbers } from './call-numbers.ts'
 import { CallOrder, type TrackedCall } from './call-order.ts'
+import { CallPromise, CallUses } from './call-promise.ts'
 import { CallSite } from './call-site.ts'
 import { parseChildrenOptions } from './child-groups.ts'
 import { ChildWaits } from './child-waits.ts'
@@ -91,6 +92,7 @@ export class RunSteps {
   readonly #calls: StepCalls
   readonly #callOrder: CallOrder
   readonly #callSite: CallSite
+  readonly #uses = new CallUses()
   /** Locates the steps inside loops, whose results must not count as the predecessors of sleeps. */
   #lazyLoopSite: CallSite | undefined
   #lazySharedNames: SharedNames | undefined
@@ -291,6 +293,12 @@ export class RunSteps {
   }
 
   step<T>(name: string, fn: StepFunction<T>, options?: StepOptions<T>): Promise<T> {
+    const promise = new CallPromise(this.#callStep(name, fn, options), this.#uses)
+    this.#uses.unused.add(promise)
+    return promise
+  }
+
+  #callStep<T>(name: string, fn: StepFunction<T>, options?: StepOptions<T>): Promise<T> {
     this.#assertNotInStep('step ', name)
     checkStepName(name, 'name')
     if (typeof fn !== 'function') throw invalid('fn', fn, 'a function that executes the step')
@@ -352,11 +360,11 @@ export class RunSteps {
   }
 
   sleep(duration: string | number, options?: SleepOptions): Promise<void> {
-    return this.#startSleep(sleepCall(duration, options))
+    return new CallPromise(this.#startSleep(sleepCall(duration, options)), this.#uses)
   }
 
   sleepUntil(time: Instant, options?: SleepOptions): Promise<void> {
-    return this.#startSleep(sleepUntilCall(time, options))
+    return new CallPromise(this.#startSleep(sleepUntilCall(time, options)), this.#uses)
   }
 
   #startSleep(call: ParsedWait): Promise<void> {
@@ -405,10 +413,13 @@ export class RunSteps {
     this.#assertNotInStep('the wait for ', name)
     this.#assertNotInLoop('run.waitFor()', 'Wait before or after the loop.')
     const call = waitCall(name, options)
-    return this.#matchAndStartWait(call, lookup => this.#wait<T>(call, lookup))
+    this.#uses.hasWaits = true
+    const result = this.#matchAndStartWait(call, lookup => this.#wait<T>(call, lookup, () => promise))
+    const promise: CallPromise<T> = new CallPromise(result, this.#uses)
+    return promise
   }
 
-  #wait<T>(call: ParsedWait, lookup: StepLookup): Promise<T> {
+  #wait<T>(call: ParsedWait, lookup: StepLookup, promise: () => CallPromise<T>): Promise<T> {
     const { name, was, added } = call
     const { known } = lookup
     if (known !== undefined && known.state !== 'open') return this.#replayResult(known)
@@ -427,7 +438,13 @@ export class RunSteps {
       if (known !== undefined && known.key !== key) this.#log.settle(known, 'failed')
       if (known === undefined) this.#log.beginWait({ kind: 'wait', key })
       const entry: StepEntry = { ...STEP_ENTRY_DEFAULTS, kind: 'wait', key, state: 'open', at }
-      return this.#waits.forMessage<T>(names, entry, this.#callOrder.resultCount)
+      return this.#waits.forMessage<T>(
+        names,
+        entry,
+        this.#callOrder.resultCount,
+        promise,
+        known === undefined,
+      )
     })
   }
 
@@ -555,7 +572,7 @@ export class RunSteps {
     const { known } = lookup
     if (known !== undefined && noteOf(steps, droppedStepNoteKey(known)) === true)
       this.#log.append(noteEntry(steps, droppedStepNoteKey(known), undefined))
-    if (kind !== 'sleep') this.#log.trackCall(kind, lookup.key)
+    if (kind !== 'sleep') this.#log.trackCall(kind, lookup.key, known === undefined)
     this.#recordCallTiming()
     return lookup
   }
@@ -602,6 +619,10 @@ export class RunSteps {
     const text = serializeJson(payload ?? null, 'payload', PAYLOAD_BYTES_MAX)
     if (this.hasEnded || this.#isBlocking) return NEVER_SETTLES
     if (this.#cleanUp !== undefined) return this.#cleanUp.cancellation('')
+    if (this.#hasUnusedCalls)
+      return new Promise<void>((done, failed) => this.#awaitUnusedCalls(failed, done)).then(() =>
+        this.restart(payload),
+      )
     this.#loops?.flushExits()
     this.#log.restart(Buffer.from(text))
     this.#attempt.suspend()
@@ -734,14 +755,42 @@ export class RunSteps {
   /**
    * Called when the handler returns. Calls back once no step is in flight. A workflow with compensations also waits until
    * its last results are committed, because another node may have rolled it back during a final sleep or wait.
+   * Calls `failed` instead if a step fails that the handler has not awaited.
    */
-  whenReturned(done: () => void): void {
+  whenReturned(failed: (error: unknown) => void, done: () => void): void {
+    const wasBusy = this.#attempt.isBusy
     this.whenIdle(() => {
+      if (this.hasEnded) return done()
+      const again = (): void => this.whenReturned(failed, done)
+      if (this.#hasUnusedCalls) return this.#awaitUnusedCalls(failed, again)
+      // The error of the last step may still be on its way through a chain of `then` calls.
+      if (wasBusy && !this.#isStopping) return this.#afterMicrotasks(again)
       const mayBeRolledBack = this.#lazyCompensations !== undefined && this.#log.hasUncommitted
       if (!mayBeRolledBack || this.hasEnded || this.#isStopping || this.#host.isReplayCheck) return done()
       this.keepBusyUntil(this.#attempt.commit())
       this.#attempt.whenIdle(done)
     })
+  }
+
+  get #hasUnusedCalls(): boolean {
+    return this.#uses.unused.size > 0 && !this.#isStopping
+  }
+
+  /** Awaits the steps that the handler has not awaited, as if the handler did so at its end. */
+  #awaitUnusedCalls(failed: (error: unknown) => void, done: () => void): void {
+    const calls = [...this.#uses.unused]
+    this.#uses.unused.clear()
+    Promise.all(calls.map(({ source }) => source)).then(done, failed)
+  }
+
+  #afterMicrotasks(callback: () => void): void {
+    this.#attempt.beginWork()
+    this.#host.defer(
+      AsyncResource.bind(() => {
+        this.#attempt.endWork()
+        callback()
+      }),
+    )
   }
 
   /** Called when the handler returns. Sends the remaining entries, which are stored with the run's result. */

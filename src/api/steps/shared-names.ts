@@ -72,6 +72,7 @@ export class SharedNames {
   readonly #latest = new Map<SameNameCalls, Map<string, Call>>()
   /** The stored results of each name that branches share and that are still to be delivered, latest first. */
   readonly #undelivered = new Map<SameNameCalls, StepEntry[]>()
+  readonly #onNextWait = new Map<SameNameCalls, () => void>()
   /** False once a branch has not arrived in time, as after a deploy. */
   #keepsOrder = true
   readonly #id = Symbol()
@@ -83,8 +84,9 @@ export class SharedNames {
 
   /** Checks the current call before it gets its number. Returns false if the run is blocked instead. */
   admits(site: CallSite, series: SameNameCalls): boolean {
-    if (!site.mayVary && series.stored === undefined && !site.numbers.hasSharedNames) return true
     const { guard } = this.#parts
+    if (guard !== undefined && series.kind === 'wait') this.#awaitLaterWait(guard, site, series)
+    if (!site.mayVary && series.stored === undefined && !site.numbers.hasSharedNames) return true
     const evidence = this.#evidenceOf(series)
     if (evidence?.verdict === 'accepted') return true
     const hadRivals = evidence?.verdict === 'rivals' && !this.#latest.has(series)
@@ -205,6 +207,19 @@ export class SharedNames {
       release()
     })
     const release = history.withhold(origin, own, () => isDue() && end())
+  }
+
+  /** Keeps an unfinished wait from taking a message before the replay has reached the later wait that supersedes it. */
+  #awaitLaterWait(guard: ReplayGuard, { numbers, origin }: CallSite, series: SameNameCalls): void {
+    this.#onNextWait.get(series)?.()
+    const own = numbers.storedEntryOf(series, series.next)
+    if (own?.order !== 0 || numbers.storedEntryOf(series, series.next + 1) === undefined) return
+    const release = this.#parts.history.withhold(origin, undefined)
+    const end = this.#wait(guard.branchWaitMs, () => {
+      this.#onNextWait.delete(series)
+      release()
+    })
+    this.#onNextWait.set(series, end)
   }
 
   /** Keeps the attempt busy, and calls `done` after `ms`. The returned function ends the wait early. */

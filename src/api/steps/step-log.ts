@@ -222,9 +222,9 @@ export class StepLog {
   }
 
   /** Records a call that follows an error, because the call may be inside a `catch` block. */
-  trackCall(kind: StepKind, key: string): void {
+  trackCall(kind: StepKind, key: string, isNew = false): void {
     if (this.hasHandlerFailed) this.#markOptional([{ kind, key }])
-    else if (kind === 'step' && this.steps.get(kind, key) === undefined) this.#recentSteps.push(key)
+    else if (kind === 'step' && isNew) this.#recentSteps.push(key)
     if (this.#errorSources === undefined) return
     this.#callsAfterError ??= []
     this.#callsAfterError.push({ kind, key })

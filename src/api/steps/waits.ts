@@ -14,6 +14,7 @@ import {
 } from '../../model/task/steps/entries.ts'
 import { isCleanUp, NOTE } from '../../model/task/steps/notes.ts'
 import type { Timer } from '../../ports/clock.ts'
+import type { CallPromise } from './call-promise.ts'
 import { withWakeDisabled } from './child-groups.ts'
 import type { StepHistory } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
@@ -155,40 +156,66 @@ export class Waits {
   /**
    * Resolves with the oldest message that has one of these names. The last name is the current one, and the others are
    * previous names from the `was` option. `madeAfter` counts the results that the handler had received before the call.
+   * `promise` returns the promise that the handler holds, and `isNew` is true if the deadline is not stored yet.
    */
-  forMessage<T>(names: readonly string[], entry: StepEntry, madeAfter: number): Promise<T> {
-    const { host, log } = this.#parts
+  forMessage<T>(
+    names: readonly string[],
+    entry: StepEntry,
+    madeAfter: number,
+    promise: () => CallPromise<T>,
+    isNew: boolean,
+  ): Promise<T> {
+    const { host, attempt, log } = this.#parts
     const name = names.at(-1) as string
     const receivers = this.#receiversByName.get(name) ?? []
     this.#receiversByName.set(name, receivers)
-    receivers.push(madeAfter)
     return new Promise((resolve, reject) => {
-      this.add(entry, () => {
+      let wait: Wait
+      const begin = (): void => {
+        if (attempt.hasEnded) return
+        receivers.splice(receivers.findLastIndex(each => each <= madeAfter) + 1, 0, madeAfter)
+        wait = this.add(entry, poll)
+      }
+      const leave = (): void => void receivers.splice(receivers.lastIndexOf(madeAfter), 1)
+      // A wait that has lost its race pauses until the handler uses its promise again.
+      const pause = (): false => {
+        leave()
+        this.#waits.delete(wait)
+        promise().onUse = begin
+        if (isNew && entry.at !== NEVER && log.steps.get('wait', entry.key) === undefined) log.append(entry)
+        if (receivers.length > 0) this.#schedulePoll()
+        return false
+      }
+      const poll = (): boolean => {
+        if (promise().hasLost) return pause()
         const message = log.firstMessage(names)
         // The message's time comes from another clock, so it counts only once this clock has reached the deadline too.
         const hasExpired = host.now() >= entry.at
         if (message !== undefined && !(hasExpired && message.at > entry.at)) {
-          // An earlier wait may have lost a race, so that nobody awaits it. Waits that began together keep their order.
+          // An earlier wait may have lost a race inside a helper function. Waits that began together keep their order.
           if (receivers.at(-1) !== madeAfter) return false
+          if (!promise().acceptsValue()) return pause()
           log.receive(entry, message)
           resolve(parseEntryBody(message.body) as T)
         } else if (hasExpired) {
           const error = timeoutError(`Timed out waiting for message "${name}".`)
           reject(log.fail(entry, { ...error, retryable: false }))
         } else return false
-        receivers.splice(receivers.lastIndexOf(madeAfter), 1)
-        if (receivers.length === 0) this.#receiversByName.delete(name)
+        leave()
         return true
-      })
+      }
+      begin()
     })
   }
 
   /** Registers a wait. `poll` is called after updates and at `entry.at`, and returns true once the wait has settled. */
-  add(entry: StepEntry, poll: () => boolean, entries?: () => readonly StepEntry[]): void {
-    this.#waits.add({ entry, poll, entries })
+  add(entry: StepEntry, poll: () => boolean, entries?: () => readonly StepEntry[]): Wait {
+    const wait = { entry, poll, entries }
+    this.#waits.add(wait)
     this.onResultDelivered(false)
     // Poll later, so that recorded results are delivered before new ones.
     this.#schedulePoll()
+    return wait
   }
 
   /** Called when the handler receives a result or an error. */

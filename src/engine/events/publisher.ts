@@ -224,7 +224,11 @@ export class EventPublisher {
       kind,
       ...(isOpen
         ? { state: 'retrying', nextAt: Math.ceil(at) }
-        : { state: visibleStateOf(entry, true) as 'completed', at: Math.floor(at) }),
+        : { state: visibleStateOf(entry, true) as 'completed' }),
+      // A call that was abandoned before its end still has its deadline, which may be infinite.
+      ...(isOpen || (body.length === 0 && state === 'failed' && entry.order === 0)
+        ? {}
+        : { at: Math.floor(at) }),
       ...(ms > 0 ? { ms } : {}),
       ...(state === 'done' || body.length === 0
         ? {}

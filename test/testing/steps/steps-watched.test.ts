@@ -80,7 +80,7 @@ test('events report step retries, failures and compensations', async () => {
   for (const event of failed) expect(event).toMatchObject({ error: { name: 'Error', message: 'no money' } })
 })
 
-test('events report a caught timeout and the pending loser of a race', async () => {
+test('events report a caught timeout and the loser of a race', async () => {
   const race = async (run: Run) => {
     const first = await Promise.race([
       run.waitFor('a', { timeout: '1h' }).catch(() => 'too late'),
@@ -95,7 +95,7 @@ test('events report a caught timeout and the pending loser of a race', async () 
   await mesh.advance('1 day')
   expect(events.map(textOf)).toEqual([
     'wait for a, b',
-    ...['wait a failed', 'wait for b, sleep'],
+    ...['wait a failed', 'wait b cancelled', 'wait for sleep'],
     'sleep sleep completed',
   ])
   expect(events[1]).toMatchObject({ error: { code: 'TIMEOUT' } })
