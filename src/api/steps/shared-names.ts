@@ -6,7 +6,8 @@
  * Invariant: a replay matches a call by its order only if the call has no rival. Otherwise the run is blocked. Rivals
  * show when they overlap. A stack cannot distinguish a concurrency limiter from a sequential loop behind a wrapper, so a
  * replay also probes once: it withholds the result of the first call, and waits for a rival. Tested by
- * test/testing/steps/steps-branches.slow.test.ts. docs/internals/replay.md lists the limits.
+ * test/testing/steps/steps-branches.slow.test.ts and differential.slow.test.ts. docs/internals/replay.md lists the
+ * limits.
  */
 
 import { AsyncLocalStorage } from 'node:async_hooks'

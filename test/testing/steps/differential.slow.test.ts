@@ -1,0 +1,40 @@
+/**
+ * Runs generated workflows once undisturbed, and once with a crash, a retry or a deploy at each await. The outcome is
+ * one that an undisturbed run could have. Only a workflow with ambiguous calls may be blocked, and only a side effect that
+ * was in flight may repeat, with the same idempotency key. `CARILLON_SEED=n SEEDS=count` runs other workflows.
+ */
+
+import { expect, test } from 'vitest'
+import { generateProgram } from './differential/programs.ts'
+import { DISTURBANCES, Trial } from './differential/trial.ts'
+
+/** A change to the generator gives these seeds other workflows, so choose them again. */
+const FIXED_SEEDS = [
+  1, // A race, and a branch behind a wrapper.
+  4, // Nested branches in a pool, of which one fails.
+  14, // Unique names under a limiter, with a failure outside of steps.
+  15, // An at-most-once child that fails.
+  164, // A shared name under a limiter.
+  175, // A deadline in two rounds.
+  184, // A wait that loses a race.
+  213, // An exactly-once child.
+  232, // A shared name in Promise.all.
+  247, // A loop whose step removes its item.
+]
+
+const { CARILLON_SEED, SEEDS = '20' } = process.env
+const seeds =
+  CARILLON_SEED === undefined
+    ? FIXED_SEEDS
+    : Array.from({ length: Number(SEEDS) }, (_, i) => Number(CARILLON_SEED) + i)
+
+test.each(seeds)('no disturbance changes the workflow of seed %i', async seed => {
+  const program = generateProgram(seed)
+  const undisturbed = await new Trial(program).run()
+  expect(undisturbed.problems(undisturbed), JSON.stringify(program)).toEqual([])
+  for (let at = 1; at <= undisturbed.pointCount; at++)
+    for (const kind of DISTURBANCES) {
+      const trial = await new Trial(program, { kind, at }).run()
+      expect(trial.problems(undisturbed), `${kind} at await ${at} of ${JSON.stringify(program)}`).toEqual([])
+    }
+})
