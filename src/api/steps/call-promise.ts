@@ -21,6 +21,8 @@ export class CallUses {
   hasWaits = false
 }
 
+/** A longer chain of `then` calls counts as an `await`, because each use walks the whole chain. */
+const CHAIN_LENGTH_MAX = 16
 /** The resolve functions of the races that are known to have a winner. */
 const settledRaces = new WeakSet<Resolve>()
 /** True while this file uses a promise itself. */
@@ -31,6 +33,7 @@ export class CallPromise<T> extends Promise<T> {
   readonly source: Promise<T>
   readonly #uses: CallUses
   readonly #parent: CallPromise<unknown> | undefined
+  readonly #depth: number
   /** The number of uses other than races and `then`. */
   #awaitCount = 0
   #races: Resolve[] | undefined
@@ -62,6 +65,7 @@ export class CallPromise<T> extends Promise<T> {
     this.source = source
     this.#uses = uses
     this.#parent = parent
+    this.#depth = parent === undefined ? 0 : parent.#depth + 1
   }
 
   // biome-ignore lint/suspicious/noThenProperty: it is a promise
@@ -70,14 +74,15 @@ export class CallPromise<T> extends Promise<T> {
     failed?: ((reason: unknown) => B | PromiseLike<B>) | null,
   ): Promise<A | B> {
     this.#markUsed()
-    if (!isNative(done)) {
+    const isCombinator = isNative(done)
+    if (!isCombinator && this.#depth < CHAIN_LENGTH_MAX) {
       const child = new CallPromise(this.#subscribe(done, failed), this.#uses, this)
       this.#children ??= []
       this.#children.push(child)
       return child
     }
-    const race = this.#uses.hasWaits ? callingRace() : undefined
-    if (race === undefined) {
+    const race = isCombinator && this.#uses.hasWaits ? callingRace() : undefined
+    if (!isCombinator || race === undefined) {
       this.#awaitCount++
       return this.#subscribe(done, failed) as Promise<A | B>
     }

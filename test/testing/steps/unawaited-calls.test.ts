@@ -92,6 +92,15 @@ test('a wait with a callback beside its race still gets its message', async () =
   expect(result).toBe('yes')
 })
 
+test('a wait at the start of a very long chain gets its message', async () => {
+  const { result } = await outcomeOf(
+    run =>
+      Array.from({ length: 50_000 }).reduce<Promise<unknown>>(chain => chain.then(String), run.waitFor('m')),
+    '10s',
+  )
+  expect(result).toBe('yes')
+})
+
 const refuse = () => Promise.reject(new Error('Refused'))
 const FAILED = { state: 'failed', error: { message: 'Refused' } }
 
