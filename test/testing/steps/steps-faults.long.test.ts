@@ -37,7 +37,8 @@ test.each([
   const work = async (run: Run): Promise<void> => {
     ends.push(await Promise.race(both(run)))
     await run.step('then', () => undefined)
-    await run.sleep('1h')
+    await run.sleep('30m')
+    await run.sleep('30m')
   }
   const mesh = await meshOf({ handlers: { work } })
   const task = await mesh.node.schedule({ id: 'a', name: 'work' })
