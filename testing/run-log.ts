@@ -7,9 +7,11 @@
  */
 
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { awaitHandler } from '../src/adapters/system/call-stack.ts'
 import { attachHandlerOptions, getHandlerMetadata } from '../src/api/handlers/define-handler.ts'
 import type { Middleware } from '../src/api/handlers/handler-types.ts'
 import { type HandlerRun, markHandled, type Run } from '../src/api/handlers/run.ts'
+import { CallPromise } from '../src/api/steps/call-promise.ts'
 import type { Handler } from '../src/api/types.ts'
 import { RETRY_PERMIT } from '../src/lib/retry-permit.ts'
 import type { RunFilter, TestRun } from './types.ts'
@@ -214,17 +216,21 @@ export class RunLog {
         // Runs of a node that crashed meanwhile are not reported.
         if (this.#unreportedInvocations.has(invocation)) invocation.report = report
       }
-      Promise.resolve(result).then(
+      void awaitHandler(
+        result,
         value =>
           settle(() => {
             completed(value)
             resolve(value)
           }),
-        (error: unknown) =>
+        (error: unknown) => {
+          // A real worker learns of the failure before the parallel branches have made any progress.
+          for (const run of runs as readonly HandlerRun[]) if (run.hasSteps) run.steps.markFailed()
           settle(() => {
             failed(error)
             reject(error)
-          }),
+          })
+        },
       )
     })
   }
@@ -265,7 +271,12 @@ export class RunLog {
    */
   #watchSteps(run: HandlerRun, invocation: Invocation): void {
     const { step, sleep, sleepUntil, waitFor, all } = run
-    const awaitCall = <T>(call: Promise<T>): Promise<T> => markHandled(this.awaitMesh(call))
+    const awaitCall = <T>(call: Promise<T>): Promise<T> => {
+      if (!(call instanceof CallPromise)) return markHandled(this.awaitMesh(call))
+      // The handler must get the promise itself, because Carillon observes how it is used.
+      void markHandled(this.awaitMesh(call.source))
+      return call
+    }
     const works = new Set<Invocation>()
     const watched =
       <Args extends unknown[], Result>(fn: (...args: Args) => Result | PromiseLike<Result>) =>

@@ -6,7 +6,7 @@
 import { format } from 'node:util'
 import { CarillonError } from '../../errors.ts'
 import { utf8Of } from '../../lib/bytes.ts'
-import { EFFECT_SCOPE } from '../../lib/effect-scope.ts'
+import { EFFECT_CALLERS, EFFECT_SCOPE } from '../../lib/effect-scope.ts'
 import {
   BACK_OFF,
   type CallPermit,
@@ -238,7 +238,7 @@ export class HandlerRun implements Run {
   }
 
   step<T>(name: string, fn: (context: StepContext) => T | Promise<T>, options?: StepOptions<T>): Promise<T> {
-    return this.#ended ? NEVER_SETTLED : markHandled(this.steps.step(name, fn, options))
+    return this.#ended ? NEVER_SETTLED : this.steps.step(name, fn, options)
   }
 
   each<Item, Cursor>(
@@ -251,15 +251,15 @@ export class HandlerRun implements Run {
   }
 
   sleep(duration: Duration, options?: SleepOptions): Promise<void> {
-    return this.#ended ? NEVER_SETTLED : markHandled(this.steps.sleep(duration, options))
+    return this.#ended ? NEVER_SETTLED : this.steps.sleep(duration, options)
   }
 
   sleepUntil(time: Instant, options?: SleepOptions): Promise<void> {
-    return this.#ended ? NEVER_SETTLED : markHandled(this.steps.sleepUntil(time, options))
+    return this.#ended ? NEVER_SETTLED : this.steps.sleepUntil(time, options)
   }
 
   waitFor(name: string, options?: WaitOptions): Promise<never> {
-    return this.#ended ? NEVER_SETTLED : markHandled(this.steps.waitFor<never>(name, options))
+    return this.#ended ? NEVER_SETTLED : this.steps.waitFor<never>(name, options)
   }
 
   all(tasks: readonly TaskOptions[], options?: ChildrenOptions): Promise<never> {
@@ -327,8 +327,12 @@ export class HandlerRun implements Run {
     return this.#host.permits?.currentLimit ?? this.#steps?.current?.limit
   }
 
-  [EFFECT_SCOPE](name: string | undefined, isRead: boolean): string {
-    return this.#steps?.effectKeySuffix(name, isRead) ?? ''
+  [EFFECT_SCOPE](name: string | undefined, isRead: boolean, isShared: boolean): string {
+    return this.#steps?.effectKeySuffix(name, isRead, isShared) ?? ''
+  }
+
+  [EFFECT_CALLERS](): readonly object[] {
+    return [...(this.#steps?.enclosingExecutions() ?? []), this]
   }
 
   [RETRY_PERMIT](signal: AbortSignal): Promise<CallPermit | undefined> | undefined {

@@ -7,9 +7,9 @@
  */
 
 import { hashText } from '../../model/task/ids/derived-ids.ts'
-import { parseEntryBody, type StepKind } from '../../model/task/steps/entries.ts'
+import { parseEntryBody, type StepEntry, type StepKind } from '../../model/task/steps/entries.ts'
 import { stepKeyOf } from '../../model/task/steps/keys.ts'
-import { BRANCH_NOTE_PREFIX, noteEntry } from '../../model/task/steps/notes.ts'
+import { BRANCH_NOTE_PREFIX, noteEntry, SHARED_NAME_NOTE_PREFIX } from '../../model/task/steps/notes.ts'
 import type { StepLog } from './step-log.ts'
 
 /** The numbering state for all workflow calls with the same kind, name and label, such as all steps named `charge`. */
@@ -31,6 +31,8 @@ class StoredBranches {
    * this replay has used it.
    */
   readonly numbersByBranch = new Map<string, number[]>()
+  /** The branches that were recorded while `isCutOff` was true. */
+  readonly cutOffBranches = new Set<string>()
   lowestNumber = 0
   /**
    * The next candidate number for a call whose branch has no recorded number. All lower numbers are used or reserved
@@ -44,28 +46,45 @@ class StoredBranches {
    * reordered. Holds the new index.
    */
   newBranchIndex: string | undefined
+  /** The first branch that has asked for the results of the only recorded branch. */
+  claimant: string | undefined
+  /** Where the handler made the latest call that precedes the recorded branches. */
+  firstPlace: string | undefined
+
+  /** True if there are several branches, and one of them has used the name more than once. */
+  get hasRepeats(): boolean {
+    return this.numbersByBranch.size > 1 && this.branchByNumber.size > this.numbersByBranch.size
+  }
 }
 
 export class CallNumbers {
   /** The `Promise.all` branch that makes the current call, such as '2', or '2.0' if nested. Empty if it is unknown. */
   branch = ''
+  /** True if `branch` may lack its outer indexes. A stack ends at a `Promise.all` that has already rejected. */
+  isCutOff = false
+  /** The most indexes that a recorded branch has. */
+  #depthMax = 0
   readonly #log: StepLog
-  readonly #warn: (name: string) => void
   readonly #series = new Map<string, SameNameCalls>()
   /** The recorded branches, keyed by the hash of the call series. */
   #storedBranchesBySeries: Map<string, StoredBranches> | undefined
   #hasRecordedBranch = false
+  /** True if an earlier invocation has stored a note about a shared name. */
+  hasSharedNames = false
 
-  /** `warn` is called with the name of a call that may receive the result of another branch. */
-  constructor(log: StepLog, warn: (name: string) => void) {
+  constructor(log: StepLog) {
     this.#log = log
-    this.#warn = warn
     if (log.steps.size > 0) this.#loadStoredBranches()
   }
 
   /** True if any parallel branch of this run has awaited I/O or a timer outside of steps. */
   get hasBranches(): boolean {
     return this.#hasRecordedBranch || this.#storedBranchesBySeries !== undefined
+  }
+
+  /** True if the current call is in a nested `Promise.all` whose outer indexes are probably missing. */
+  get lacksOuterBranch(): boolean {
+    return this.isCutOff && this.branch !== '' && depthOf(this.branch) < this.#depthMax
   }
 
   seriesOf(kind: StepKind, name: string, label = ''): SameNameCalls {
@@ -92,17 +111,23 @@ export class CallNumbers {
    */
   isAmbiguous({ stored }: SameNameCalls): boolean {
     if (stored === undefined || this.branch === '' || stored.isConfirmed) return false
-    return stored.numbersByBranch.size === 1 && !stored.numbersByBranch.has(this.branch)
+    if (stored.numbersByBranch.size > 1 || stored.numbersByBranch.has(this.branch)) return false
+    // If two branches use the name, it is not the unique name of a branch that has moved.
+    stored.claimant ??= this.branch
+    stored.isConfirmed = stored.claimant !== this.branch
+    return !stored.isConfirmed
+  }
+
+  /** Returns true if this invocation has made the call with this number. */
+  isTaken(kind: StepKind, name: string, number: number): boolean {
+    return isNumberTaken(this.seriesOf(kind, name), number)
   }
 
   /** The number that the current call would get. */
   peek(series: SameNameCalls): number {
-    const { kind, stored, next } = series
+    const { stored, next } = series
     if (stored === undefined || this.branch === '' || this.isAmbiguous(series)) return next
-    if (!stored.branchByNumber.has(next) && this.#hasStoredEntry(series, next)) return next
-    // If the first calls recorded no branch, the handler probably uses a promise pool, which starts several steps
-    // synchronously. Any branch of a pool may take the next item, so number the calls by arrival.
-    if (kind === 'step' && stored.lowestNumber > 2) return next
+    if (this.lacksBranch(series)) return next
     const own = stored.numbersByBranch.get(this.branch) ?? []
     while (own.length > 0 && isNumberTaken(series, own.at(-1) as number)) own.pop()
     while (
@@ -133,46 +158,61 @@ export class CallNumbers {
     if (stored !== undefined) {
       if (this.isAmbiguous(series)) stored.newBranchIndex ??= branch
       else if (stored.numbersByBranch.has(branch)) stored.isConfirmed = true
-      if (kind !== 'sleep' && this.#mayGetOtherBranchResult(series, stored, number)) this.#warn(name)
       if (branch === stored.newBranchIndex) branch = stored.branchByNumber.get(stored.lowestNumber) as string
     }
     if (branch === '' || stored?.branchByNumber.has(number) === true || this.#hasStoredEntry(series, number))
       return
     this.#hasRecordedBranch = true
-    this.#log.append(
-      noteEntry(
-        this.#log.steps,
-        `${BRANCH_NOTE_PREFIX}${hashOf(seriesIdOf(kind, name, label))} ${number}`,
-        branch,
-      ),
+    this.#depthMax = Math.max(this.#depthMax, depthOf(branch))
+    // The number is part of the step's idempotency key, so a crash must not give it to another branch.
+    const key = `${BRANCH_NOTE_PREFIX}${hashOf(seriesIdOf(kind, name, label))} ${number}`
+    this.#log.appendBeforeNextStep({ ...noteEntry(this.#log.steps, key, branch), ms: Number(this.isCutOff) })
+  }
+
+  /** Returns true if the current call would get a number that another branch has recorded. */
+  belongsToOtherBranch(series: SameNameCalls): boolean {
+    const { branch } = this
+    const { branchByNumber, numbersByBranch, cutOffBranches, newBranchIndex } =
+      series.stored as StoredBranches
+    if (newBranchIndex !== undefined) return branch !== '' && branch !== newBranchIndex
+    const owner = branchByNumber.get(this.peek(series))
+    if (owner !== undefined) return numbersByBranch.size > 1 && owner !== branch
+    if (!branch.includes('.') && !this.lacksOuterBranch) return false
+    // The call looks new, but it may have been recorded with more or fewer outer indexes.
+    const relatives = this.lacksOuterBranch
+      ? [...numbersByBranch.keys()].filter(each => each.startsWith(`${branch}.`))
+      : [...cutOffBranches].filter(each => branch.startsWith(`${each}.`))
+    return relatives.some(each => numbersByBranch.get(each)?.some(number => !isNumberTaken(series, number)))
+  }
+
+  /** Returns true if the current call comes from a branch, but the next stored call recorded none. */
+  lacksBranch(series: SameNameCalls): boolean {
+    const { stored, next } = series
+    return (
+      this.branch !== '' && stored?.branchByNumber.has(next) !== true && this.#hasStoredEntry(series, next)
     )
   }
 
-  #mayGetOtherBranchResult(
-    { next }: SameNameCalls,
-    { branchByNumber, numbersByBranch, newBranchIndex }: StoredBranches,
-    number: number,
-  ): boolean {
-    if (newBranchIndex !== undefined) return this.branch !== '' && this.branch !== newBranchIndex
-    if (numbersByBranch.size < 2) return false
-    // The call arrived out of order. That is unsafe if a branch used the name more than once, because the branches may
-    // take their items from a shared queue and get different items on replay.
-    if (number !== next) return branchByNumber.size > numbersByBranch.size
-    return (branchByNumber.get(number) ?? this.branch) !== this.branch
+  storedEntryOf({ kind, name, label }: SameNameCalls, number: number): StepEntry | undefined {
+    return this.#log.steps.get(kind, stepKeyOf(kind, name, number, 1, label))
   }
 
-  #hasStoredEntry({ kind, name, label }: SameNameCalls, number: number): boolean {
-    return this.#log.steps.get(kind, stepKeyOf(kind, name, number, 1, label)) !== undefined
+  #hasStoredEntry(series: SameNameCalls, number: number): boolean {
+    return this.storedEntryOf(series, number) !== undefined
   }
 
   #loadStoredBranches(): void {
-    for (const { kind, key, body } of this.#log.steps.values()) {
+    for (const { kind, key, body, ms } of this.#log.steps.values()) {
+      if (kind === 'begin' && key.startsWith(SHARED_NAME_NOTE_PREFIX)) this.hasSharedNames = true
       if (kind !== 'begin' || !key.startsWith(BRANCH_NOTE_PREFIX)) continue
       const [hash = '', number] = key.slice(BRANCH_NOTE_PREFIX.length).split(' ')
       this.#storedBranchesBySeries ??= new Map()
       const stored = this.#storedBranchesBySeries.get(hash) ?? new StoredBranches()
       this.#storedBranchesBySeries.set(hash, stored)
-      stored.branchByNumber.set(Number(number), parseEntryBody(body) as string)
+      const branch = parseEntryBody(body) as string
+      stored.branchByNumber.set(Number(number), branch)
+      if (ms === 1) stored.cutOffBranches.add(branch)
+      this.#depthMax = Math.max(this.#depthMax, depthOf(branch))
     }
     for (const stored of this.#storedBranchesBySeries?.values() ?? [])
       for (const [number, branch] of [...stored.branchByNumber].sort(([a], [b]) => b - a)) {
@@ -182,6 +222,14 @@ export class CallNumbers {
         stored.lowestNumber = number
       }
   }
+}
+
+export function sharedNameNoteKey({ kind, name, label }: SameNameCalls): string {
+  return SHARED_NAME_NOTE_PREFIX + hashOf(seriesIdOf(kind, name, label))
+}
+
+function depthOf(branch: string): number {
+  return branch.split('.').length
 }
 
 function isNumberTaken({ next, taken }: SameNameCalls, number: number): boolean {

@@ -32,19 +32,22 @@ import { timedOutKeyOf } from '../../model/task/steps/timed-out.ts'
 import { decodeStepUpdate } from '../../model/wire/steps.ts'
 import { checkedCallOptions } from '../calls/call-options.ts'
 import { WorkflowAttempt } from './attempt.ts'
+import { CallNumbers } from './call-numbers.ts'
 import { CallOrder, type TrackedCall } from './call-order.ts'
+import { CallPromise, CallUses } from './call-promise.ts'
 import { CallSite } from './call-site.ts'
 import { parseChildrenOptions } from './child-groups.ts'
 import { ChildWaits } from './child-waits.ts'
 import { ChunkFetcher } from './chunk-fetcher.ts'
 import { CancellationCleanup } from './clean-up.ts'
 import { Compensations } from './compensations.ts'
-import { LoopEffects } from './loop-effects.ts'
+import { EffectKeys } from './effect-keys.ts'
 import { type EachOptions, loopError } from './loop-pages.ts'
 import { type LoopCall, type LoopScope, Loops } from './loops.ts'
 import { createHoldReason, ReplayGuard } from './replay-guard.ts'
 import { predictReplay, type ReplayPrediction, type StopPoint } from './replay-prediction.ts'
 import { StepHistory, type StepLookup } from './replayed-steps.ts'
+import { SharedNames } from './shared-names.ts'
 import { type ActiveStep, StepCalls, type StepFunction } from './step-calls.ts'
 import { StepLog } from './step-log.ts'
 import {
@@ -89,9 +92,13 @@ export class RunSteps {
   readonly #calls: StepCalls
   readonly #callOrder: CallOrder
   readonly #callSite: CallSite
+  readonly #uses = new CallUses()
+  /** Locates the steps inside loops, whose results must not count as the predecessors of sleeps. */
+  #lazyLoopSite: CallSite | undefined
+  #lazySharedNames: SharedNames | undefined
   #lazyWaitMatcher: WaitIdentity | undefined
   #loops: Loops | undefined
-  #lazyEffects: LoopEffects | undefined
+  #lazyEffects: EffectKeys | undefined
   #lazyChildren: ChildWaits | undefined
   #lazyCompensations: Compensations | undefined
 
@@ -99,7 +106,7 @@ export class RunSteps {
     this.#host = host
     this.#log = new StepLog(host, known ?? new Steps(), known !== undefined)
     this.#callOrder = new CallOrder(received => known && this.#waitMatcher.onResultReceived(received))
-    this.#callSite = new CallSite(host, this.#log, this.#callOrder)
+    this.#callSite = new CallSite(host, new CallNumbers(this.#log), this.#callOrder, this.#log.steps.size > 0)
     this.#history = new StepHistory(known, host.source, this.#callSite.numbers, callback =>
       host.defer(callback),
     )
@@ -206,11 +213,17 @@ export class RunSteps {
   }
 
   /** Returns the part of a side effect's idempotency key that identifies the current loop item. */
-  effectKeySuffix(name: string | undefined, isRead: boolean): string {
+  effectKeySuffix(name: string | undefined, isRead: boolean, isShared: boolean): string {
     const positions = this.#loops?.currentPositions() ?? []
-    if (positions.length === 0) return ''
-    this.#lazyEffects ??= new LoopEffects(this.#host, this.#log)
-    return this.#lazyEffects.keySuffix(positions, name, isRead)
+    this.#lazyEffects ??= new EffectKeys(this.#host, this.#log, this.#callSite.numbers)
+    return this.#lazyEffects.keySuffix({ name, isRead, isShared, positions, step: this.current?.key })
+  }
+
+  /** Returns the step's try and the loop items that enclose the caller, innermost first. */
+  enclosingExecutions(): object[] {
+    const executions: object[] = this.current === undefined ? [] : [this.current]
+    for (let scope = this.loopScope(); scope !== undefined; scope = scope.parent) executions.push(scope)
+    return executions
   }
 
   /** Rejects a call that a replay must reach, because a replay skips the finished items of a loop. */
@@ -219,17 +232,23 @@ export class RunSteps {
     if (loop !== undefined) throw loopError(loop.name, `cannot contain ${what}. ${remedy}`)
   }
 
-  /** Looks up a call within the current loop item. Returns undefined outside of loops. */
-  #lookUpInLoop(kind: StepKind, name: string, was: readonly string[]): StepLookup | undefined {
+  /** Makes a call within the current loop item. Returns undefined outside of loops. */
+  #callInLoop<T>(
+    kind: StepKind,
+    ownName: string,
+    was: readonly string[],
+    start: (lookup: StepLookup) => Promise<T>,
+  ): Promise<T> | undefined {
     const scope = this.loopScope()
     if (scope === undefined || this.#loops === undefined) return undefined
-    this.#callSite.numbers.branch = ''
-    return this.#history.lookUp(
-      kind,
-      this.#loops.enterCall(scope, name),
-      '',
-      was.map(former => scope.key + former),
-    )
+    const name = this.#loops.enterCall(scope, ownName)
+    const formerNames = was.map(former => scope.key + former)
+    const site = this.#loopSite
+    const call = (): Promise<T> => {
+      const lookup = this.#history.lookUp(kind, name, '', formerNames)
+      return site.order.track({ kind, ...lookup, added: false }, start({ ...lookup, isNew: false }))
+    }
+    return this.#callInParallelBranch(kind, name, '', call, site)
   }
 
   // --- Workflow methods
@@ -274,6 +293,12 @@ export class RunSteps {
   }
 
   step<T>(name: string, fn: StepFunction<T>, options?: StepOptions<T>): Promise<T> {
+    const promise = new CallPromise(this.#callStep(name, fn, options), this.#uses)
+    this.#uses.unused.add(promise)
+    return promise
+  }
+
+  #callStep<T>(name: string, fn: StepFunction<T>, options?: StepOptions<T>): Promise<T> {
     this.#assertNotInStep('step ', name)
     checkStepName(name, 'name')
     if (typeof fn !== 'function') throw invalid('fn', fn, 'a function that executes the step')
@@ -281,10 +306,11 @@ export class RunSteps {
     if (plan.always) this.#cleanUp?.onAlwaysStep()
     if (plan.undo !== undefined)
       this.#assertNotInLoop('a step with `undo`', 'Put the compensation on a step before the loop.')
-    const inLoop = this.#lookUpInLoop('step', name, plan.was)
-    if (inLoop !== undefined) return this.#step(name, { ...inLoop, isNew: false }, fn, plan, options)
+    const inLoop =
+      this.#loops &&
+      this.#callInLoop('step', name, plan.was, lookup => this.#step(name, lookup, fn, plan, options))
+    if (inLoop !== undefined) return inLoop
     return this.#callInParallelBranch('step', name, '', () => {
-      this.#callSite.checkOverlap(name)
       const lookup = this.#lookUp('step', name, '', plan.was)
       const { key, known } = lookup
       return this.#trackCall({ kind: 'step', key, known, added: plan.added }, () =>
@@ -334,19 +360,18 @@ export class RunSteps {
   }
 
   sleep(duration: string | number, options?: SleepOptions): Promise<void> {
-    return this.#startSleep(sleepCall(duration, options))
+    return new CallPromise(this.#startSleep(sleepCall(duration, options)), this.#uses)
   }
 
   sleepUntil(time: Instant, options?: SleepOptions): Promise<void> {
-    return this.#startSleep(sleepUntilCall(time, options))
+    return new CallPromise(this.#startSleep(sleepUntilCall(time, options)), this.#uses)
   }
 
   #startSleep(call: ParsedWait): Promise<void> {
     const within = this.#calls.current
-    const inLoop =
-      within === undefined ? this.#lookUpInLoop('sleep', call.label || call.name, call.was) : undefined
-    if (inLoop !== undefined) return this.#sleep(call, inLoop)
-    if (within === undefined) return this.#matchAndStartWait(call, lookup => this.#sleep(call, lookup))
+    const start = (lookup: StepLookup): Promise<void> => this.#sleep(call, lookup)
+    if (within === undefined)
+      return this.#callInLoop('sleep', call.name, call.was, start) ?? this.#matchAndStartWait(call, start)
     // This sleep is inside a step. A replay skips finished steps, so number the sleep within its step. Otherwise it
     // would shift the numbers of later sleeps.
     this.#callSite.numbers.branch = ''
@@ -388,10 +413,13 @@ export class RunSteps {
     this.#assertNotInStep('the wait for ', name)
     this.#assertNotInLoop('run.waitFor()', 'Wait before or after the loop.')
     const call = waitCall(name, options)
-    return this.#matchAndStartWait(call, lookup => this.#wait<T>(call, lookup))
+    this.#uses.hasWaits = true
+    const result = this.#matchAndStartWait(call, lookup => this.#wait<T>(call, lookup, () => promise))
+    const promise: CallPromise<T> = new CallPromise(result, this.#uses)
+    return promise
   }
 
-  #wait<T>(call: ParsedWait, lookup: StepLookup): Promise<T> {
+  #wait<T>(call: ParsedWait, lookup: StepLookup, promise: () => CallPromise<T>): Promise<T> {
     const { name, was, added } = call
     const { known } = lookup
     if (known !== undefined && known.state !== 'open') return this.#replayResult(known)
@@ -410,7 +438,13 @@ export class RunSteps {
       if (known !== undefined && known.key !== key) this.#log.settle(known, 'failed')
       if (known === undefined) this.#log.beginWait({ kind: 'wait', key })
       const entry: StepEntry = { ...STEP_ENTRY_DEFAULTS, kind: 'wait', key, state: 'open', at }
-      return this.#waits.forMessage<T>(names, entry, this.#callOrder.resultCount)
+      return this.#waits.forMessage<T>(
+        names,
+        entry,
+        this.#callOrder.resultCount,
+        promise,
+        known === undefined,
+      )
     })
   }
 
@@ -452,26 +486,37 @@ export class RunSteps {
    * Makes a workflow call from a parallel branch. If the stored result for this name may belong to a slower branch, the
    * call is delayed so that the other branch can claim the result first.
    */
-  #callInParallelBranch<T>(kind: StepKind, name: string, label: string, call: () => Promise<T>): Promise<T> {
-    const site = this.#callSite
+  #callInParallelBranch<T>(
+    kind: StepKind,
+    name: string,
+    label: string,
+    call: () => Promise<T>,
+    site = this.#callSite,
+  ): Promise<T> {
     site.enter()
-    if (
-      this.#replayGuard === undefined ||
-      !site.numbers.isAmbiguous(site.numbers.seriesOf(kind, name, label))
-    )
-      return call()
+    // A replay could not recognise this branch, so its call is left to the next attempt.
+    if (this.#log.hasHandlerFailed && site.numbers.lacksOuterBranch) return NEVER_SETTLES
+    if (this.#replayGuard === undefined && !site.mayVary) return call()
+    const series = site.numbers.seriesOf(kind, name, label)
+    const admit = (): Promise<T> => {
+      if (this.#isBlocking) return NEVER_SETTLES
+      // Sleeps have neither a result nor a side effect.
+      const isExempt = kind === 'sleep' || this.#isStopping
+      return isExempt || this.#sharedNames.admits(site, series) ? call() : NEVER_SETTLES
+    }
+    if (this.#replayGuard === undefined || !site.numbers.isAmbiguous(series)) return admit()
     const { branchWaitMs: patienceMs } = this.#replayGuard
     const ms = Math.min(patienceMs, Math.ceil(this.#invokedAt + patienceMs - this.#host.now()))
-    if (ms <= 0) return call()
-    const { stack } = site
+    if (ms <= 0) return admit()
+    const resume = site.suspend()
     this.#attempt.beginWork()
     return new Promise<void>(resolve => this.#host.setTimer(ms, resolve)).then(() => {
       this.#host.defer(() => this.#attempt.endWork())
-      site.resume(stack)
+      resume()
       // Reset the timer that measures the handler's work between calls. The delay is derived from that measurement, so
       // it would otherwise grow with each replay.
       this.#waits.onResultDelivered()
-      return this.hasEnded ? NEVER_SETTLES : call()
+      return this.hasEnded ? NEVER_SETTLES : admit()
     })
   }
 
@@ -527,7 +572,7 @@ export class RunSteps {
     const { known } = lookup
     if (known !== undefined && noteOf(steps, droppedStepNoteKey(known)) === true)
       this.#log.append(noteEntry(steps, droppedStepNoteKey(known), undefined))
-    if (kind !== 'sleep') this.#log.trackCall(kind, lookup.key)
+    if (kind !== 'sleep') this.#log.trackCall(kind, lookup.key, known === undefined)
     this.#recordCallTiming()
     return lookup
   }
@@ -556,6 +601,10 @@ export class RunSteps {
     return isFree ? begin() : this.#replayGuard.guardNewCall(kind, name, begin)
   }
 
+  get #isBlocking(): boolean {
+    return this.#replayGuard?.isBlocking === true
+  }
+
   /** True if the attempt is aborted or compensating, so that no ordinary step will start. */
   get #isStopping(): boolean {
     return this.#attempt.isAborted || this.#log.steps.isCompensating
@@ -568,8 +617,12 @@ export class RunSteps {
 
   restart(payload: unknown): Promise<never> {
     const text = serializeJson(payload ?? null, 'payload', PAYLOAD_BYTES_MAX)
-    if (this.hasEnded) return NEVER_SETTLES
+    if (this.hasEnded || this.#isBlocking) return NEVER_SETTLES
     if (this.#cleanUp !== undefined) return this.#cleanUp.cancellation('')
+    if (this.#hasUnusedCalls)
+      return new Promise<void>((done, failed) => this.#awaitUnusedCalls(failed, done)).then(() =>
+        this.restart(payload),
+      )
     this.#loops?.flushExits()
     this.#log.restart(Buffer.from(text))
     this.#attempt.suspend()
@@ -581,7 +634,9 @@ export class RunSteps {
     if (this.hasEnded) return NEVER_SETTLES
     this.#attempt.beginWork()
     return new Promise((resolve, reject) => {
-      this.#history.deliver(entry, () => {
+      const { origin } = this.loopScope() === undefined ? this.#callSite : this.#loopSite
+      this.#history.deliver(entry, origin, () => {
+        if (this.#isBlocking) return this.#attempt.endWork()
         try {
           resolve(value())
         } catch (error) {
@@ -604,6 +659,7 @@ export class RunSteps {
     room = 1,
     added = false,
   ): Promise<never> | undefined {
+    if (this.#isBlocking) return NEVER_SETTLES
     if (this.#attempt.isAborted) return this.#attempt.blockIfAborted()
     if (this.#cleanUp !== undefined)
       return this.hasBegunCompensation ? NEVER_SETTLES : this.#cleanUp.cancellation(name)
@@ -638,7 +694,7 @@ export class RunSteps {
     if (this.#history.hasUndelivered)
       await new Promise<void>(resolve => this.#history.afterQueuedResults(resolve))
     try {
-      return this.#attempt.blockIfAborted() ?? begin()
+      return this.#isBlocking ? NEVER_SETTLES : (this.#attempt.blockIfAborted() ?? begin())
     } finally {
       // Do not stay busy until the step finishes, because the handler may be suspended between the step's retries.
       this.#attempt.endWork()
@@ -699,14 +755,42 @@ export class RunSteps {
   /**
    * Called when the handler returns. Calls back once no step is in flight. A workflow with compensations also waits until
    * its last results are committed, because another node may have rolled it back during a final sleep or wait.
+   * Calls `failed` instead if a step fails that the handler has not awaited.
    */
-  whenReturned(done: () => void): void {
+  whenReturned(failed: (error: unknown) => void, done: () => void): void {
+    const wasBusy = this.#attempt.isBusy
     this.whenIdle(() => {
+      if (this.hasEnded) return done()
+      const again = (): void => this.whenReturned(failed, done)
+      if (this.#hasUnusedCalls) return this.#awaitUnusedCalls(failed, again)
+      // The error of the last step may still be on its way through a chain of `then` calls.
+      if (wasBusy && !this.#isStopping) return this.#afterMicrotasks(again)
       const mayBeRolledBack = this.#lazyCompensations !== undefined && this.#log.hasUncommitted
       if (!mayBeRolledBack || this.hasEnded || this.#isStopping || this.#host.isReplayCheck) return done()
       this.keepBusyUntil(this.#attempt.commit())
       this.#attempt.whenIdle(done)
     })
+  }
+
+  get #hasUnusedCalls(): boolean {
+    return this.#uses.unused.size > 0 && !this.#isStopping
+  }
+
+  /** Awaits the steps that the handler has not awaited, as if the handler did so at its end. */
+  #awaitUnusedCalls(failed: (error: unknown) => void, done: () => void): void {
+    const calls = [...this.#uses.unused]
+    this.#uses.unused.clear()
+    Promise.all(calls.map(({ source }) => source)).then(done, failed)
+  }
+
+  #afterMicrotasks(callback: () => void): void {
+    this.#attempt.beginWork()
+    this.#host.defer(
+      AsyncResource.bind(() => {
+        this.#attempt.endWork()
+        callback()
+      }),
+    )
   }
 
   /** Called when the handler returns. Sends the remaining entries, which are stored with the run's result. */
@@ -717,9 +801,14 @@ export class RunSteps {
     this.end()
   }
 
-  /** Called when the handler throws. Calls back once no step is in flight. */
+  /** Called as soon as the handler throws. */
+  markFailed(): void {
+    this.#log.markHandlerFailed(this.#attempt.isBusy)
+  }
+
+  /** Called when the handler has thrown. Calls back once no step is in flight. */
   whenFailed(done: () => void): void {
-    this.#log.markHandlerFailed()
+    this.markFailed()
     this.whenIdle(done)
   }
 
@@ -767,6 +856,21 @@ export class RunSteps {
       sleepSource: () => this.#callSite.sleepSource(),
     })
     return this.#lazyWaitMatcher
+  }
+
+  get #loopSite(): CallSite {
+    this.#lazyLoopSite ??= new CallSite(
+      this.#host,
+      this.#callSite.numbers,
+      new CallOrder(() => undefined),
+      false,
+    )
+    return this.#lazyLoopSite
+  }
+
+  get #sharedNames(): SharedNames {
+    this.#lazySharedNames ??= new SharedNames({ ...this.#parts, guard: this.#replayGuard })
+    return this.#lazySharedNames
   }
 
   get #children(): ChildWaits {
