@@ -62,6 +62,8 @@ export class CallNumbers {
   branch = ''
   /** True if `branch` may lack its outer indexes. A stack ends at a `Promise.all` that has already rejected. */
   isCutOff = false
+  /** True if the current call follows outside work, and a wrapper may hide its branch. */
+  mayHideBranch = false
   /** The most indexes that a recorded branch has. */
   #depthMax = 0
   readonly #log: StepLog
@@ -109,8 +111,9 @@ export class CallNumbers {
    * They were recorded by one branch with another index. That branch may simply be slower, or it may be this branch
    * after the array was reordered.
    */
-  isAmbiguous({ stored }: SameNameCalls): boolean {
-    if (stored === undefined || this.branch === '' || stored.isConfirmed) return false
+  isAmbiguous({ stored, next }: SameNameCalls): boolean {
+    if (stored === undefined || stored.isConfirmed) return false
+    if (this.branch === '' && !(this.mayHideBranch && stored.branchByNumber.has(next))) return false
     if (stored.numbersByBranch.size > 1 || stored.numbersByBranch.has(this.branch)) return false
     // If two branches use the name, it is not the unique name of a branch that has moved.
     stored.claimant ??= this.branch
@@ -172,11 +175,11 @@ export class CallNumbers {
   /** Returns true if the current call would get a number that another branch has recorded. */
   belongsToOtherBranch(series: SameNameCalls): boolean {
     const { branch } = this
-    const { branchByNumber, numbersByBranch, cutOffBranches, newBranchIndex } =
+    const { branchByNumber, numbersByBranch, cutOffBranches, newBranchIndex, isConfirmed } =
       series.stored as StoredBranches
     if (newBranchIndex !== undefined) return branch !== '' && branch !== newBranchIndex
     const owner = branchByNumber.get(this.peek(series))
-    if (owner !== undefined) return numbersByBranch.size > 1 && owner !== branch
+    if (owner !== undefined) return (numbersByBranch.size > 1 || isConfirmed) && owner !== branch
     if (!branch.includes('.') && !this.lacksOuterBranch) return false
     // The call looks new, but it may have been recorded with more or fewer outer indexes.
     const relatives = this.lacksOuterBranch

@@ -8,9 +8,9 @@ import {
   isHandlerStarting,
   placeOf,
 } from '../../adapters/system/call-stack.ts'
-import type { CallNumbers } from './call-numbers.ts'
+import type { CallNumbers, SameNameCalls } from './call-numbers.ts'
 import type { CallOrder, CallOrigin } from './call-order.ts'
-import { functionSourcesOnStack, readSleepSource, type SleepSource } from './handler-source.ts'
+import { functionSourcesOnStack, hasLiteral, readSleepSource, type SleepSource } from './handler-source.ts'
 import type { StepsHost } from './step-options.ts'
 
 const NO_STACK: CallStack = []
@@ -52,6 +52,7 @@ export class CallSite {
     this.#locateBranch(mayVary ? this.stack : NO_STACK)
     this.followsOutsideWork = hasNoOrigin && !isStarting
     if (this.followsOutsideWork) this.#beginOrigin()
+    this.numbers.mayHideBranch = !this.origin.isAwaited
   }
 
   #locateBranch(stack: CallStack): void {
@@ -82,6 +83,12 @@ export class CallSite {
     return this.followsOutsideWork || this.#originCount > 1 || !this.origin.isAwaited
   }
 
+  /** Returns true if only call order identifies the current call. Slow. */
+  isAnonymous({ name, next }: SameNameCalls): boolean {
+    if (branchOf(this.stack) !== '' || isAwaitedByHandler(this.stack)) return false
+    return next > 1 || hasLiteral(this.captureSources()(), name)
+  }
+
   /** Returns a function that makes this call the current one again, after a delay that lets other branches replay. */
   suspend(): () => void {
     const { stack, origin, followsOutsideWork } = this
@@ -91,6 +98,7 @@ export class CallSite {
       this.followsOutsideWork = followsOutsideWork
       this.#stack = stack
       this.#locateBranch(stack)
+      this.numbers.mayHideBranch = !origin.isAwaited
     }
   }
 

@@ -86,6 +86,11 @@ export class RunSteps {
   /** The call at which a replay check stopped. */
   #stopPoint: StopPoint | undefined
   #skippedSleeps = 0
+  /**
+   * True if only call order identifies the current step, which may run in a limiter's slot that a failure has freed. The
+   * next attempt would have another order, so the step does not start if the handler fails.
+   */
+  #isCallAnonymous = false
   readonly #log: StepLog
   readonly #waits: Waits
   readonly #attempt: WorkflowAttempt
@@ -334,7 +339,9 @@ export class RunSteps {
       return this.#replayResult(known)
     }
     const limited = withRetryAndTimeout(plan, options)
-    const execute = (): Promise<T> => this.#calls.execute(key, fn, limited, known)
+    const isAnonymous = this.#isCallAnonymous
+    const execute = (): Promise<T> =>
+      isAnonymous && this.#log.hasHandlerFailed ? NEVER_SETTLES : this.#calls.execute(key, fn, limited, known)
     if (plan.always && this.isCleanUp && !this.#attempt.isAborted && !this.hasBegunCompensation)
       return execute()
     return this.#startUnlessCodeChanged('step', name, lookup, plan.added, () => {
@@ -496,6 +503,10 @@ export class RunSteps {
     site.enter()
     // A replay could not recognise this branch, so its call is left to the next attempt.
     if (this.#log.hasHandlerFailed && site.numbers.lacksOuterBranch) return NEVER_SETTLES
+    const followsFailure = this.#log.mayFail || !site.origin.isAwaited
+    this.#isCallAnonymous =
+      kind === 'step' && followsFailure && site.isAnonymous(site.numbers.seriesOf(kind, name))
+    if (this.#isCallAnonymous && this.#log.hasHandlerFailed) return NEVER_SETTLES
     if (this.#replayGuard === undefined && !site.mayVary) return call()
     const series = site.numbers.seriesOf(kind, name, label)
     const admit = (): Promise<T> => {
@@ -509,10 +520,12 @@ export class RunSteps {
     const ms = Math.min(patienceMs, Math.ceil(this.#invokedAt + patienceMs - this.#host.now()))
     if (ms <= 0) return admit()
     const resume = site.suspend()
+    const isAnonymous = this.#isCallAnonymous
     this.#attempt.beginWork()
     return new Promise<void>(resolve => this.#host.setTimer(ms, resolve)).then(() => {
       this.#host.defer(() => this.#attempt.endWork())
       resume()
+      this.#isCallAnonymous = isAnonymous
       // Reset the timer that measures the handler's work between calls. The delay is derived from that measurement, so
       // it would otherwise grow with each replay.
       this.#waits.onResultDelivered()
@@ -602,7 +615,7 @@ export class RunSteps {
   }
 
   get #isBlocking(): boolean {
-    return this.#replayGuard?.isBlocking === true
+    return this.#replayGuard?.isBlocking === true || this.#lazySharedNames?.hasInconclusiveProbe === true
   }
 
   /** True if the attempt is aborted or compensating, so that no ordinary step will start. */

@@ -21,6 +21,7 @@ import type { ReplayGuard } from './replay-guard.ts'
 import type { StepHistory } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
 import type { StepsAttempt, StepsHost } from './step-options.ts'
+import type { Waits } from './waits.ts'
 
 /** The note of a name whose calls may have rivals. */
 interface Evidence {
@@ -53,6 +54,7 @@ interface SharedNamesParts {
   readonly attempt: StepsAttempt
   readonly log: StepLog
   readonly history: StepHistory
+  readonly waits: Waits
   /** Undefined unless the invocation is a replay. */
   readonly guard: ReplayGuard | undefined
 }
@@ -76,6 +78,8 @@ export class SharedNames {
   readonly #onNextWait = new Map<SameNameCalls, () => void>()
   /** False once a branch has not arrived in time, as after a deploy. */
   #keepsOrder = true
+  /** True if the handler has failed during a probe. The failed branch may be the rival, so no call may continue. */
+  hasInconclusiveProbe = false
   readonly #id = Symbol()
   #callCount = 0
 
@@ -155,18 +159,23 @@ export class SharedNames {
     )
   }
 
-  #probe({ numbers, origin }: CallSite, series: SameNameCalls, call: Call, gapMs: number): void {
-    const { attempt, log, history, guard } = this.#parts
+  #probe({ numbers, origin, order }: CallSite, series: SameNameCalls, call: Call, gapMs: number): void {
+    const { attempt, log, history, guard, waits } = this.#parts
     call.isProbed = true
+    const { callCount } = order
     const release = history.withhold(origin, numbers.storedEntryOf(series, numbers.peek(series)))
     this.#wait(Math.min(PROBE_MS_MAX, PROBE_MS_MIN + 4 * Math.max(gapMs, origin.gapMs)), () => {
       call.isProbed = false
+      this.hasInconclusiveProbe ||= log.hasHandlerFailed
       if (
         !attempt.hasEnded &&
+        !log.hasHandlerFailed &&
         guard?.isBlocking === false &&
         this.#evidenceOf(series)?.verdict === undefined
       ) {
-        this.#record(series, { gapMs, verdict: 'ordered' })
+        // Other unfinished calls may occupy the slots of a limiter, so that a rival can arrive only in a later replay.
+        if (order.callCount === callCount && !waits.isWaiting)
+          this.#record(series, { gapMs, verdict: 'ordered' })
         log.append(noteEntry(log.steps, NOTE.probed, true))
       }
       release()

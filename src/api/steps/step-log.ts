@@ -92,6 +92,11 @@ export class StepLog {
     return this.#requiredCommit > this.#committedThrough
   }
 
+  /** True if the handler has failed, or has received an error that may still make it fail. */
+  get mayFail(): boolean {
+    return this.hasHandlerFailed || this.#uncaughtFailures !== undefined
+  }
+
   /** The number of writes that are waiting for their commit. */
   get pendingCommitCount(): number {
     return this.#commitWaiters.length

@@ -218,6 +218,10 @@ export class Waits {
     return wait
   }
 
+  get isWaiting(): boolean {
+    return this.#waits.size > 0
+  }
+
   /** Called when the handler receives a result or an error. */
   onResultDelivered(mayWork = true): void {
     this.#mayBeWorking = mayWork

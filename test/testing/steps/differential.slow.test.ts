@@ -14,6 +14,7 @@ const FIXED_SEEDS = [
   4, // Nested branches in a pool, of which one fails.
   14, // Unique names under a limiter, with a failure outside of steps.
   15, // An at-most-once child that fails.
+  45, // A shared name in the slot that a failed branch has freed.
   164, // A shared name under a limiter.
   175, // A deadline in two rounds.
   184, // A wait that loses a race.

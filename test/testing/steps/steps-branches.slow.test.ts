@@ -220,6 +220,25 @@ test.each([12, 40])('a limiter is blocked although only one step had begun after
   expect(await outcome()).toBe('blocked')
 })
 
+test('a limiter whose branches repeat a name completes after one of them has failed', async () => {
+  const { outcome } = await billed(({ run, charge }) =>
+    limited(async customer => {
+      await run.step(`check ${customer}`, () => customer === 'ann' && run.attempt === 1 && fail())
+      await charge(`${customer} 1`, 'charge', customer === 'bob' ? 100 : 5)
+      await charge(`${customer} 2`)
+    }),
+  )
+  expect(await outcome()).toBe('completed')
+})
+
+test('a wrapped call does not take the result of the only branch that has recorded its index', async () => {
+  const { outcome } = await billed(
+    tools => Promise.all([chargeOne(tools)('ann'), wrapped(() => chargeOne(tools)('joe'))]),
+    40,
+  )
+  expect(await outcome()).toBe('completed')
+})
+
 test('a limiter is blocked if its lookups are cached on replay', async () => {
   const { outcome } = await billed(({ isReplay, lookUp, charge }) =>
     limited(async customer => {

@@ -151,7 +151,7 @@ export class Trial implements World {
     for (const each of this.#executions.get(label) ?? []) each.isReceived = true
   }
 
-  childFailed({ message }: Error): void {
-    this.#hasLostAtMostOnceChild ||= this.#disturbance?.kind === 'crash' && /unknown/.test(message)
+  childFailed(error: Error): void {
+    this.#hasLostAtMostOnceChild ||= this.#disturbance?.kind === 'crash' && /unknown/.test(error.message)
   }
 }

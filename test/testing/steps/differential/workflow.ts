@@ -108,7 +108,12 @@ export function handlersOf({ body, rounds, messages }: Program, world: World) {
             payload: { ...each, label: `${id} child ${i}` },
           }))
           try {
-            return await run.all(tasks)
+            if (tasks.length === 1) return await run.all(tasks)
+            // The error of `run.all()` shows only the first failure.
+            const outcomes = await run.all(tasks, { until: 'settled' })
+            const reasons = outcomes.flatMap(each => (each.status === 'rejected' ? [each.reason] : []))
+            if (reasons.length === 0) return outcomes
+            throw new Error(reasons.join())
           } catch (error) {
             world.childFailed(error as Error)
             if (!part.isCaught) throw error
