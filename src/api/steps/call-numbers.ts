@@ -111,8 +111,9 @@ export class CallNumbers {
    * They were recorded by one branch with another index. That branch may simply be slower, or it may be this branch
    * after the array was reordered.
    */
-  isAmbiguous({ stored, next }: SameNameCalls): boolean {
-    if (stored === undefined || stored.isConfirmed) return false
+  isAmbiguous({ kind, stored, next }: SameNameCalls): boolean {
+    // The children of a reordered branch are found by their definitions.
+    if (kind === 'all' || stored === undefined || stored.isConfirmed) return false
     if (this.branch === '' && !(this.mayHideBranch && stored.branchByNumber.has(next))) return false
     if (stored.numbersByBranch.size > 1 || stored.numbersByBranch.has(this.branch)) return false
     // If two branches use the name, it is not the unique name of a branch that has moved.
@@ -143,8 +144,7 @@ export class CallNumbers {
 
   take(series: SameNameCalls): number {
     const number = this.peek(series)
-    if (series.kind !== 'all' && (this.branch !== '' || series.stored !== undefined))
-      this.#recordBranchOfCall(series, number)
+    if (this.branch !== '' || series.stored !== undefined) this.#recordBranchOfCall(series, number)
     if (number === series.next) {
       do series.next++
       while (series.taken?.delete(series.next) === true)

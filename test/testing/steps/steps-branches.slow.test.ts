@@ -22,7 +22,7 @@ type Bill = (tools: Tools) => Promise<unknown>
 
 /** Without `crashAt`, the replay follows a sleep after the last charge. */
 async function billed(bill: Bill, crashAt?: number) {
-  const mesh = await meshOf()
+  const mesh = await meshOf({ handlers: { echo: (run: Run) => run.payload } })
   const customerByKey = new Map<string, string>()
   const wrong: string[] = []
   let invocations = 0
@@ -254,4 +254,15 @@ test('a retry with ignoreStepChanges assigns the results by call order for the r
   await mesh.node.retry('a', { ignoreStepChanges: true })
   const { state } = await mesh.until(mesh.node.result('a'), { within: '5m' })
   expect([state, wrong[0]]).toEqual(['completed', 'bob got the receipt of ann'])
+})
+
+test('a branch does not take the children of the branch that came first before the run was suspended', async () => {
+  const { mesh, outcome } = await billed(async ({ run, lookUp }) => {
+    const results = await inParallel(async customer => {
+      await lookUp(customer)
+      return await run.all([{ name: 'echo', payload: customer }])
+    })
+    expect(results.flat()).toEqual(CUSTOMERS)
+  })
+  expect([await outcome(), mesh.ran('echo').length]).toEqual(['completed', CUSTOMERS.length])
 })
