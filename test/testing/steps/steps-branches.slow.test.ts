@@ -22,7 +22,7 @@ type Bill = (tools: Tools) => Promise<unknown>
 
 /** Without `crashAt`, the replay follows a sleep after the last charge. */
 async function billed(bill: Bill, crashAt?: number) {
-  const mesh = await meshOf()
+  const mesh = await meshOf({ handlers: { echo: (run: Run) => run.payload } })
   const customerByKey = new Map<string, string>()
   const wrong: string[] = []
   let invocations = 0
@@ -220,6 +220,25 @@ test.each([12, 40])('a limiter is blocked although only one step had begun after
   expect(await outcome()).toBe('blocked')
 })
 
+test('a limiter whose branches repeat a name completes after one of them has failed', async () => {
+  const { outcome } = await billed(({ run, charge }) =>
+    limited(async customer => {
+      await run.step(`check ${customer}`, () => customer === 'ann' && run.attempt === 1 && fail())
+      await charge(`${customer} 1`, 'charge', customer === 'bob' ? 100 : 5)
+      await charge(`${customer} 2`)
+    }),
+  )
+  expect(await outcome()).toBe('completed')
+})
+
+test('a wrapped call does not take the result of the only branch that has recorded its index', async () => {
+  const { outcome } = await billed(
+    tools => Promise.all([chargeOne(tools)('ann'), wrapped(() => chargeOne(tools)('joe'))]),
+    40,
+  )
+  expect(await outcome()).toBe('completed')
+})
+
 test('a limiter is blocked if its lookups are cached on replay', async () => {
   const { outcome } = await billed(({ isReplay, lookUp, charge }) =>
     limited(async customer => {
@@ -235,4 +254,15 @@ test('a retry with ignoreStepChanges assigns the results by call order for the r
   await mesh.node.retry('a', { ignoreStepChanges: true })
   const { state } = await mesh.until(mesh.node.result('a'), { within: '5m' })
   expect([state, wrong[0]]).toEqual(['completed', 'bob got the receipt of ann'])
+})
+
+test('a branch does not take the children of the branch that came first before the run was suspended', async () => {
+  const { mesh, outcome } = await billed(async ({ run, lookUp }) => {
+    const results = await inParallel(async customer => {
+      await lookUp(customer)
+      return await run.all([{ name: 'echo', payload: customer }])
+    })
+    expect(results.flat()).toEqual(CUSTOMERS)
+  })
+  expect([await outcome(), mesh.ran('echo').length]).toEqual(['completed', CUSTOMERS.length])
 })
