@@ -410,9 +410,9 @@ export class HandlerRun implements Run {
         `A run can schedule at most ${FOLLOW_UPS_MAX} follow-ups. Use node.schedule() for more tasks.`,
       )
     }
-    // Step keys repeat after a restart, and a follow-up with an earlier round's ID would be dropped as a duplicate.
-    const restarts = this.#steps?.restarts ?? 0
-    const scope = step && (restarts === 0 ? step.key : `${restarts}/${step.key}`)
+    // Step keys repeat after a restart or a rollback, and a follow-up with an earlier ID would be dropped as a duplicate.
+    const generation = this.#steps?.generation ?? 0
+    const scope = step && (generation === 0 ? step.key : `${generation}/${step.key}`)
     const { id, bytes } = this.#host.followUp(this, task, followUps.length, scope)
     // In a loop, the size limit applies to each item.
     const usedBytes =

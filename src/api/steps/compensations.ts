@@ -69,6 +69,20 @@ export class Compensations {
   }
 
   /**
+   * True if the run is rolled back as poison, and the replay has registered every compensation. The replay must then stop,
+   * because the code after the last step may be what crashes the process.
+   */
+  get mayPrecedeCrash(): boolean {
+    const { log, history, cleanUp } = this.#parts
+    const failure = log.steps.get('failure', '')
+    if (failure === undefined || cleanUp !== undefined) return false
+    if ((parseEntryBody(failure.body) as { name?: string } | undefined)?.name !== 'SetAside') return false
+    const isRegistered = ({ key }: StepEntry): boolean => this.#completed.some(each => each.key === key)
+    const timedOut = [...log.steps.values()].filter(isTimedOutResult)
+    return !history.unreplayed.values().some(({ undo }) => undo) && timedOut.every(isRegistered)
+  }
+
+  /**
    * Starts compensation for a permanent failure, or resumes it if an earlier attempt recorded the failure. Returns
    * false if there is nothing to compensate.
    */

@@ -172,6 +172,11 @@ export class RunSteps {
     return this.#log.restarts
   }
 
+  /** Changes whenever the step keys start over, in a restart or a manual retry. */
+  get generation(): number {
+    return this.#log.steps.generation
+  }
+
   /** True while the handler is re-executing code that an earlier invocation already ran. */
   get isReplaying(): boolean {
     return this.#history.isReplaying
@@ -335,8 +340,11 @@ export class RunSteps {
     if (plan.undo !== undefined && this.#replayGuard !== undefined)
       this.#addTimedOutResults(key, plan.was, plan.undo)
     if (known !== undefined && known.state !== 'open') {
-      if (plan.undo !== undefined && known.state === 'done') this.#compensations.add(known, plan.undo)
-      return this.#replayResult(known)
+      if (plan.undo === undefined || known.state !== 'done') return this.#replayResult(known)
+      this.#compensations.add(known, plan.undo)
+      if (!this.#compensations.mayPrecedeCrash) return this.#replayResult(known)
+      this.#host.defer(() => this.undo())
+      return NEVER_SETTLES
     }
     const limited = withRetryAndTimeout(plan, options)
     const isAnonymous = this.#isCallAnonymous

@@ -35,11 +35,16 @@ export async function deadlyMesh(
   const saga = async (run: Run): Promise<void> => {
     await reserve(run, 'saga')
     await run.all([
-      { name: 'deadly', payload: 'reserves', guarantee: run.payload as 'at-least-once' | 'exactly-once' },
+      {
+        name: 'deadly',
+        payload: 'in each replay',
+        guarantee: run.payload as 'at-least-once' | 'exactly-once',
+      },
     ])
   }
   const deadly = async (run: Run): Promise<void> => {
-    if (run.payload === 'reserves') await reserve(run, 'deadly')
+    if (run.payload === 'in each replay' && run.attempt > 1) return crash()
+    if (run.payload === 'reserves' || run.payload === 'in each replay') await reserve(run, 'deadly')
     if (run.payload === 'in even hours' && new Date(run.scheduledAt).getUTCHours() % 2 === 1) return
     if (run.payload === '1h') return mesh.sleep('1h')
     if (run.payload === 'sleeps') await run.sleep('2m')

@@ -90,9 +90,9 @@ describe.each(GUARANTEES)('an %s run that kills its node', guarantee => {
     expect(await lastRunOf(mesh, 'deadly')).toMatchObject(POISON)
   })
 
-  test('in a step is rolled back once, without another crash', async () => {
+  test.each(['in a step', 'reserves'])('is rolled back once, without another crash (%s)', async payload => {
     const { mesh, crashes, supervise, undone } = await deadlyMesh(1, 0)
-    await mesh.node.schedule({ id: 'deadly', name: 'deadly', guarantee, payload: 'in a step' })
+    await mesh.node.schedule({ id: 'deadly', name: 'deadly', guarantee, payload })
     await supervise(600_000)
     expect(await lastRunOf(mesh, 'deadly')).toMatchObject(POISON)
     expect([undone, crashes.length]).toEqual([['deadly'], 3])
@@ -105,9 +105,9 @@ describe.each(GUARANTEES)('an %s run that kills its node', guarantee => {
     expect([undone, (await mesh.node.task('deadly'))?.state]).toEqual([['deadly', 'deadly'], 'paused'])
   })
 
-  test('between steps keeps its steps for a retry, because the rollback crashes too', async () => {
+  test('before its steps keeps them for a retry, because the rollback crashes too', async () => {
     const { mesh, crashes, supervise, undone } = await deadlyMesh(1, 0)
-    await mesh.node.schedule({ id: 'deadly', name: 'deadly', guarantee, payload: 'reserves' })
+    await mesh.node.schedule({ id: 'deadly', name: 'deadly', guarantee, payload: 'in each replay' })
     await supervise(600_000)
     expect(await lastRunOf(mesh, 'deadly')).toMatchObject(POISON)
     expect([undone, crashes.length]).toEqual([[], 6])
@@ -124,7 +124,7 @@ describe.each(GUARANTEES)('an %s run that kills its node', guarantee => {
     expect(undone).toEqual([])
   })
 
-  test('between steps stays a dead letter after the rollback of its parent', async () => {
+  test('before its steps stays a dead letter after the rollback of its parent', async () => {
     const { mesh, supervise, undone } = await deadlyMesh(1, 0)
     await mesh.node.schedule({ id: 'parent', name: 'saga', payload: guarantee, guarantee })
     await supervise(600_000)
