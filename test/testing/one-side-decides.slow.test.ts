@@ -2,6 +2,8 @@
 
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { HeldOutcomes } from '../../src/engine/runs/held-outcomes.ts'
+import { RETURN_NOTE_NUMBER } from '../../src/engine/runs/steps/step-barrier.ts'
+import { StepCommits } from '../../src/engine/runs/steps/step-commits.ts'
 import { meshOf } from './meshes.ts'
 
 const IDS = Array.from({ length: 15 }, (_, i) => `t${i}`)
@@ -279,13 +281,13 @@ describe('workflows', () => {
     'if a partition of $nodes nodes begins just before a completion',
     ({ nodes, minority }) => {
       /** Each order of the first minority node is completed there, and no other side receives that completion. */
-      async function completeUnseen(task) {
+      async function completeUnseen(task, replayMs = 5000, options = {}) {
         const did = []
         const unseen = []
         const handlers = {
           async order(run) {
             await run.step('charge', () => 1, { undo: () => void did.push(`refund ${run.payload}`) })
-            await mesh.sleep('5s', { signal: run.signal })
+            await mesh.sleep(unseen.length === 0 ? 5000 : replayMs, { signal: run.signal })
             run.schedule({ name: 'mail', payload: run.payload })
           },
           parent: run => run.all([{ name: 'order', payload: run.payload }]),
@@ -303,7 +305,7 @@ describe('workflows', () => {
         onTestFinished(() => spy.mockRestore())
         for (const id of IDS) {
           if (unseen.length > 0) break
-          await mesh.until(mesh.node.schedule({ id, name: task, payload: id }))
+          await mesh.until(mesh.node.schedule({ id, name: task, payload: id, ...options }))
           await mesh.advance('6s')
         }
         const [id] = unseen
@@ -325,6 +327,11 @@ describe('workflows', () => {
         expect((await mesh.until(mesh.node.result(id))).state).toBe('completed')
       })
 
+      test('a replay that times out does not roll the order back', async () => {
+        const { id, effects } = await completeUnseen('order', 60_000, { timeout: '10s', retry: 2 })
+        expect(await effects()).toEqual([`mail ${id}`])
+      })
+
       test('a parent that is cancelled does not roll the order back', async () => {
         const { mesh, id, effects } = await completeUnseen('parent')
         expect(await mesh.until(mesh.node.cancel(id))).toBe(true)
@@ -332,6 +339,28 @@ describe('workflows', () => {
       })
     },
   )
+
+  test('a saga that is cancelled while its return is committed holds no outcome', async () => {
+    const holders = new Set()
+    const { hold } = HeldOutcomes.prototype
+    const { mesh } = await orders({ nodes: 3 }, () => undefined)
+    const spy = vi.spyOn(HeldOutcomes.prototype, 'hold').mockImplementation(function (run, outcome) {
+      holders.add(this)
+      return hold.call(this, run, outcome)
+    })
+    const { add } = StepCommits.prototype
+    const delayed = []
+    const delay = vi.spyOn(StepCommits.prototype, 'add').mockImplementation(function (run, number) {
+      if (number === RETURN_NOTE_NUMBER) delayed.push(run)
+      else add.call(this, run, number)
+    })
+    onTestFinished(() => [spy, delay].map(each => each.mockRestore()))
+    await mesh.advance('11s')
+    expect(delayed).toHaveLength(IDS.length)
+    expect(await outcomes(mesh, id => mesh.node.cancel(id))).toEqual([true])
+    await mesh.advance('2s')
+    expect([...holders].filter(({ size }) => size > 0)).toEqual([])
+  })
 
   test('an isolated node does not cancel a running order while another node is down', async () => {
     const rest = async (run, did, mesh) => {

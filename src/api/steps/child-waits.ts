@@ -60,6 +60,22 @@ export class ChildWaits {
     })
   }
 
+  /** Returns the recorded results of the finished `groups`, or throws their error. */
+  replay(requested: RequestedChildren, groups: readonly StepEntry[]): unknown[] {
+    const track = (error: Error): void => {
+      for (const entry of groups) this.#parts.log.trackError(entry, error)
+    }
+    try {
+      const results = this.groups.results(requested)
+      const failure = requested.until === 'settled' ? firstRejection(results) : undefined
+      if (failure !== undefined) track(failure)
+      return results
+    } catch (error) {
+      track(error as Error)
+      throw error
+    }
+  }
+
   /** Records the outcome of the finished groups, and returns the children's results. */
   #end(requested: RequestedChildren): unknown[] {
     const { log } = this.#parts

@@ -73,9 +73,9 @@ export class Compensations {
    * because the code after the last step may be what crashes the process.
    */
   get mayPrecedeCrash(): boolean {
-    const { log, history, cleanUp } = this.#parts
+    const { log, history } = this.#parts
     const failure = log.steps.get('failure', '')
-    if (failure === undefined || cleanUp !== undefined) return false
+    if (failure === undefined) return false
     if ((parseEntryBody(failure.body) as { name?: string } | undefined)?.name !== 'SetAside') return false
     const isRegistered = ({ key }: StepEntry): boolean => this.#completed.some(each => each.key === key)
     const timedOut = [...log.steps.values()].filter(isTimedOutResult)

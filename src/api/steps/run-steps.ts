@@ -482,7 +482,7 @@ export class RunSteps {
       .sort((a, b) => parseStepKey(a)[1] - parseStepKey(b)[1])
     return this.#trackCall({ kind: 'all', key, known: requested && last, added: plan.added }, () => {
       if (requested !== undefined && last !== undefined && groups.every(({ state }) => state !== 'open'))
-        return this.#replayResult(last, () => this.#children.groups.results(requested))
+        return this.#replayResult(last, () => this.#children.replay(requested, groups))
       const begin = (): Promise<unknown[]> =>
         this.#blockIfNeeded(plan.name, requested && last, 1 + found.newCount, plan.added) ??
         this.#children.wait(requested ?? this.#children.begin(found, tasks, plan))

@@ -17,6 +17,7 @@ import {
   type StepEntry,
   type StepKind,
 } from '../../model/task/steps/entries.ts'
+import { originalKeyOf } from '../../model/task/steps/keys.ts'
 import {
   droppedStepNoteKey,
   NOTE,
@@ -55,7 +56,7 @@ export class StepLog {
    * Maps each error that the handler received to the step that produced it, and to the index in `#callsAfterError` at
    * which the calls after that error begin.
    */
-  #errorSources: Map<object, readonly [StepEntry, number]> | undefined
+  #errorSources: Map<object, readonly [StepEntry[], number]> | undefined
   /** The entries whose errors are not retryable, each with its index in `#callsAfterError`. */
   #finalFailures: Map<StepEntry, number> | undefined
   /** The calls that the handler has made since it received its first error. */
@@ -212,7 +213,9 @@ export class StepLog {
       this.#finalFailures.set(entry, this.#callsAfterError?.length ?? 0)
     }
     this.#errorSources ??= new Map()
-    this.#errorSources.set(error, [entry, this.#callsAfterError?.length ?? 0])
+    // All groups of a `run.all()` call end with the same error.
+    const entries = entry.kind === 'all' ? (this.#errorSources.get(error)?.[0] ?? []) : []
+    this.#errorSources.set(error, [[...entries, entry], this.#callsAfterError?.length ?? 0])
     return error
   }
 
@@ -331,7 +334,9 @@ export class StepLog {
         if (entry.kind === 'step' && known !== undefined) this.#unsent.push(withFreshRetries(known))
       }
     }
-    for (const entry of toRepeat) this.#markForReexecution(entry, isLast)
+    // The groups of one `run.all()` call share their order, because a later group would count as a later attempt.
+    const calls = Map.groupBy(toRepeat, entry => (entry.kind === 'all' ? originalKeyOf(entry.key) : entry))
+    for (const entries of calls.values()) this.#markForReexecution(entries, isLast)
     this.flushIfNeeded()
   }
 
@@ -340,7 +345,10 @@ export class StepLog {
    * `catch` blocks, which is not a code change.
    */
   #markCatchCallsOptional(forgotten: ReadonlySet<StepEntry>): void {
-    const [, from] = [...(this.#errorSources?.values() ?? [])].find(([entry]) => forgotten.has(entry)) ?? []
+    const [, from] =
+      [...(this.#errorSources?.values() ?? [])].find(([entries]) =>
+        entries.some(entry => forgotten.has(entry)),
+      ) ?? []
     if (from === undefined || this.#callsAfterError === undefined) return
     this.#markOptional(this.#callsAfterError.slice(from))
   }
@@ -353,9 +361,10 @@ export class StepLog {
   }
 
   /** Marks an entry to be executed again. A wait keeps its deadline, except for a manual retry. */
-  #markForReexecution(entry: StepEntry, isLast: boolean): void {
-    const order = entry.kind === 'wait' && !isLast ? 0 : ++this.#lastSettledOrder
-    this.append({ ...entry, state: 'failed', order, tries: entry.tries + 1, body: NO_BODY })
+  #markForReexecution(entries: readonly StepEntry[], isLast: boolean): void {
+    const order = entries[0]?.kind === 'wait' && !isLast ? 0 : ++this.#lastSettledOrder
+    for (const entry of entries)
+      this.append({ ...entry, state: 'failed', order, tries: entry.tries + 1, body: NO_BODY })
   }
 
   get restarts(): number {

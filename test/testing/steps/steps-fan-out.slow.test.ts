@@ -171,6 +171,66 @@ test.each([1, 3])('a crash of the owner repeats only the active children, on %i 
   expect(started().length).toBeLessThanOrEqual(1150)
 })
 
+describe('a failed child of a call with several groups', () => {
+  /** The payloads are large, so that each group has eight children. */
+  async function failTwo(parent) {
+    const broken = new Set([2, 20])
+    const tasks = numbers(22).map(n => ({ name: 'part', payload: [n, 'x'.repeat(250_000)] }))
+    function part({ payload: [n] }) {
+      if (broken.has(n)) throw new NonRetryableError('broken')
+    }
+    const mesh = await meshOf({ handlers: { parent: run => parent(run, tasks), part } })
+    await mesh.node.schedule({ id: 'parent', name: 'parent', retry: false })
+    const stateSoon = () => mesh.advance('1m').then(async () => (await mesh.node.result('parent')).state)
+    expect(await stateSoon()).toBe('failed')
+    broken.clear()
+    const repeated = () =>
+      mesh
+        .ran('part')
+        .slice(22)
+        .map(({ payload }) => payload[0])
+    return { mesh, stateSoon, repeated }
+  }
+
+  test.each([
+    ['throws', (run, tasks) => run.all(tasks)],
+    [
+      'throws after a step and a sleep',
+      (run, tasks) =>
+        run.all(tasks).catch(async error => {
+          await run.step('notify', () => 1)
+          await run.sleep('10s')
+          throw error
+        }),
+    ],
+    [
+      'throws the first reason',
+      async (run, tasks) => {
+        const failed = (await run.all(tasks, { until: 'settled' })).find(({ reason }) => reason)
+        if (failed !== undefined) throw failed.reason
+      },
+    ],
+  ])('restarts with a manual retry of a parent that %s', async (_, parent) => {
+    const { mesh, stateSoon, repeated } = await failTwo(parent)
+    await mesh.node.retry('parent')
+    expect([await stateSoon(), repeated()]).toEqual(['completed', [2, 20]])
+  })
+
+  test.each([false, true])(
+    'resumes its parent once all such children succeed (reversed: %s)',
+    async isReversed => {
+      const { mesh, stateSoon } = await failTwo((run, tasks) => run.all(tasks))
+      const dead = mesh.ran('part').filter(({ payload }) => [2, 20].includes(payload[0]))
+      const states = []
+      for (const { task } of isReversed ? dead.toReversed() : dead) {
+        await mesh.node.retry(task)
+        states.push(await stateSoon())
+      }
+      expect([states, mesh.ran('parent').length]).toEqual([['failed', 'completed'], 3])
+    },
+  )
+})
+
 test('an invalid child in a later group starts no child', async () => {
   const tasks = numbers(1500).map(n => ({ name: 'part', ...(n === 1499 && { every: '1s' }) }))
   const mesh = await meshOf({ handlers: { parent: run => run.all(tasks), part() {} } })

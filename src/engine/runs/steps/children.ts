@@ -317,9 +317,12 @@ function isChildOf(
  */
 function canResumeAfterFix({ state, record }: LiveRun, steps: Steps, group: StepEntry): boolean {
   if ((state !== 'failed' && state !== 'retrying') || steps.isCompensating) return false
-  if (record.definition.policy.guarantee === 'at-most-once' || steps.childOutcomeCounts(group.key).failed > 0)
-    return false
-  return ![...steps.values()].some(({ kind, order }) => CALL_KINDS.includes(kind) && order > group.order)
+  if (record.definition.policy.guarantee === 'at-most-once') return false
+  // The groups of one call have the same order.
+  const blocks = ({ kind, key, order }: StepEntry): boolean =>
+    order > group.order ||
+    (kind === 'all' && order === group.order && steps.childOutcomeCounts(key).failed > 0)
+  return ![...steps.values()].some(entry => CALL_KINDS.includes(entry.kind) && blocks(entry))
 }
 
 function childNotice(

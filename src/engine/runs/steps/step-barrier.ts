@@ -132,7 +132,9 @@ export class StepBarrier {
 
   /** Returns true if the outcome of the run's attempt must not be written yet. */
   holdsOutcome(run: LiveRun): boolean {
-    return this.#ends?.get(run)?.awaitsMajority === true || this.blocks(run)
+    // No confirmation arrives for a run that has been cancelled in the meantime.
+    const isOpen = !run.record.gone && run.record.isOpen(run)
+    return (isOpen && this.#ends?.get(run)?.awaitsMajority === true) || this.blocks(run)
   }
 
   /** Call when the outcome of an attempt is applied or discarded. */
@@ -190,7 +192,7 @@ export class StepBarrier {
   }
 
   #releaseIfDecidable(run: LiveRun): void {
-    if (this.#held.get(run)?.awaitsMajority !== false || this.mayLackCompletion(run)) return
+    if (this.#held.get(run)?.awaitsMajority !== false) return
     if (this.#lifecycle.context.ownership().mayDecide(run.record.range)) this.release(run)
   }
 
@@ -229,6 +231,7 @@ export class StepBarrier {
     const { record } = run
     const { context, dispatcher, cancellation } = this.#lifecycle
     if (record.gone) return true
+    if (run.steps?.isCompensating === true && this.mayLackCompletion(run)) return false
     const state = context.ownership().mayDecide(record.range) ? progress() : 'pending'
     if (state === 'pending') return false
     const isCleanUp = record.definition.extras?.cleansUp !== undefined

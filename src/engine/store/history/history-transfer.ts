@@ -290,7 +290,7 @@ export class HistoryTransfer {
       runs.push([
         kind,
         toBase64(place),
-        toBase64(value),
+        toBase64(this.#history.superseded.valueOf(place, value, run.ended.life)),
         note === undefined ? '' : toBase64(encodeNotes(note)),
       ])
       const node = this.#history.nodesByStartId.nodeOf(run.start)

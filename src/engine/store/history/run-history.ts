@@ -482,6 +482,7 @@ export class RunHistoryStore {
     for (const [i, run] of runs.entries())
       if (known[i] === undefined && isRun(run)) this.onRunChanged?.(keys[i] as Uint8Array, run.value.length)
     if (known.includes(undefined)) this.onRunsImported()
+    await this.superseded.adopt(runs, known)
   }
 
   /**

@@ -17,11 +17,13 @@ import {
   encodeHistoryRun,
   HISTORY_TASK_KEY_PREFIX,
   type HistoryRun,
+  historyKey,
   historyKeyOfTaskEntry,
   historyKeysOfTask,
   isReusableId,
   SUPERSEDED,
   taskOfHistoryTaskKey,
+  type UnflushedRun,
 } from './history-format.ts'
 
 interface SupersededRunsParts {
@@ -88,6 +90,21 @@ export class SupersededRuns {
     return later > life ? withMark(value, range, later) : value
   }
 
+  /** Copies the marks of another replica's runs. `stored` has the value of each run that was here before. */
+  async adopt(
+    runs: ReadonlyArray<Pick<UnflushedRun, 'kind' | 'place' | 'value'>>,
+    stored: ReadonlyArray<Uint8Array | undefined>,
+  ): Promise<void> {
+    const changed = runs.flatMap(({ kind, place, value: given }, i) => {
+      const before = stored[i]
+      if (before === undefined || given.length <= before.length) return []
+      const { range } = decodePosition(place)
+      const value = hasMark(given, range) ? withMark(before, range, Number.POSITIVE_INFINITY) : before
+      return value === before ? [] : [{ kind, key: historyKey(kind, place), before, value }]
+    })
+    if (changed.length > 0) await this.#parts.rewrite(changed)
+  }
+
   /** Marks the runs on disk that the pending tasks supersede. Call `flushed` once the other runs are written. */
   async markStored(): Promise<void> {
     const tasks = [...this.#pending]
@@ -122,12 +139,7 @@ export class SupersededRuns {
       })
       const changed = runs.filter(({ before, value }) => value !== before)
       if (changed.length > 0) await rewrite(changed)
-      if (
-        runs.some(
-          ({ before }) => tryDecode(() => decodeHistoryRun(before, range))?.restoredInto === SUPERSEDED,
-        )
-      )
-        break
+      if (runs.some(({ before }) => hasMark(before, range))) break
     }
     if (!isStored) this.#storedIds.recordMiss(taskKeys.gte)
   }
@@ -139,6 +151,10 @@ export function isSupersededBy(
   life: number,
 ): boolean {
   return restoredInto === SUPERSEDED || (restoredInto ?? ended.life) < life
+}
+
+function hasMark(value: Uint8Array, range: number): boolean {
+  return tryDecode(() => decodeHistoryRun(value, range))?.restoredInto === SUPERSEDED
 }
 
 /** Returns `value` itself if it needs no change. A corrupt run stays as it is, so that its readers report it. */

@@ -40,15 +40,15 @@ type StepState = (typeof STEP_STATES)[number]
 
 /** Maximum number of tasks in one `run.all()` call. */
 export const CHILDREN_MAX = 100_000
-/** Maximum total number of steps, messages and child outcomes per run. It leaves room beside the largest `run.all()`. */
-export const STEPS_MAX = 110_000
+/** Maximum total number of steps, messages and child outcomes per run. It allows a retry of the largest `run.all()`. */
+export const STEPS_MAX = 210_000
 /** Maximum total size of the results of one run. */
 export const STEPS_BYTES_MAX = 64 * 1024 * 1024
 /** Maximum size of one step result. */
 export const STEP_BYTES_MAX = 4 * 1024 * 1024
 /** Maximum total length of a run's step keys. Unlike large results, keys are always stored in the record itself. */
 export const TOTAL_STEP_KEY_LENGTH_MAX = 8_000_000
-/** Upper bound on the encoded size of a run's entries, which follows from the limits above. */
+/** Upper bound on the encoded size of a run's entries. A run accepts no new call or outcome above three quarters of it. */
 export const STEPS_RECORD_BYTES_MAX = 40 * 1024 * 1024
 const STEP_KEY_LENGTH_MAX = 300
 

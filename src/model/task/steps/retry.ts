@@ -129,9 +129,10 @@ export function prepareStepsForRetry(steps: Steps): void {
       ({ kind, key, body }) => kind === 'begin' && (key === NOTE.payload || (key === '' && body.length > 0)),
     )
   // The awaited child tasks were cancelled when the run ended, so they must be started again.
+  const order = steps.nextOrder
   for (const entry of steps.open())
     if (entry.kind === 'all' && awaitedChildrenOf(entry).detached !== true)
-      steps.add({ ...entry, state: 'failed', order: steps.nextOrder, body: NO_BODY })
+      steps.add({ ...entry, state: 'failed', order, body: NO_BODY })
   if (steps.isCompensating)
     restartWith(
       ({ kind, key }) =>

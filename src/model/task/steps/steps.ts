@@ -30,6 +30,7 @@ import {
   readEntries,
   STEPS_BYTES_MAX,
   STEPS_MAX,
+  STEPS_RECORD_BYTES_MAX,
   type StepEntry,
   type StepKind,
   summarizeGroup,
@@ -50,6 +51,7 @@ import {
 const NEVER = Number.POSITIVE_INFINITY
 /** The approximate encoded size of an entry, excluding its key and body. */
 const ENTRY_OVERHEAD_BYTES = 16
+const RECORD_GROWTH_BYTES_MAX = (STEPS_RECORD_BYTES_MAX * 3) / 4
 /**
  * How many consumed messages are remembered in addition to those of the latest restart. With a lower value, more
  * messages would be delivered twice after a long network partition.
@@ -162,6 +164,8 @@ export class Steps {
       return `${this.#totalBodyBytes} bytes of results and messages (the limit is ${STEPS_BYTES_MAX})`
     if (this.#totalKeyLength > TOTAL_STEP_KEY_LENGTH_MAX)
       return `${this.#totalKeyLength} characters of step names (the limit is ${TOTAL_STEP_KEY_LENGTH_MAX})`
+    if (this.recordBytes > RECORD_GROWTH_BYTES_MAX)
+      return `${this.recordBytes} bytes of step records (the limit is ${RECORD_GROWTH_BYTES_MAX})`
     return undefined
   }
 
