@@ -122,7 +122,7 @@ export class SharedNames {
     if (before?.isProbed === true)
       return isApart || (isIndependent && series.next >= (evidence?.apartAt ?? NEVER))
     latest.set(branch, call)
-    if (before === undefined && latest.size === 1 && (isLoose || evidence !== undefined)) {
+    if (before === undefined && (latest.size === 1 || lacksBranch) && (isLoose || evidence !== undefined)) {
       if (this.#needsProbe(site, series, evidence)) this.#probe(site, series, call, evidence?.gapMs ?? 0)
       else if (evidence === undefined && hasLiteral(origin.sources, series.name))
         this.#record(series, { gapMs: origin.gapMs })

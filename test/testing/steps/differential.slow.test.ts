@@ -21,6 +21,7 @@ const FIXED_SEEDS = [
   213, // An exactly-once child.
   232, // A shared name in Promise.all.
   247, // A loop whose step removes its item.
+  254, // A wrapper that hides the branch of a later step.
 ]
 
 const { CARILLON_SEED, SEEDS = '20' } = process.env
