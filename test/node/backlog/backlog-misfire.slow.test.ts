@@ -176,7 +176,12 @@ describe.each([
     }
 
     test('runs if it waits only for a busy worker', async () => {
-      expect(await runsAfter(scheduleExtended)).toBe(1)
+      const runs = await runsAfter(async (bed, steps) => {
+        const at = await scheduleExtended(bed, steps)
+        // The run also waits until the calendar opens again.
+        if (kind.includes('closes')) await bed.clock.advanceBy(at + 1_800_000 - bed.clock.now())
+      })
+      expect(runs).toBe(1)
     })
 
     test('is skipped if it becomes due during downtime', async () => {

@@ -8,12 +8,12 @@
 
 import { isTransientStoreError } from '../../../errors.ts'
 import { EarliestTimer } from '../../../lib/time/earliest-timer.ts'
+import { calendarsOfTask } from '../../../model/task/schedule/calendars/task-calendars.ts'
 import { replaceDefinition } from '../../../model/task/transitions.ts'
 import type { EngineContext } from '../context.ts'
 import type { Lifecycle } from '../lifecycle.ts'
 import type { LiveRecord } from '../live-run.ts'
 import { waitsForCalendar } from './postponed-retries.ts'
-import { calendarsOfTask } from './quiet-hours.ts'
 import { lastProcessedAt, MOVED_RECHECK_MS } from './schedule-exceptions.ts'
 
 interface CalendarEditsParts extends EngineContext {

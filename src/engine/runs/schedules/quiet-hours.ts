@@ -7,10 +7,9 @@
  */
 
 import { iso } from '../../../lib/text.ts'
-import type { Definition } from '../../../model/task/definition.ts'
 import type { TaskCalendars } from '../../../model/task/policy/policy.ts'
 import { NEVER } from '../../../model/task/record.ts'
-import { calendarsOf } from '../../../model/task/schedule/schedule.ts'
+import { calendarsOfTask } from '../../../model/task/schedule/calendars/task-calendars.ts'
 import { postponeRun, requeue } from '../../../model/task/transitions.ts'
 import type { Reason, RunView } from '../../../model/task/views.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
@@ -125,13 +124,6 @@ export function calendarsOfRun(run: LiveRun): TaskCalendars | undefined {
 export function isPunctualOccurrence({ record, attempt, instant }: LiveRun, now: number): boolean {
   const isSameMinute = Math.floor(now / MINUTE_MS) <= Math.floor(instant / MINUTE_MS)
   return isSameMinute && attempt === 0 && record.definition.policy.calendars === undefined
-}
-
-export function calendarsOfTask({
-  policy,
-  schedule,
-}: Pick<Definition, 'policy' | 'schedule'>): TaskCalendars | undefined {
-  return schedule.kind === 'at' || calendarsOf(schedule).length === 0 ? policy.calendars : schedule
 }
 
 /** Explains why no attempt can start at `at`. Returns undefined if the calendars allow that time. */

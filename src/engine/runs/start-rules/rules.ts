@@ -7,6 +7,7 @@
 
 import { wasDelayedByFreeze, wasFrozenText } from '../../../model/task/controls/freeze.ts'
 import { NEVER } from '../../../model/task/record.ts'
+import { calendarsOfTask } from '../../../model/task/schedule/calendars/task-calendars.ts'
 import { formatExactDuration } from '../../../model/task/schedule/duration.ts'
 import type { Reason } from '../../../model/task/views.ts'
 import { isHeldByCrashes } from '../crashes/poison-schedules.ts'
@@ -24,7 +25,6 @@ import { waitsForEarlierCall } from '../schedules/coalescing.ts'
 import { isBlockedByOverlap, isDroppedByMisfire, OUTAGE_CAUSE } from '../schedules/occurrences.ts'
 import {
   calendarsOfRun,
-  calendarsOfTask,
   isPunctualOccurrence,
   type QuietHours,
   quietHoursReason,

@@ -11,7 +11,7 @@ test('the cancel of a child task is not delivered before the task itself', () =>
   const notice = recordOf(new Definition(new ByteReader(bytes), bytes.length)) as LiveRecord
   const child = recordOf(definitionOf({ id: 'run/c0.1.1' })) as LiveRecord
   let waiting = [child, notice]
-  const store = { rangeOf: () => 5, outboxOf: () => waiting }
+  const store = { rangeOf: () => 5, outboxRecord: (_range, id) => waiting.find(record => record.id === id) }
   const delivered = (): string[] => followUpsOf(waiting, store, () => true).map(({ id }) => id)
   expect(delivered()).toEqual([child.id])
   waiting = [notice]
