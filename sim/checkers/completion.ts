@@ -322,7 +322,9 @@ function checkListed(
       return
     }
     if (paused || taskLog.ops.length > 1) return
-    if (task !== undefined && task.state === 'scheduled' && due < history.endedAt - END_MARGIN_MS) {
+    // A task is also listed as scheduled during the backoff after an attempt.
+    const waitsSince = Math.max(due, taskLog.attempts.at(-1)?.receivedAt ?? due)
+    if (task !== undefined && task.state === 'scheduled' && waitsSince < history.endedAt - END_MARGIN_MS) {
       fail(`${taskLog.id} was due at ${formatTime(due)}, but is still listed as scheduled`)
     }
     const completed = taskLog.attempts.some(

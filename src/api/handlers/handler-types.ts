@@ -525,7 +525,7 @@ export type Checked<List extends ChildTasks> = {
  * appears in the compile error for an invalid task when you call `run.all()` without a type argument.
  */
 type TasksGiving<Result> = [Result] extends [never]
-  ? 'a task has an option that does not exist, conflicting options, or a missing or wrong payload'
+  ? 'a task has an option that does not exist, or a payload that its handler does not take'
   : readonly TaskOptions[]
 
 /** The result types of child tasks, in input order. */

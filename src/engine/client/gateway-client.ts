@@ -85,6 +85,8 @@ export interface GatewayClientHost {
   unavailableError(waitedMs: number): CarillonError
   /** Returns an error while it is known that no call can reach a gateway. */
   outage?(): CarillonError | undefined
+  /** True during a database outage, even if an engine in this process answers the calls. */
+  isDatabaseDown?(): boolean
   /** Returns undefined unless this process answers the call itself. */
   answer?(request: CallRequest): Promise<object> | undefined
   /** Turns the gateway's status into the status of this process. */
@@ -389,7 +391,7 @@ export class GatewayClient {
   checkDetachedAttempts(now: number): void {
     const session = this.#session?.hasResponded === true ? this.#session : undefined
     // During an outage, a sent outcome only waits in the network's queue.
-    if (this.#host.outage?.() !== undefined) this.#outageSeenAt = now
+    if (this.#host.isDatabaseDown?.() === true) this.#outageSeenAt = now
     const { kept } = this.#runs
     // An engine that is still loading would deny an attempt whose start was not journaled.
     if (this.#host.isEngineLoading?.() === true) kept.engineLoadingAt = now

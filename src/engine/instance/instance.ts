@@ -456,6 +456,7 @@ export class Instance {
       hasOther: node => this.#hasBetterGateway(node),
       unavailableError: waitedMs => this.#incompatibility ?? this.#unavailableError(waitedMs),
       outage: () => this.#outage,
+      isDatabaseDown: () => this.#survey.outage !== undefined,
       clientCount: () => 1 + this.#workerClients.size,
       answer: request => (kind === 'client' ? undefined : this.#answer(request)),
     }

@@ -35,7 +35,10 @@ test.each([
   expect(found).toMatchObject({ newCount: 0, groups: [{ key: 'all' }] })
   const next = groups.find('all#2', tasksOf('pots'), plan)
   expect(next).toMatchObject({ newCount: 1, groups: [] })
-  expect(groups.begin(next, tasksOf('pots'), plan).entries.map(({ key }) => key)).toEqual(['all#2', 'all#2'])
+  expect(groups.begin(next, tasksOf('pots'), plan).pages[0].entries.map(({ key }) => key)).toEqual([
+    'all#2',
+    'all#2',
+  ])
 })
 
 test('a failed legacy group keeps only its completed children', () => {
