@@ -95,8 +95,16 @@ export class ChildGroups {
     this.#steps = steps
   }
 
-  /** Matches the tasks to recorded children. `call` is the key of this `run.all()` call. */
-  find(call: string, tasks: readonly TaskOptions[], { name, until }: ChildrenPlan): MatchedChildren {
+  /**
+   * Matches the tasks to recorded children. `call` is the key of this `run.all()` call. With `mayBeMisnumbered`, that key
+   * may belong to a parallel call, so a position identifies no child.
+   */
+  find(
+    call: string,
+    tasks: readonly TaskOptions[],
+    { name, until }: ChildrenPlan,
+    mayBeMisnumbered = false,
+  ): MatchedChildren {
     this.#recordedChildren ??= this.#indexRecordedChildren()
     const known = this.#recordedChildren
     const ids = tasks.map(task => this.#nextChildIdentity(task, name))
@@ -116,7 +124,9 @@ export class ChildGroups {
     const children = found.map(
       (child, i) =>
         child ??
-        take(ofSameCaller(known.get(fallbackMatchKey(call, i, ids[i] as string)))) ??
+        (mayBeMisnumbered
+          ? undefined
+          : take(ofSameCaller(known.get(fallbackMatchKey(call, i, ids[i] as string))))) ??
         take(this.#legacyChildAt(call, i)),
     )
     const keys = new Set(children.flatMap(child => (child === undefined ? [] : [child.all])))

@@ -469,7 +469,8 @@ export class RunSteps {
     const plan = parseChildrenOptions(tasks, options)
     this.#callSite.enter()
     const call = stepKeyOf('all', plan.name, this.#history.count('all', plan.name))
-    const found = this.#children.groups.find(call, tasks, plan)
+    const { mayVary, origin } = this.#callSite
+    const found = this.#children.groups.find(call, tasks, plan, mayVary && !origin.isAwaited)
     const { requested, groups } = found
     this.#history.markGroupsReplayed(call, groups)
     for (const { key } of groups) this.#log.trackCall('all', key)

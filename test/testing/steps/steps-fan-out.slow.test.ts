@@ -6,6 +6,7 @@ import { hash32, hashAfter } from '../../../src/lib/hash.ts'
 import { childIdOf, hashSlotOfId } from '../../../src/model/task/ids/ids.ts'
 import { FollowUpDelivery } from '../../../src/protocols/replication/follow-up-delivery.ts'
 import { meshOf } from '../meshes.ts'
+import { createLimiter } from './limiter.ts'
 
 const numbers = length => Array.from({ length }, (_, i) => i)
 
@@ -229,6 +230,22 @@ describe('a failed child of a call with several groups', () => {
       expect([states, mesh.ran('parent').length]).toEqual([['failed', 'completed'], 3])
     },
   )
+})
+
+test('calls under a limiter get their own children if they arrive in another order', async () => {
+  let invocations = 0
+  function parent(run) {
+    const [isFirst, limit] = [++invocations === 1, createLimiter(2)]
+    const start = async payload => {
+      await mesh.sleep((payload === 'b') === isFirst ? 10 : 50)
+      return (await run.all([{ name: 'part', payload }]))[0]
+    }
+    return Promise.all(['a', 'b'].map(id => limit(() => start(id))))
+  }
+  const mesh = await meshOf({ handlers: { parent, part: run => run.payload } })
+  const { id } = await mesh.node.schedule({ name: 'parent' })
+  expect((await mesh.until(mesh.node.result(id))).result).toEqual(['a', 'b'])
+  expect([invocations > 1, mesh.ran('part').map(({ payload }) => payload)]).toEqual([true, ['b', 'a']])
 })
 
 test('an invalid child in a later group starts no child', async () => {
