@@ -129,9 +129,9 @@ describe('the run history', () => {
     await bed.until(HOUR)
     const left = async (): Promise<string[]> => (await all()).map(({ task }) => task)
     expect(await left()).toEqual(['few', 'few', 'few', 'long'])
-    // Advance past the default retention.
+    // Advance past the default retention. The last run of a recurring task stays as long as a failure.
     await bed.until(4 * 24 * HOUR)
-    expect(await left()).toEqual(['long'])
+    expect(await left()).toEqual(['few', 'long'])
   })
 
   test('records missed occurrences with the reason', async () => {
