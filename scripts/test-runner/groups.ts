@@ -33,8 +33,8 @@ export const GROUPS: readonly Group[] = [
   { name: 'containers', short: ['test/cli/deploy/deploy.*'], rest: ['test/containers/**'] },
   {
     name: 'shared-databases',
-    short: ['test/node/*/{database-mesh,failover}.*', 'test/soak/deploy.*'],
-    rest: [],
+    short: ['test/node/*/{database-mesh,failover}.*'],
+    rest: ['test/soak/deploy.*'],
   },
   {
     name: 'cli',
@@ -58,7 +58,7 @@ export const GROUPS: readonly Group[] = [
   {
     name: 'calendars',
     short: ['test/model/task/schedule/recurrence-zones.*'],
-    rest: ['test/model/task/schedule/**/*.long.test.ts'],
+    rest: ['test/model/task/schedule/**/*.long.test.ts', 'test/testing/schedules/calendars-faults.*'],
   },
   { name: 'browser', short: ['browser:{nodes,queues}'], rest: ['browser:*'] },
   {

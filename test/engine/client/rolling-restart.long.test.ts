@@ -8,6 +8,7 @@ import { afterEach, beforeEach, expect, test } from 'vitest'
 import { type Client, createClient } from '../../../src/index.ts'
 import { freePort } from '../../support/free-port.ts'
 import { SECRET } from '../../support/loopback-nodes.ts'
+import { matrix } from '../../support/matrix.ts'
 import { NodeProcess } from '../../support/node-process.ts'
 import { releasedPackage } from '../../support/source-at.ts'
 
@@ -95,7 +96,7 @@ async function restartAll(
   return ids.sort()
 }
 
-test.each(['SIGTERM', 'SIGKILL'] as const)(
+test.each(matrix(['SIGKILL', 'SIGTERM'] as const))(
   'a rolling restart by %s completes every run without repeating it',
   async signal => {
     const client = await start(NEW, NEW)
@@ -105,10 +106,12 @@ test.each(['SIGTERM', 'SIGKILL'] as const)(
   },
 )
 
-test.each([
-  ['client', 'SIGTERM'],
-  ['mesh', 'SIGKILL'],
-] as const)('with a %s of version 0.6.1, a rolling restart by %s repeats no run', async (side, signal) => {
+test.each(
+  matrix([
+    ['client', 'SIGTERM'],
+    ['mesh', 'SIGKILL'],
+  ] as const),
+)('with a %s of version 0.6.1, a rolling restart by %s repeats no run', async (side, signal) => {
   const released = releasedPackage(dir)
   const client = await (side === 'client' ? start(NEW, released) : start(released, NEW))
   const ids = await restartAll(client, signal, 5000, GUARANTEES)
