@@ -216,8 +216,14 @@ export class Takeover {
     if (record.gone) return recordCache.rearm(record)
     // Journal the task's schedule position, which this node may have advanced only in memory before the remote change
     // arrived.
-    if (writesTimes && !isStrict(record.definition.policy) && ownership().owns(record.range))
-      store.updated(record, { times: true })
+    // A run that a remote pause holds would otherwise stay unknown to the replicas, because it does not start.
+    const held = record.paused ? record.runs.filter(run => run.n === 0 && record.isRunPaused(run)) : []
+    if (
+      (writesTimes || held.length > 0) &&
+      !isStrict(record.definition.policy) &&
+      ownership().owns(record.range)
+    )
+      store.updated(record, held.length > 0 ? { times: true, runs: held } : { times: true })
     lifecycle.adopt(record)
   }
 
