@@ -140,7 +140,7 @@ export class ReplayGuard {
     )
   }
 
-  /** Blocks the run because parallel calls with this name cannot be told apart. Steps in flight finish first. */
+  /** Blocks the run because parallel calls with this name cannot be distinguished. Steps in flight finish first. */
   holdAsShared(name: string): void {
     const { attempt, waits } = this.#parts
     this.isBlocking = true

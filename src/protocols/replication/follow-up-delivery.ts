@@ -39,7 +39,7 @@ export class FollowUpDelivery {
   #deliveryPause: { readonly except: ReadonlySet<string>; readonly held: Map<string, FollowUp> } | undefined
   /** The IDs of the unacknowledged deliveries. */
   readonly #inFlight = new Set<string>()
-  /** The follow-ups that wait for room in `#inFlight`, by source range. The ranges take turns. */
+  /** The follow-ups that wait for room in `#inFlight`, by source range. The ranges are served round-robin. */
   readonly #waiting = new Map<number, Deque<FollowUp>>()
   #hasProgressed = false
 

@@ -172,7 +172,7 @@ export interface ReplayMismatch extends Omit<HoldView, 'text'> {
   readonly by: readonly string[]
   /** With `why: 'step'`: the stored sleep or wait may belong to a different call. */
   readonly isDoubtful?: true | undefined
-  /** With `why: 'step'`: parallel calls share the name `at`, and cannot be told apart. */
+  /** With `why: 'step'`: parallel calls share the name `at`, and cannot be distinguished. */
   readonly isShared?: true | undefined
 }
 
