@@ -249,6 +249,7 @@ export class Engine {
     try {
       mesh?.ranges.proposals?.settle()
       execution.lifecycle.steps.commits.flush()
+      execution.lifecycle.creationGate.flush()
       // An early commit overlaps with the dispatch, but a claim would then have to wait for a second commit.
       if (!execution.lifecycle.claimGate.takeIsClaimExpected()) storage.store.flush()
       requests.router.sendDelayedResponses()

@@ -2,7 +2,7 @@
 
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { HeldOutcomes } from '../../src/engine/runs/held-outcomes.ts'
-import { RETURN_NOTE_NUMBER } from '../../src/engine/runs/steps/step-barrier.ts'
+import { isEnding } from '../../src/engine/runs/steps/step-barrier.ts'
 import { StepCommits } from '../../src/engine/runs/steps/step-commits.ts'
 import { meshOf } from './meshes.ts'
 
@@ -286,7 +286,8 @@ describe('workflows', () => {
         const unseen = []
         const handlers = {
           async order(run) {
-            await run.step('charge', () => 1, { undo: () => void did.push(`refund ${run.payload}`) })
+            const undo = () => void did.push(`refund ${run.payload}`)
+            await run.step('charge', () => 1, run.meta?.isFinal ? {} : { undo })
             await mesh.sleep(unseen.length === 0 ? 5000 : replayMs, { signal: run.signal })
             run.schedule({ name: 'mail', payload: run.payload })
           },
@@ -320,12 +321,15 @@ describe('workflows', () => {
         return { mesh, id, effects }
       }
 
-      test('cancel() reports that the order has ended', async () => {
-        const { mesh, id, effects } = await completeUnseen('order')
-        expect(await mesh.until(mesh.node.cancel(id))).toBe(false)
-        expect(await effects()).toEqual([`mail ${id}`])
-        expect((await mesh.until(mesh.node.result(id))).state).toBe('completed')
-      })
+      test.each([false, true])(
+        'cancel() reports that the order has ended, without undo: %s',
+        async isFinal => {
+          const { mesh, id, effects } = await completeUnseen('order', 5000, { meta: { isFinal } })
+          expect(await mesh.until(mesh.node.cancel(id))).toBe(false)
+          expect(await effects()).toEqual([`mail ${id}`])
+          expect((await mesh.until(mesh.node.result(id))).state).toBe('completed')
+        },
+      )
 
       test('a replay that times out does not roll the order back', async () => {
         const { id, effects } = await completeUnseen('order', 60_000, { timeout: '10s', retry: 2 })
@@ -350,9 +354,9 @@ describe('workflows', () => {
     })
     const { add } = StepCommits.prototype
     const delayed = []
-    const delay = vi.spyOn(StepCommits.prototype, 'add').mockImplementation(function (run, number) {
-      if (number === RETURN_NOTE_NUMBER) delayed.push(run)
-      else add.call(this, run, number)
+    const delay = vi.spyOn(StepCommits.prototype, 'add').mockImplementation(function (run, passed) {
+      if (isEnding(run)) delayed.push(run)
+      else add.call(this, run, passed)
     })
     onTestFinished(() => [spy, delay].map(each => each.mockRestore()))
     await mesh.advance('11s')

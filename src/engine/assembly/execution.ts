@@ -393,7 +393,7 @@ export class Execution implements LifecycleHost {
       forwarded: forwardedRuns,
       // A run must pass these checks (gates) before it goes to a worker. The last two write the run's start to the
       // journal, so the dispatcher consults them only after the limits have admitted the run.
-      gates: [lifecycle.startRules, recovery, lifecycle.claimGate],
+      gates: [lifecycle.creationGate, lifecycle.startRules, recovery, lifecycle.claimGate],
       forwardedGates: [new OwnerCheck(clock)],
       limits,
       mayStart: (lease ?? inbox) && mayStart,

@@ -188,7 +188,7 @@ export class Commands {
     if (!record?.runs.some(run => record.isOpen(run) && barrier.mayLackCompletion(run))) return undefined
     return new CarillonError(
       'NOT_OWNER',
-      'An unreachable node may have completed this workflow, so it cannot be rolled back yet. Retry later, or remove a lost node with `carillon forget`.',
+      'An unreachable node may have completed this workflow, so it cannot be cancelled yet. Retry later, or remove a lost node with `carillon forget`.',
     )
   }
 

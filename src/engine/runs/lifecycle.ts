@@ -9,6 +9,7 @@
  * timers, the dispatcher and events. The side paths are in lifecycle/. Features attach through lifecycle/hooks.ts.
  *
  * An at-least-once run writes as little as possible:
+ * - A task with a given or derived ID waits for the commit of its creation (lifecycle/creation-gate.ts).
  * - Opening an occurrence writes nothing, unless the misfire policy could drop it. After a crash, it is due again.
  * - The start of an attempt is written after a few ms, and only if the attempt is still running (lazy-starts.ts).
  * - The end is journaled immediately. Callers receive the result once it is synced.
@@ -41,6 +42,7 @@ import { countOutcomeForBreaker } from './lifecycle/breaker-counts.ts'
 import { Cancellation } from './lifecycle/cancellation.ts'
 import { ClaimGate } from './lifecycle/claims.ts'
 import type { LifecycleOptions } from './lifecycle/core.ts'
+import { CreationGate } from './lifecycle/creation-gate.ts'
 import { Expiry } from './lifecycle/expiry.ts'
 import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
 import { createOccurrences, Features } from './lifecycle/features.ts'
@@ -67,6 +69,7 @@ export class Lifecycle implements FeatureLifecycle {
   readonly occurrences: Occurrences
   readonly attempts: Attempts
   readonly missedRuns: MissedRuns
+  readonly creationGate: CreationGate
   readonly claimGate: ClaimGate = new ClaimGate(this)
   readonly cancellation: Cancellation = new Cancellation(this)
   readonly expiry: Expiry = new Expiry(this)
@@ -89,6 +92,7 @@ export class Lifecycle implements FeatureLifecycle {
     this.context = context
     this.actions = new ActionRecorder(context)
     this.majority = new MajorityGate(context)
+    this.creationGate = new CreationGate(context)
     this.writer = new RunWriter(context)
     this.events = new RunEvents(
       context.events,

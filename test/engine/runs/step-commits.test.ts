@@ -23,13 +23,12 @@ function open(hasHoles = false) {
     ownership: () => ({ hasHoles: () => hasHoles, catchUpWithReplicas: () => () => 'done' }),
     requestTurnEnd: () => undefined,
     barrier: { pass: (_run, _progress, passed) => passed() },
-    acknowledge: run => acknowledged.push(run.record.dotN),
     retryLater: retry => retries.push(retry),
   })
   /** Records a step as change `n` of the range. */
   const step = (range: number, n: number) => {
     const run = { handle: n, record: { range, dotActor: 0, dotN: n, gone: false } }
-    commits.add(run, 1)
+    commits.add(run, () => acknowledged.push(n))
     return run
   }
   return { commits, step, waits, acknowledged, retries }

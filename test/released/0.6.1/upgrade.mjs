@@ -237,7 +237,7 @@ async function user(first) {
   for (let i = first; !isOver; i += USERS) {
     const name = i % 10 === 3 ? 'parent' : 'work'
     const payload = { ms: i % 7 === 0 ? 300 : 0 }
-    // A task can start before it is stored. With a fixed time, a call that is repeated after a kill gives the same run ID.
+    // 0.6.1 can start a task before storing it. With a fixed time, a call that is repeated after a kill gives the same run ID.
     const task = { key: `order-${i}`, name, payload, at: Date.now() + (i % 2 === 0 ? (i % 40) * 50 : 0) }
     const id = await schedule(task)
     acknowledged.add(id)

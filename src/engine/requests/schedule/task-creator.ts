@@ -82,6 +82,7 @@ export class TaskCreator {
     // generation.
     if (previousGeneration !== undefined) store.removeResult(record)
     if (before !== undefined) lifecycle.disarm(before)
+    lifecycle.creationGate.add(record)
     prepare?.(record)
     lifecycle.reporter.taskCreated(record)
     if (this.#unsettled === undefined) lifecycle.settle(record)

@@ -51,7 +51,7 @@ interface WorkflowSteps {
     attemptEnded(run: LiveRun, attempt: number): void
   }
   readonly commits: {
-    add(run: LiveRun, number: number): void
+    add(run: LiveRun, passed: () => void): void
   }
   readonly barrier: {
     holdsOutcome(run: LiveRun): boolean

@@ -10,14 +10,13 @@
  * - An outcome that ends a workflow is written only after new frames have arrived from a majority. The same holds for
  *   every final failure, because a run without steps here may be a workflow on the majority side. The exceptions
  *   are lost attempts, and the tasks of a connected host that are no workflows.
- * - A saga is either completed or rolled back. Its completion is written only after the note `returned` has passed the
- *   barrier, and no rollback starts while a node in that note may hold the completion.
+ * - A workflow that is cancelled or rolled back does not complete. Its completion is written only after the note
+ *   `returned` has passed the barrier. Neither change is made while a node in that note may hold the completion.
  */
 
 import { EarliestTimer } from '../../../lib/time/earliest-timer.ts'
 import type { StepEntry } from '../../../model/task/steps/entries.ts'
 import { NOTE, noteEntry, noteOf } from '../../../model/task/steps/notes.ts'
-import { hasUndoableStep } from '../../../model/task/steps/rollback.ts'
 import { encodeHandOverRequest } from '../../../model/wire/steps.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import { isAtLeastOnceWorkflow, type LiveRecord, type LiveRun } from '../live-run.ts'
@@ -27,9 +26,6 @@ import type { CatchUpState } from '../ownership.ts'
 const CATCH_UP_POLL_MS = 20
 const MINORITY_POLL_MS = 250
 const NO_NODES: readonly string[] = []
-
-/** Takes the place of a step message's number in the commit of the note `returned`. */
-export const RETURN_NOTE_NUMBER = -1
 
 /** An outcome that would end its run. */
 interface HeldEnd {
@@ -95,30 +91,26 @@ export class StepBarrier {
         if (this.#ends?.get(run) === end) confirmed()
       },
     }
-    if (!isCompletion || !this.#tryCommitReturn(run))
+    if (!isCompletion || !this.#tryCommitReturn(run, end.confirm))
       end.cancelWait = ownership().confirmMajority(end.confirm)
     if (!end.awaitsMajority) return
     this.#ends ??= new WeakMap()
     this.#ends.set(run, end)
   }
 
-  /** Returns false if no other node can roll the run back, or if such a rollback would win the merge. */
-  #tryCommitReturn(run: LiveRun): boolean {
+  /** Returns false if no other node can decide against the completion, or if both sides of a partition decide. */
+  #tryCommitReturn(run: LiveRun, committed: () => void): boolean {
     const { context, writer, steps: recorder } = this.#lifecycle
     const { node, needsMajority } = context.ownership()
     const { steps } = run
-    if (!needsMajority || steps === undefined || !hasUndoableStep(steps)) return false
+    if (!needsMajority || steps === undefined) return false
     steps.add(noteEntry(steps, NOTE.returned, [...new Set([...returnedOn(run), node])]))
     writer.writeIncomingEntries(run)
-    recorder.commits.add(run, RETURN_NOTE_NUMBER)
+    recorder.commits.add(run, committed)
     return true
   }
 
-  returnCommitted(run: LiveRun): void {
-    this.#ends?.get(run)?.confirm()
-  }
-
-  /** Returns true if another node may have completed the saga, or the saga that this cleanup would roll back. */
+  /** Returns true if another node may have completed the workflow, or the workflow that this cleanup would roll back. */
   mayLackCompletion(run: LiveRun): boolean {
     const ownership = this.#lifecycle.context.ownership()
     return returnedOn(run).some(node => ownership.awaitsChangesOf(node, run.record.range))
@@ -282,7 +274,7 @@ export class StepBarrier {
   }
 }
 
-/** Returns true if the run's next action is a compensation or the completion of a saga. */
+/** Returns true if the run's next action is a compensation or its completion. */
 export function isEnding(run: LiveRun): boolean {
   return run.steps?.isCompensating === true || returnedOn(run).length > 0
 }

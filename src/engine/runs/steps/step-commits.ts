@@ -13,20 +13,19 @@ import { isEnding, type StepBarrier } from './step-barrier.ts'
 
 interface StepCommitsParts extends Pick<RunContext, 'commitLog' | 'ownership' | 'requestTurnEnd'> {
   readonly barrier: StepBarrier
-  readonly acknowledge: (run: LiveRun, number: number) => void
   readonly retryLater: (retry: () => void) => void
 }
 
-/** The step message `number` of the attempt `handle`. */
+/** A step of the attempt `handle`. */
 class PendingStep {
   readonly run: LiveRun
   readonly handle: number
-  readonly number: number
+  readonly passed: () => void
 
-  constructor(run: LiveRun, number: number) {
+  constructor(run: LiveRun, passed: () => void) {
     this.run = run
     this.handle = run.handle
-    this.number = number
+    this.passed = passed
   }
 
   get isAwaited(): boolean {
@@ -48,8 +47,8 @@ export class StepCommits {
     this.#parts = parts
   }
 
-  /** Acknowledges the step message once the run's latest change is committed, however long that takes. */
-  add(run: LiveRun, number: number): void {
+  /** Calls `passed` once the run's latest change is committed and has passed the barrier, however long that takes. */
+  add(run: LiveRun, passed: () => void): void {
     const { record } = run
     this.#recorded ??= new Map()
     let group = this.#recorded.get(record.range)
@@ -59,7 +58,7 @@ export class StepCommits {
       this.#parts.requestTurnEnd()
     }
     group.position.add(record)
-    group.steps.push(new PendingStep(run, number))
+    group.steps.push(new PendingStep(run, passed))
   }
 
   /** Called at the end of each turn, before the journal is flushed. A step that is added later causes another turn. */
@@ -85,16 +84,15 @@ export class StepCommits {
   }
 
   #onCommitted(range: number, steps: readonly PendingStep[]): void {
-    const { barrier, ownership, acknowledge } = this.#parts
+    const { barrier, ownership } = this.#parts
     const progress = ownership().catchUpWithReplicas(range)
-    for (const step of steps)
-      if (step.isAwaited) barrier.pass(step.run, progress, () => acknowledge(step.run, step.number))
+    for (const step of steps) if (step.isAwaited) barrier.pass(step.run, progress, step.passed)
   }
 
   #retry(steps: readonly PendingStep[]): void {
     if (steps.length === 0) return
     this.#parts.retryLater(() => {
-      for (const step of steps) if (step.isAwaited) this.add(step.run, step.number)
+      for (const step of steps) if (step.isAwaited) this.add(step.run, step.passed)
     })
   }
 }

@@ -53,7 +53,7 @@ import { LateRollbacks } from './late-rollbacks.ts'
 import { LateSteps } from './late-steps.ts'
 import { NoticeProcessor } from './notices.ts'
 import { ResultChunks } from './result-chunks.ts'
-import { RETURN_NOTE_NUMBER, StepBarrier } from './step-barrier.ts'
+import { StepBarrier } from './step-barrier.ts'
 import { StepCommits } from './step-commits.ts'
 import type { StepReport } from './step-report.ts'
 import { TimedOutSteps } from './timed-out-steps.ts'
@@ -113,8 +113,6 @@ export class StepRecorder {
     this.commits = new StepCommits({
       ...parts,
       barrier: this.barrier,
-      acknowledge: (run, number) =>
-        number === RETURN_NOTE_NUMBER ? this.barrier.returnCommitted(run) : this.acknowledge(run, number),
       retryLater: retry => this.#retryLater(retry),
     })
     this.family = new FamilyCheck(lifecycle, parts)
@@ -299,7 +297,7 @@ export class StepRecorder {
 
   /** Acknowledges the handler's step message once it is committed, however long that takes. */
   #acknowledgeOnCommit(run: LiveRun, handle: number, number: number): void {
-    if (run.record.tenure === undefined) return this.commits.add(run, number)
+    if (run.record.tenure === undefined) return this.commits.add(run, () => this.acknowledge(run, number))
     onceCommitted(run.record, () => {
       if (run.handle === handle) this.acknowledge(run, number)
     })

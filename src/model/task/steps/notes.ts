@@ -82,7 +82,7 @@ export const NOTE = {
   effects: '/effects',
   /** The fencing token of an exactly-once attempt that has outlasted its crash suspicion on a former owner. */
   survived: '/survived',
-  /** The nodes on which the handler of a saga has returned. Each of them may have written the completion (step-barrier.ts). */
+  /** The nodes on which the handler of a workflow has returned. Each of them may have written the completion (step-barrier.ts). */
   returned: '/returned',
   /** Sent to a worker and never stored: a node that this attempt depends on is closing. */
   handOver: '/hand-over',
