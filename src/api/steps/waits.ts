@@ -347,7 +347,8 @@ export class Waits {
     if (progress !== undefined) log.append(progress)
     // The handler reached a wait, so it must have caught any earlier errors.
     log.markErrorsCaught()
-    for (const each of awaited) if (log.steps.get(each.kind, each.key) !== each) log.append(each)
+    // The owner needs every entry, because it must notice a wait that another attempt has already ended.
+    for (const each of awaited) log.append(each)
     const open = new Set(awaited.map(({ kind, key }) => `${kind} ${key}`))
     // Changed handler code has not reached these recorded waits, so they must not wake the run.
     for (const entry of log.steps.open())

@@ -221,6 +221,7 @@ export class StepRecorder {
       const { hasUnreachableMember } = this.#parts.ownership()
       steps.restart(generation, [], begin, hasUnreachableMember ? PARTITION_MESSAGES_BYTES_MAX : 0)
     }
+    steps.isHandlerBehind = entries.some(entry => steps.outdates(entry))
     const rejection = children.length === 0 ? undefined : this.#parts.host.followUps.followUpRefusal(children)
     const added: StepEntry[] = []
     for (const received of linkMessagesToWaits(entries, steps)) {
@@ -322,14 +323,18 @@ export class StepRecorder {
 
   // --- Suspending and resuming
 
-  /** Suspends a run whose handler has released its worker in order to wait. */
+  /**
+   * Suspends a run whose handler has released its worker in order to wait. The run resumes immediately if one of those
+   * waits has already ended, as when a client repeats an outcome after a failover.
+   */
   suspendRun(run: LiveRun): void {
     run.steps ??= new Steps()
     const now = this.#parts.now()
     const { timeoutMs } = run.record.definition.policy
     const hold = noteOf<ReplayMismatch>(run.steps, NOTE.hold)
     const endsAt = timeoutMs > 0 && hold === undefined ? run.startedAt + timeoutMs : NEVER
-    const wakeAt = Math.min(run.steps.wakeAt(now), endsAt)
+    const wakeAt = run.steps.isHandlerBehind ? now : Math.min(run.steps.wakeAt(now), endsAt)
+    run.steps.isHandlerBehind = false
     if (run.steps.open().some(({ kind }) => kind === 'step'))
       storeAttemptStart(run.steps, run.attempt, run.startedAt)
     const { runs = [] } = suspend(run, wakeAt)

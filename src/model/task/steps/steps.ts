@@ -83,6 +83,8 @@ export class Steps {
   attemptStartedAt = 0
   /** The remaining timeout of a suspended attempt. Undefined means the full timeout. Not persisted. */
   timeoutLeftMs: number | undefined
+  /** True if the handler's latest message had an open call that another attempt has ended. Not persisted. */
+  isHandlerBehind = false
   /** The approximate size of all entries in the task record, excluding bodies that are stored as chunks. */
   recordBytes = 0
   /** The number of entries whose bodies are stored as chunks. */
@@ -147,6 +149,12 @@ export class Steps {
 
   get(kind: StepKind, key: string): StepEntry | undefined {
     return this.#entries.get(idOf(kind, key))
+  }
+
+  /** Returns true if the entry is open, although its call has a result or an error. */
+  outdates({ kind, key, state }: StepEntry): boolean {
+    const known = state === 'open' ? this.get(kind, key) : undefined
+    return known?.state === 'done' || (known?.state === 'failed' && known.body.length > 0)
   }
 
   /** The version of the handler that started the run, or 0 if no handler has started it. */
