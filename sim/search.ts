@@ -3,6 +3,7 @@
 import { type Options, readOptions } from './command-line.ts'
 import { failureSummary, type SeedFailure } from './failures.ts'
 import { type Job, runJobs } from './jobs.ts'
+import { ANY_MIX, drawMix, MESH_MIXES } from './mesh/mixes.ts'
 import { runnerOf } from './runners.ts'
 import { printSeedFailure, replayCommand } from './seeds.ts'
 
@@ -19,7 +20,7 @@ export const SEARCHED_KINDS: readonly SearchedKind[] = [
   { flags: '--mix comparison', weight: 2 },
   { flags: '--mix database-comparison', weight: 2 },
   { flags: '--mix repairs', weight: 1 },
-  { flags: '--mesh --minutes 1', weight: 5 },
+  { flags: '--mesh --minutes 1', weight: 15 },
   { flags: '--mesh --mix backlog --minutes 1', weight: 2 },
   { flags: '--mesh --mix decisions --minutes 1', weight: 1 },
   { flags: '--mesh --mix missing-link --minutes 1', weight: 1 },
@@ -43,6 +44,7 @@ export async function search(
   const endsAt = performance.now() + minutes * 60_000
   const failures: SeedFailure[] = []
   const replays: string[] = []
+  const unsearched = new Set(Object.keys(MESH_MIXES))
   let next = first
   for (const [i, { flags, weight }] of kinds.entries()) {
     const leftMs = endsAt - performance.now()
@@ -53,10 +55,16 @@ export async function search(
     const weightLeft = kinds.slice(i).reduce((sum, kind) => sum + kind.weight, 0)
     const until = performance.now() + (leftMs * weight) / weightLeft
     const args = flags.split(' ')
-    const runner = runnerOf(readOptions(args))
+    const options = readOptions(args)
+    const runner = runnerOf(options)
     const [from, failedBefore] = [next, replays.length]
-    for await (const result of runJobs(jobsFrom(from), runner, { processes, args, timeoutMs })) {
+    const picksMix = options.mix === ANY_MIX && options.nodes === undefined
+    const jobs = picksMix ? jobsOfEveryMix(from, new Set(unsearched)) : jobsFrom(from)
+    let count = 0
+    for await (const result of runJobs(jobs, runner, { processes, args, timeoutMs })) {
       const { seed, faults } = result
+      if (picksMix) unsearched.delete(drawMix(seed))
+      count++
       next = seed + 1
       if (faults.length > 0) {
         const replay = replayCommand(seed, runner)
@@ -66,12 +74,22 @@ export async function search(
       }
       if (performance.now() >= until) break
     }
-    console.log(`${flags}: ${next - from} seeds from ${from}, ${replays.length - failedBefore} failed`)
+    console.log(`${flags}: ${count} seeds from ${from}, ${replays.length - failedBefore} failed`)
   }
+  if (unsearched.size > 0) console.log(`mesh mixes that were not searched: ${[...unsearched].join(', ')}`)
   console.log([...failureSummary(failures), ...replays].join('\n'))
   return replays.length === 0
 }
 
 function* jobsFrom(first: number): Iterable<Job> {
   for (let seed = first; ; seed++) yield { seed, isAgain: false }
+}
+
+/** Skips seeds, so that no mesh mix repeats until each of `mixes` has had a seed. Later rounds cover all mixes. */
+export function* jobsOfEveryMix(first: number, mixes: Set<string>): Iterable<Job> {
+  let left = mixes
+  for (const job of jobsFrom(first)) {
+    if (left.size === 0) left = new Set(Object.keys(MESH_MIXES))
+    if (left.delete(drawMix(job.seed))) yield job
+  }
 }

@@ -8,6 +8,7 @@ import { QuorumContact } from '../../src/engine/mesh/ranges/quorum-contact.ts'
 import { updateCrashMark } from '../../src/engine/runs/crashes/crash-marks.ts'
 import { Recovery } from '../../src/engine/runs/crashes/crash-recovery.ts'
 import { HeldOutcomes } from '../../src/engine/runs/held-outcomes.ts'
+import { CreationGate } from '../../src/engine/runs/lifecycle/creation-gate.ts'
 import type { LiveRun } from '../../src/engine/runs/live-run.ts'
 import { Takeover } from '../../src/engine/runs/takeover.ts'
 import { IndexReader } from '../../src/engine/store/indexes/index-reader.ts'
@@ -26,6 +27,14 @@ import { patchMutant } from '../mutants/patched.ts'
 import { MESH_MUTANTS } from './mutants.ts'
 
 export const REGRESSION_MUTANTS: readonly Mutant[] = [
+  patchMutant(
+    'starts-uncommitted',
+    'a task with a given ID starts before its creation is committed',
+    CreationGate.prototype,
+    'appliesTo',
+    () => () => false,
+    'flow-storm',
+  ),
   patchMutant(
     'suspend-unseen',
     'the clock does not detect that the machine was suspended',

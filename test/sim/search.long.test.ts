@@ -1,6 +1,8 @@
 import { afterEach, expect, test, vi } from 'vitest'
 import { readOptions } from '../../sim/command-line.ts'
-import { SEARCHED_KINDS, search } from '../../sim/search.ts'
+import { MESH_MIXES, SPECIAL_MIXES } from '../../sim/mesh/mixes.ts'
+import { planMesh } from '../../sim/mesh/planner.ts'
+import { jobsOfEveryMix, SEARCHED_KINDS, search } from '../../sim/search.ts'
 
 afterEach(() => vi.restoreAllMocks())
 
@@ -10,7 +12,16 @@ test('a search starts at a fresh seed, and chooses valid simulations itself', ()
   expect(() => readOptions(['--search', '0'])).toThrow('--search is "0"; expected a number above 0')
   expect(() => readOptions(['--search', '1', '--mesh'])).toThrow('--mesh is not allowed with --search')
   const mixes = SEARCHED_KINDS.map(({ flags }) => readOptions(flags.split(' ')).mix)
-  expect(mixes).toEqual(expect.arrayContaining(['all', 'any', 'lifecycle', 'instances']))
+  const special = ['lifecycle', 'instances', 'comparison', 'database-comparison', 'repairs', ...SPECIAL_MIXES]
+  expect(mixes).toEqual(expect.arrayContaining(['all', 'any', ...special]))
+})
+
+test('a search runs every mesh mix before it repeats one', () => {
+  const names = Object.keys(MESH_MIXES)
+  const jobs = [...jobsOfEveryMix(4711, new Set(names)).take(2 * names.length)]
+  const mixes = jobs.map(({ seed }) => planMesh({ seed, minutes: 1, mix: 'any' }).mix)
+  expect(new Set(mixes.slice(0, names.length))).toEqual(new Set(names))
+  expect(new Set(mixes.slice(names.length))).toEqual(new Set(names))
 })
 
 test('a search prints a replay command for each failure, and stops when its time is up', async () => {

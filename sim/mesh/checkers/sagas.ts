@@ -6,7 +6,7 @@
  * does not repeat its completed step.
  *
  * Exceptions must be explained by a fault, as in steps.ts. A step is not compensated if its worker or its owner
- * crashes before its result is stored.
+ * crashes before its result is stored. A step is compensated late if a partition hides its result.
  */
 
 import { rangeOf } from '../../../src/lib/hash.ts'
@@ -67,9 +67,20 @@ class SagaLog {
    * Returns the violation `what`, or undefined if the saga is at-least-once and may have had two independent owners.
    */
   unlessExplainedBySplitBrain(what: string, until: number): string | undefined {
+    return this.entries[0]?.isStrict !== true && this.#mayHaveSplit(until) ? undefined : what
+  }
+
+  /**
+   * Whether a partition may have hidden the step's result until the rollback had begun. The step's node may never return,
+   * so no rollback can wait for it.
+   */
+  isLateStep(key: string, rollbackAt: number): boolean {
+    return this.notes('given', key).every(({ at }) => at > rollbackAt) && this.#mayHaveSplit(rollbackAt)
+  }
+
+  #mayHaveSplit(until: number): boolean {
     const { history, entries } = this
-    const { at: since, isStrict } = entries[0] as WorkflowInvocation
-    if (isStrict) return what
+    const { at: since } = entries[0] as WorkflowInvocation
     const nodes = entries.flatMap(({ node, taskId }) => [
       node,
       ...ownersOf(history, rangeOf(taskId, RANGES), since, until),
@@ -82,7 +93,7 @@ class SagaLog {
       entries.map(({ taskId }) => taskId),
     )
     history.count(`sagas, otherwise: ${reason ?? 'no reason'}`)
-    return reason === undefined ? what : undefined
+    return reason !== undefined
   }
 
   /** Whether a crash may have lost the result of the step that began at `since`. */
@@ -127,6 +138,12 @@ function checkTripSaga(log: SagaLog, { story }: SagaTask, { bookings }: TripSaga
     const since = (log.notes('begins', key).at(-1) as StepEvent).at
     if (undone === undefined && !isGiven && log.mayHaveLostResult(done, since)) continue
     if (undone === undefined) return `has not compensated ${key}`
+    if (firstUndo !== undefined && firstUndo.key !== `undo ${key}` && log.isLateStep(key, firstUndo.at)) {
+      history.count('sagas, late steps')
+      // The first rollback has reached neither this step nor the `finally` block.
+      before = undefined
+      continue
+    }
     if (before === undefined && at === bookings.length - 1)
       return log.unlessExplainedBySplitBrain('has not unlocked', undone.at)
     if (before !== undefined && undone.at < before.at)

@@ -11,7 +11,13 @@ import type { MeshClient } from '../tasks/mesh-client.ts'
 import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import { PERSISTENT_RETRY, specOf } from '../tasks/planned-calls.ts'
 import { drawSaga } from './sagas.ts'
-import { type BatchSaga, lastProgressAt, type SagaTask, type WorkflowInvocation } from './step-history.ts'
+import {
+  type BatchSaga,
+  lastProgressAt,
+  type Saga,
+  type SagaTask,
+  type WorkflowInvocation,
+} from './step-history.ts'
 import { guaranteeOfNthTask, type WorkloadPorts } from './step-workload.ts'
 
 /** Interval at which a simulated user checks a saga. */
@@ -23,12 +29,19 @@ export class SagaWorkload {
   readonly #ports: WorkloadPorts
   readonly #clients: readonly MeshClient[]
   readonly #arrivals: Arrivals
+  readonly #planned: readonly Saga[] | undefined
   #isOver = false
 
-  constructor(ports: WorkloadPorts, clients: readonly MeshClient[], gapMs: number) {
+  constructor(
+    ports: WorkloadPorts,
+    clients: readonly MeshClient[],
+    gapMs: number,
+    planned?: readonly Saga[],
+  ) {
+    this.#planned = planned
     this.#ports = ports
     this.#clients = clients
-    this.#arrivals = new Arrivals({ ...ports, gapMs, act: () => this.#startRandomSaga() })
+    this.#arrivals = new Arrivals({ ...ports, gapMs, act: () => this.#startSaga(drawSaga(ports.random)) })
   }
 
   /**
@@ -49,7 +62,8 @@ export class SagaWorkload {
   }
 
   start(): void {
-    this.#arrivals.start()
+    if (this.#planned === undefined) this.#arrivals.start()
+    else for (const saga of this.#planned) this.#startSaga(saga)
   }
 
   /** Stops creating sagas. Existing sagas are still cancelled and retried. */
@@ -65,9 +79,8 @@ export class SagaWorkload {
     return pickOf(streamOf(this.#ports.random, 'clients'), this.#clients)
   }
 
-  #startRandomSaga(): void {
-    const { clock, random, history } = this.#ports
-    const saga = drawSaga(random)
+  #startSaga(saga: Saga): void {
+    const { clock, history } = this.#ports
     const taskLog = newTaskLog<MeshOp>(`saga-${history.sagas.length}`)
     const task: SagaTask = { story: taskLog, saga, wasStuck: false }
     history.sagas.push(task)

@@ -81,12 +81,14 @@ export class MeshWorkloads {
       tasks.steps = steps
       const stepClients = Array.from({ length: WORKFLOW_CLIENT_COUNT }, (_, i) => clientOf(plan.clients + i))
       const ports = { clock, random: random.fork('steps'), history: steps, hasStrict }
-      this.#stepWorkload = new StepWorkload(ports, stepClients, WORKFLOW_GAP_FACTOR * plan.gapMs)
+      if (plan.sagas === undefined)
+        this.#stepWorkload = new StepWorkload(ports, stepClients, WORKFLOW_GAP_FACTOR * plan.gapMs)
       if (plan.hasSagas === true)
         this.#sagaWorkload = new SagaWorkload(
           { ...ports, random: random.fork('sagas') },
           stepClients,
           WORKFLOW_GAP_FACTOR * plan.gapMs,
+          plan.sagas,
         )
       clients.push(...stepClients)
     }

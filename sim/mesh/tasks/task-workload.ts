@@ -19,6 +19,7 @@ import {
   type TaskSpec,
 } from '../../history.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
+import type { Saga } from '../steps/step-history.ts'
 import { type DstTransition, randomCronNear } from './dst-schedules.ts'
 import type { MeshClient } from './mesh-client.ts'
 import type { MeshTaskLog } from './mesh-op.ts'
@@ -43,6 +44,8 @@ export interface TaskPlan {
   readonly hasSteps?: boolean | undefined
   /** Whether to add cancelled workflows and retried child tasks. Requires `hasSteps`. */
   readonly hasSagas?: boolean | undefined
+  /** Sagas that all start with the clients, and replace the random workflows. Requires `hasSagas`. */
+  readonly sagas?: readonly Saga[] | undefined
   /** Whether to add handlers with limits, and ordered tasks. */
   readonly hasFlow?: boolean | undefined
   /** Whether to add freezes, skips, backfills and tasks with `when`. */

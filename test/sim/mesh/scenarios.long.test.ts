@@ -43,6 +43,11 @@ test.each(NAMES)('%s passes, and fails with its mutant', async name => {
   expect(faults.map(checkerNameOf), hint).toContain(scenario.judge)
 })
 
+test('step-hidden-from-its-rollback.json has a late step', async () => {
+  const { counters } = await run(readScenario(join(FOLDER, 'step-hidden-from-its-rollback.json')), undefined)
+  expect(counters['sagas, late steps']).toBeGreaterThan(0)
+})
+
 test('all scenarios together stay within the event budget', () => {
   expect(events).toBeGreaterThan(0)
   expect(events).toBeLessThan(EVENTS_MAX)
