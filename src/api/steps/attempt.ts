@@ -43,6 +43,11 @@ export class WorkflowAttempt implements StepsAttempt {
     return this.#isAborted
   }
 
+  /** True if the attempt is aborted or compensating, so that no ordinary step will start. */
+  get isStopping(): boolean {
+    return this.#isAborted || this.#log.steps.isCompensating
+  }
+
   get isBusy(): boolean {
     return this.#pendingWorkCount > 0
   }

@@ -1,7 +1,7 @@
 /**
  * Implements the workflow methods for one invocation of a handler. A recorded call returns its stored result
- * (replayed-steps.ts). A new call is executed (step-calls.ts, waits.ts, child-waits.ts), unless a replay mismatch
- * blocks the run (replay-guard.ts) or the run was cancelled (clean-up.ts).
+ * (call-matcher.ts, replayed-steps.ts). A new call is executed (step-calls.ts, waits.ts, child-waits.ts), unless a
+ * replay mismatch blocks the run (replay-guard.ts) or the run was cancelled (clean-up.ts).
  */
 
 import { AsyncResource } from 'node:async_hooks'
@@ -19,21 +19,15 @@ import {
   stepDisplayName,
   stepKeyOf,
 } from '../../model/task/steps/keys.ts'
-import {
-  droppedStepNoteKey,
-  isCleanUp,
-  LOOP_NOTE_PREFIX,
-  NOTE,
-  noteEntry,
-  noteOf,
-} from '../../model/task/steps/notes.ts'
+import { isCleanUp, LOOP_NOTE_PREFIX, NOTE, noteOf } from '../../model/task/steps/notes.ts'
 import { Steps } from '../../model/task/steps/steps.ts'
 import { timedOutKeyOf } from '../../model/task/steps/timed-out.ts'
 import { decodeStepUpdate } from '../../model/wire/steps.ts'
 import { checkedCallOptions } from '../calls/call-options.ts'
 import { WorkflowAttempt } from './attempt.ts'
+import { CallMatcher } from './call-matcher.ts'
 import { CallNumbers } from './call-numbers.ts'
-import { CallOrder, type TrackedCall } from './call-order.ts'
+import { CallOrder } from './call-order.ts'
 import { CallPromise, CallUses } from './call-promise.ts'
 import { CallSite } from './call-site.ts'
 import { parseChildrenOptions } from './child-groups.ts'
@@ -47,7 +41,6 @@ import { type LoopCall, type LoopScope, Loops } from './loops.ts'
 import { createHoldReason, ReplayGuard } from './replay-guard.ts'
 import { predictReplay, type ReplayPrediction, type StopPoint } from './replay-prediction.ts'
 import { StepHistory, type StepLookup } from './replayed-steps.ts'
-import { SharedNames } from './shared-names.ts'
 import { type ActiveStep, StepCalls, type StepFunction } from './step-calls.ts'
 import { StepLog } from './step-log.ts'
 import {
@@ -64,18 +57,14 @@ import {
 } from './step-options.ts'
 import { resultOf } from './step-values.ts'
 import { deadlineOf, type ParsedWait, sleepCall, sleepUntilCall, waitCall } from './wait-calls.ts'
-import { WaitIdentity } from './wait-identity.ts'
 import type { Waits } from './waits.ts'
 
-/** A gap this long between a result and the next call means that the handler did work outside of steps. */
-const NON_STEP_WORK_THRESHOLD_MS = 20
 /** How many sleeps a replay check skips to find out whether recorded steps follow them. */
 const SKIPPED_SLEEPS_MAX = 100
 
 export class RunSteps {
   readonly #host: StepsHost
   readonly #history: StepHistory
-  readonly #invokedAt: number
   /**
    * Blocks the run if the handler's code no longer matches its recorded steps. Undefined if the run has no recorded
    * steps.
@@ -86,22 +75,13 @@ export class RunSteps {
   /** The call at which a replay check stopped. */
   #stopPoint: StopPoint | undefined
   #skippedSleeps = 0
-  /**
-   * True if only call order identifies the current step, which may run in a limiter's slot that a failure has freed. The
-   * next attempt would have another order, so the step does not start if the handler fails.
-   */
-  #isCallAnonymous = false
   readonly #log: StepLog
   readonly #waits: Waits
   readonly #attempt: WorkflowAttempt
   readonly #calls: StepCalls
-  readonly #callOrder: CallOrder
   readonly #callSite: CallSite
+  readonly #matcher: CallMatcher
   readonly #uses = new CallUses()
-  /** Locates the steps inside loops, whose results must not count as the predecessors of sleeps. */
-  #lazyLoopSite: CallSite | undefined
-  #lazySharedNames: SharedNames | undefined
-  #lazyWaitMatcher: WaitIdentity | undefined
   #loops: Loops | undefined
   #lazyEffects: EffectKeys | undefined
   #lazyChildren: ChildWaits | undefined
@@ -110,8 +90,8 @@ export class RunSteps {
   constructor(host: StepsHost, known: Steps | undefined) {
     this.#host = host
     this.#log = new StepLog(host, known ?? new Steps(), known !== undefined)
-    this.#callOrder = new CallOrder(received => known && this.#waitMatcher.onResultReceived(received))
-    this.#callSite = new CallSite(host, new CallNumbers(this.#log), this.#callOrder, this.#log.steps.size > 0)
+    const order = new CallOrder(received => known && this.#matcher.waitIdentity.onResultReceived(received))
+    this.#callSite = new CallSite(host, new CallNumbers(this.#log), order, this.#log.steps.size > 0)
     this.#history = new StepHistory(known, host.source, this.#callSite.numbers, callback =>
       host.defer(callback),
     )
@@ -122,9 +102,9 @@ export class RunSteps {
       ...parts,
       addCompensation: (entry, undo) => this.#compensations.add(entry, undo),
     })
-    this.#invokedAt = this.#waits.lastResultAt
-    if (known === undefined) return
-    this.#replayGuard = new ReplayGuard({ ...parts, captureSources: () => this.#callSite.captureSources() })
+    this.#replayGuard =
+      known && new ReplayGuard({ ...parts, captureSources: () => this.#callSite.captureSources() })
+    this.#matcher = new CallMatcher(parts, this.#callSite, this.#replayGuard)
     if (isCleanUp(known)) this.#cleanUp = new CancellationCleanup({ ...parts, undo: () => this.undo() })
   }
 
@@ -193,12 +173,12 @@ export class RunSteps {
   }
 
   get prediction(): ReplayPrediction {
-    return predictReplay(this.#stopPoint, this.#log.steps, this.#history, this.#waitMatcher)
+    return predictReplay(this.#stopPoint, this.#log.steps, this.#history, this.#matcher.waitIdentity)
   }
 
   /** In a replay check, a stored sleep that keeps its wake-up time although the handler requests another time. */
   get overriddenSleep(): StepEntry | undefined {
-    return this.#lazyWaitMatcher?.overriddenSleep
+    return this.#matcher.waitIdentity.overriddenSleep
   }
 
   /** The step whose function is the current async context, if any. */
@@ -252,13 +232,12 @@ export class RunSteps {
     const scope = this.loopScope()
     if (scope === undefined || this.#loops === undefined) return undefined
     const name = this.#loops.enterCall(scope, ownName)
-    const formerNames = was.map(former => scope.key + former)
-    const site = this.#loopSite
-    const call = (): Promise<T> => {
-      const lookup = this.#history.lookUp(kind, name, '', formerNames)
-      return site.order.track({ kind, ...lookup, added: false }, start({ ...lookup, isNew: false }))
-    }
-    return this.#callInParallelBranch(kind, name, '', call, site)
+    return this.#matcher.callInLoop(
+      kind,
+      name,
+      was.map(former => scope.key + former),
+      start,
+    )
   }
 
   // --- Workflow methods
@@ -281,25 +260,25 @@ export class RunSteps {
       fetchPage,
       key,
       ignoresStepChanges: this.#replayGuard?.ignoresStepChanges === true,
-      open: () => this.#callInParallelBranch('step', name, '', () => this.#openLoop(name)),
+      open: () => this.#matcher.callInParallelBranch('step', name, '', () => this.#openLoop(name)),
       block: step => this.#blockIfNeeded(name, this.#log.steps.get('step', step.key)),
       onFinished: step =>
-        this.#trackCall({ kind: 'step', key: step.key, known: undefined, added: false }, () =>
+        this.#matcher.trackCall({ kind: 'step', key: step.key, known: undefined, added: false }, () =>
           Promise.resolve(),
         ),
     })
   }
 
   async #openLoop(name: string): Promise<StepEntry | undefined> {
-    const lookup = this.#lookUp('step', name)
+    const lookup = this.#matcher.lookUp('step', name)
     const { key, known } = lookup
     if (known !== undefined && known.state !== 'open')
-      return this.#trackCall({ kind: 'step', key, known, added: false }, () =>
+      return this.#matcher.trackCall({ kind: 'step', key, known, added: false }, () =>
         this.#replayResult(known, () => undefined),
       )
     const step: StepEntry = { ...STEP_ENTRY_DEFAULTS, kind: 'step', key, state: 'open' }
     const hasStarted = this.#log.steps.get('begin', LOOP_NOTE_PREFIX + key) !== undefined
-    return this.#startUnlessCodeChanged('step', name, lookup, hasStarted, async () => step)
+    return this.#matcher.startUnlessCodeChanged('step', name, lookup, hasStarted, async () => step)
   }
 
   step<T>(name: string, fn: StepFunction<T>, options?: StepOptions<T>): Promise<T> {
@@ -320,10 +299,10 @@ export class RunSteps {
       this.#loops &&
       this.#callInLoop('step', name, plan.was, lookup => this.#step(name, lookup, fn, plan, options))
     if (inLoop !== undefined) return inLoop
-    return this.#callInParallelBranch('step', name, '', () => {
-      const lookup = this.#lookUp('step', name, '', plan.was)
+    return this.#matcher.callInParallelBranch('step', name, '', () => {
+      const lookup = this.#matcher.lookUp('step', name, '', plan.was)
       const { key, known } = lookup
-      return this.#trackCall({ kind: 'step', key, known, added: plan.added }, () =>
+      return this.#matcher.trackCall({ kind: 'step', key, known, added: plan.added }, () =>
         this.#step(name, lookup, fn, plan, options),
       )
     })
@@ -347,12 +326,12 @@ export class RunSteps {
       return NEVER_SETTLES
     }
     const limited = withRetryAndTimeout(plan, options)
-    const isAnonymous = this.#isCallAnonymous
+    const isAnonymous = this.#matcher.isCallAnonymous
     const execute = (): Promise<T> =>
       isAnonymous && this.#log.hasHandlerFailed ? NEVER_SETTLES : this.#calls.execute(key, fn, limited, known)
     if (plan.always && this.isCleanUp && !this.#attempt.isAborted && !this.hasBegunCompensation)
       return execute()
-    return this.#startUnlessCodeChanged('step', name, lookup, plan.added, () => {
+    return this.#matcher.startUnlessCodeChanged('step', name, lookup, plan.added, () => {
       const blocked = this.#blockIfNeeded(name, known, 1, plan.added)
       return (
         blocked ??
@@ -386,11 +365,13 @@ export class RunSteps {
     const within = this.#calls.current
     const start = (lookup: StepLookup): Promise<void> => this.#sleep(call, lookup)
     if (within === undefined)
-      return this.#callInLoop('sleep', call.name, call.was, start) ?? this.#matchAndStartWait(call, start)
+      return (
+        this.#callInLoop('sleep', call.name, call.was, start) ?? this.#matcher.matchAndStartWait(call, start)
+      )
     // This sleep is inside a step. A replay skips finished steps, so number the sleep within its step. Otherwise it
     // would shift the numbers of later sleeps.
     this.#callSite.numbers.branch = ''
-    return this.#sleep(call, this.#lookUp('sleep', call.name, originalKeyOf(within.key)))
+    return this.#sleep(call, this.#matcher.lookUp('sleep', call.name, originalKeyOf(within.key)))
   }
 
   #sleep(call: ParsedWait, { key, known }: StepLookup): Promise<void> {
@@ -429,7 +410,7 @@ export class RunSteps {
     this.#assertNotInLoop('run.waitFor()', 'Wait before or after the loop.')
     const call = waitCall(name, options)
     this.#uses.hasWaits = true
-    const result = this.#matchAndStartWait(call, lookup => this.#wait<T>(call, lookup, () => promise))
+    const result = this.#matcher.matchAndStartWait(call, lookup => this.#wait<T>(call, lookup, () => promise))
     const promise: CallPromise<T> = new CallPromise(result, this.#uses)
     return promise
   }
@@ -441,7 +422,7 @@ export class RunSteps {
     const at = this.#deadlineOf(call, known)
     // The key must contain the current message name, because the key determines which message wakes the run.
     const key = nameOfKey(lookup.key) === name ? lookup.key : (lookup.ownKey ?? lookup.key)
-    return this.#startUnlessCodeChanged('wait', name, lookup, added, () => {
+    return this.#matcher.startUnlessCodeChanged('wait', name, lookup, added, () => {
       // If the wait has a `name` option, `was` lists previous wait names instead of message names.
       const names = call.isNamed ? [name] : [...was, name]
       // A wait normally needs room for one more stored entry. It needs none if its message has already arrived, because
@@ -456,7 +437,7 @@ export class RunSteps {
       return this.#waits.forMessage<T>(
         names,
         entry,
-        this.#callOrder.resultCount,
+        this.#callSite.order.resultCount,
         promise,
         known === undefined,
       )
@@ -474,20 +455,20 @@ export class RunSteps {
     const { requested, groups } = found
     this.#history.markGroupsReplayed(call, groups)
     for (const { key } of groups) this.#log.trackCall('all', key)
-    this.#recordCallTiming()
+    this.#matcher.recordCallTiming()
     const last = groups.toSorted((a, b) => a.order - b.order).at(-1)
     // Identify this call by the key under which its first children were stored. That key stays the same if a deploy
     // inserts another `run.all()` before it.
     const [key = call] = groups
       .map(each => originalKeyOf(each.key))
       .sort((a, b) => parseStepKey(a)[1] - parseStepKey(b)[1])
-    return this.#trackCall({ kind: 'all', key, known: requested && last, added: plan.added }, () => {
+    return this.#matcher.trackCall({ kind: 'all', key, known: requested && last, added: plan.added }, () => {
       if (requested !== undefined && last !== undefined && groups.every(({ state }) => state !== 'open'))
         return this.#replayResult(last, () => this.#children.replay(requested, groups))
       const begin = (): Promise<unknown[]> =>
         this.#blockIfNeeded(plan.name, requested && last, 1 + found.newCount, plan.added) ??
         this.#children.wait(requested ?? this.#children.begin(found, tasks, plan))
-      if (this.#replayGuard === undefined || plan.added || this.#isStopping) return begin()
+      if (this.#replayGuard === undefined || plan.added || this.#attempt.isStopping) return begin()
       return this.#replayGuard.guardNewChildren(
         stepDisplayName({ key: call }),
         () => this.#children.groups.countReplaced(found),
@@ -496,140 +477,12 @@ export class RunSteps {
     })
   }
 
-  // --- matching calls to entries
-
-  /**
-   * Makes a workflow call from a parallel branch. If the stored result for this name may belong to a slower branch, the
-   * call is delayed so that the other branch can claim the result first.
-   */
-  #callInParallelBranch<T>(
-    kind: StepKind,
-    name: string,
-    label: string,
-    call: () => Promise<T>,
-    site = this.#callSite,
-  ): Promise<T> {
-    site.enter()
-    // A replay could not recognise this branch, so its call is left to the next attempt.
-    if (this.#log.hasHandlerFailed && site.numbers.lacksOuterBranch) return NEVER_SETTLES
-    const followsFailure = this.#log.mayFail || !site.origin.isAwaited
-    this.#isCallAnonymous =
-      kind === 'step' && followsFailure && site.isAnonymous(site.numbers.seriesOf(kind, name))
-    if (this.#isCallAnonymous && this.#log.hasHandlerFailed) return NEVER_SETTLES
-    if (this.#replayGuard === undefined && !site.mayVary) return call()
-    const series = site.numbers.seriesOf(kind, name, label)
-    const admit = (): Promise<T> => {
-      if (this.#isBlocking) return NEVER_SETTLES
-      // Sleeps have neither a result nor a side effect.
-      const isExempt = kind === 'sleep' || this.#isStopping
-      return isExempt || this.#sharedNames.admits(site, series) ? call() : NEVER_SETTLES
-    }
-    if (this.#replayGuard === undefined || !site.numbers.isAmbiguous(series)) return admit()
-    const { branchWaitMs: patienceMs } = this.#replayGuard
-    const ms = Math.min(patienceMs, Math.ceil(this.#invokedAt + patienceMs - this.#host.now()))
-    if (ms <= 0) return admit()
-    const resume = site.suspend()
-    const isAnonymous = this.#isCallAnonymous
-    this.#attempt.beginWork()
-    return new Promise<void>(resolve => this.#host.setTimer(ms, resolve)).then(() => {
-      this.#host.defer(() => this.#attempt.endWork())
-      resume()
-      this.#isCallAnonymous = isAnonymous
-      // Reset the timer that measures the handler's work between calls. The delay is derived from that measurement, so
-      // it would otherwise grow with each replay.
-      this.#waits.onResultDelivered()
-      return this.hasEnded ? NEVER_SETTLES : admit()
-    })
-  }
-
-  /**
-   * Finds the stored entry of a sleep or wait and starts the call with it. Entries whose calls a deploy has removed are
-   * skipped, and an ambiguous match blocks the run.
-   */
-  #matchAndStartWait<T>(call: ParsedWait, start: (lookup: StepLookup) => Promise<T>): Promise<T> {
-    const { kind, name, label, was, added } = call
-    const identity = this.#waitMatcher
-    // Skip the check for code changes if the wait has a `name` option, which identifies it reliably, or if the run is
-    // aborted or compensating.
-    const guard = label !== '' || this.#isStopping ? undefined : this.#replayGuard
-    return this.#callInParallelBranch(kind, name, label, () => {
-      const displaced = guard && identity.findEntryTakenByInsertedCall(call)
-      if (guard && displaced) {
-        if (!guard.ignoresStepChanges) return guard.holdAsAmbiguous(displaced)
-        identity.reassign(displaced)
-      }
-      for (;;) {
-        const lookup = this.#lookUp(kind, name, label, was)
-        const { key, known } = lookup
-        const isSkipped = label === '' && this.#replayGuard !== undefined && identity.isSkipped({ kind, key })
-        const verdict = isSkipped ? 'removed' : guard && known ? identity.verify(call, known) : 'same'
-        if (verdict === 'same') {
-          if (label === '') identity.accept(call, lookup)
-          return this.#trackCall({ kind, key, known, added }, () => start(lookup))
-        }
-        if (verdict === 'doubtful' && guard && known && !guard.ignoresStepChanges)
-          return guard.holdAsAmbiguous(known)
-        identity.skip({ kind, key })
-        if (known !== undefined) this.#history.skip(known)
-      }
-    })
-  }
-
-  #trackCall<T>(call: TrackedCall, start: () => Promise<T>): Promise<T> {
-    if (this.#replayGuard !== undefined) this.#waitMatcher.recordCall(call)
-    return this.#callOrder.track(call, start())
-  }
-
   /**
    * Returns when a sleep or wait ends, preferring the stored deadline. An aborted or compensating run never waits, so
    * it gets 0. Computing the deadline could throw there, because the duration may have become negative.
    */
   #deadlineOf(call: ParsedWait, known: StepEntry | undefined): number {
-    return known?.at ?? (this.#isStopping ? 0 : deadlineOf(call, this.#host.now()))
-  }
-
-  #lookUp(kind: StepKind, name: string, label?: string, was?: readonly string[]): StepLookup {
-    const lookup = this.#history.lookUp(kind, name, label, was)
-    const { steps } = this.#log
-    const { known } = lookup
-    if (known !== undefined && noteOf(steps, droppedStepNoteKey(known)) === true)
-      this.#log.append(noteEntry(steps, droppedStepNoteKey(known), undefined))
-    if (kind !== 'sleep') this.#log.trackCall(kind, lookup.key, known === undefined)
-    this.#recordCallTiming()
-    return lookup
-  }
-
-  /**
-   * Records how long the handler works between calls. Later replays use this to decide how long to wait for parallel
-   * branches.
-   */
-  #recordCallTiming(): void {
-    this.#replayGuard?.onCall()
-    const now = this.#host.now()
-    if (now - this.#waits.lastResultAt < NON_STEP_WORK_THRESHOLD_MS) return
-    const { steps } = this.#log
-    const ms = Math.ceil(now - this.#invokedAt)
-    if (ms > 2 * (noteOf<number>(steps, NOTE.slow) ?? 0)) this.#log.append(noteEntry(steps, NOTE.slow, ms))
-  }
-
-  #startUnlessCodeChanged<T>(
-    kind: StepKind,
-    name: string,
-    { isNew }: StepLookup,
-    added: boolean,
-    begin: () => Promise<T>,
-  ): Promise<T> {
-    const isFree = this.#replayGuard === undefined || !isNew || added || this.#isStopping
-    return isFree ? begin() : this.#replayGuard.guardNewCall(kind, name, begin)
-  }
-
-  get #isBlocking(): boolean {
-    return this.#replayGuard?.isBlocking === true || this.#lazySharedNames?.hasInconclusiveProbe === true
-  }
-
-  /** True if the attempt is aborted or compensating, so that no ordinary step will start. */
-  get #isStopping(): boolean {
-    return this.#attempt.isAborted || this.#log.steps.isCompensating
+    return known?.at ?? (this.#attempt.isStopping ? 0 : deadlineOf(call, this.#host.now()))
   }
 
   /** Returns true if a retry after this error would repeat a call that has failed permanently. */
@@ -639,7 +492,7 @@ export class RunSteps {
 
   restart(payload: unknown): Promise<never> {
     const text = serializeJson(payload ?? null, 'payload', PAYLOAD_BYTES_MAX)
-    if (this.hasEnded || this.#isBlocking) return NEVER_SETTLES
+    if (this.hasEnded || this.#matcher.isBlocking) return NEVER_SETTLES
     if (this.#cleanUp !== undefined) return this.#cleanUp.cancellation('')
     if (this.#hasUnusedCalls)
       return new Promise<void>((done, failed) => this.#awaitUnusedCalls(failed, done)).then(() =>
@@ -656,9 +509,9 @@ export class RunSteps {
     if (this.hasEnded) return NEVER_SETTLES
     this.#attempt.beginWork()
     return new Promise((resolve, reject) => {
-      const { origin } = this.loopScope() === undefined ? this.#callSite : this.#loopSite
+      const { origin } = this.loopScope() === undefined ? this.#callSite : this.#matcher.loopSite
       this.#history.deliver(entry, origin, () => {
-        if (this.#isBlocking) return this.#attempt.endWork()
+        if (this.#matcher.isBlocking) return this.#attempt.endWork()
         try {
           resolve(value())
         } catch (error) {
@@ -681,7 +534,7 @@ export class RunSteps {
     room = 1,
     added = false,
   ): Promise<never> | undefined {
-    if (this.#isBlocking) return NEVER_SETTLES
+    if (this.#matcher.isBlocking) return NEVER_SETTLES
     if (this.#attempt.isAborted) return this.#attempt.blockIfAborted()
     if (this.#cleanUp !== undefined)
       return this.hasBegunCompensation ? NEVER_SETTLES : this.#cleanUp.cancellation(name)
@@ -716,7 +569,7 @@ export class RunSteps {
     if (this.#history.hasUndelivered)
       await new Promise<void>(resolve => this.#history.afterQueuedResults(resolve))
     try {
-      return this.#isBlocking ? NEVER_SETTLES : (this.#attempt.blockIfAborted() ?? begin())
+      return this.#matcher.isBlocking ? NEVER_SETTLES : (this.#attempt.blockIfAborted() ?? begin())
     } finally {
       // Do not stay busy until the step finishes, because the handler may be suspended between the step's retries.
       this.#attempt.endWork()
@@ -786,16 +639,17 @@ export class RunSteps {
       const again = (): void => this.whenReturned(failed, done)
       if (this.#hasUnusedCalls) return this.#awaitUnusedCalls(failed, again)
       // The error of the last step may still be on its way through a chain of `then` calls.
-      if (wasBusy && !this.#isStopping) return this.#afterMicrotasks(again)
+      if (wasBusy && !this.#attempt.isStopping) return this.#afterMicrotasks(again)
       const mayBeRolledBack = this.#lazyCompensations !== undefined && this.#log.hasUncommitted
-      if (!mayBeRolledBack || this.hasEnded || this.#isStopping || this.#host.isReplayCheck) return done()
+      if (!mayBeRolledBack || this.hasEnded || this.#attempt.isStopping || this.#host.isReplayCheck)
+        return done()
       this.keepBusyUntil(this.#attempt.commit())
       this.#attempt.whenIdle(done)
     })
   }
 
   get #hasUnusedCalls(): boolean {
-    return this.#uses.unused.size > 0 && !this.#isStopping
+    return this.#uses.unused.size > 0 && !this.#attempt.isStopping
   }
 
   /** Awaits the steps that the handler has not awaited, as if the handler did so at its end. */
@@ -869,30 +723,6 @@ export class RunSteps {
       cleanUp: this.#cleanUp,
     })
     return this.#lazyCompensations
-  }
-
-  get #waitMatcher(): WaitIdentity {
-    this.#lazyWaitMatcher ??= new WaitIdentity({
-      ...this.#parts,
-      order: this.#callOrder,
-      sleepSource: () => this.#callSite.sleepSource(),
-    })
-    return this.#lazyWaitMatcher
-  }
-
-  get #loopSite(): CallSite {
-    this.#lazyLoopSite ??= new CallSite(
-      this.#host,
-      this.#callSite.numbers,
-      new CallOrder(() => undefined),
-      false,
-    )
-    return this.#lazyLoopSite
-  }
-
-  get #sharedNames(): SharedNames {
-    this.#lazySharedNames ??= new SharedNames({ ...this.#parts, guard: this.#replayGuard })
-    return this.#lazySharedNames
   }
 
   get #children(): ChildWaits {

@@ -1,0 +1,214 @@
+/**
+ * Matches each call of a handler to its stored entry, and delays or blocks a call that could get the entry of another
+ * call. docs/internals/replay.md has the rules.
+ */
+
+import type { StepKind } from '../../model/task/steps/entries.ts'
+import { droppedStepNoteKey, NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
+import type { WorkflowAttempt } from './attempt.ts'
+import { CallOrder, type TrackedCall } from './call-order.ts'
+import { CallSite } from './call-site.ts'
+import type { ReplayGuard } from './replay-guard.ts'
+import type { StepHistory, StepLookup } from './replayed-steps.ts'
+import { SharedNames } from './shared-names.ts'
+import type { StepLog } from './step-log.ts'
+import { NEVER_SETTLES, type StepsHost } from './step-options.ts'
+import type { ParsedWait } from './wait-calls.ts'
+import { WaitIdentity } from './wait-identity.ts'
+import type { Waits } from './waits.ts'
+
+interface CallMatcherParts {
+  readonly host: StepsHost
+  readonly attempt: WorkflowAttempt
+  readonly log: StepLog
+  readonly history: StepHistory
+  readonly waits: Waits
+}
+
+/** A gap this long between a result and the next call means that the handler did work outside of steps. */
+const NON_STEP_WORK_THRESHOLD_MS = 20
+
+export class CallMatcher {
+  /**
+   * True if only call order identifies the current step, which may run in a limiter's slot that a failure has freed. The
+   * next attempt would have another order, so the step does not start if the handler fails.
+   */
+  isCallAnonymous = false
+  readonly #parts: CallMatcherParts
+  readonly #site: CallSite
+  /** Undefined unless the invocation is a replay. */
+  readonly #guard: ReplayGuard | undefined
+  readonly #invokedAt: number
+  #lazyLoopSite: CallSite | undefined
+  #lazySharedNames: SharedNames | undefined
+  #lazyWaitIdentity: WaitIdentity | undefined
+
+  constructor(parts: CallMatcherParts, site: CallSite, guard: ReplayGuard | undefined) {
+    this.#parts = parts
+    this.#site = site
+    this.#guard = guard
+    this.#invokedAt = parts.waits.lastResultAt
+  }
+
+  /** Makes a call within a loop item. `name` and `was` include the item's scope. */
+  callInLoop<T>(
+    kind: StepKind,
+    name: string,
+    was: readonly string[],
+    start: (lookup: StepLookup) => Promise<T>,
+  ): Promise<T> {
+    const site = this.loopSite
+    const call = (): Promise<T> => {
+      const lookup = this.#parts.history.lookUp(kind, name, '', was)
+      return site.order.track({ kind, ...lookup, added: false }, start({ ...lookup, isNew: false }))
+    }
+    return this.callInParallelBranch(kind, name, '', call, site)
+  }
+
+  /**
+   * Makes a workflow call from a parallel branch. If the stored result for this name may belong to a slower branch, the
+   * call is delayed so that the other branch can claim the result first.
+   */
+  callInParallelBranch<T>(
+    kind: StepKind,
+    name: string,
+    label: string,
+    call: () => Promise<T>,
+    site = this.#site,
+  ): Promise<T> {
+    site.enter()
+    // A replay could not recognise this branch, so its call is left to the next attempt.
+    if (this.#parts.log.hasHandlerFailed && site.numbers.lacksOuterBranch) return NEVER_SETTLES
+    const followsFailure = this.#parts.log.mayFail || !site.origin.isAwaited
+    this.isCallAnonymous =
+      kind === 'step' && followsFailure && site.isAnonymous(site.numbers.seriesOf(kind, name))
+    if (this.isCallAnonymous && this.#parts.log.hasHandlerFailed) return NEVER_SETTLES
+    if (this.#guard === undefined && !site.mayVary) return call()
+    const series = site.numbers.seriesOf(kind, name, label)
+    const admit = (): Promise<T> => {
+      if (this.isBlocking) return NEVER_SETTLES
+      // Sleeps have neither a result nor a side effect.
+      const isExempt = kind === 'sleep' || this.#parts.attempt.isStopping
+      return isExempt || this.#sharedNames.admits(site, series) ? call() : NEVER_SETTLES
+    }
+    if (this.#guard === undefined || !site.numbers.isAmbiguous(series)) return admit()
+    const { branchWaitMs: patienceMs } = this.#guard
+    const ms = Math.min(patienceMs, Math.ceil(this.#invokedAt + patienceMs - this.#parts.host.now()))
+    if (ms <= 0) return admit()
+    const resume = site.suspend()
+    const isAnonymous = this.isCallAnonymous
+    this.#parts.attempt.beginWork()
+    return new Promise<void>(resolve => this.#parts.host.setTimer(ms, resolve)).then(() => {
+      this.#parts.host.defer(() => this.#parts.attempt.endWork())
+      resume()
+      this.isCallAnonymous = isAnonymous
+      // Reset the timer that measures the handler's work between calls. The delay is derived from that measurement, so
+      // it would otherwise grow with each replay.
+      this.#parts.waits.onResultDelivered()
+      return this.#parts.attempt.hasEnded ? NEVER_SETTLES : admit()
+    })
+  }
+
+  /**
+   * Finds the stored entry of a sleep or wait and starts the call with it. Entries whose calls a deploy has removed are
+   * skipped, and an ambiguous match blocks the run.
+   */
+  matchAndStartWait<T>(call: ParsedWait, start: (lookup: StepLookup) => Promise<T>): Promise<T> {
+    const { kind, name, label, was, added } = call
+    const identity = this.waitIdentity
+    // Skip the check for code changes if the wait has a `name` option, which identifies it reliably, or if the run is
+    // aborted or compensating.
+    const guard = label !== '' || this.#parts.attempt.isStopping ? undefined : this.#guard
+    return this.callInParallelBranch(kind, name, label, () => {
+      const displaced = guard && identity.findEntryTakenByInsertedCall(call)
+      if (guard && displaced) {
+        if (!guard.ignoresStepChanges) return guard.holdAsAmbiguous(displaced)
+        identity.reassign(displaced)
+      }
+      for (;;) {
+        const lookup = this.lookUp(kind, name, label, was)
+        const { key, known } = lookup
+        const isSkipped = label === '' && this.#guard !== undefined && identity.isSkipped({ kind, key })
+        const verdict = isSkipped ? 'removed' : guard && known ? identity.verify(call, known) : 'same'
+        if (verdict === 'same') {
+          if (label === '') identity.accept(call, lookup)
+          return this.trackCall({ kind, key, known, added }, () => start(lookup))
+        }
+        if (verdict === 'doubtful' && guard && known && !guard.ignoresStepChanges)
+          return guard.holdAsAmbiguous(known)
+        identity.skip({ kind, key })
+        if (known !== undefined) this.#parts.history.skip(known)
+      }
+    })
+  }
+
+  trackCall<T>(call: TrackedCall, start: () => Promise<T>): Promise<T> {
+    if (this.#guard !== undefined) this.waitIdentity.recordCall(call)
+    return this.#site.order.track(call, start())
+  }
+
+  lookUp(kind: StepKind, name: string, label?: string, was?: readonly string[]): StepLookup {
+    const lookup = this.#parts.history.lookUp(kind, name, label, was)
+    const { steps } = this.#parts.log
+    const { known } = lookup
+    if (known !== undefined && noteOf(steps, droppedStepNoteKey(known)) === true)
+      this.#parts.log.append(noteEntry(steps, droppedStepNoteKey(known), undefined))
+    if (kind !== 'sleep') this.#parts.log.trackCall(kind, lookup.key, known === undefined)
+    this.recordCallTiming()
+    return lookup
+  }
+
+  /**
+   * Records how long the handler works between calls. Later replays use this to decide how long to wait for parallel
+   * branches.
+   */
+  recordCallTiming(): void {
+    this.#guard?.onCall()
+    const now = this.#parts.host.now()
+    if (now - this.#parts.waits.lastResultAt < NON_STEP_WORK_THRESHOLD_MS) return
+    const { steps } = this.#parts.log
+    const ms = Math.ceil(now - this.#invokedAt)
+    if (ms > 2 * (noteOf<number>(steps, NOTE.slow) ?? 0))
+      this.#parts.log.append(noteEntry(steps, NOTE.slow, ms))
+  }
+
+  startUnlessCodeChanged<T>(
+    kind: StepKind,
+    name: string,
+    { isNew }: StepLookup,
+    added: boolean,
+    begin: () => Promise<T>,
+  ): Promise<T> {
+    const isFree = this.#guard === undefined || !isNew || added || this.#parts.attempt.isStopping
+    return isFree ? begin() : this.#guard.guardNewCall(kind, name, begin)
+  }
+
+  get isBlocking(): boolean {
+    return this.#guard?.isBlocking === true || this.#lazySharedNames?.hasInconclusiveProbe === true
+  }
+
+  get waitIdentity(): WaitIdentity {
+    this.#lazyWaitIdentity ??= new WaitIdentity({
+      ...this.#parts,
+      order: this.#site.order,
+      sleepSource: () => this.#site.sleepSource(),
+    })
+    return this.#lazyWaitIdentity
+  }
+
+  /** Locates the steps inside loops, whose results must not count as the predecessors of sleeps. */
+  get loopSite(): CallSite {
+    this.#lazyLoopSite ??= new CallSite(
+      this.#parts.host,
+      this.#site.numbers,
+      new CallOrder(() => undefined),
+      false,
+    )
+    return this.#lazyLoopSite
+  }
+
+  get #sharedNames(): SharedNames {
+    this.#lazySharedNames ??= new SharedNames({ ...this.#parts, guard: this.#guard })
+    return this.#lazySharedNames
+  }
+}
