@@ -62,34 +62,34 @@ export class ChildWaits {
 
   /** Returns the recorded results of the finished `groups`, or throws their error. */
   replay(requested: RequestedChildren, groups: readonly StepEntry[]): unknown[] {
-    const track = (error: Error): void => {
-      for (const entry of groups) this.#parts.log.trackError(entry, error)
-    }
-    try {
-      const results = this.groups.results(requested)
-      const failure = requested.until === 'settled' ? firstRejection(results) : undefined
-      if (failure !== undefined) track(failure)
-      return results
-    } catch (error) {
-      track(error as Error)
-      throw error
-    }
+    return this.#results(requested, (_, error) => {
+      if (error !== undefined) for (const entry of groups) this.#parts.log.trackError(entry, error)
+    })
   }
 
   /** Records the outcome of the finished groups, and returns the children's results. */
   #end(requested: RequestedChildren): unknown[] {
     const { log } = this.#parts
     const ended = this.groups.ended(requested)
+    return this.#results(requested, (state, error) => {
+      const body = state === 'failed' ? encodeStepError(stepError(error)) : NO_BODY
+      for (const entry of ended)
+        if (error === undefined) log.settle(entry, state)
+        else log.settleWithError(entry, state, body, error)
+    })
+  }
+
+  /** Returns the children's results, or throws their error. `record` first gets the error that the handler will see. */
+  #results(
+    requested: RequestedChildren,
+    record: (state: 'done' | 'failed', error: Error | undefined) => void,
+  ): unknown[] {
     try {
       const results = this.groups.results(requested)
-      const failure = requested.until === 'settled' ? firstRejection(results) : undefined
-      for (const entry of ended)
-        if (failure === undefined) log.settle(entry, 'done')
-        else log.settleWithError(entry, 'done', NO_BODY, failure)
+      record('done', requested.until === 'settled' ? firstRejection(results) : undefined)
       return results
     } catch (error) {
-      const body = encodeStepError(stepError(error))
-      for (const entry of ended) log.settleWithError(entry, 'failed', body, error as Error)
+      record('failed', error as Error)
       throw error
     }
   }

@@ -54,10 +54,15 @@ export class Compensations {
   #completed: CompletedStep[] = []
   /** The async context of the handler, which includes the stores that its middleware has set. */
   readonly #context = new AsyncResource('Carillon')
+  /** True if an earlier attempt has failed as poison. */
+  readonly #isPoison: boolean
   hasBegun = false
 
   constructor(parts: CompensationsParts) {
     this.#parts = parts
+    const failure = parts.log.steps.get('failure', '')
+    this.#isPoison =
+      failure !== undefined && (parseEntryBody(failure.body) as WireError | undefined)?.name === 'SetAside'
   }
 
   /** Registers a step's compensation, unless it has already run. */
@@ -74,9 +79,7 @@ export class Compensations {
    */
   get mayPrecedeCrash(): boolean {
     const { log, history } = this.#parts
-    const failure = log.steps.get('failure', '')
-    if (failure === undefined) return false
-    if ((parseEntryBody(failure.body) as { name?: string } | undefined)?.name !== 'SetAside') return false
+    if (!this.#isPoison) return false
     const isRegistered = ({ key }: StepEntry): boolean => this.#completed.some(each => each.key === key)
     const timedOut = [...log.steps.values()].filter(isTimedOutResult)
     return !history.unreplayed.values().some(({ undo }) => undo) && timedOut.every(isRegistered)

@@ -12,7 +12,7 @@ import { ByteReader, CorruptBytes } from '../../../lib/bytes.ts'
 import { Definition } from '../../../model/task/definition.ts'
 import { isFollowUpId } from '../../../model/task/ids/derived-ids.ts'
 import { backfillSourceOf, sequenceKeyOf } from '../../../model/task/ids/ids.ts'
-import { isStrict } from '../../../model/task/policy/policy.ts'
+import { isStrict, windowOf } from '../../../model/task/policy/policy.ts'
 import { BEFORE_ALL_TIMES, NEVER, NO_WATERMARKS, TaskRecord } from '../../../model/task/record.ts'
 import { isHidden } from '../../../model/task/record-kind.ts'
 import type { RecurringSchedule } from '../../../model/task/schedule/schedule.ts'
@@ -344,7 +344,7 @@ function updateRunPayload(run: LiveRun | undefined, { payload }: Definition): vo
  */
 function isSameTask(before: Definition, given: Definition): boolean {
   const { debounce: _, throttleMs, backfill, window, ...policy } = before.policy
-  if ((backfill ?? window) !== undefined) policy.inOrder = undefined
+  if (windowOf({ backfill, window }) !== undefined) policy.inOrder = undefined
   return (
     before.name === given.name &&
     before.tenant === given.tenant &&

@@ -9,6 +9,7 @@
 import { hash32, hashAfter, rangeOf } from '../../../lib/hash.ts'
 import { generatedAt } from '../../../lib/id-generator.ts'
 import type { Definition } from '../definition.ts'
+import { windowOf } from '../policy/policy.ts'
 
 export { parseRunId, runIdOf } from './run-ids.ts'
 
@@ -92,5 +93,5 @@ export function sequenceKeyOf({
   tenant = '',
   policy,
 }: Pick<Definition, 'name' | 'tenant' | 'policy'>): string {
-  return (policy.backfill ?? policy.window)?.of ?? `${name}\0${tenant}`
+  return windowOf(policy)?.of ?? `${name}\0${tenant}`
 }

@@ -4,7 +4,7 @@
  * the exported options, a restore applies the edits and preserves the other state (engine/requests/backup/restore.ts).
  */
 
-import { DEFAULT_POLICY, type Policy } from '../policy/policy.ts'
+import { DEFAULT_POLICY, type Policy, windowOf } from '../policy/policy.ts'
 import { isDependencySchedule } from '../schedule/when.ts'
 import type { TaskView } from '../views.ts'
 import {
@@ -48,9 +48,7 @@ export function toExportedTask(task: TaskView): ExportedTask {
   const { id, name, payload, schedule, tenant, occurrences, state, record } = task
   // Omit `inOrder` and `keyTtl` for a task in a window, because its record carries them.
   const { keyTtlMs, policy } =
-    (task.policy.backfill ?? task.policy.window) === undefined
-      ? task
-      : { policy: { ...task.policy, inOrder: undefined } }
+    windowOf(task.policy) === undefined ? task : { policy: { ...task.policy, inOrder: undefined } }
   const isCounted = schedule.kind !== 'at' && schedule.max !== undefined && occurrences > 0
   return {
     id,
