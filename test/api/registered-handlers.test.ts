@@ -18,10 +18,11 @@ interface Order { readonly items: string[] }
 
 const order = async (run: Run<Order, { approved: { by: string } }>) => {
   const parcels = await run.all(run.payload.items.map(item => ({ name: 'ship', payload: item })))
-  const [first, count, other] = await run.all([
+  const [first, count, , other] = await run.all([
     { name: 'ship', payload: 'tea' },
     { name: 'count', payload: 5, after: '1h' },
-    { name: 'elsewhere', payload: { what: 'ever' } },
+    { name: 'resize', payload: { width: 80 } },
+    { name: run.payload.items.join(), payload: { what: 'ever' } },
   ])
   const [settled] = await run.all([{ name: 'count', payload: 1 }], { until: 'settled' })
   const texts = await run.all<string>([{ name: 'elsewhere' }])
@@ -77,9 +78,16 @@ export const wrong = async (run: Run) => {
   run.schedule({ name: 'ship' })
   // @ts-expect-error missing payload
   await run.all([{ name: 'ping' }, { name: 'ship' }])
+  // @ts-expect-error unknown handler
+  await run.all([{ name: 'ping' }, { name: 'shpi', payload: 'tea' }])
+  // @ts-expect-error unknown handler
+  await run.all(['tea'].map(item => ({ name: 'shpi', payload: item })), { until: 'settled' })
+  // @ts-expect-error unknown handler, although the variable has a type
+  const parcels: Parcel[] = await run.all([{ name: 'shpi', payload: 'tea' }])
   // @ts-expect-error id with key
   run.schedule({ name: 'ping', id: 'a', key: 'b' })
   run.schedule({ name: 'ping' })
+  return parcels
 }
 
 export const calls = async (name: string, task: TaskOptions, id: string | undefined) => {

@@ -265,7 +265,7 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
    */
   waitFor<T = unknown>(name: MessageNameAmong<keyof Messages>, options?: WaitOptions): Promise<T>
   /**
-   * Runs up to 1,000 child tasks in parallel and returns each task's outcome, in the format of
+   * Runs up to 100,000 child tasks in parallel and returns each task's outcome, in the format of
    * `Promise.allSettled()`.
    * @example
    * ```ts
@@ -273,11 +273,11 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
    * ```
    */
   all<const List extends ChildTasks>(
-    tasks: List & Checked<List> & WithoutMistakes<List, Record<string, unknown>>,
+    tasks: List & Checked<List> & WithoutMistakes<List>,
     options: ChildrenOptions & { readonly until: 'settled' },
   ): Promise<SettledOf<List>>
   /**
-   * Runs up to 1,000 child tasks in parallel, on any node, and returns their results in input order. Payload
+   * Runs up to 100,000 child tasks in parallel, on any node, and returns their results in input order. Payload
    * and result types are inferred from the handlers in {@link Register}.
    * @throws `RUN_FAILED` if a child task fails permanently.
    * @example
@@ -286,7 +286,7 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
    * ```
    */
   all<const List extends ChildTasks>(
-    tasks: List & Checked<List> & WithoutMistakes<List, Record<string, unknown>>,
+    tasks: List & Checked<List> & WithoutMistakes<List>,
     options?: ChildrenOptions,
   ): Promise<ResultsOf<List>>
   /**
@@ -296,7 +296,7 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
   all<Result = never>(
     tasks: TasksGiving<Result>,
     options: ChildrenOptions & { readonly until: 'settled' },
-  ): Promise<Array<PromiseSettledResult<Result>>>
+  ): Promise<Array<PromiseSettledResult<Explicit<Result>>>>
   /**
    * Runs child tasks with an explicit result type and returns their results in input order.
    * @throws `RUN_FAILED` if a child task fails permanently.
@@ -305,7 +305,7 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
    * const urls = await run.all<string>([80, 320].map(width => ({ name: 'resize', payload: { width } })))
    * ```
    */
-  all<Result = never>(tasks: TasksGiving<Result>, options?: ChildrenOptions): Promise<Result[]>
+  all<Result = never>(tasks: TasksGiving<Result>, options?: ChildrenOptions): Promise<Array<Explicit<Result>>>
   /**
    * Discards the run's stored steps and starts the handler again with a new payload. Use this method in long
    * loops, because a run can store at most 100,000 steps and 64 MiB. The returned promise never resolves.
@@ -513,12 +513,20 @@ type KnownTask = {
 }[keyof Registered & string]
 
 /** The array of child tasks passed to `run.all()`. */
-type ChildTasks = ReadonlyArray<KnownTask | TaskOptions<AnyName>>
+type ChildTasks = ReadonlyArray<KnownTask | OtherTask<AnyName>>
 
 /** A helper type that checks the payload of each task passed to `run.all()` against the task's handler. */
 export type Checked<List extends ChildTasks> = {
-  readonly [I in keyof List]: TaskFor<Registered, List[I]['name']>
+  readonly [I in keyof List]: CheckedTask<List[I]['name']>
 }
+
+/** A child task whose payload must match the handler `Name`, if {@link Register} has that handler. */
+type CheckedTask<Name extends string> = Name extends keyof Registered
+  ? TaskFor<Registered, Name>
+  : OtherTask<Name>
+
+/** A task for an undeclared handler. The declared names keep TypeScript from widening `Name` to `string` in a callback. */
+type OtherTask<Name extends string> = TaskOptions<Name | (keyof Registered & string)>
 
 /**
  * The tasks passed to `run.all<Result>()` when you specify the result type yourself. This helper type also
@@ -527,6 +535,9 @@ export type Checked<List extends ChildTasks> = {
 type TasksGiving<Result> = [Result] extends [never]
   ? 'a task has an option that does not exist, or a payload that its handler does not take'
   : readonly TaskOptions[]
+
+/** With {@link Register}, only a type argument gives `Result`. Inferring it from a variable's type would skip the checks. */
+type Explicit<Result> = [keyof Registered] extends [never] ? Result : NoInfer<Result>
 
 /** The result types of child tasks, in input order. */
 type ResultsOf<List extends ChildTasks> = {
