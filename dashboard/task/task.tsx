@@ -2,6 +2,7 @@
 
 import type { JSX } from 'preact'
 import { useEffect, useMemo, useState } from 'preact/hooks'
+import { pacingText } from '../../src/cli/pacing-text.ts'
 import { placementText } from '../../src/model/task/hosts/fan-out.ts'
 import { doneByText } from '../../src/model/task/policy/done-by.ts'
 import { awaitedIds, isDependencySchedule } from '../../src/model/task/schedule/when.ts'
@@ -433,6 +434,12 @@ function Settings({ task, now }: { task: TaskView; now: number }): JSX.Element {
           <>
             <dt>runs on</dt>
             <dd>{placementText(policy)}</dd>
+          </>
+        )}
+        {pacingText(policy) !== '' && (
+          <>
+            <dt>pacing</dt>
+            <dd>{pacingText(policy)}</dd>
           </>
         )}
         <dt>retries</dt>

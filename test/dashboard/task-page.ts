@@ -42,6 +42,22 @@ function pack({ payload }: Run<number>): Promise<void> {
   return sleep(50 * payload)
 }
 
+async function limitedChildren(): Promise<void> {
+  node.handle('batch', run =>
+    run.all(
+      [0, 1, 1, 1].map(payload => ({ name: 'part', payload })),
+      { concurrency: 2 },
+    ),
+  )
+  node.handle('part', run => (run.payload === 0 ? undefined : run.sleep('1h')))
+  await node.schedule({ id: 'batch-1', name: 'batch' })
+  await page.evaluate(`location.hash = '#/tasks/batch-1'`)
+  await holds(page, `document.querySelector('.run-progress progress')?.value === 0.25`)
+  const [child] = await Array.fromAsync(node.tasks({ name: 'part' }))
+  await page.evaluate(`location.hash = '#/tasks/${encodeURIComponent(child?.id ?? '')}'`)
+  await holds(page, `text('[aria-labelledby=settings]').includes('call with concurrency 2')`)
+}
+
 async function workflowAxis(): Promise<void> {
   await node.schedule({ id: 'order-1', name: 'order' })
   await page.evaluate(`location.hash = '#/tasks/order-1'`)
@@ -119,6 +135,7 @@ try {
   }
   await holds(page, `text('[aria-labelledby=settings]').includes('on failurenotify')`)
   await workflowAxis()
+  await limitedChildren()
   assert.deepEqual(page.complaints, [])
 } finally {
   await page.close()

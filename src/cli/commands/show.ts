@@ -9,6 +9,7 @@ import type { LastRun, RunView, TaskView } from '../../model/task/views.ts'
 import { CliError, EXIT } from '../arguments.ts'
 import { type CommandContext, toCliFailure } from '../context.ts'
 import { findNode } from '../find-node.ts'
+import { pacingText } from '../pacing-text.ts'
 import {
   commandOutputLines,
   errorOutputLines,
@@ -174,6 +175,7 @@ function taskLines(context: CommandContext, task: TaskView): string[] {
     ['occurrences', String(task.occurrences)],
     ['guarantee', `${policy.guarantee}, precision ${policy.precision}, priority ${policy.priority}`],
     ['runs on', placementText(policy)],
+    ['pacing', pacingText(policy)],
     ['tenant', printable(task.tenant ?? '')],
     ['meta', task.meta === undefined ? '' : printable(JSON.stringify(task.meta))],
     ['retry', retryText],

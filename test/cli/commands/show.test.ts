@@ -159,6 +159,14 @@ describe('show and runs', () => {
     expect(long.match(/^ {2}line$/gm)).toHaveLength(39)
   })
 
+  test.each([
+    [{ debounce: { wait: '5s', max: '1m' } }, 'debounce 5s, at most 1m'],
+    [{ throttle: '1m' }, 'throttle 1m'],
+  ])('show has a row for %j', async (options, text) => {
+    const node = await nodeWith({ id: 't', name: 'alert', ...options })
+    expect((await carillon(['show', 't'], { node })).out).toContain(`pacing      ${text}\n`)
+  })
+
   test("show a task's details, runs and last error", async () => {
     const node = await nodeWith({
       id: 't',
