@@ -10,6 +10,7 @@ import { CallOrder, type TrackedCall } from './call-order.ts'
 import { CallSite } from './call-site.ts'
 import type { ReplayGuard } from './replay-guard.ts'
 import type { StepHistory, StepLookup } from './replayed-steps.ts'
+import { RivalSleeps } from './rival-sleeps.ts'
 import { SharedNames } from './shared-names.ts'
 import type { StepLog } from './step-log.ts'
 import { NEVER_SETTLES, type StepsHost } from './step-options.ts'
@@ -39,6 +40,7 @@ export class CallMatcher {
   /** Undefined unless the invocation is a replay. */
   readonly #guard: ReplayGuard | undefined
   readonly #invokedAt: number
+  #lazyRivalSleeps: RivalSleeps | undefined
   #lazyLoopSite: CallSite | undefined
   #lazySharedNames: SharedNames | undefined
   #lazyWaitIdentity: WaitIdentity | undefined
@@ -48,6 +50,14 @@ export class CallMatcher {
     this.#site = site
     this.#guard = guard
     this.#invokedAt = parts.waits.lastResultAt
+  }
+
+  /** Registers the start of a call. Must be called synchronously from the handler's code. */
+  enter(site = this.#site): void {
+    site.enter()
+    if (this.#guard === undefined || !site.numbers.hasRivalSleeps || this.#parts.attempt.isStopping) return
+    // A sleep may arrive late, and may then be delayed for as long again.
+    this.#lazyRivalSleeps ??= new RivalSleeps(this.#parts, 2 * this.#guard.branchWaitMs)
   }
 
   /** Makes a call within a loop item. `name` and `was` include the item's scope. */
@@ -75,8 +85,9 @@ export class CallMatcher {
     label: string,
     call: () => Promise<T>,
     site = this.#site,
+    isUnclear?: () => boolean,
   ): Promise<T> {
-    site.enter()
+    this.enter(site)
     // A replay could not recognise this branch, so its call is left to the next attempt.
     if (this.#parts.log.hasHandlerFailed && site.numbers.lacksOuterBranch) return NEVER_SETTLES
     const followsFailure = this.#parts.log.mayFail || !site.origin.isAwaited
@@ -91,7 +102,7 @@ export class CallMatcher {
       const isExempt = kind === 'sleep' || this.#parts.attempt.isStopping
       return isExempt || this.#sharedNames.admits(site, series) ? call() : NEVER_SETTLES
     }
-    if (this.#guard === undefined || !site.numbers.isAmbiguous(series)) return admit()
+    if (this.#guard === undefined || !(site.numbers.isAmbiguous(series) || isUnclear?.())) return admit()
     const { branchWaitMs: patienceMs } = this.#guard
     const ms = Math.min(patienceMs, Math.ceil(this.#invokedAt + patienceMs - this.#parts.host.now()))
     if (ms <= 0) return admit()
@@ -119,15 +130,21 @@ export class CallMatcher {
     // Skip the check for code changes if the wait has a `name` option, which identifies it reliably, or if the run is
     // aborted or compensating.
     const guard = label !== '' || this.#parts.attempt.isStopping ? undefined : this.#guard
-    return this.callInParallelBranch(kind, name, label, () => {
+    const site = this.#site
+    const matchRival = (): number | string | undefined =>
+      kind === 'sleep' ? this.#lazyRivalSleeps?.match(call, site) : undefined
+    const match = (): Promise<T> => {
       const displaced = guard && identity.findEntryTakenByInsertedCall(call)
       if (guard && displaced) {
         if (!guard.ignoresStepChanges) return guard.holdAsAmbiguous(displaced)
         identity.reassign(displaced)
       }
       for (;;) {
+        const rival = matchRival()
+        if (typeof rival === 'number') site.numbers.seriesOf(kind, name).claimed = rival
         const lookup = this.lookUp(kind, name, label, was)
         const { key, known } = lookup
+        if (kind === 'sleep') this.#lazyRivalSleeps?.onReached(key)
         const isSkipped = label === '' && this.#guard !== undefined && identity.isSkipped({ kind, key })
         const verdict = isSkipped ? 'removed' : guard && known ? identity.verify(call, known) : 'same'
         if (verdict === 'same') {
@@ -139,7 +156,8 @@ export class CallMatcher {
         identity.skip({ kind, key })
         if (known !== undefined) this.#parts.history.skip(known)
       }
-    })
+    }
+    return this.callInParallelBranch(kind, name, label, match, site, () => matchRival() === 'unclear')
   }
 
   trackCall<T>(call: TrackedCall, start: () => Promise<T>): Promise<T> {

@@ -9,7 +9,12 @@
 import { hashText } from '../../model/task/ids/derived-ids.ts'
 import { parseEntryBody, type StepEntry, type StepKind } from '../../model/task/steps/entries.ts'
 import { stepKeyOf } from '../../model/task/steps/keys.ts'
-import { BRANCH_NOTE_PREFIX, noteEntry, SHARED_NAME_NOTE_PREFIX } from '../../model/task/steps/notes.ts'
+import {
+  BRANCH_NOTE_PREFIX,
+  noteEntry,
+  RIVAL_SLEEP_NOTE_PREFIX,
+  SHARED_NAME_NOTE_PREFIX,
+} from '../../model/task/steps/notes.ts'
 import type { StepLog } from './step-log.ts'
 
 /** The numbering state for all workflow calls with the same kind, name and label, such as all steps named `charge`. */
@@ -21,6 +26,8 @@ export interface SameNameCalls {
   next: number
   /** Call numbers above `next` that parallel branches have already used out of order. */
   taken: Set<number> | undefined
+  /** The number of the next call, if rival-sleeps.ts has recognised that call. */
+  claimed: number | undefined
   readonly stored: StoredBranches | undefined
 }
 
@@ -73,6 +80,8 @@ export class CallNumbers {
   #hasRecordedBranch = false
   /** True if an earlier invocation has stored a note about a shared name. */
   hasSharedNames = false
+  /** True if an earlier invocation has stored a note about a sleep without a known branch. */
+  hasRivalSleeps = false
 
   constructor(log: StepLog) {
     this.#log = log
@@ -99,6 +108,7 @@ export class CallNumbers {
         label,
         next: 1,
         taken: undefined,
+        claimed: undefined,
         stored: this.#storedBranchesBySeries?.get(hashOf(id)),
       }
       this.#series.set(id, series)
@@ -143,7 +153,8 @@ export class CallNumbers {
   }
 
   take(series: SameNameCalls): number {
-    const number = this.peek(series)
+    const number = series.claimed ?? this.peek(series)
+    series.claimed = undefined
     if (this.branch !== '' || series.stored !== undefined) this.#recordBranchOfCall(series, number)
     if (number === series.next) {
       do series.next++
@@ -207,6 +218,7 @@ export class CallNumbers {
   #loadStoredBranches(): void {
     for (const { kind, key, body, ms } of this.#log.steps.values()) {
       if (kind === 'begin' && key.startsWith(SHARED_NAME_NOTE_PREFIX)) this.hasSharedNames = true
+      if (kind === 'begin' && key.startsWith(RIVAL_SLEEP_NOTE_PREFIX)) this.hasRivalSleeps = true
       if (kind !== 'begin' || !key.startsWith(BRANCH_NOTE_PREFIX)) continue
       const [hash = '', number] = key.slice(BRANCH_NOTE_PREFIX.length).split(' ')
       this.#storedBranchesBySeries ??= new Map()

@@ -60,6 +60,8 @@ export class CallOrder {
   isDeterministic = true
   /** The origin of the current call. */
   origin: CallOrigin = { isAwaited: true, gapMs: 0, sources: NO_SOURCES, resultCount: 0 }
+  /** The latest call that was made or has returned. */
+  latestCall: TrackedCall | undefined
   callCount = 0
   resultCount = 0
   /** A call from this microtask round on may have followed I/O or a timer. */
@@ -90,6 +92,7 @@ export class CallOrder {
 
   track<T>(call: TrackedCall, result: Promise<T>): Promise<T> {
     const { origin, resultCount: madeAfter } = this
+    this.latestCall = call
     return result.then(
       value => {
         this.#recordResult({ call, madeAfter, hasFailed: false }, origin)
@@ -107,6 +110,7 @@ export class CallOrder {
     this.origin = origin
     this.resultCount++
     this.last = received
+    this.latestCall = received.call
     this.followsResultDirectly = true
     this.#onResult(received)
     this.#directUntil = this.#originUntil = countRounds(MICROTASKS_AFTER_RESULT)

@@ -8,6 +8,7 @@ import {
   isHandlerStarting,
   placeOf,
 } from '../../adapters/system/call-stack.ts'
+import { stepDisplayName } from '../../model/task/steps/keys.ts'
 import type { CallNumbers, SameNameCalls } from './call-numbers.ts'
 import type { CallOrder, CallOrigin } from './call-order.ts'
 import { functionSourcesOnStack, hasLiteral, readSleepSource, type SleepSource } from './handler-source.ts'
@@ -81,6 +82,12 @@ export class CallSite {
   /** False if the current call has the same position among the calls of its name in every invocation. */
   get mayVary(): boolean {
     return this.followsOutsideWork || this.#originCount > 1 || !this.origin.isAwaited
+  }
+
+  /** Names the call or result that the current call directly follows. Empty after work outside of steps. */
+  get predecessor(): string {
+    const call = this.followsOutsideWork ? undefined : this.order.latestCall
+    return call === undefined ? '' : `${call.kind} ${stepDisplayName(call)}`
   }
 
   /** Returns true if only call order identifies the current call. Slow. */

@@ -44,9 +44,10 @@ interface QueuedResult {
   readonly deliver: () => void
 }
 
-/** A pause in the delivery of one origin's results, from the `order` given by `from` on. */
+/** A pause in the delivery of results, from the `order` given by `from` on. */
 interface Pause {
-  readonly origin: CallOrigin
+  /** Undefined if the pause applies to every origin. */
+  readonly origin: CallOrigin | undefined
   readonly from: number
   readonly onDelivered: (() => void) | undefined
   readonly results: QueuedResult[]
@@ -146,7 +147,11 @@ export class StepHistory {
    * Withholds the result `first` and the later results of its origin, so that races keep their winner. No new step starts
    * and no wait ends until the returned function is called. `onDelivered` is called after each other result.
    */
-  withhold(origin: CallOrigin, first: StepEntry | undefined, onDelivered?: () => void): () => void {
+  withhold(
+    origin: Pause['origin'],
+    first: Pick<StepEntry, 'order'> | undefined,
+    onDelivered?: () => void,
+  ): () => void {
     const from = first?.order || Number.POSITIVE_INFINITY
     const pause: Pause = { origin, from, onDelivered, results: [], callbacks: [] }
     this.#pauses = [...this.#pauses, pause]
@@ -263,7 +268,7 @@ export class StepHistory {
     if (first === undefined) return
     if (this.#hasQueued) this.#defer(() => this.#deliverQueued())
     const pause = this.#pauses.find(
-      ({ origin, from }) => origin === first.origin && from <= first.entry.order,
+      ({ origin = first.origin, from }) => origin === first.origin && from <= first.entry.order,
     )
     if (pause !== undefined) return void pause.results.push(first)
     this.#markDelivered(first.entry)

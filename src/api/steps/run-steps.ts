@@ -41,6 +41,7 @@ import { type LoopCall, type LoopScope, Loops } from './loops.ts'
 import { createHoldReason, ReplayGuard } from './replay-guard.ts'
 import { predictReplay, type ReplayPrediction, type StopPoint } from './replay-prediction.ts'
 import { StepHistory, type StepLookup } from './replayed-steps.ts'
+import { recordRivalSleep } from './rival-sleeps.ts'
 import { type ActiveStep, StepCalls, type StepFunction } from './step-calls.ts'
 import { StepLog } from './step-log.ts'
 import {
@@ -366,7 +367,10 @@ export class RunSteps {
     const start = (lookup: StepLookup): Promise<void> => this.#sleep(call, lookup)
     if (within === undefined)
       return (
-        this.#callInLoop('sleep', call.name, call.was, start) ?? this.#matcher.matchAndStartWait(call, start)
+        this.#callInLoop('sleep', call.name, call.was, start) ??
+        this.#matcher.matchAndStartWait(call, lookup =>
+          this.#sleep(call, lookup, !this.#callSite.origin.isAwaited),
+        )
       )
     // This sleep is inside a step. A replay skips finished steps, so number the sleep within its step. Otherwise it
     // would shift the numbers of later sleeps.
@@ -374,7 +378,7 @@ export class RunSteps {
     return this.#sleep(call, this.#matcher.lookUp('sleep', call.name, originalKeyOf(within.key)))
   }
 
-  #sleep(call: ParsedWait, { key, known }: StepLookup): Promise<void> {
+  #sleep(call: ParsedWait, { key, known }: StepLookup, mayHaveRivals = false): Promise<void> {
     if (known !== undefined && known.state !== 'open') return this.#replayResult(known)
     const at = this.#deadlineOf(call, known)
     if (
@@ -387,6 +391,7 @@ export class RunSteps {
     if (blocked !== undefined) return blocked
     const entry: StepEntry = { ...STEP_ENTRY_DEFAULTS, kind: 'sleep', key, state: 'open', at }
     if (known === undefined) this.#log.beginWait(entry)
+    if (known === undefined && mayHaveRivals) recordRivalSleep(this.#log, entry, call, this.#callSite)
     return this.#waits.until(entry, () => this.#log.settle(entry, 'done'))
   }
 
@@ -448,7 +453,7 @@ export class RunSteps {
     this.#assertNotInStep('run.all()')
     this.#assertNotInLoop('run.all()', 'Start the tasks with run.schedule().')
     const plan = parseChildrenOptions(tasks, options)
-    this.#callSite.enter()
+    this.#matcher.enter()
     const call = stepKeyOf('all', plan.name, this.#history.count('all', plan.name))
     const { mayVary, origin } = this.#callSite
     const found = this.#children.groups.find(call, tasks, plan, mayVary && !origin.isAwaited)

@@ -136,7 +136,8 @@ test('a step that finishes while a sleep result is queued is recorded after the 
   void run.sleep(1)
   await settle()
   await commit()
-  expect(withoutStartNotes(said).map(({ key }) => key)).toEqual(['', 'first', 'sleep', 'later'])
+  const settled = withoutStartNotes(said).filter(({ state }) => state !== 'open')
+  expect(settled.map(({ key }) => key)).toEqual(['', 'first', 'sleep', 'later'])
 })
 
 test('a finished handler does not consume a message that is queued for delivery', async () => {

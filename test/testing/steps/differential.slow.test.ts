@@ -15,6 +15,8 @@ const FIXED_SEEDS = [
   14, // Unique names under a limiter, with a failure outside of steps.
   15, // An at-most-once child that fails.
   45, // A shared name in the slot that a failed branch has freed.
+  102, // Sleeps under a limiter.
+  134, // Equal sleeps under a limiter, of which a crash interrupts one.
   164, // A shared name under a limiter.
   175, // A deadline in two rounds.
   184, // A wait that loses a race.

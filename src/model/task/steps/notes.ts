@@ -99,6 +99,8 @@ export const CALL_NOTE_PREFIX = '/call '
 export const BRANCH_NOTE_PREFIX = `${CALL_NOTE_PREFIX}branch `
 /** Prefix of the notes about a name that parallel calls may share (api/steps/shared-names.ts). */
 export const SHARED_NAME_NOTE_PREFIX = `${CALL_NOTE_PREFIX}shared `
+/** Prefix of the notes about a sleep whose parallel branch is unknown (api/steps/rival-sleeps.ts). */
+export const RIVAL_SLEEP_NOTE_PREFIX = `${CALL_NOTE_PREFIX}sleep `
 
 /** Prefix of the notes that list the steps which were known when a run was rolled back (rollback.ts). */
 export const COVERAGE_NOTE_PREFIX = '/covered '
