@@ -23,16 +23,17 @@ async function founded() {
   return { caller, owner: bed.ownerOf(id), task: { name: 'work', id } }
 }
 
-test('a retried call keeps its idempotency key on an owner that missed the first call', async () => {
+test('a retried call runs once on an owner that missed the first call', async () => {
   const { caller, owner, task } = await founded()
   const third = bed.nodes.find(node => node !== caller && node !== owner) as FixtureNode
   third.crash()
   await bed.advance(2000)
   bed.switch.disturb([owner.host], [caller.host], { slower: 3000 })
   const refused = expect(caller.api.schedule(task)).rejects.toMatchObject({ code: 'NOT_DURABLE' })
-  await bed.clock.runUntil(() => bed.entered.length > 0, 1000)
-  // Only the owner knows that the task is running.
-  expect(bed.entered.map(({ node }) => node)).toEqual([owner.number])
+  await bed.advance(100)
+  // Only the owner has the task, so it must not start.
+  expect(owner.engine.storage.store.inMemory(task.id)).toBeDefined()
+  expect(bed.entered).toEqual([])
   bed.switch.partition([owner.host], [caller.host, third.host])
   await bed.done(refused, 20_000)
   await bed.restart(third)
@@ -43,7 +44,7 @@ test('a retried call keeps its idempotency key on an owner that missed the first
   await bed.settled()
   await bed.advance(10_000)
   await bed.expectConverged()
-  expect(new Set(bed.entered.map(({ key }) => key)).size).toBe(1)
+  expect(bed.entered).toHaveLength(1)
 })
 
 test('a call retried after the task has finished does not run it again', async () => {
