@@ -580,7 +580,6 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     }
     await this.closeExtensions()
     this.#engineCalls.stop(closed)
-    this.#handlers.close()
     if (this.#thread.threadId !== -1) await ended
     this.#link.close()
     this.#closedResolvers.resolve()

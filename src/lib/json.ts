@@ -30,6 +30,16 @@ export function readJson(text: string, what: string): unknown {
   return value
 }
 
+/** Parses JSON that cannot be rejected. A number that would lose precision becomes a string. Returns undefined for other text. */
+export function parseKeepingDigits(text: string): unknown {
+  if (isNestedTooDeep(text)) return undefined
+  try {
+    return mayLosePrecision(text) ? parseReplacingImprecise(text, String) : JSON.parse(text)
+  } catch {
+    return undefined
+  }
+}
+
 /** A stored value may have 1,000 levels, and a request adds a few. */
 const DEPTH_MAX = 1100
 
@@ -53,13 +63,15 @@ function mayLosePrecision(text: string): boolean {
   return false
 }
 
-/** Parses again with a reviver to locate the imprecise number. This is several times slower than a plain parse. */
-function rejectImpreciseNumber(text: string, what: string): void {
-  const marked: unknown = JSON.parse(
-    text,
-    (_, value: unknown, { source = '' }: { readonly source?: string } = {}) =>
-      typeof value === 'number' && !isExactNumber(source) ? Symbol(source) : value,
+/** The reviver makes this several times slower than a plain parse. */
+function parseReplacingImprecise(text: string, replace: (written: string) => unknown): unknown {
+  return JSON.parse(text, (_, value: unknown, { source = '' }: { readonly source?: string } = {}) =>
+    typeof value === 'number' && !isExactNumber(source) ? replace(source) : value,
   )
+}
+
+function rejectImpreciseNumber(text: string, what: string): void {
+  const marked = parseReplacingImprecise(text, Symbol)
   const found = findInJson(marked, value => typeof value === 'symbol')
   if (found === undefined) return
   const { path, value } = found

@@ -2,7 +2,7 @@
 
 // --- Truncation in the middle, because the start and end of a log or error are the most informative parts.
 
-const TRUNCATION_MARKER = '\n[...]\n'
+export const TRUNCATION_MARKER = '\n[...]\n'
 
 /**
  * Truncates the string so that its JSON encoding, including quotes, fits in `bytesMax` UTF-8 bytes. Returns '' if

@@ -10,6 +10,7 @@ import { runContainer } from '../../adapters/containers/run-container.ts'
 import type { ContainerSpec } from '../../adapters/containers/runtime.ts'
 import { assertPosix } from '../../adapters/system/platform.ts'
 import { CarillonError } from '../../errors.ts'
+import { parseKeepingDigits } from '../../lib/json.ts'
 import { RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
 import type { AnyHandler } from './inline-executor.ts'
 import type { HandlerRun } from './run.ts'
@@ -100,11 +101,8 @@ function environmentOf({
 function resultOf(output: string): unknown {
   const text = output.trimEnd()
   if (text === '') return undefined
-  try {
-    return JSON.parse(text)
-  } catch {
-    return text
-  }
+  const value = parseKeepingDigits(text)
+  return value === undefined ? text : value
 }
 
 function describeKill(exitCode: number | null, { memoryMb }: ContainerSpec): string {

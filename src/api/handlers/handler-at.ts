@@ -50,8 +50,8 @@ export interface HandlerPlacement {
   readonly loadMiddleware?: () => Promise<readonly Middleware[]>
   /** Undefined if the handler is called in the application thread. */
   readonly workers?: WorkerPoolPlacement | undefined
-  /** Releases resources that are reused between runs, such as HTTP connections. */
-  readonly close?: (() => void) | undefined
+  /** True if a service does the work, and may finish it after a timeout. */
+  readonly callsService?: true
 }
 
 /** A global symbol, because a handlers file and the CLI may load different copies of the package. */
@@ -139,5 +139,5 @@ function httpPlacement(url: URL | string, given: HttpOptions): HandlerPlacement 
       'an HTTP or HTTPS URL like new URL("https://example.com/resize")',
     )
   const handler = new HttpHandler({ url, ...target })
-  return { options, load: async () => handler.handle, close: () => handler.close() }
+  return { options, load: async () => handler.handle, callsService: true }
 }

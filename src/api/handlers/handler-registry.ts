@@ -54,6 +54,8 @@ interface HandlerRegistryOptions {
   readonly limits?: ReadonlyMap<string, HandlerLimit> | undefined
 }
 
+type PlacedOptions = HandlerOptions & { readonly callsService?: true | undefined }
+
 export class HandlerRegistry {
   readonly #parts: HandlerRegistryParts
   readonly limits: DeclaredLimits
@@ -63,7 +65,6 @@ export class HandlerRegistry {
   /** Names of the handlers whose dedicated workers are running or starting. */
   readonly #namesWithDedicatedWorkers = new Set<string>()
 
-  readonly #closeCallbacks = new Set<() => void>()
   /** Payload schemas by handler name. */
   readonly #payloadSchemas = new Map<string, PayloadSchema>()
   /** `use()` replaces this array, so that an attempt in flight keeps its middleware. */
@@ -88,12 +89,11 @@ export class HandlerRegistry {
     if (name === COMMAND_HANDLER)
       followAllowlist(handler, allowed => this.#parts.worker.allowCommands(allowed))
     if (place === undefined) return this.#registerInline(name, handler, options)
-    const all = { ...place.options, ...omitUndefined(options) }
+    const all = { ...place.options, ...omitUndefined(options), callsService: place.callsService }
     if (place.workers !== undefined) {
       this.#declareLimit(name, all)
       return this.#startDedicatedWorkers(name, place.workers, all)
     }
-    if (place.close !== undefined) this.#closeCallbacks.add(place.close)
     return place
       .load()
       .then(async loaded => this.#registerInline(name, loaded, all, await place.loadMiddleware?.()))
@@ -140,18 +140,14 @@ export class HandlerRegistry {
       : executor
   }
 
-  /** Releases the handlers' resources. Call this once no more runs will start. */
-  close(): void {
-    for (const close of this.#closeCallbacks) close()
-  }
-
   /** Declares the handler's limit and failure options through this thread's worker, even if the handler executes elsewhere. */
-  #declareLimit(name: string, options: HandlerOptions, batchSize?: number): void {
-    const { limit, backoff, circuitBreaker } = options
+  #declareLimit(name: string, options: PlacedOptions, batchSize?: number): void {
+    const { limit, backoff, circuitBreaker, callsService } = options
     const { worker } = this.#parts
     const declared = this.limits.declare(name, limit, batchSize)
     worker.limit(name, circuitBreaker === true ? { ...declared, breaker: true } : declared)
-    worker.defaults.set(name, parseHandlerDefaults(options))
+    const defaults = parseHandlerDefaults(options)
+    worker.defaults.set(name, callsService ? { ...defaults, callsService } : defaults)
     worker.backoffs.set(name, localBackoff(backoff))
     worker.limit(LIMITS_WITHOUT_HANDLER, this.limits.withoutHandler)
     this.#hasCostFunctions ||= this.limits.hasCostFunction(name)
@@ -161,7 +157,7 @@ export class HandlerRegistry {
   #registerInline(
     name: string,
     handle: AnyHandler,
-    given: HandlerOptions,
+    given: PlacedOptions,
     ofFile?: readonly Middleware[],
   ): Promise<void> | undefined {
     const metadata = getHandlerMetadata(handle)

@@ -2,8 +2,8 @@
  * Executes runs by sending signed POST requests to a service. The response body is the result. The service may receive
  * a run more than once, with the same `idempotency-key` (see docs/guides/http-handlers.md).
  *
- * A 429 pauses the handler in the whole mesh, and a 503 with Retry-After pauses the handler in this process. Neither uses
- * an attempt.
+ * The status alone decides the outcome. A 429, or a 503 with Retry-After, pauses the handler and uses no attempt. The
+ * engine enforces the timeout, as for every handler.
  *
  * Invariant: an at-most-once run is never resent after a request that may have reached the service. Tested by
  * test/node/handlers/http-handler.long.test.ts.
@@ -11,9 +11,10 @@
 
 import { createHmac } from 'node:crypto'
 import type * as http from 'node:http'
-import { NATIVE_TIME, setTimer, wallNow } from '../../adapters/system/native-time.ts'
-import { CarillonError } from '../../errors.ts'
+import { NATIVE_TIME, wallNow } from '../../adapters/system/native-time.ts'
+import { parseKeepingDigits } from '../../lib/json.ts'
 import { RETRY_AFTER_MS_MAX, reportTooManyRequests, retryPermitOf } from '../../lib/retry-permit.ts'
+import { jsonByteLength, TRUNCATION_MARKER, truncateMiddle } from '../../lib/text.ts'
 import { sleep } from '../../lib/time/try-again.ts'
 import { boundedPauseMs } from '../../model/wire/limits.ts'
 import { RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
@@ -21,19 +22,20 @@ import { RateLimitError } from '../limits/rate-limit-error.ts'
 import { parseRetryAfter } from '../limits/retry-after.ts'
 import type { AnyHandler } from './inline-executor.ts'
 import type { HandlerRun } from './run.ts'
-import { isRetryable, OutcomeUnknownError } from './run-errors.ts'
+import { OutcomeUnknownError } from './run-errors.ts'
 
 export interface HttpTarget {
   readonly url: URL
   readonly secret: string | undefined
   readonly headers: Readonly<Record<string, string>>
-  readonly timeoutMs: number
 }
 
 interface ServiceResponse {
   readonly status: number
   readonly headers: http.IncomingHttpHeaders
   readonly body: string
+  /** False if the body was too long to keep, or if the connection broke in the body. */
+  readonly isWhole: boolean
 }
 
 /** How far a request progressed, which determines whether it is safe to resend. */
@@ -42,7 +44,6 @@ interface RequestState {
   readonly isReused: boolean
   /** True once connected. From then on, the service may have received the request. */
   readonly isConnected: boolean
-  readonly isAnswered: boolean
 }
 
 /** Error codes for a connection that the peer has closed. */
@@ -57,60 +58,32 @@ const RETRYABLE_STATUSES: readonly number[] = [408, 409, 425, 429]
 
 export class HttpHandler {
   readonly #target: HttpTarget
-  readonly #agent: http.Agent
-  /** An agent without keep-alive, which avoids idle connections that the service may already have closed. */
-  readonly #noKeepAliveAgent: http.Agent
-  readonly #request: typeof http.request
-  /** The time from the last Retry-After header, in epoch ms. No request is sent before this time. */
-  #pausedUntil = 0
 
   constructor(target: HttpTarget) {
-    // A static import of node:http would also load fetch and WebSocket in every process that imports the package.
-    const { Agent, request } = process.getBuiltinModule(
-      target.url.protocol === 'https:' ? 'node:https' : 'node:http',
-    )
     this.#target = target
-    this.#agent = new Agent({ keepAlive: true })
-    this.#noKeepAliveAgent = new Agent()
-    this.#request = request
   }
 
   readonly handle: AnyHandler = async run => {
     for (let isRepeat = false; ; isRepeat = true) {
-      const waits = isRepeat || this.#pausedUntil > wallNow()
-      await this.#waitForRetryAfter(run)
-      const permit = waits ? await retryPermitOf(run, run.signal) : undefined
+      const permit = isRepeat ? await retryPermitOf(run, run.signal) : undefined
       permit?.begin()
       const answer = await this.#post(run).finally(() => permit?.release())
       const { status } = answer
       if (status >= 200 && status < 300) return resultOf(answer)
-      const waitMs =
-        status === 429 || status === 503 ? retryAfterMs(answer.headers['retry-after']) : undefined
-      if (status === 429) {
-        // A last attempt waits here instead, because an at-most-once run cannot restart.
-        if (waitMs !== undefined && run.message.isLast !== true)
-          throw new RateLimitError({ retryAfter: waitMs, message: this.#statusError(answer).message })
-        reportTooManyRequests(run, waitMs)
-      }
-      if (waitMs !== undefined) this.#pausedUntil = Math.max(this.#pausedUntil, wallNow() + waitMs)
+      const error = this.#statusError(answer)
+      const isOnce = run.message.isOnce === true
       // Never resend an at-most-once run after a 503. A proxy also returns that status if the service crashed after
       // doing the work.
-      const mayBeDone = status === 503 && run.message.isOnce === true
-      if (waitMs === undefined || mayBeDone) throw this.#statusError(answer)
-    }
-  }
-
-  /** Closes the keep-alive connections. */
-  close(): void {
-    this.#agent.destroy()
-  }
-
-  async #waitForRetryAfter(run: HandlerRun): Promise<void> {
-    for (let leftMs = this.#pausedUntil - wallNow(); leftMs > 0; leftMs = this.#pausedUntil - wallNow()) {
+      const isBusy = status === 429 || (status === 503 && !isOnce)
+      const waitMs = isBusy ? retryAfterMs(answer.headers['retry-after']) : undefined
+      if (waitMs !== undefined && !isOnce) throw new RateLimitError({ retryAfter: waitMs, message: error.message })
+      if (status === 429) reportTooManyRequests(run, waitMs)
+      if (waitMs === undefined) throw error
+      // An at-most-once run cannot restart, so it waits here.
       run.log(
-        `${this.#target.url.origin} is busy. Waiting ${Math.ceil(leftMs / 1000)} s, as requested by its Retry-After header.`,
+        `${this.#target.url.origin} is busy. Waiting ${Math.ceil(waitMs / 1000)} s, as requested by its Retry-After header.`,
       )
-      await sleep(NATIVE_TIME, leftMs, run.signal)
+      await sleep(NATIVE_TIME, waitMs, run.signal)
       run.signal.throwIfAborted()
     }
   }
@@ -118,19 +91,20 @@ export class HttpHandler {
   async #post(run: HandlerRun): Promise<ServiceResponse> {
     const body = Buffer.from(run.payload === undefined ? '' : JSON.stringify(run.payload))
     const { isOnce = false, isLast = false } = run.message
-    const connectUntil = wallNow() + (isOnce ? Math.min(CONNECT_RETRY_MS_MAX, this.#target.timeoutMs) : 0)
-    let agent = isLast ? this.#noKeepAliveAgent : this.#agent
+    const connectUntil = wallNow() + (isOnce ? CONNECT_RETRY_MS_MAX : 0)
+    // The service may already have closed an idle connection, which a last attempt cannot risk.
+    let mayReuse = !isLast
     for (;;) {
-      const { state, answer } = this.#send(run, body, agent)
+      const { state, answer } = this.#send(run, body, mayReuse)
       try {
         return await answer
       } catch (error) {
         if (run.signal.aborted) throw run.signal.reason
-        const { isReused, isConnected, isAnswered } = state()
+        const { isReused, isConnected } = state()
         const { code = '' } = error as NodeJS.ErrnoException
         // The service probably closed the idle keep-alive connection, so retry on a new connection.
-        if (isReused && !isAnswered && CONNECTION_CLOSED_CODES.includes(code)) {
-          agent = this.#noKeepAliveAgent
+        if (isReused && CONNECTION_CLOSED_CODES.includes(code)) {
+          mayReuse = false
           continue
         }
         if (!isConnected && wallNow() + CONNECT_RETRY_DELAY_MS < connectUntil) {
@@ -138,65 +112,44 @@ export class HttpHandler {
           run.signal.throwIfAborted()
           continue
         }
-        const failed =
-          error instanceof CarillonError
-            ? error
-            : new Error(`No response from ${this.#target.url.origin}: ${errorMessageOf(error)}`, {
-                cause: error,
-              })
-        throw isOnce && isConnected && isRetryable(error) ? new OutcomeUnknownError(failed) : failed
+        const failed = new Error(`No response from ${this.#target.url.origin}: ${errorMessageOf(error)}`, {
+          cause: error,
+        })
+        throw isOnce && isConnected ? new OutcomeUnknownError(failed) : failed
       }
     }
   }
 
+  /** `answer` rejects only if no status has arrived. */
   #send(
     run: HandlerRun,
     body: Buffer,
-    agent: http.Agent,
+    mayReuse: boolean,
   ): { state: () => RequestState; answer: Promise<ServiceResponse> } {
-    const { url, timeoutMs } = this.#target
-    const { signal } = run
-    const request = this.#request(url, {
+    const { url } = this.#target
+    // A static import of node:http would also load fetch and WebSocket in every process that imports the package.
+    const client = process.getBuiltinModule(url.protocol === 'https:' ? 'node:https' : 'node:http')
+    // The global agent has the proxy settings of the process.
+    const { options } = client.globalAgent as { readonly options?: http.AgentOptions }
+    const request = client.request(url, {
       method: 'POST',
-      agent,
+      agent: mayReuse ? undefined : new client.Agent({ ...options, keepAlive: false }),
       headers: this.#headers(run, body),
+      signal: run.signal,
     })
     let isConnected = false
-    let isAnswered = false
+    request.once('socket', socket => {
+      const connected = url.protocol === 'https:' ? 'secureConnect' : 'connect'
+      if (socket.connecting) socket.once(connected, () => (isConnected = true))
+      else isConnected = true
+    })
     const answer = new Promise<ServiceResponse>((resolve, reject) => {
-      const stop = (): void => void request.destroy(new CarillonError('ABORTED', 'The run was aborted.'))
-      const timer = setTimer(timeoutMs, () => {
-        const why = `${url.origin} did not respond within ${timeoutMs} ms. Check the service, or increase the handler's timeout option.`
-        request.destroy(new CarillonError('TIMEOUT', why))
-      })
-      if (signal.aborted) stop()
-      else signal.addEventListener('abort', stop, { once: true })
-      request.once('close', () => {
-        timer.cancel()
-        signal.removeEventListener('abort', stop)
-      })
-      request.once('error', reject)
-      request.once('socket', socket => {
-        const connected = url.protocol === 'https:' ? 'secureConnect' : 'connect'
-        if (socket.connecting) socket.once(connected, () => (isConnected = true))
-        else isConnected = true
-      })
-      request.once('response', response => {
-        isAnswered = true
-        const { statusCode: status = 0, headers } = response
-        const chunks: Buffer[] = []
-        let bytes = 0
-        response.on('data', (chunk: Buffer) => {
-          bytes += chunk.length
-          if (bytes > RESULT_BYTES_MAX) request.destroy(responseTooLargeError())
-          else chunks.push(chunk)
-        })
-        response.once('error', reject)
-        response.once('end', () => resolve({ status, headers, body: Buffer.concat(chunks).toString() }))
-      })
+      request.on('error', reject)
+      // The promise now follows the response, and ignores later errors of the request.
+      request.once('response', response => resolve(readResponse(response)))
     })
     request.end(body)
-    return { state: () => ({ isReused: request.reusedSocket, isConnected, isAnswered }), answer }
+    return { state: () => ({ isReused: request.reusedSocket, isConnected }), answer }
   }
 
   #headers(run: HandlerRun, body: Buffer): http.OutgoingHttpHeaders {
@@ -205,8 +158,9 @@ export class HttpHandler {
     const at = Math.floor(Date.now() / 1000)
     return {
       'user-agent': 'carillon',
+      // An empty body is not JSON, so frameworks would reject it.
+      ...(body.length > 0 && { 'content-type': 'application/json' }),
       ...headers,
-      'content-type': 'application/json',
       'content-length': body.length,
       'idempotency-key': key,
       'carillon-attempt': attempt,
@@ -250,30 +204,46 @@ export function retryAfterMs(header: string | undefined): number | undefined {
   return ms === undefined ? undefined : boundedPauseMs(Math.min(RETRY_AFTER_MS_MAX, ms))
 }
 
-function resultOf({ headers, body }: ServiceResponse): unknown {
-  if (body === '') return undefined
-  if (!/[/+]json\b/.test(headers['content-type'] ?? '')) return body
+/** Never rejects. Reads even a long body to its end, because a service may stop its work if the client disconnects. */
+async function readResponse(response: http.IncomingMessage): Promise<ServiceResponse> {
+  const { statusCode: status = 0, headers } = response
+  const chunks: Buffer[] = []
+  let bytes = 0
+  let isWhole = true
   try {
-    return JSON.parse(body)
-  } catch (cause) {
-    // Do not retry, because the service has already done the work.
-    throw Object.assign(
-      new Error(
-        `The response has a JSON content type, but its body is not valid JSON: ${errorMessageOf(cause)}`,
-      ),
-      {
-        retryable: false,
-      },
-    )
+    for await (const chunk of response as AsyncIterable<Buffer>) {
+      if (bytes > RESULT_BYTES_MAX) isWhole = false
+      else chunks.push(chunk)
+      bytes += chunk.length
+    }
+  } catch {
+    isWhole = false
+  }
+  return { status, headers, body: decoderFor(headers).decode(Buffer.concat(chunks)), isWhole }
+}
+
+/** The decoder drops a byte order mark. JSON is always UTF-8 (RFC 8259). */
+function decoderFor(headers: http.IncomingHttpHeaders): InstanceType<typeof TextDecoder> {
+  const [, charset] = /charset="?([\w-]+)/i.exec(headers['content-type'] ?? '') ?? []
+  try {
+    return new TextDecoder(hasJsonType(headers) ? undefined : charset)
+  } catch {
+    return new TextDecoder()
   }
 }
 
-function responseTooLargeError(): Error {
-  const error = new CarillonError(
-    'INVALID',
-    `The response exceeds the result limit of ${RESULT_BYTES_MAX} bytes. Return a smaller body.`,
-  )
-  return Object.assign(error, { retryable: false })
+function hasJsonType(headers: http.IncomingHttpHeaders): boolean {
+  return /[/+]json\b/i.test(headers['content-type'] ?? '')
+}
+
+/** The service has done its work, so every body is a result: as JSON if possible, or else as text that marks its gaps. */
+function resultOf({ headers, body, isWhole }: ServiceResponse): unknown {
+  if (!isWhole) return truncateMiddle(body + TRUNCATION_MARKER, RESULT_BYTES_MAX)
+  if (body === '') return undefined
+  const value = hasJsonType(headers) ? parseKeepingDigits(body) : undefined
+  return value !== undefined && jsonByteLength(value) <= RESULT_BYTES_MAX
+    ? value
+    : truncateMiddle(body, RESULT_BYTES_MAX)
 }
 
 function errorMessageOf(error: unknown): string {

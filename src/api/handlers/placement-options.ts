@@ -67,9 +67,8 @@ export interface ProcessOptions extends OwnWorkersOptions {
 /**
  * Options for a handler that is an HTTP endpoint. Each run is a POST request with the payload as its JSON
  * body. The response determines the outcome:
- * - 2xx: the run completes. The result is the response body, which is parsed if its content type is JSON.
- * - 429: the handler pauses in the whole mesh, and no attempt is counted.
- * - 503 with `Retry-After`: this process pauses the handler's requests, and no attempt is counted.
+ * - 2xx: the run completes. The result is the response body, which is parsed if it is JSON with a JSON content type.
+ * - 429, or 503 with `Retry-After`: the handler pauses in the whole mesh, and no attempt is counted.
  * - 408, 409, 425, 5xx or no response: the attempt fails, and the task's retry policy applies.
  * - Any other status, including a redirect: the run fails permanently.
  *
@@ -89,10 +88,10 @@ export interface HttpOptions extends HandlerOptions {
   /** Additional request headers, such as `authorization`. */
   readonly headers?: Readonly<Record<string, string>> | undefined
   /**
-   * How long to wait for the response, in milliseconds or as a duration string.
+   * The time limit for each attempt of a task without a `timeout` option, from 1 ms to 24 days.
    * @default '1m'
    */
-  readonly timeout?: string | number | undefined
+  readonly timeout?: HandlerOptions['timeout']
 }
 
 /**
@@ -223,7 +222,6 @@ function checkedGrace(grace: string | number | undefined): number {
 
 const HTTP_OPTIONS = [...COMMON_OPTIONS, 'secret', 'headers'] as const
 const DEFAULT_TIMEOUT = '1m'
-const TIMEOUT_MS_MAX = 2_147_483_647
 
 interface ParsedHttpOptions {
   readonly options: HandlerOptions
@@ -232,8 +230,8 @@ interface ParsedHttpOptions {
 
 /** Validates the options of an HTTP handler. Throws INVALID. */
 export function parseHttpOptions(given: HttpOptions): ParsedHttpOptions {
-  const { run: _, secret, headers = {}, timeout, ...rest } = checkedCallOptions(given, HTTP_OPTIONS)
-  const options = handlerOptionsOf(rest)
+  const { run: _, secret, headers = {}, ...rest } = checkedCallOptions(given, HTTP_OPTIONS)
+  const options = handlerOptionsOf({ ...rest, timeout: rest.timeout ?? DEFAULT_TIMEOUT })
   if (secret !== undefined && (typeof secret !== 'string' || secret === ''))
     throw invalid('secret', undefined, 'a non-empty string that is shared with the service')
   if (typeof headers !== 'object' || headers === null)
@@ -252,10 +250,7 @@ export function parseHttpOptions(given: HttpOptions): ParsedHttpOptions {
       )
     }
   }
-  const timeoutMs = parseDuration(timeout ?? DEFAULT_TIMEOUT, 'timeout')
-  if (timeoutMs < 1 || timeoutMs > TIMEOUT_MS_MAX)
-    throw invalid('timeout', timeout, 'a duration from 1 ms to 24 days')
-  return { options, target: { secret, headers, timeoutMs } }
+  return { options, target: { secret, headers } }
 }
 
 interface ParsedContainerOptions {

@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import { createServer as createTlsServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
-import { afterEach, beforeEach, expect, test } from 'vitest'
+import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest'
 import { retryAfterMs } from '../../../src/api/handlers/http-handler.ts'
 import { createNode, handlerAt, type Node, type TaskOptions } from '../../../src/index.ts'
 import type { RunView } from '../../../src/model/task/views.ts'
@@ -133,17 +133,97 @@ test('Retry-After delays all runs without consuming an attempt', async () => {
   expect(Math.min(...others) - busy).toBeGreaterThan(950)
 })
 
-test('a request is aborted at the handler timeout or the task timeout', async () => {
+test("the task's timeout replaces the handler's, and aborts the request", async () => {
+  await node.handle('resize', url(), { run: 'http', timeout: 200 })
   let closed = 0
   answer = (_, response) => void response.once('close', () => closed++)
-  const slow = await ran({ retry: false })
-  expect([slow.state, slow.error?.code]).toEqual(['failed', 'TIMEOUT'])
-  expect(slow.error?.message).toBe(
-    `${url().origin} did not respond within 3000 ms. Check the service, or increase the handler's timeout option.`,
+  const runs = await Promise.all([ran({ retry: false }), ran({ retry: false, timeout: 600 })])
+  expect(runs.map(({ state, error }) => [state, error?.code, error?.message])).toEqual([
+    ['failed', 'TIMEOUT', 'the handler did not end within 200 ms'],
+    ['failed', 'TIMEOUT', 'the handler did not end within 600 ms'],
+  ])
+  await eventually(() => closed === received.length, 'the requests are closed')
+})
+
+test.each([429, 503])('the wait after HTTP %i does not count towards the timeout', async code => {
+  answer = (request, response, count) =>
+    (count === 1 ? status(code, { 'retry-after': '1' }) : json)(request, response, count)
+  expect(await ran({ retry: false, timeout: 900 })).toMatchObject({ state: 'completed', attempt: 1 })
+})
+
+test('a request without a payload has no content type, and `headers` can replace the type', async () => {
+  answer = json
+  await ran()
+  await ran({ payload: null })
+  await node.handle('resize', url(), { run: 'http', headers: { 'Content-Type': 'application/vnd.api+json' } })
+  await ran({ payload: {} })
+  expect(received.map(({ headers }) => headers['content-type'])).toEqual([
+    undefined,
+    'application/json',
+    'application/vnd.api+json',
+  ])
+})
+
+test('first and last attempts use the proxy of the global agent', async () => {
+  answer = json
+  const { setGlobalProxyFromEnv } = process.getBuiltinModule('node:http')
+  onTestFinished(setGlobalProxyFromEnv({ HTTP_PROXY: url().origin }))
+  await node.handle('resize', new URL('http://127.0.0.1:1/'), { run: 'http' })
+  expect([(await ran()).state, (await ran({ retry: false })).state]).toEqual(['completed', 'completed'])
+  expect(received.map(({ headers }) => headers.host)).toEqual(['127.0.0.1:1', '127.0.0.1:1'])
+})
+
+const BODIES = {
+  json: '{"id":1290384756102938475,"n":0.1}',
+  marked: '\ufeff{"ok":true}',
+  word: 'OK',
+  // Only the escapes make this text too long for a result.
+  escaped: '"'.repeat(200_000),
+  large: JSON.stringify(['é'.repeat(400_000)]),
+}
+const DELIVERIES: Record<string, (response: ServerResponse, body: string) => void> = {
+  whole: (response, body) => response.end(body),
+  slow: (response, body) => response.write(body, () => setTimeout(() => response.end(), 50)),
+  broken: (response, body) => response.write(body, () => response.socket?.end()),
+}
+
+test('the status decides the outcome, whatever the size, type and delivery of the body', async () => {
+  const attemptsByStatus = { 200: 1, 302: 1, 404: 1, 409: 2, 502: 2 }
+  const rows = Object.entries(attemptsByStatus).flatMap(([code, attempts]) =>
+    (Object.keys(BODIES) as Array<keyof typeof BODIES>).flatMap(body =>
+      ['application/json', 'text/html'].flatMap(type =>
+        Object.keys(DELIVERIES).map(delivery => ({ code: Number(code), attempts, body, type, delivery })),
+      ),
+    ),
   )
-  const aborted = await ran({ retry: false, timeout: 1500 })
-  expect(aborted.error?.message).toBe('the handler did not end within 1500 ms')
-  await eventually(() => closed === 2, 'both requests are closed')
+  answer = (request, response) => {
+    const { code, body, type, delivery } = JSON.parse(request.body) as (typeof rows)[number]
+    DELIVERIES[delivery]?.(response.writeHead(code, { 'content-type': type }), BODIES[body])
+  }
+  const retry = { kind: 'fixed', base: 1, max: 2 } as const
+  const runs = await Promise.all(rows.map(payload => ran({ payload, retry, timeout: '1m' })))
+  for (const [i, row] of rows.entries()) {
+    const { state, attempt, result, error } = runs[i] as RunView
+    const { code, attempts, body, type, delivery } = row
+    const label = JSON.stringify(row)
+    expect([state, attempt], label).toEqual([code === 200 ? 'completed' : 'failed', attempts])
+    const text = BODIES[body].replace('\ufeff', '')
+    const parsed = { json: { id: '1290384756102938475', n: 0.1 }, marked: { ok: true }, word: 'OK' }
+    if (code !== 200) expect(error?.message, label).toContain(`HTTP ${code}: ${text.slice(0, 2)}`)
+    else if (body === 'large' || body === 'escaped' || delivery === 'broken')
+      expect([String(result).slice(0, 2), String(result).includes('\n[...]\n')], label).toEqual([
+        text.slice(0, 2),
+        true,
+      ])
+    else expect(result, label).toEqual(type === 'text/html' ? text : parsed[body])
+  }
+  expect(received).toHaveLength(rows.reduce((sum, { attempts }) => sum + attempts, 0))
+})
+
+test('a text result is decoded with its charset', async () => {
+  answer = (_, response) =>
+    void response.writeHead(200, { 'content-type': 'text/plain; charset=ISO-8859-1' }).end('café', 'latin1')
+  expect((await ran()).result).toBe('café')
 })
 
 test('a connection that the service has closed while it was idle costs no attempt', async () => {
@@ -162,8 +242,7 @@ test.each([
     'unknown',
     /socket hang up/,
   ],
-  ['is cut in its answer', beginOnly, 'unknown', /No response/],
-  ['is not answered', () => undefined, 'unknown', /did not respond within 3000 ms/],
+  ['is not answered', () => undefined, 'unknown', /did not end within 3000 ms/],
   [
     'is refused for a while',
     (response: ServerResponse): void => void response.writeHead(503, { 'retry-after': '0' }).end(),
@@ -207,20 +286,7 @@ test('an at-most-once run ends as failed, not unknown, if the TLS handshake fail
   expect([run.state, run.error?.message]).toEqual(['failed', expect.stringContaining('certificate')])
 })
 
-function beginOnly(response: ServerResponse): void {
-  response.writeHead(200, { 'content-length': 100 }).write('a part', () => response.socket?.destroy())
-}
-
-test('invalid responses, URLs and options are rejected with the reason', async () => {
-  answer = status(200, { 'content-type': 'application/json' }, '{')
-  expect((await ran()).error?.message).toMatch(
-    /^The response has a JSON content type, but its body is not valid JSON/,
-  )
-  answer = status(200, {}, 'x'.repeat(300_000))
-  expect(await ran()).toMatchObject({
-    attempt: 1,
-    error: { message: expect.stringContaining('exceeds the result limit') },
-  })
+test('invalid URLs and options are rejected', () => {
   const wrong = (at: URL, options: object): void =>
     expect(() => handlerAt(at, { run: 'http', ...options })).toThrow(
       expect.objectContaining({ code: 'INVALID' }),

@@ -83,8 +83,12 @@ export function retryAfterFailure(
 
 export function retryAfterTimeout(lifecycle: LifecycleCore, run: LiveRun): void {
   countForBreaker(lifecycle, run, true)
-  const { timeoutMs } = lifecycle.context.host.dispatcher.defaults.policyOf(run.record.definition)
+  const { defaults } = lifecycle.context.host.dispatcher
+  const { definition } = run.record
+  const { timeoutMs, guarantee } = defaults.policyOf(definition)
   const message = `the handler did not end within ${timeoutMs} ms`
+  if (guarantee === 'at-most-once' && defaults.of(definition.queue)?.callsService === true)
+    return lifecycle.end(run, 'unknown', lifecycle.context.now(), lostError(message))
   const error: WireError = { name: 'TimeoutError', message, code: 'TIMEOUT' }
   retryOrFail(lifecycle, run, lifecycle.context.now(), Buffer.from(JSON.stringify(error)), false)
 }

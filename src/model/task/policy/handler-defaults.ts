@@ -12,6 +12,8 @@ export interface HandlerDefaults {
   readonly timeoutMs?: number
   /** The handler that runs after a permanent failure. */
   readonly onFailure?: string
+  /** True for an HTTP handler. Its service may finish the work after a timeout, so an at-most-once run then ends as `unknown`. */
+  readonly callsService?: true
 }
 
 /** Returns the defaults that the task does not override. `policy` must come from `decodePolicy`, which shares an omitted `retry`. */
@@ -45,6 +47,7 @@ export function mergeDefaults(
     ...(retry !== undefined && { retry }),
     ...(timeoutMs > 0 && { timeoutMs }),
     ...(onFailure !== undefined && { onFailure }),
+    ...((a.callsService ?? b.callsService) && { callsService: true }),
   }
 }
 
