@@ -54,6 +54,7 @@ import type {
 import type { TaskFilter } from '../model/wire/calls/listings.ts'
 import type { ForgottenStore } from '../model/wire/calls/node.ts'
 import type { CallFields, CallResponses } from '../model/wire/calls.ts'
+import { COMMAND_HANDLER } from '../model/wire/command-allowlist.ts'
 import type { CopiedRuns, RunFilter } from '../model/wire/history.ts'
 import { type RunsPerMinute, runsPerMinute } from '../model/wire/runs-per-minute.ts'
 import { auditQueryOf } from './audit/audit-query.ts'
@@ -90,6 +91,11 @@ export class ClientCalls {
   /** Returns the reason why the mesh is not ready, or null if it is ready. */
   async missing(options?: CallOptions): Promise<string | null> {
     return (await this.#sender.query('ready', { waitMs: 0 }, options)).missing
+  }
+
+  /** Finds the running hosts whose crontabs have the lines of these tasks. */
+  crontabHosts(tasks: readonly string[]): Promise<Pick<CallResponses['hosts'], 'crontabHosts' | 'isComplete'>> {
+    return this.#sender.query('hosts', { name: COMMAND_HANDLER, tasks }, undefined)
   }
 
   /** Returns one page of matching tasks. `ranges` restricts the search to ranges that the queried node owns. */

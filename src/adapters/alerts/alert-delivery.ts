@@ -7,7 +7,7 @@ import { hostname } from 'node:os'
 import { unescape as percentDecode } from 'node:querystring'
 import { redact } from '../../lib/redact.ts'
 import type { Alert, AlertMessage } from '../../model/task/monitoring/alert.ts'
-import { shellHandler } from '../shell/shell.ts'
+import { checkAllowed, shellHandler } from '../shell/shell.ts'
 
 interface SentMessage extends AlertMessage {
   /** Host name of the machine that sends the alert. */
@@ -103,7 +103,8 @@ async function runAlertCommand(
     CARILLON_ALERT_LINK: link,
     CARILLON_ALERT_OVER: isOver === true ? '1' : '',
   }
-  await shellHandler({ allow })({
+  checkAllowed({ command }, allow)
+  await shellHandler({ allow: true })({
     payload: { command, env },
     signal: AbortSignal.timeout(COMMAND_TIMEOUT_MS),
   })

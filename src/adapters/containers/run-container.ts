@@ -11,7 +11,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { StringDecoder } from 'node:string_decoder'
 import { startExitGuard } from '../shell/exit-guard.ts'
-import { shellWithoutInheritedFiles } from '../shell/process-group.ts'
+import { shellWithoutInheritedFiles } from '../shell/inherited-files.ts'
 import { setTimer } from '../system/native-time.ts'
 import { buildContainerCommands, type ContainerSpec } from './runtime.ts'
 

@@ -5,7 +5,7 @@
  */
 
 import { spawn } from 'node:child_process'
-import { shellWithoutInheritedFiles } from './process-group.ts'
+import { shellWithoutInheritedFiles } from './inherited-files.ts'
 
 const guards = new Set<Promise<void>>()
 
@@ -29,6 +29,7 @@ export function startExitGuard(script: string, words: readonly string[], env = p
   guard.once('exit', resolve)
   // If spawning fails, continue without a guard.
   guard.once('error', resolve)
-  guard.stdin.on('error', () => undefined)
-  return () => void guard.stdin.end('ended\n')
+  // Without free descriptors, the guard has no streams.
+  guard.stdin?.on('error', () => undefined)
+  return () => void guard.stdin?.end('ended\n')
 }

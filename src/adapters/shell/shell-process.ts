@@ -4,14 +4,14 @@
  */
 
 import { type ChildProcess, spawn } from 'node:child_process'
-import { accessSync, closeSync, constants, statSync } from 'node:fs'
-import { homedir, userInfo } from 'node:os'
+import { accessSync, closeSync, constants, fchownSync, statSync } from 'node:fs'
 import { resolve } from 'node:path'
 import type { Readable, Writable } from 'node:stream'
 import { tryAgain } from '../../lib/time/try-again.ts'
 import { NATIVE_TIME } from '../system/native-time.ts'
+import type { Account } from './account.ts'
 import { openPipes } from './pipes.ts'
-import { shellWithoutInheritedFiles } from './process-group.ts'
+import { shellWithoutInheritedFiles } from './inherited-files.ts'
 
 interface StartedShell {
   readonly child: ChildProcess
@@ -38,12 +38,12 @@ const SPAWN_RETRY_DELAY_MS = 250
 export async function startShell(
   shell: string,
   command: string,
-  { env, cwd }: CommandEnvironment,
+  { env, cwd, ids }: CommandEnvironment,
   options: StartOptions,
 ): Promise<StartedShell> {
   const begin = async (): Promise<StartedShell> => {
     checkPaths(shell, cwd)
-    return start(shell, command, { env, cwd }, options)
+    return start(shell, command, { env, cwd, ids }, options)
   }
   const isTransient = (error: unknown): boolean => isResourceError(error) && !options.signal.aborted
   try {
@@ -74,11 +74,11 @@ function checkPaths(shell: string, cwd: string | undefined): void {
 async function start(
   shell: string,
   command: string,
-  { env, cwd }: CommandEnvironment,
+  { env, cwd, ids }: CommandEnvironment,
   { hasInput, signal }: StartOptions,
 ): Promise<StartedShell> {
   const input = hasInput ? 'pipe' : 'ignore'
-  const options = { cwd, env, detached: true }
+  const options = { cwd, env, detached: true, ...ids }
   if (process.platform !== 'linux') {
     signal.throwIfAborted()
     const child = spawn(shell, ['-c', command], { ...options, stdio: [input, 'pipe', 'pipe'] })
@@ -100,6 +100,8 @@ async function start(
   const { stdin, stdout, stderr } = pipes ?? {}
   try {
     signal.throwIfAborted()
+    // Only the owner of a pipe can open it as /dev/stdout.
+    for (const pipe of [stdin, stdout, stderr]) if (ids && pipe) fchownSync(pipe.childFd, ids.uid, ids.gid)
     const child = spawn(file, [...args, file, shell, '-c', text], {
       ...options,
       // Set SHLVL to mark a nested shell. Otherwise bash reads the user's startup files when stdin is a socket.
@@ -152,6 +154,7 @@ function awaitSpawn(child: ChildProcess, errorStream: 2 | 3): Promise<StartedShe
 interface CommandEnvironment {
   readonly env: Readonly<Record<string, string | undefined>>
   readonly cwd: string | undefined
+  readonly ids?: Account['ids']
 }
 
 type Variables = Readonly<Record<string, string>>
@@ -181,32 +184,14 @@ export function redactStoreUrl(output: string): string {
   return /:\/\/[^/]*:.*@|password=/.test(url) ? output.replaceAll(url, '[CARILLON_STORE]') : output
 }
 
-export function cronEnvironment(shell: string, own: Variables = {}): CommandEnvironment {
-  const name = accountName()
-  const home = own.HOME || accountHome()
+export function cronEnvironment(shell: string, account: Account, own: Variables = {}): CommandEnvironment {
+  const { name, ids } = account
+  const home = own.HOME || account.home
   // Search cron's directories first, and then the node's PATH.
   const path = new Set([...CRON_PATH, ...(process.env.PATH ?? '').split(':').filter(folder => folder !== '')])
   return {
     env: { PATH: [...path].join(':'), ...own, HOME: home, SHELL: shell, LOGNAME: name, USER: name },
     cwd: home,
-  }
-}
-
-/** Returns the user name. Falls back to the environment or the UID, because containers often have no passwd entry. */
-function accountName(): string {
-  try {
-    return userInfo().username
-  } catch {
-    return process.env.LOGNAME || process.env.USER || `${process.getuid?.() ?? 0}`
-  }
-}
-
-/** Returns the home directory. Like login(1), falls back to `/`, because service accounts often have no home. */
-function accountHome(): string {
-  try {
-    const home = homedir()
-    return statSync(home).isDirectory() ? home : '/'
-  } catch {
-    return '/'
+    ids,
   }
 }

@@ -6,10 +6,12 @@
  * run and do not die of SIGPIPE. Aborting the run terminates them too.
  */
 
+import { type AllowedCommand, ANY_COMMAND, type CommandPayload, DEFAULT_SHELL, whyForbidden } from '../../model/task/allowed-commands.ts'
 import { RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
 import type { Timer } from '../../ports/clock.ts'
 import { monotonicNow, setTimer } from '../system/native-time.ts'
 import { assertPosix } from '../system/platform.ts'
+import { findAccount } from './account.ts'
 import { onClosed, ProcessGroup } from './process-group.ts'
 import { cronEnvironment, nodeEnvironment, redactStoreUrl, startShell } from './shell-process.ts'
 
@@ -23,6 +25,8 @@ export interface ShellCommand {
   readonly env?: Readonly<Record<string, string>> | undefined
   /** Set to `cron` to use the working directory and environment that cron would provide. */
   readonly as?: 'cron' | undefined
+  /** The user who runs a command with `as: 'cron'`. Defaults to the user of this process. */
+  readonly user?: string | undefined
   readonly stdin?: string | undefined
   /** Maximum bytes retained from each output stream. Defaults to 64 KiB. */
   readonly outputMaxBytes?: number | undefined
@@ -72,8 +76,8 @@ const OUTPUT_CLOSE_TIMEOUT_MS = 1000
 
 /** Resolves when the command exits, even if it fails. Rejects if the shell cannot be started, or after an abort before its start. */
 export async function runCommand(spec: ShellCommand, signal: AbortSignal): Promise<CommandResult> {
-  const { shell = '/bin/sh', outputMaxBytes = OUTPUT_MAX_BYTES, killAfterMs = KILL_AFTER_MS } = spec
-  const environment = spec.as === 'cron' ? cronEnvironment(shell, spec.env) : nodeEnvironment(spec.env)
+  const { shell = DEFAULT_SHELL, outputMaxBytes = OUTPUT_MAX_BYTES, killAfterMs = KILL_AFTER_MS } = spec
+  const environment = spec.as === 'cron' ? cronEnvironment(shell, await findAccount(spec.user), spec.env) : nodeEnvironment(spec.env)
   const startedAt = monotonicNow()
   const { child, pid, stdin, ...output } = await startShell(
     shell,
@@ -117,13 +121,14 @@ export async function runCommand(spec: ShellCommand, signal: AbortSignal): Promi
 }
 
 interface ShellHandlerOptions {
-  /** The allowed commands, or `true` for all. Entries match exactly, except that a trailing `*` matches any suffix. */
-  readonly allow: true | boolean | readonly string[]
+  /** The allowed commands, or `true` for all. The array may change while the handler is in use. */
+  readonly allow: boolean | readonly AllowedCommand[]
   /** Resolves when the allowlist is final. An unlisted command waits for this before it is rejected. */
   readonly complete?: Promise<void> | undefined
 }
 
 interface ShellRun {
+  readonly taskId?: string
   readonly payload: unknown
   readonly signal: AbortSignal
   readonly scheduledAt?: number
@@ -134,11 +139,14 @@ interface ShellRun {
 /** The handler of shell tasks; its payload is a ShellCommand. A failed command fails the attempt. */
 export function shellHandler(options: ShellHandlerOptions): (run: ShellRun) => Promise<CommandResult> {
   assertPosix('commands')
+  const allowed = entriesOf(options.allow)
   return async run => {
-    const spec = parseShellCommand(run.payload)
-    if (!isAllowed(spec.command, options.allow)) await options.complete
-    if (!isAllowed(spec.command, options.allow))
-      throw nonRetryableError(commandNotAllowedMessage(spec.command))
+    let spec = parseShellCommand(run.payload)
+    if (whyForbidden(spec, allowed) !== undefined) {
+      await options.complete
+      spec = currentLineOf(run, spec, allowed) ?? spec
+      checkAllowed(spec, allowed)
+    }
     const result = await runCommand(
       { ...spec, env: { ...occurrenceEnv(run, spec), ...spec.env } },
       run.signal,
@@ -177,20 +185,33 @@ function occurrenceEnv(
   }
 }
 
-export function commandNotAllowedMessage(command: string): string {
-  return `The command ${JSON.stringify(command)} is not allowed on this node. Add it to \`commands\` (\`carillon up --commands\`).`
+/** Throws a non-retryable error unless the allowlist admits the payload. */
+export function checkAllowed(payload: unknown, allow: ShellHandlerOptions['allow']): void {
+  const why = whyForbidden(parseShellCommand(payload), entriesOf(allow))
+  if (why !== undefined) throw nonRetryableError(why)
 }
 
-export function isAllowed(command: string, allow: ShellHandlerOptions['allow']): boolean {
-  if (typeof allow === 'boolean') return allow
-  return allow.some(each => (each.endsWith('*') ? command.startsWith(each.slice(0, -1)) : command === each))
+function entriesOf(allow: ShellHandlerOptions['allow']): readonly AllowedCommand[] {
+  if (typeof allow !== 'boolean') return allow
+  return allow ? [ANY_COMMAND] : []
+}
+
+/** A run that is due at startup can have the variables that its crontab had before the restart. */
+function currentLineOf(
+  { taskId }: ShellRun,
+  { command }: CommandPayload,
+  allowed: readonly AllowedCommand[],
+): CommandPayload | undefined {
+  return allowed
+    .filter(entry => typeof entry !== 'string')
+    .findLast(({ owner, payload }) => owner !== undefined && owner.task === taskId && payload.command === command)?.payload
 }
 
 function parseShellCommand(payload: unknown): ShellCommand {
-  const { command, shell, cwd, env, stdin, as } = (payload ?? {}) as Record<string, unknown>
+  const { command, shell, cwd, env, stdin, as, user } = (payload ?? {}) as Record<string, unknown>
   if (typeof command !== 'string' || command === '')
     throw nonRetryableError('A shell task needs a command: { command: "..." }')
-  for (const [field, value] of Object.entries({ shell, cwd, stdin })) {
+  for (const [field, value] of Object.entries({ shell, cwd, stdin, user })) {
     if (value !== undefined && typeof value !== 'string')
       throw nonRetryableError(`${field} of a shell task must be a string, not ${typeof value}.`)
   }
@@ -200,9 +221,12 @@ function parseShellCommand(payload: unknown): ShellCommand {
     throw nonRetryableError('env of a shell task must be an object with string values.')
   if (as !== undefined && as !== 'cron')
     throw nonRetryableError("`as` of a shell task must be 'cron' or undefined.")
+  if (user !== undefined && as !== 'cron')
+    throw nonRetryableError("`user` of a shell task requires as: 'cron', because the node's environment is private.")
   return {
     command,
     as,
+    user: user as string,
     shell: shell as string,
     cwd: cwd as string,
     env: env as Record<string, string>,

@@ -281,7 +281,8 @@ export interface CreateNodeOptions<H> {
   readonly log?: false | ((line: string) => void) | undefined
   /**
    * Allows tasks to run shell commands on this machine. Pass `true` to allow every command, or a list of
-   * allowed commands. A trailing `*` in an entry is a wildcard.
+   * allowed commands. A trailing `*` in an entry admits any arguments, but no shell operators. A payload can set
+   * only the shell and the variables that its entry names, as in `'SHELL=/bin/bash TARGET=* backup *'`.
    * @default false
    */
   readonly commands?: boolean | readonly string[] | undefined

@@ -16,6 +16,7 @@ import { HandleMap } from '../../lib/collections/fast-maps.ts'
 import { type HandlerLimit, LIMITS_WITHOUT_HANDLER } from '../../model/task/controls/limits.ts'
 import { isFanOutQueue } from '../../model/task/hosts/fan-out.ts'
 import { isHostQueue } from '../../model/task/hosts/hosts.ts'
+import type { AllowedCommand } from '../../model/task/allowed-commands.ts'
 import type { HandlerDefaults } from '../../model/task/policy/handler-defaults.ts'
 import { processLabel, queueNameOf } from '../../model/task/policy/policy-text.ts'
 import { STEP_BYTES_MAX } from '../../model/task/steps/entries.ts'
@@ -258,7 +259,7 @@ export class Worker implements LinkUser, ExecutorHost {
   }
 
   /** Announces the shell commands that this worker allows. Undefined means all commands. */
-  allowCommands(allowed: readonly string[] | undefined): void {
+  allowCommands(allowed: readonly AllowedCommand[] | undefined): void {
     this.#commands = allowed && announceAllowlists(new Map([[COMMAND_HANDLER, [encodeAllowlist(allowed)]]]))
     this.announce()
   }

@@ -8,6 +8,7 @@
 
 import { isDeepStrictEqual } from 'node:util'
 import { isCarillonError } from '../../errors.ts'
+import type { CommandPayload } from '../../model/task/allowed-commands.ts'
 import { splitWords, trimTrailingBlanks } from '../../model/task/crontab/lines.ts'
 import type { CrontabEntry } from '../../model/task/crontab/parse.ts'
 import { hashText } from '../../model/task/ids/derived-ids.ts'
@@ -29,7 +30,7 @@ const HASH_LENGTH = 16
 /** A line that becomes a task. */
 interface TaskEntry extends MatchableLine {
   readonly line: number
-  readonly options: TaskOptions & { readonly id: string; readonly name: 'command' }
+  readonly options: TaskOptions & { readonly id: string; readonly name: 'command'; readonly payload: CommandPayload }
   /** The command as written, including trailing whitespace. */
   readonly written: string
   readonly nextAt: number | null
@@ -42,7 +43,7 @@ interface RebootLine {
   /** The ID that version 0.1.0 used. Its hash included trailing whitespace. */
   readonly idAsWritten: string
   readonly command: string
-  readonly payload: object
+  readonly payload: CommandPayload
 }
 
 export interface CrontabTasks {
@@ -89,7 +90,7 @@ export function tasksFromEntries(
     const count = (seen.get(base) ?? 0) + 1
     seen.set(base, count)
     const id = count === 1 ? base : `${base}-${count}`
-    const payload = { command, ...(stdin === undefined ? {} : { stdin }), env, shell, as: 'cron' }
+    const payload = { command, ...(stdin === undefined ? {} : { stdin }), env, shell, as: 'cron' as const, ...(user === '' ? {} : { user }) }
     if (schedule.kind === 'reboot') {
       reboots.push({ line, id, idAsWritten: idOf(user, written), command, payload })
       continue

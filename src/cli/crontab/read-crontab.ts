@@ -38,11 +38,6 @@ export interface LoadedCrontab extends CrontabTasks {
   readonly refusedTexts: readonly string[]
   /** The worker label that restricts the tasks to one machine. */
   readonly label: string | undefined
-  /**
-   * The shell commands that the node must allow for this crontab. The list includes the likely commands of invalid
-   * lines, because the tasks from an earlier import of those lines keep running.
-   */
-  readonly commands: readonly string[]
 }
 
 export interface CrontabReadOptions {
@@ -104,13 +99,7 @@ export async function readCrontab(
     refusedTexts,
     warnings: [
       ...(tz === undefined ? zoneWarnings(context, crontab) : []),
-      ...userWarnings(crontab),
       ...crontab.warnings,
-    ],
-    commands: [
-      ...wanted.lines.flatMap(({ command, written }) => [command, written]),
-      ...wanted.reboots.map(({ command }) => command),
-      ...refusedTexts.flatMap(possibleCommands),
     ],
   }
 }
@@ -152,33 +141,6 @@ function zoneWarnings({ world }: CommandContext, { entries, variables }: Crontab
   if (first === undefined) return []
   const reason = `is read in UTC because this machine's time zone is unknown (${world.zoneDoubt}). Set the time zone with --tz.`
   return [{ line: first.line, text: '', reason }]
-}
-
-function userWarnings({ entries }: Crontab): Crontab['warnings'] {
-  const users = new Set(entries.flatMap(({ user }) => (user === undefined ? [] : [user])))
-  const first = entries.find(({ user }) => user !== undefined)
-  if (first === undefined) return []
-  const reason = `names users (${[...users].slice(0, 5).join(', ')}), but all commands run as the user who runs the node.`
-  return [{ line: first.line, text: '', reason }]
-}
-
-/**
- * How many word positions of an invalid line are tried as the start of its command. This covers five schedule fields, a
- * surplus field and a user name.
- */
-const COMMAND_GUESSES_MAX = 8
-
-/**
- * Guesses the command of an invalid crontab line, by returning the rest of the line after each of its first words. The
- * guesses go on the command allowlist, so that the line's task from an earlier import can still run.
- *
- * Returns nothing for a line that ends with `*`, which the allowlist would read as a wildcard.
- */
-function possibleCommands(text: string): string[] {
-  const [head = ''] = text.split(/(?<!\\)%/)
-  const line = head.replaceAll('\\%', '%').trim()
-  const starts = [...line.matchAll(/(?<=\s)\S/g)].slice(0, COMMAND_GUESSES_MAX)
-  return line.endsWith('*') ? [] : starts.map(({ index }) => line.slice(index))
 }
 
 // --- Per-machine crontabs (`carillon up --crontab-here`). Normally all nodes of a mesh may load the same crontab, and

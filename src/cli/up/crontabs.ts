@@ -6,6 +6,10 @@
 
 import { closeSync, openSync } from 'node:fs'
 import { basename } from 'node:path'
+import { whyCannotRunAs } from '../../adapters/shell/account.ts'
+import { REAL_TIME } from '../../adapters/system/real-time.ts'
+import { sleep } from '../../lib/time/try-again.ts'
+import type { AllowedCommand } from '../../model/task/allowed-commands.ts'
 import { DEFAULT_DATA_DIR } from '../../adapters/stores/slots.ts'
 import { addToAllowlist } from '../../api/handlers/announced-commands.ts'
 import { redact } from '../../lib/redact.ts'
@@ -22,7 +26,7 @@ import {
   summary,
   workingDirectoryWarning,
 } from '../crontab/import.ts'
-import { importName, importTag } from '../crontab/import-plan.ts'
+import { detectDamage, importName, importTag } from '../crontab/import-plan.ts'
 import {
   CrontabDamaged,
   type CrontabReadOptions,
@@ -32,20 +36,23 @@ import {
 } from '../crontab/read-crontab.ts'
 import { formatDuration, relativeText, wallClockText } from '../texts.ts'
 import type { TaskCalls } from './daemon.ts'
-import { findDuplicateCommands, findNewerChange } from './shared-crontab.ts'
+import { jobsOfLines, jobsOfTasks } from './crontab-jobs.ts'
+import { findDuplicateCommands, findNewerChange, findOtherHosts } from './shared-crontab.ts'
 import type { UpReport } from './up-report.ts'
 
 const UPCOMING_RUNS_SHOWN_MAX = 20
+/** The time in which the mesh learns that a host has withdrawn a line. */
+const WITHDRAWAL_MS = 2000
 
 export interface CrontabSettings {
   readonly report: UpReport
   readonly crontabPaths: readonly string[]
   /** How the crontabs are read. */
   readonly crontabChoices: CrontabReadOptions
-  /** The command allowlist, which changes when a crontab is reloaded. Undefined if all commands or none are allowed. */
-  readonly allowed: string[] | undefined
-  /** The entries of `--commands`, which stay allowed after every reload. */
-  readonly commandPatterns: readonly string[]
+  /** The command allowlist, which changes when a crontab is reloaded. Undefined without crontabs and entries. */
+  readonly allowed: AllowedCommand[] | undefined
+  /** The name of this node. */
+  readonly host: string
   readonly crontabs: readonly CrontabAtStartup[]
   readonly dataDir: string | undefined
   /** True if other hosts may load the same crontabs and run their commands. */
@@ -100,7 +107,7 @@ export async function applyCrontabsAtStart(
   const applied: LoadedCrontab[] = []
   for (const { file, name, read } of crontabs) {
     if (!(read instanceof CrontabDamaged)) {
-      const isApplied = (await applyCrontab(context, node, read, settings)) !== undefined
+      const isApplied = await applyCrontab(context, node, read, settings)
       const reboots = read.reboots.filter(({ line }) => isApplied || line !== read.openLine)
       applied.push(isApplied ? read : { ...read, lines: [], reboots })
       continue
@@ -108,24 +115,21 @@ export async function applyCrontabsAtStart(
     const kept: TaskView[] = []
     for await (const task of node.tasks({ tag: importTag(name) })) kept.push(task)
     if (kept.length === 0) throw read
-    keepExistingTasks(file, read.message, kept, `carillon cancel --all --tag ${importTag(name)}`, settings)
+    keepExistingTasks({ file, name }, read.message, kept, `carillon cancel --all --tag ${importTag(name)}`, settings)
   }
   return applied
 }
 
 /** Lets the tasks of a damaged crontab keep running, and logs how to force the change. */
 function keepExistingTasks(
-  file: string,
+  { file, name }: Pick<LoadedCrontab, 'file' | 'name'>,
   why: string,
   tasks: readonly TaskView[],
   command: string,
   { report, allowed, dataDir }: CrontabSettings,
 ): void {
   const commands = tasks.map(({ id, payload }) => ({ id, command: commandOf(payload) }))
-  addToAllowlist(
-    allowed,
-    commands.map(({ command }) => command),
-  )
+  addToAllowlist(allowed, jobsOfTasks(name, tasks))
   report.name(commands)
   const place = dataDir === undefined || dataDir === DEFAULT_DATA_DIR ? '' : ` --data ${shellQuote(dataDir)}`
   report.warn(
@@ -135,8 +139,8 @@ function keepExistingTasks(
 }
 
 /**
- * Returns the commands that the crontab needs. Returns undefined if the file looks damaged, in which case its tasks stay
- * unchanged. `isEdited` means that the file has changed since this daemon last read it.
+ * Returns false if the file looks damaged, in which case its tasks stay unchanged.
+ * `isEdited` means that the file has changed since this daemon last read it.
  */
 async function applyCrontab(
   context: CommandContext,
@@ -144,21 +148,29 @@ async function applyCrontab(
   crontab: LoadedCrontab,
   settings: CrontabSettings,
   isEdited = false,
-): Promise<readonly string[] | undefined> {
-  const { report, allowed } = settings
+): Promise<boolean> {
+  const { report, allowed, host } = settings
   const target = localImportTarget(node)
-  const plan = await planCrontabImport(target, crontab, context.now)
-  const { file, refused, warnings } = crontab
+  const { file, name, refused } = crontab
   const isShared = settings.isInMesh && crontab.label === undefined
-  if (plan.doubt !== undefined) {
+  const whole = await planCrontabImport(target, crontab, context.now)
+  let otherHosts = await findOtherHosts(node, isShared ? whole.gone : [], host)
+  const isOwn = ({ id }: { readonly id: string }): boolean => !otherHosts.has(id)
+  let plan = { ...whole, gone: whole.gone.filter(isOwn) }
+  // The lines of other hosts are no sign of damage, unless the file is empty or truncated.
+  const doubt =
+    whole.doubt?.isCut === true || crontab.lines.length + crontab.reboots.length === 0
+      ? whole.doubt
+      : detectDamage(crontab, whole.existing.filter(isOwn), plan)
+  if (doubt !== undefined) {
     keepExistingTasks(
-      file,
-      plan.doubt.why,
+      crontab,
+      doubt.why,
       plan.existing,
       forceImportCommand(crontab, settings.crontabChoices),
       settings,
     )
-    return undefined
+    return false
   }
   const newer =
     isShared && !isEdited ? await findNewerChange(node, crontab.changedAt, plan, plan.existing) : undefined
@@ -167,10 +179,24 @@ async function applyCrontab(
       `Applying ${file} for all hosts, although this copy of the shared crontab is older than ${newer}. If that is unintended, install the current file and reload, or run \`${forceImportCommand(crontab, settings.crontabChoices)}\` on a host that has it. If each host has its own crontab, use --crontab-here.`,
     )
   // The tasks of invalid lines are retained, so their commands must stay allowed.
-  const commands = [...crontab.commands, ...plan.held.map(({ command }) => command)]
-  addToAllowlist(allowed, commands)
+  const heldIds = new Set(plan.held.map(({ id }) => id))
+  const held = plan.existing.filter(({ id }) => heldIds.has(id))
+  const jobs = [...jobsOfLines(name, { ...crontab, lines: plan.lines }, host), ...jobsOfTasks(name, held, host)]
+  addToAllowlist(allowed, jobs)
   report.name([...plan.lines, ...plan.held, ...crontab.reboots])
-  const done = await executeImport(target, plan, { prune: true })
+  const { failed } = await executeImport(target, plan, { prune: false })
+  // A mesh routes commands by allowlist.
+  if (settings.isInMesh) addToAllowlist(allowed, jobs, name)
+  if (isEdited && otherHosts.size > 0) {
+    // Hosts that reload together would otherwise all leave a deleted line to each other.
+    await sleep(REAL_TIME, WITHDRAWAL_MS)
+    otherHosts = await findOtherHosts(node, whole.gone, host)
+    plan = { ...whole, gone: whole.gone.filter(isOwn) }
+  }
+  const { removed } = await executeImport(target, { ...plan, lines: [] }, { prune: true })
+  const done = { failed, removed }
+  for (const [id, other] of otherHosts)
+    report.printUnlessQuiet(`  ${file} has no line for ${id}, which continues on ${printable(other)}.`)
   for (const { id, command } of isShared ? plan.gone : [])
     report.warn(
       `Cancelled ${id} for all hosts, because ${file} has no line for \`${printable(redact(command))}\`.`,
@@ -185,6 +211,11 @@ async function applyCrontab(
     )
   for (const { line, reason } of refused)
     report.print(context.paint('yellow', `  ${file}:${line} is not taken: ${printable(reason)}`))
+  for (const { line, payload } of [...crontab.lines.map(each => ({ ...each, ...each.options })), ...crontab.reboots]) {
+    const why = payload.user === undefined ? undefined : whyCannotRunAs(payload.user)
+    if (why !== undefined) report.warn(`${file}:${line} cannot run as ${payload.user} here: ${why}. Edit the user column.`)
+  }
+  const { warnings } = crontab
   for (const { line, reason } of warnings) report.printUnlessQuiet(`  ${file}:${line} ${printable(reason)}`)
   const place = workingDirectoryWarning(plan)
   if (place !== undefined) report.print(`  ${file}: ${place}`)
@@ -205,7 +236,7 @@ async function applyCrontab(
     removed: [...done.removed],
     kept: plan.held.map(({ id }) => id),
   })
-  return commands
+  return true
 }
 
 /** Returns the command that imports the file despite the suspected damage. */
@@ -249,7 +280,7 @@ export function installSighupHandler(
   settings: CrontabSettings,
   end: () => void,
 ): { stop(): void } {
-  const { report, crontabPaths, crontabChoices, allowed } = settings
+  const { report, crontabPaths, crontabChoices } = settings
   const changeTimes = new Map(
     settings.crontabs.map(({ file, read }) => [file, read instanceof Error ? undefined : read.changedAt]),
   )
@@ -259,22 +290,15 @@ export function installSighupHandler(
     const node = await started.catch(() => undefined)
     if (node === undefined) return
     const began = performance.now()
-    const needed: Array<readonly string[]> = []
     for (const path of crontabPaths) {
       try {
         const crontab = await readCrontab(context, path, crontabChoices)
         const isEdited = crontab.changedAt !== changeTimes.get(path)
         changeTimes.set(path, crontab.changedAt)
-        const commands = await applyCrontab(context, node, crontab, settings, isEdited)
-        if (commands !== undefined) needed.push(commands)
+        await applyCrontab(context, node, crontab, settings, isEdited)
       } catch (error) {
         report.warn(`The tasks from ${path} were not updated: ${toCliFailure(error).message}`)
       }
-    }
-    // A mesh routes commands by allowlist. After an incomplete reload, the retained tasks still need their commands.
-    if (settings.isInMesh && allowed !== undefined && needed.length === crontabPaths.length) {
-      allowed.length = 0
-      addToAllowlist(allowed, [...settings.commandPatterns, ...needed.flat()])
     }
     report.printUnlessQuiet(`  crontabs reloaded in ${formatDuration(performance.now() - began)}`)
   }

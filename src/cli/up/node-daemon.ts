@@ -11,7 +11,7 @@ import { frozenText } from '../../model/task/controls/freeze.ts'
 import { hasPendingRuns } from '../../model/task/views.ts'
 import type { EngineEvent } from '../../model/wire/engine-event.ts'
 import { CliError, EXIT, pluralize } from '../arguments.ts'
-import type { Daemon } from './daemon.ts'
+import type { Daemon, TaskCalls } from './daemon.ts'
 import { nodeText, portFallbackNotice, waitUntilMeshReady } from './mesh-options.ts'
 import type { Settings } from './up-settings.ts'
 
@@ -80,7 +80,7 @@ async function reportStart(
   settings: Settings,
   startMs: number,
   startedAt: number,
-): Promise<Node | undefined> {
+): Promise<TaskCalls | undefined> {
   const { report, dataDir } = settings
   const url = node.http?.url
   const { listen, advertise, nodeName } = settings.node
@@ -122,7 +122,7 @@ async function reportStart(
     startMs,
     kept,
   })
-  return node
+  return node as Node & TaskCalls
 }
 
 /** Checks the ports before a first start, so that a port conflict does not leave a new data directory behind. */

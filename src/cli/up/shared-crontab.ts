@@ -1,9 +1,11 @@
 /**
- * Detects likely mistakes in a crontab that other hosts may load too. The findings are only warnings, because an outdated
- * copy looks the same as a rollback.
+ * Compares a crontab with the copies that other hosts may have loaded. A task continues while a running host has its
+ * line. Other findings are only warnings, because an outdated copy looks the same as a rollback.
  */
 
+import { REAL_TIME } from '../../adapters/system/real-time.ts'
 import { isCarillonError, isTransientError } from '../../errors.ts'
+import { sleep } from '../../lib/time/try-again.ts'
 import { commandOf } from '../../model/task/task-label.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import { pluralize } from '../arguments.ts'
@@ -12,6 +14,24 @@ import type { TaskCalls } from './daemon.ts'
 
 /** The search for duplicate commands ignores the shell tasks beyond this number. */
 const COMPARED_TASKS_MAX = 1000
+
+const CONNECTING_POLL_MS = 250
+const CONNECTING_POLLS_MAX = 20
+
+/** Returns, by task ID, the name of another running host whose crontab has the task's line. */
+export async function findOtherHosts(
+  node: TaskCalls,
+  tasks: ImportPlan['gone'],
+  ownHost: string,
+): Promise<ReadonlyMap<string, string>> {
+  if (tasks.length === 0) return new Map()
+  for (let polls = 0; polls < CONNECTING_POLLS_MAX; polls++) {
+    const { crontabHosts = [], isComplete } = await node.crontabHosts(tasks.map(({ id }) => id))
+    if (isComplete) return new Map(crontabHosts.filter(([, host]) => host !== ownHost))
+    await sleep(REAL_TIME, CONNECTING_POLL_MS)
+  }
+  return new Map(tasks.map(({ id }) => [id, 'a host that is still connecting']))
+}
 
 /** Describes a change after `writtenAt` that the plan would undo, if there is one. */
 export async function findNewerChange(

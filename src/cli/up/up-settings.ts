@@ -14,11 +14,13 @@ import type { CreateNodeOptions } from '../../api/options/options.ts'
 import { checkedDatabaseUrl, MEMORY } from '../../api/options/storage-options.ts'
 import type { Handlers, LimitOptions, NamedLimits } from '../../api/types.ts'
 import { omitUndefined } from '../../lib/omit-undefined.ts'
+import { ANY_COMMAND } from '../../model/task/allowed-commands.ts'
 import { usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { type CrontabReadOptions, labelsOf, machineOf } from '../crontab/read-crontab.ts'
 import { DEFAULT_HTTP_ADDRESS, dataDirOf } from '../find-node.ts'
 import type { Flag, Flags } from '../flags.ts'
+import { jobsOfLines } from './crontab-jobs.ts'
 import { type CrontabSettings, readCrontabsAtStart } from './crontabs.ts'
 import { loadHandlers } from './handlers-file.ts'
 import { isLocalOnly, meshOptions } from './mesh-options.ts'
@@ -100,18 +102,19 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
   const read = crontabs.flatMap(each => (each.read instanceof Error ? [] : [each.read]))
   const all = flags.value('--commands') === true
   const patterns = all ? [] : (flags.list('--commands') ?? [])
-  const allowed = [...patterns, ...read.flatMap(({ commands }) => commands)]
+  // Tasks can target only a process with an explicit name.
+  const host = options.nodeName ?? instanceName()
+  const allowed = [...(all ? [ANY_COMMAND] : patterns), ...read.flatMap(each => jobsOfLines(each.name, each, host))]
   const runsCommands = all || crontabPaths.length > 0 || patterns.length > 0
   const log = await createLog(context)
   const own = new Set([...Object.keys(handlers), ...(runsCommands ? ['command'] : [])])
   const limits = flags.list('--limit')
   const common: CreateNodeOptions<Handlers> = omitUndefined<object>({
     ...options,
-    // Tasks can target only a process with an explicit name.
-    nodeName: options.nodeName ?? instanceName(),
+    nodeName: host,
     handlers,
     middleware: middleware.size === 0 ? undefined : [...middleware.values()].flat(),
-    commands: runsCommands ? all || allowed : undefined,
+    commands: runsCommands ? all || patterns : undefined,
     ...labelsOf(flags.list('--label'), machine),
     limits: limits && parseLimitFlags(limits),
     log: log && ((line: string) => log.warn(line)),
@@ -133,7 +136,6 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
   const report = new UpReport(context, { quiet: flags.has('--quiet'), own, log })
   // Register the commands now, because stored tasks may run before the crontabs are imported.
   for (const { lines, reboots } of read) report.name([...lines, ...reboots])
-  const allowedList = runsCommands && !all ? allowed : undefined
   return {
     node,
     workerDir: isWorker ? dataDirOf(context, DEFAULT_WORKER_DIR) : undefined,
@@ -147,8 +149,8 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
     graceMs,
     isApiOpen: dataDir !== undefined || (typeof node.http === 'object' && node.http.token !== undefined),
     forMs,
-    allowed: allowedList,
-    commandPatterns: patterns,
+    allowed: patterns.length > 0 || crontabPaths.length > 0 ? allowed : undefined,
+    host,
     isInMesh: isWorker || node.listen !== undefined || node.join !== undefined,
   }
 }

@@ -132,7 +132,7 @@ async function commandHandler(
   rebootLines: RebootLines,
 ): Promise<Handlers[string] | undefined> {
   if (commands === undefined) return undefined
-  const [{ defineHandler }, { isAllowed, commandNotAllowedMessage, shellHandler }] = await Promise.all([
+  const [{ defineHandler }, { checkAllowed, shellHandler }] = await Promise.all([
     import('../../api/handlers/define-handler.ts'),
     import('../../adapters/shell/shell.ts'),
   ])
@@ -146,9 +146,12 @@ async function commandHandler(
     isComplete = true
   })
   const validate = (value: unknown) => {
-    const { command } = (value ?? {}) as { readonly command?: unknown }
-    const isRefused = isComplete && typeof command === 'string' && !isAllowed(command, allowed)
-    return isRefused ? { issues: [{ message: commandNotAllowedMessage(command) }] } : { value }
+    try {
+      if (isComplete) checkAllowed(value, allowed)
+      return { value }
+    } catch (error) {
+      return { issues: [{ message: (error as Error).message }] }
+    }
   }
   return defineHandler({ payload: { '~standard': { version: 1, vendor: 'carillon', validate } } }, handler)
 }

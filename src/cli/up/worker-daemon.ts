@@ -10,7 +10,7 @@ import { getHandlerPlacement } from '../../api/handlers/handler-at.ts'
 import { LocalClient, openClient } from '../../api/local-client.ts'
 import { TOKEN_PREFIX } from '../../api/options/mesh-options.ts'
 import type { CreateClientOptions } from '../../api/options/options.ts'
-import type { Client, Handlers } from '../../api/types.ts'
+import type { Handlers } from '../../api/types.ts'
 import { isCarillonError } from '../../errors.ts'
 import { omitUndefined } from '../../lib/omit-undefined.ts'
 import { tryAgain } from '../../lib/time/try-again.ts'
@@ -73,7 +73,7 @@ export class WorkerDaemon implements Daemon {
       `  connected; handlers: ${handlers.join(', ') || 'none'}${labels.length === 0 ? '' : `; labels: ${labels.join(', ')}`}`,
     )
     report.printJson('started', { worker: nodeName, handlers, labels, pid: process.pid, startMs })
-    return client as unknown as Client
+    return client as unknown as TaskCalls
   }
 
   async runningCount(): Promise<number> {

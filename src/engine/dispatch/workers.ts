@@ -3,6 +3,7 @@
  * worker is another engine, and is used only if no local worker has capacity.
  */
 
+import type { CommandPayload } from '../../model/task/allowed-commands.ts'
 import { type HandlerLimit, strictestLimit } from '../../model/task/controls/limits.ts'
 import { isFanOutQueue } from '../../model/task/hosts/fan-out.ts'
 import { hostLabel, isHostQueue, matchingHost } from '../../model/task/hosts/hosts.ts'
@@ -196,10 +197,10 @@ export class Workers<R extends DueRun> {
     if (!isCommandQueue(name)) return undefined
     const serving = this.serving(run)
     if (serving.every(worker => worker.allowlistOf(name) === undefined)) return undefined
-    const command = commandOf(input?.payload && parsedPayload(input.payload))
+    const payload = input?.payload && parsedPayload(input.payload)
     // The handler reports an invalid payload.
-    if (command === '') return undefined
-    const allowing = serving.filter(worker => worker.allowlistOf(name)?.allows(command) !== false)
+    if (commandOf(payload) === '') return undefined
+    const allowing = serving.filter(worker => worker.allowlistOf(name)?.allows(payload as CommandPayload) !== false)
     // A run for one host fails there. Waiting would block the report of a task that runs on all hosts.
     return allowing.length === 0 && isHostQueue(name) ? undefined : allowing
   }
@@ -249,6 +250,13 @@ export class Workers<R extends DueRun> {
       }
     }
     return [...hosts].sort()
+  }
+
+  /** Returns the pairs of a task and a reachable host whose crontab has that task's line. */
+  crontabHosts(tasks: readonly string[]): Array<[task: string, host: string]> {
+    return [...this]
+      .filter(worker => !(worker.isRemote && this.#unreachableNodes.has(worker.node)))
+      .flatMap(worker => worker.allowlistOf(COMMAND_HANDLER)?.hostsOf(tasks) ?? [])
   }
 
   /** True if a reachable worker has the handler and the label, but belongs to no host. */

@@ -155,7 +155,7 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
     'next-cost': ({ answer }) => services.costQueries.next(answer),
 
     // This node
-    hosts: ({ name, label }) => services.status.hosts(name, label),
+    hosts: ({ name, label, tasks }) => services.status.hosts(name, label, tasks),
     status: async ({ own }) => ({ status: await services.status.read(own === true) }),
     ready: async request =>
       localNotReady(parts, request) ??

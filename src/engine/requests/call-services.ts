@@ -55,7 +55,7 @@ export interface CallsParts extends CommandsParts {
   readonly standIns: { addCounts(own: StatusView): StatusView }
   /** Returns the runs of this node's tasks that workers are executing. */
   readonly running: () => readonly LiveRun[]
-  readonly workers: () => Pick<Workers<DueRun>, 'hosts' | 'hasUnnamed' | 'hasHelloFrom'>
+  readonly workers: () => Pick<Workers<DueRun>, 'hosts' | 'crontabHosts' | 'hasUnnamed' | 'hasHelloFrom'>
   /** Returns the addresses of all live members. */
   readonly addresses: () => readonly string[]
   /** Creates a join token. Returns undefined on a standalone node. */

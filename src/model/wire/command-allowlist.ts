@@ -2,9 +2,14 @@
  * The shell commands that a worker allows, as announced in its hello message. Hellos are frequent and commands can be long, so
  * an allowlist is a string of hashes: `HASH` for a whole command, and `LENGTH:HASH` for a prefix. The list only guides dispatching.
  * The worker still checks each command.
+ *
+ * A crontab's line adds `!HASH`, which restricts its command to the payloads that are listed as `=HASH`. It also adds
+ * `HASH@HOST` for its task's ID, so that other hosts do not cancel that task.
  */
 
 import { hash64Hex } from '../../lib/hash.ts'
+import { type AllowedCommand, ANY_COMMAND, type CommandPayload, commandPatternsOf, type CrontabJob, hasSettings, settingsOf } from '../task/allowed-commands.ts'
+import { hasOnlyArgumentsFrom } from '../task/shell-arguments.ts'
 import { isFanOutQueue } from '../task/hosts/fan-out.ts'
 import { handlerOf } from '../task/policy/policy-text.ts'
 
@@ -20,11 +25,18 @@ export function isCommandQueue(queue: string): boolean {
   return handlerOf(queue) === COMMAND_HANDLER && !isFanOutQueue(queue)
 }
 
-export function encodeAllowlist(allowed: readonly string[]): string {
-  const entries = allowed.map(each =>
+export function encodeAllowlist(allowed: readonly AllowedCommand[]): string {
+  const patterns = new Set(allowed.filter(each => typeof each === 'string').flatMap(commandPatternsOf))
+  const encodeJob = ({ payload, owner }: CrontabJob): string[] => [
+    ...(patterns.has(payload.command) ? [] : [hash64Hex(payload.command), `!${hash64Hex(payload.command)}`]),
+    `=${hash64Hex(settingsOf(payload))}`,
+    ...(owner === undefined ? [] : [`${hash64Hex(owner.task)}@${encodeURIComponent(owner.host)}`]),
+  ]
+  const entries = [...patterns].map(each =>
     each.endsWith('*') ? `${each.length - 1}:${hash64Hex(each.slice(0, -1))}` : hash64Hex(each),
   )
-  return [...new Set(entries)].join(' ')
+  const jobs = allowed.filter(each => typeof each !== 'string').flatMap(encodeJob)
+  return [...new Set([...entries, ...jobs])].join(' ')
 }
 
 /** Combines the encoded lists of each queue's workers. An undefined list allows every command. */
@@ -32,7 +44,7 @@ export function announceAllowlists(
   byQueue: ReadonlyMap<string, ReadonlyArray<string | undefined>>,
 ): AnnouncedAllowlists | undefined {
   const unionOf = (lists: ReadonlyArray<string | undefined> = [undefined]): string =>
-    lists.includes(undefined) ? encodeAllowlist(['*']) : [...new Set(lists)].join(' ')
+    [...new Set(lists)].map(list => list ?? encodeAllowlist([ANY_COMMAND])).join(' ')
   const plain = unionOf(byQueue.get(COMMAND_HANDLER))
   const announced: Record<string, string> = { [COMMAND_HANDLER]: plain }
   for (const [queue, lists] of byQueue) if (unionOf(lists) !== plain) announced[queue] = unionOf(lists)
@@ -62,12 +74,28 @@ export class CommandAllowlist {
     ]
   }
 
-  allows(command: string): boolean {
+  allows(payload: CommandPayload): boolean {
+    const { command } = payload
+    const hash = hash64Hex(command)
+    const entries = this.#entries
+    if (entries.has(hash) && !(entries.has(`!${hash}`) && hasSettings(payload))) return true
     return (
-      this.#entries.has(hash64Hex(command)) ||
-      this.#prefixLengths.some(length =>
-        this.#entries.has(`${length}:${hash64Hex(command.slice(0, length))}`),
+      entries.has(`=${hash64Hex(settingsOf(payload))}`) ||
+      this.#prefixLengths.some(
+        length =>
+          entries.has(`${length}:${hash64Hex(command.slice(0, length))}`) &&
+          (length === 0 || hasOnlyArgumentsFrom(command, length)),
       )
     )
+  }
+
+  /** Returns the pairs of a task and a host whose crontab has that task's line. */
+  hostsOf(tasks: readonly string[]): Array<[task: string, host: string]> {
+    const taskByHash = new Map(tasks.map(task => [hash64Hex(task), task]))
+    return [...this.#entries].flatMap(entry => {
+      const [hash = '', host] = entry.split('@')
+      const task = taskByHash.get(hash)
+      return task === undefined || host === undefined ? [] : [[task, decodeURIComponent(host)]]
+    })
   }
 }

@@ -73,7 +73,7 @@ export class NodeStatus {
   }
 
   /** Lists the hosts that this engine can send runs to. */
-  async hosts(handler: string, label: string | undefined): Promise<CallResponses['hosts']> {
+  async hosts(handler: string, label: string | undefined, tasks?: readonly string[]): Promise<CallResponses['hosts']> {
     await this.instance?.waitBriefly(this.instance.isReconnected)
     const isReconnected = this.instance?.isReconnected() !== false
     const workers = this.#parts.workers()
@@ -87,6 +87,7 @@ export class NodeStatus {
       hosts: workers.hosts(handler, label),
       isComplete: isReconnected && !hasSilentMember,
       hasUnnamed: workers.hasUnnamed(handler, label),
+      ...(tasks && { crontabHosts: workers.crontabHosts(tasks) }),
     }
   }
 

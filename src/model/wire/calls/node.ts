@@ -8,7 +8,7 @@ import type { DrainView, RingView, StatusView } from '../../task/views.ts'
 import { WATCHED_TOPICS_MAX } from '../events.ts'
 import { areCosts, type CostAnswer, type CostQuery, isPermitState } from '../limits.ts'
 import { answer, defineNodeCall, type EmptyResponse } from './definition.ts'
-import { check, isBoolean, isCount, isList, isNumber, isObject, isString, optional } from './fields.ts'
+import { areStrings, check, isBoolean, isCount, isList, isNumber, isObject, isString, optional } from './fields.ts'
 
 const areTopics = check<readonly string[]>(
   value => isList(value) && value.length <= WATCHED_TOPICS_MAX && value.every(isString),
@@ -67,11 +67,12 @@ export const NODE_CALLS = {
   queues: defineNodeCall({}, answer<QueuesResponse>()),
   /**
    * Lists the connected hosts that have the handler and the label. `isComplete` is false while some may be connecting.
-   * `hasUnnamed` is true if a process that is not a host has them too.
+   * `hasUnnamed` is true if a process that is not a host has them too. `crontabHosts` pairs each of `tasks` with the
+   * hosts whose crontabs have its line.
    */
   hosts: defineNodeCall(
-    { name: isString, label: optional(isString) },
-    answer<{ hosts: readonly string[]; isComplete: boolean; hasUnnamed?: boolean }>(),
+    { name: isString, label: optional(isString), tasks: optional(areStrings) },
+    answer<{ hosts: readonly string[]; isComplete: boolean; hasUnnamed?: boolean; crontabHosts?: ReadonlyArray<readonly [task: string, host: string]> }>(),
   ),
   /** With `own`, the status of other nodes is omitted. */
   status: defineNodeCall({ own: optional(isBoolean) }, answer<{ status: StatusView }>()),
