@@ -9,7 +9,7 @@ import { styleText } from 'node:util'
 import { isCarillonError } from '../errors.ts'
 import { textOfFile } from '../lib/decode.ts'
 import { redact, redactUrl } from '../lib/redact.ts'
-import { printable } from '../lib/text.ts'
+import { printable, withoutControls } from '../lib/text.ts'
 import { CliError, EXIT, usageError } from './arguments.ts'
 import { type Flag, Flags } from './flags.ts'
 import type { NodeConnector } from './remote.ts'
@@ -40,6 +40,9 @@ export interface CliEnvironment {
 }
 
 export type Style = 'bold' | 'dim' | 'red' | 'green' | 'yellow' | 'cyan'
+
+// biome-ignore lint/suspicious/noControlCharactersInRegex: a style starts with the escape character
+const STYLE_PATTERN = /(\u001b\[(?:1|2|22|3[12369])m)/
 
 const CONNECTION_ERROR_CODES = new Set([
   'UNREACHABLE',
@@ -120,8 +123,14 @@ export class CommandContext {
     )
   }
 
-  /** Prints one or more lines on stdout, respecting backpressure. */
-  async print(text: string): Promise<void> {
+  /** Prints one or more lines on stdout. Of all control sequences, only the styles of `paint` reach the terminal. */
+  print(text: string): Promise<void> {
+    const parts = this.#stdoutHasColour ? text.split(STYLE_PATTERN) : [text]
+    return this.printVerbatim(parts.map((part, i) => (i % 2 === 0 ? withoutControls(part) : part)).join(''))
+  }
+
+  /** Prints a line of a file whose bytes must not change, respecting backpressure. */
+  async printVerbatim(text: string): Promise<void> {
     const { stdout } = this.world
     if (stdout.write(`${text}\n`) || stdout.once === undefined) return
     await new Promise<void>(resolve => stdout.once?.('drain', resolve))

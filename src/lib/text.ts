@@ -91,12 +91,16 @@ const SHORT_ESCAPES: Readonly<Record<string, string>> = { '\n': '\\n', '\r': '\\
 
 export function printable(text: string): string {
   if (PRINTABLE_ASCII_PATTERN.test(text)) return text
-  return text
-    .toWellFormed()
-    .replace(
-      UNPRINTABLE,
-      char => SHORT_ESCAPES[char] ?? `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`,
-    )
+  return text.toWellFormed().replace(UNPRINTABLE, escapeCharacter)
+}
+
+/** Escapes the characters that control a terminal, but keeps tabs and line feeds. JSON text keeps its value. */
+export function withoutControls(text: string): string {
+  return text.replace(/[^\P{Cc}\t\n]/gu, escapeCharacter)
+}
+
+function escapeCharacter(char: string): string {
+  return SHORT_ESCAPES[char] ?? `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`
 }
 
 /** Formats a timestamp for engine messages, with millisecond precision. */

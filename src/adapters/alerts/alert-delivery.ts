@@ -5,6 +5,7 @@
 
 import { hostname } from 'node:os'
 import { unescape as percentDecode } from 'node:querystring'
+import { withoutControls } from '../../lib/text.ts'
 import { redact } from '../../lib/redact.ts'
 import type { Alert, AlertMessage } from '../../model/task/monitoring/alert.ts'
 import { checkAllowed, shellHandler } from '../shell/shell.ts'
@@ -32,7 +33,7 @@ export async function deliverAlert(
 ): Promise<void> {
   const sent = {
     ...message,
-    text: redact(message.text).slice(0, ALERT_TEXT_LENGTH_MAX).toWellFormed(),
+    text: withoutControls(redact(message.text)).slice(0, ALERT_TEXT_LENGTH_MAX).toWellFormed(),
     host: hostname(),
   }
   if (url !== undefined) await postToWebhook(url, sent)
@@ -97,7 +98,7 @@ async function runAlertCommand(
     CARILLON_ALERT: alert,
     CARILLON_ALERT_KIND: kind,
     CARILLON_ALERT_SUBJECT: subject,
-    CARILLON_ALERT_TEXT: text.replaceAll('\0', ''),
+    CARILLON_ALERT_TEXT: text,
     CARILLON_ALERT_AT: new Date(at).toISOString(),
     CARILLON_ALERT_HOST: host,
     CARILLON_ALERT_LINK: link,

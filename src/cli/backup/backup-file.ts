@@ -127,7 +127,7 @@ export async function writeBackup(
     await writeLine(`${TRAILER_PREFIX}${end},"sha256":"${hash.update(end).digest('hex')}"}`)
     return summary
   }
-  return path === '-' ? write(text => context.print(text)) : writeAtomically(path, write)
+  return path === '-' ? write(text => context.printVerbatim(text)) : writeAtomically(path, write)
 }
 
 async function writeAtomically<T>(

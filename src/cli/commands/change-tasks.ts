@@ -1,5 +1,6 @@
 /** The commands that change tasks: cancel, pause, resume, trigger, retry, send. */
 
+import { printable } from '../../lib/text.ts'
 import type { RetryChange } from '../../api/contracts/common-calls.ts'
 import { omitUndefined } from '../../lib/omit-undefined.ts'
 import { printable } from '../../lib/text.ts'
@@ -40,7 +41,7 @@ async function each(
       continue
     }
     if (context.json) await context.printJson({ id, ok: done.ok, ...done.data })
-    else if (done.ok) await context.print(context.withConnectionFlags(done.text))
+    else if (done.ok) await context.print(printable(context.withConnectionFlags(done.text)))
     else context.warn(`carillon: ${context.withConnectionFlags(done.text)}`)
     exit = Math.max(exit, done.ok ? EXIT.done : EXIT.failed, done.exit ?? EXIT.done)
   }

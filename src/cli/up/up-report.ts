@@ -136,7 +136,7 @@ export class UpReport {
   }
 
   #write(line: string): void {
-    this.#context.world.stdout.write(`${line}\n`)
+    void this.#context.print(line)
   }
 
   #describeEvent(event: EngineEvent): string | undefined {
