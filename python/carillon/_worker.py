@@ -9,10 +9,12 @@ Invariants: an aborted run is never reported as completed, and a started run is 
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import inspect
 import json
 import logging
 import math
+import multiprocessing
 import os
 import socket
 import threading
@@ -130,7 +132,11 @@ class Worker:
         """Executes runs until `stop()` is called. In the main thread, SIGTERM and SIGINT also stop the worker.
 
         Waits for an unreachable node. Raises CarillonError for a permanent failure, such as a rejected token.
+        Returns immediately while `multiprocessing` imports the main file into a new process.
         """
+        # That process has another job, such as serving a handler's pool. Python's own check uses the same attribute.
+        if getattr(multiprocessing.current_process(), "_inheriting", False):
+            return
         if self._has_started:
             raise CarillonError("CLOSED", "A worker can run only once. Create another Worker.")
         self._transport = (self._client or Client())._transport
@@ -237,7 +243,9 @@ class Worker:
     def _execute_runs(self) -> None:
         while (lease := self._waiting.get()) is not None:
             can_start = self._stop_by is None and not lease.run.aborted.is_set()
-            lease.outcome = self._execute(lease.run) if can_start else {"returned": True}
+            # This thread is reused, so a run gets its own context variables.
+            context = contextvars.copy_context()
+            lease.outcome = context.run(self._execute, lease.run) if can_start else {"returned": True}
             self._has_outcomes.set()
 
     def _execute(self, run: Run) -> dict[str, Any]:

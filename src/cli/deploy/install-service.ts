@@ -131,6 +131,8 @@ function renderUnit(flags: Flags, name: string, program: readonly string[]): str
     'TimeoutStartSec=5min',
     '# Send SIGTERM only to the node, so that runs in flight have time to finish.',
     'KillMode=mixed',
+    '# A job that runs out of memory must not stop the node.',
+    'OOMPolicy=continue',
     `TimeoutStopSec=${stopS}`,
     '# A drained node exits with 0 and must not be restarted.',
     'Restart=on-failure',

@@ -5,6 +5,8 @@ metadata:
   name: {{ .Release.Name | quote }}
   labels: {{- include "carillon.labels" . | nindent 4 }}
 spec:
+  # A polling worker must keep its node, because only that node knows the worker's leases.
+  sessionAffinity: ClientIP
   selector: {{- include "carillon.labels" . | nindent 4 }}
   ports:
     - { name: http, port: 7410, targetPort: http }
