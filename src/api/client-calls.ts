@@ -94,7 +94,9 @@ export class ClientCalls {
   }
 
   /** Finds the running hosts whose crontabs have the lines of these tasks. */
-  crontabHosts(tasks: readonly string[]): Promise<Pick<CallResponses['hosts'], 'crontabHosts' | 'isComplete'>> {
+  crontabHosts(
+    tasks: readonly string[],
+  ): Promise<Pick<CallResponses['hosts'], 'crontabHosts' | 'isComplete'>> {
     return this.#sender.query('hosts', { name: COMMAND_HANDLER, tasks }, undefined)
   }
 

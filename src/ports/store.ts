@@ -66,6 +66,13 @@ export interface Space {
   readonly totalBytes: number
 }
 
+/** The key of one backup file. */
+export interface BackupKey {
+  readonly secret: string
+  /** The ID of the store's key, and the secret encrypted with that key. */
+  readonly sealed: string
+}
+
 export interface Store {
   /** True if what was written survives a restart of the process. */
   readonly durable: boolean
@@ -86,6 +93,8 @@ export interface Store {
   bytes?(): Promise<number>
   /** Purges overwritten and deleted values from the store's files, where possible. */
   compact?(): Promise<void>
+  /** Generates the key for a backup. Only an encrypted store has this method. */
+  newBackupKey?(): BackupKey
   /** Waits for calls in flight, then closes the store. Safe to call twice. */
   close(): Promise<void>
 }

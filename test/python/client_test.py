@@ -4,10 +4,13 @@ import multiprocessing
 import os
 import signal
 import socket
+import subprocess
 import sys
+import tempfile
 import threading
 import time
 import unittest
+from contextvars import ContextVar
 from datetime import datetime, timedelta, timezone
 from queue import Queue
 
@@ -103,6 +106,28 @@ class ClientTest(unittest.TestCase):
         self.start(handler, concurrency=2)
         tasks = [self.schedule(0, meta={"a": "b"}, tenant="acme"), self.schedule()]
         self.assertEqual([task.result() for task in tasks], [[0, {"a": "b"}, "acme"], [None, {}, None]])
+
+    def test_a_run_does_not_see_the_context_of_an_earlier_run(self):
+        customer = ContextVar("customer", default="nobody")
+        self.start(lambda run: [customer.get(), customer.set(run.payload)][0])
+        self.assertEqual([self.schedule(each).result() for each in "ab"], ["nobody", "nobody"])
+
+    def test_does_not_start_again_in_the_process_of_a_pool(self):
+        source = f"""
+import multiprocessing
+from carillon import Worker
+def handler(run):
+    with multiprocessing.get_context("spawn").Pool(1) as pool:
+        return pool.apply_async(abs, [run.payload]).get({HANG_SECONDS})
+Worker({{{self.name!r}: handler}}).run()
+"""
+        with tempfile.NamedTemporaryFile("w", suffix=".py") as script:
+            script.write(source)
+            script.flush()
+            worker = subprocess.Popen([sys.executable, script.name])
+            self.addCleanup(worker.wait)
+            self.addCleanup(worker.terminate)
+            self.assertEqual(self.schedule(-3, retry=False).result(), 3)
 
     def test_fetches_tasks_with_a_label(self):
         task = self.schedule(label="gpu", retry=False)

@@ -5,8 +5,8 @@
 
 import { hostname } from 'node:os'
 import { unescape as percentDecode } from 'node:querystring'
-import { withoutControls } from '../../lib/text.ts'
 import { redact } from '../../lib/redact.ts'
+import { withoutControls } from '../../lib/text.ts'
 import type { Alert, AlertMessage } from '../../model/task/monitoring/alert.ts'
 import { checkAllowed, shellHandler } from '../shell/shell.ts'
 

@@ -6,6 +6,7 @@
  */
 
 import { createPrivateKey, createPublicKey, randomBytes } from 'node:crypto'
+import { rm } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { CarillonError } from '../../errors.ts'
 import type { Store } from '../../ports/store.ts'
@@ -21,6 +22,8 @@ export interface Credentials {
   access(): Promise<MeshAccess | undefined>
   /** Stores the mesh name and secrets. Resolves to the stored value, which differs if another node wrote first. */
   keep(access: MeshAccess): Promise<MeshAccess>
+  /** Deletes the stored secrets. A database keeps them, because instances with the old settings may still start. */
+  discard?(): Promise<void>
   readonly usedTokens: UsedTokenStore
 }
 
@@ -87,6 +90,11 @@ export class FileCredentials implements Credentials {
     const { name: mesh, secrets } = access
     await this.#write(SECRET_FILE, JSON.stringify({ mesh, secrets }))
     return access
+  }
+
+  async discard(): Promise<void> {
+    const path = join(this.#directory, SECRET_FILE)
+    await rm(path, { force: true }).catch(error => Promise.reject(storeError(error, `Cannot delete ${path}`)))
   }
 
   readonly usedTokens: UsedTokenStore = {

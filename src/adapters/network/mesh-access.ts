@@ -38,13 +38,16 @@ export interface ChosenAccess {
  */
 export async function chooseMeshAccess(
   settings: JoinSettings,
-  credentials: Pick<Credentials, 'access' | 'keep'> | undefined,
+  credentials: Pick<Credentials, 'access' | 'keep' | 'discard'> | undefined,
   isInDatabase: boolean,
   meshId?: string,
 ): Promise<ChosenAccess> {
   const { token, secrets, join, environmentSecrets } = settings
   const name = token === undefined ? (settings.name ?? DEFAULT_MESH_NAME) : readToken(token).mesh
-  if (secrets !== undefined) return { access: { name, secrets } }
+  if (secrets !== undefined) {
+    await discardRotatedSecret(secrets, credentials)
+    return { access: { name, secrets } }
+  }
   const stored = await credentials?.access()
   if (stored === undefined) {
     if (token !== undefined) return { access: undefined }
@@ -67,6 +70,18 @@ export async function chooseMeshAccess(
   // The next step of the rotation shares a secret only with this step.
   if (JSON.stringify(access.secrets) !== JSON.stringify(stored.secrets)) await credentials?.keep(access)
   return { access }
+}
+
+/** Configured secrets are never stored, so a rotation only deletes the stored secret that it replaces. */
+async function discardRotatedSecret(
+  secrets: readonly string[],
+  credentials: Pick<Credentials, 'access' | 'discard'> | undefined,
+): Promise<void> {
+  if (credentials?.discard === undefined) return
+  // The configured secrets also replace an unreadable file.
+  const stored = (await credentials.access().catch(() => undefined))?.secrets ?? []
+  if (continuesRotation(stored, secrets) && stored.some(each => each !== secrets[0]))
+    await credentials.discard()
 }
 
 /** Each step of a rotation shares a secret with the step before it: [old], [new, old], [new]. */

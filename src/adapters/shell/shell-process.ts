@@ -10,8 +10,8 @@ import type { Readable, Writable } from 'node:stream'
 import { tryAgain } from '../../lib/time/try-again.ts'
 import { NATIVE_TIME } from '../system/native-time.ts'
 import type { Account } from './account.ts'
-import { openPipes } from './pipes.ts'
 import { shellWithoutInheritedFiles } from './inherited-files.ts'
+import { openPipes } from './pipes.ts'
 
 interface StartedShell {
   readonly child: ChildProcess

@@ -6,7 +6,13 @@
  * run and do not die of SIGPIPE. Aborting the run terminates them too.
  */
 
-import { type AllowedCommand, ANY_COMMAND, type CommandPayload, DEFAULT_SHELL, whyForbidden } from '../../model/task/allowed-commands.ts'
+import {
+  type AllowedCommand,
+  ANY_COMMAND,
+  type CommandPayload,
+  DEFAULT_SHELL,
+  whyForbidden,
+} from '../../model/task/allowed-commands.ts'
 import { RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
 import type { Timer } from '../../ports/clock.ts'
 import { monotonicNow, setTimer } from '../system/native-time.ts'
@@ -77,7 +83,10 @@ const OUTPUT_CLOSE_TIMEOUT_MS = 1000
 /** Resolves when the command exits, even if it fails. Rejects if the shell cannot be started, or after an abort before its start. */
 export async function runCommand(spec: ShellCommand, signal: AbortSignal): Promise<CommandResult> {
   const { shell = DEFAULT_SHELL, outputMaxBytes = OUTPUT_MAX_BYTES, killAfterMs = KILL_AFTER_MS } = spec
-  const environment = spec.as === 'cron' ? cronEnvironment(shell, await findAccount(spec.user), spec.env) : nodeEnvironment(spec.env)
+  const environment =
+    spec.as === 'cron'
+      ? cronEnvironment(shell, await findAccount(spec.user), spec.env)
+      : nodeEnvironment(spec.env)
   const startedAt = monotonicNow()
   const { child, pid, stdin, ...output } = await startShell(
     shell,
@@ -204,7 +213,9 @@ function currentLineOf(
 ): CommandPayload | undefined {
   return allowed
     .filter(entry => typeof entry !== 'string')
-    .findLast(({ owner, payload }) => owner !== undefined && owner.task === taskId && payload.command === command)?.payload
+    .findLast(
+      ({ owner, payload }) => owner !== undefined && owner.task === taskId && payload.command === command,
+    )?.payload
 }
 
 function parseShellCommand(payload: unknown): ShellCommand {
@@ -222,7 +233,9 @@ function parseShellCommand(payload: unknown): ShellCommand {
   if (as !== undefined && as !== 'cron')
     throw nonRetryableError("`as` of a shell task must be 'cron' or undefined.")
   if (user !== undefined && as !== 'cron')
-    throw nonRetryableError("`user` of a shell task requires as: 'cron', because the node's environment is private.")
+    throw nonRetryableError(
+      "`user` of a shell task requires as: 'cron', because the node's environment is private.",
+    )
   return {
     command,
     as,

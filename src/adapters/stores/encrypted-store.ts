@@ -14,7 +14,16 @@ import { META_KEY } from '../../engine/store/keys.ts'
 import { ENCRYPTED_FORMAT, readStoreIds } from '../../engine/store/meta.ts'
 import { hexOf } from '../../lib/bytes.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../lib/checksum.ts'
-import type { CursorOptions, KeyRange, Space, Store, StoreCursor, StoreOp } from '../../ports/store.ts'
+import type {
+  BackupKey,
+  CursorOptions,
+  KeyRange,
+  Space,
+  Store,
+  StoreCursor,
+  StoreOp,
+} from '../../ports/store.ts'
+import { newBackupKey } from './backup-key.ts'
 import { Cipher, missingKeyError } from './cipher.ts'
 import type { KnownSlot } from './databases/slots.ts'
 
@@ -143,6 +152,10 @@ export class EncryptedStore implements Store {
     if (store.bytes !== undefined) this.bytes = store.bytes.bind(store)
     this.#store = store
     this.#cipher = cipher
+  }
+
+  newBackupKey(): BackupKey {
+    return newBackupKey(this.#cipher)
   }
 
   open(): Promise<void> {

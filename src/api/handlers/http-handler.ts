@@ -76,7 +76,8 @@ export class HttpHandler {
       // doing the work.
       const isBusy = status === 429 || (status === 503 && !isOnce)
       const waitMs = isBusy ? retryAfterMs(answer.headers['retry-after']) : undefined
-      if (waitMs !== undefined && !isOnce) throw new RateLimitError({ retryAfter: waitMs, message: error.message })
+      if (waitMs !== undefined && !isOnce)
+        throw new RateLimitError({ retryAfter: waitMs, message: error.message })
       if (status === 429) reportTooManyRequests(run, waitMs)
       if (waitMs === undefined) throw error
       // An at-most-once run cannot restart, so it waits here.

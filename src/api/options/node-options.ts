@@ -15,8 +15,8 @@ import type { WatchdogSettings } from '../../adapters/watchdog/probe.ts'
 import { RUN_HISTORY_DEFAULTS, type RunHistoryOptions } from '../../engine/store/history/options.ts'
 import { CarillonError } from '../../errors.ts'
 import { isPlainObject } from '../../lib/json.ts'
-import { withoutControls } from '../../lib/text.ts'
 import { redact, redactUrl } from '../../lib/redact.ts'
+import { withoutControls } from '../../lib/text.ts'
 import { FREEZE_MS_MAX, type FreezeView } from '../../model/task/controls/freeze.ts'
 import { type HandlerLimit, parseHandlerLimit } from '../../model/task/controls/limits.ts'
 import { invalid } from '../../model/task/options/schema.ts'
@@ -72,7 +72,8 @@ export function createLogger({
   log,
 }: Pick<CreateNodeOptions<Handlers>, 'log'>): ((line: string) => void) | undefined {
   if (log === false) return undefined
-  if (log === undefined) return line => void process.stderr.write(`carillon: ${withoutControls(redact(line))}\n`)
+  if (log === undefined)
+    return line => void process.stderr.write(`carillon: ${withoutControls(redact(line))}\n`)
   if (typeof log !== 'function') throw invalid('log', log, 'false, or a function that receives each log line')
   return line => inEmptyContext(() => log(withoutControls(redact(line))))
 }

@@ -5,20 +5,29 @@
  * Invariant: a truncated backup is never mistaken for a complete one. The file is written under a temporary name and
  * renamed after fsync, so a failed backup cannot replace an earlier one. The checksum detects later damage, for example
  * by a pipe or a copy.
+ *
+ * Format 2 is encrypted. Its first line holds the sealed key, and each later object is a string of ciphertext. The
+ * position of a line is authenticated, so lines cannot be removed or reordered.
  */
 
 import { createHash, randomBytes } from 'node:crypto'
 import { type FileHandle, open, realpath, rm, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
+import { unsealBackupKey } from '../../adapters/stores/backup-key.ts'
+import { Cipher } from '../../adapters/stores/cipher.ts'
 import { renameFile, syncDirectory } from '../../adapters/system/atomic-files.ts'
 import { syncFile } from '../../adapters/system/sync-file.ts'
+import { parseKeys } from '../../api/options/environment.ts'
+import { encryptionKeys } from '../../api/options/node-options.ts'
 import type { ExportedTask } from '../../model/task/options/export.ts'
 import type { CalendarOptions } from '../../model/task/schedule/calendars/options.ts'
 import type { TaskState } from '../../model/task/states.ts'
 import type { PendingNotices } from '../../model/wire/backup.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
+import type { BackupKey } from '../../ports/store.ts'
 import { CliError, EXIT, usageError } from '../arguments.ts'
 import { type CommandContext, unreadableFileError } from '../context.ts'
+import { readKeyFile } from '../key-file.ts'
 import type { BackupControls } from './controls.ts'
 
 /**
@@ -103,7 +112,8 @@ export interface Backup {
   lines(): AsyncIterable<BackupLine>
 }
 
-const FORMAT_VERSION = 1
+const PLAIN_FORMAT = 1
+const ENCRYPTED_FORMAT = 2
 const HEADER_PREFIX = '{"carillon":"backup","format":'
 const TRAILER_PREFIX = '{"end":'
 const NEWLINE_BYTE = 10
@@ -114,6 +124,7 @@ export async function writeBackup(
   context: CommandContext,
   path: string,
   fill: (add: (line: BackupLine) => Promise<void>) => Promise<BackupSummary>,
+  key?: BackupKey,
 ): Promise<BackupSummary> {
   const write = async (writeLine: (text: string) => Promise<void>): Promise<BackupSummary> => {
     const hash = createHash('sha256')
@@ -121,13 +132,31 @@ export async function writeBackup(
       hash.update(`${text}\n`)
       return writeLine(text)
     }
-    await add(`${HEADER_PREFIX}${FORMAT_VERSION}}`)
-    const summary = await fill(line => add(JSON.stringify(line)))
-    const end = JSON.stringify(summary)
+    const cipher = key && new Cipher(key.secret)
+    let count = 0
+    await add(
+      `${HEADER_PREFIX}${key ? `${ENCRYPTED_FORMAT},"key":${JSON.stringify(key.sealed)}` : PLAIN_FORMAT}}`,
+    )
+    const summary = await fill(line => add(encodeLine(line, `${count++}`, cipher)))
+    const end = encodeLine(summary, `end ${count}`, cipher)
     await writeLine(`${TRAILER_PREFIX}${end},"sha256":"${hash.update(end).digest('hex')}"}`)
     return summary
   }
   return path === '-' ? write(text => context.printVerbatim(text)) : writeAtomically(path, write)
+}
+
+function encodeLine(value: object, position: string, cipher: Cipher | undefined): string {
+  const text = JSON.stringify(value)
+  if (cipher === undefined) return text
+  return `"${Buffer.from(cipher.encrypt(Buffer.from(position), Buffer.from(text))).toString('base64')}"`
+}
+
+function decodeLine(text: string, position: string, cipher: Cipher | undefined): unknown {
+  const value: unknown = JSON.parse(text)
+  if (cipher === undefined) return value
+  const bytes = cipher.tryDecrypt(Buffer.from(position), Buffer.from(String(value), 'base64'))
+  if (bytes === undefined) throw corruptBackupError('The encrypted backup has been altered')
+  return JSON.parse(Buffer.from(bytes).toString())
 }
 
 async function writeAtomically<T>(
@@ -174,22 +203,31 @@ export async function openBackup(context: CommandContext, path: string): Promise
   const name = path === '-' ? 'The backup on stdin' : `The backup ${path}`
   const hash = createHash('sha256')
   let last: Buffer | undefined
+  let header = ''
+  // The header and the trailer do not count.
+  let count = -2
   for await (const line of splitLines(chunks())) {
-    if (last === undefined) checkHeader(line, path)
-    else hash.update(last)
+    if (last === undefined) {
+      checkHeader(line, path)
+      header = line.toString()
+    } else hash.update(last)
     last = line
+    count++
   }
   const [, end, sum] = /^\{"end":(.*),"sha256":"([0-9a-f]{64})"\}\n$/s.exec(last?.toString() ?? '') ?? []
   if (end === undefined)
     throw corruptBackupError(`${name} is damaged: ${describeBadEnding(last?.toString() ?? '')}`)
   if (hash.update(end).digest('hex') !== sum) throw corruptBackupError(`${name} does not match its checksum`)
+  const { key } = JSON.parse(header) as { readonly key?: string }
+  const cipher = key === undefined ? undefined : new Cipher(unsealBackupKey(key, await keysOf(context)))
   return {
-    summary: JSON.parse(end) as BackupSummary,
+    summary: decodeLine(end, `end ${count}`, cipher) as BackupSummary,
     async *lines() {
+      let position = 0
       for await (const line of splitLines(chunks())) {
         const text = line.toString()
         if (text.startsWith(TRAILER_PREFIX)) return
-        if (!text.startsWith(HEADER_PREFIX)) yield JSON.parse(text) as BackupLine
+        if (!text.startsWith(HEADER_PREFIX)) yield decodeLine(text, `${position++}`, cipher) as BackupLine
       }
       throw new CliError(
         EXIT.failed,
@@ -200,6 +238,14 @@ export async function openBackup(context: CommandContext, path: string): Promise
   }
 }
 
+async function keysOf(context: CommandContext): Promise<readonly string[]> {
+  const variable = context.world.env.CARILLON_ENCRYPTION_KEYS
+  const encryption =
+    (await readKeyFile(context)) ??
+    (variable === undefined ? undefined : parseKeys(variable, 'CARILLON_ENCRYPTION_KEYS'))
+  return (encryption && encryptionKeys({ encryption })) ?? []
+}
+
 function checkHeader(line: Buffer, path: string): void {
   const text = line.toString('latin1', 0, 100)
   if (!text.startsWith(HEADER_PREFIX) && !HEADER_PREFIX.startsWith(text))
@@ -207,11 +253,11 @@ function checkHeader(line: Buffer, path: string): void {
       `${path} is not a Carillon backup. If the file is compressed, decompress it first. To load an export, use \`carillon schedule --file\`.`,
     )
   const format = Number.parseInt(text.slice(HEADER_PREFIX.length), 10)
-  if (format > FORMAT_VERSION)
+  if (format > ENCRYPTED_FORMAT)
     throw new CliError(
       EXIT.failed,
       'STORE_FORMAT',
-      `The backup has format ${format}, but this version of Carillon reads only formats up to ${FORMAT_VERSION}. Restore it with the version that wrote it.`,
+      `The backup has format ${format}, but this version of Carillon reads only formats up to ${ENCRYPTED_FORMAT}. Restore it with the version that wrote it.`,
     )
 }
 

@@ -62,7 +62,12 @@ async function writeWithRetries(
       // A backup to stdout cannot be retried from here on, because the lines of the failed attempt would remain in the
       // output.
       if (path === '-') canRetry = false
-      return await writeBackup(context, path, add => writeBackupContent(context, node, add, before, cut))
+      return await writeBackup(
+        context,
+        path,
+        add => writeBackupContent(context, node, add, before, cut),
+        cut.key,
+      )
     } catch (error) {
       const hasStopped = hasResponded && STOPPED_CODES.some(code => isCarillonError(error, code))
       if (!canRetry || !(hasStopped || isCarillonError(error, 'NOT_OWNER'))) throw error

@@ -1,6 +1,5 @@
 /** The commands that change tasks: cancel, pause, resume, trigger, retry, send. */
 
-import { printable } from '../../lib/text.ts'
 import type { RetryChange } from '../../api/contracts/common-calls.ts'
 import { omitUndefined } from '../../lib/omit-undefined.ts'
 import { printable } from '../../lib/text.ts'

@@ -30,7 +30,11 @@ const HASH_LENGTH = 16
 /** A line that becomes a task. */
 interface TaskEntry extends MatchableLine {
   readonly line: number
-  readonly options: TaskOptions & { readonly id: string; readonly name: 'command'; readonly payload: CommandPayload }
+  readonly options: TaskOptions & {
+    readonly id: string
+    readonly name: 'command'
+    readonly payload: CommandPayload
+  }
   /** The command as written, including trailing whitespace. */
   readonly written: string
   readonly nextAt: number | null
@@ -90,7 +94,14 @@ export function tasksFromEntries(
     const count = (seen.get(base) ?? 0) + 1
     seen.set(base, count)
     const id = count === 1 ? base : `${base}-${count}`
-    const payload = { command, ...(stdin === undefined ? {} : { stdin }), env, shell, as: 'cron' as const, ...(user === '' ? {} : { user }) }
+    const payload = {
+      command,
+      ...(stdin === undefined ? {} : { stdin }),
+      env,
+      shell,
+      as: 'cron' as const,
+      ...(user === '' ? {} : { user }),
+    }
     if (schedule.kind === 'reboot') {
       reboots.push({ line, id, idAsWritten: idOf(user, written), command, payload })
       continue

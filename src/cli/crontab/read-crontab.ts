@@ -97,10 +97,7 @@ export async function readCrontab(
     openLine: /[^\r\n]$/.test(text) && texts.at(-1)?.trim() !== '' ? texts.length : undefined,
     refused,
     refusedTexts,
-    warnings: [
-      ...(tz === undefined ? zoneWarnings(context, crontab) : []),
-      ...crontab.warnings,
-    ],
+    warnings: [...(tz === undefined ? zoneWarnings(context, crontab) : []), ...crontab.warnings],
   }
 }
 

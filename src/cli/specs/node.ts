@@ -59,8 +59,9 @@ including their workflow steps. The command warns if it cannot guarantee
 consistency. The file includes a checksum and appears under its final name
 only when it is complete and synced to disk.
 
-The file is not encrypted and is readable only by its owner. Alerts and access
-keys are not backed up, because they contain secrets.`,
+The file is readable only by its owner. The backup of an encrypted node is
+encrypted with that node's key. Alerts and access keys are not backed up,
+because they contain secrets.`,
     words: [{ name: 'file', text: 'backup file to write (- for stdout)', completion: 'file' }],
     options: [{ flags: '--without-history', text: 'omit the run history' }, ...CONNECTION_OPTIONS],
     examples: ['carillon backup monday.carillon', 'carillon backup - | gzip > monday.carillon.gz'],
@@ -81,6 +82,11 @@ with \`carillon freeze\` stays in effect.`,
       { flags: '--dry-run', text: 'show which tasks would be restored and run, without changing anything' },
       { flags: '--yes', text: 'restore even if some tasks would run immediately' },
       { flags: '--without-history', text: 'do not restore the run history' },
+      {
+        flags: '--encryption-keys <file>',
+        text: 'decrypt the backup with a key in this file (or put the keys in CARILLON_ENCRYPTION_KEYS)',
+        completion: 'file',
+      },
       ...CONNECTION_OPTIONS,
     ],
     examples: ['carillon restore monday.carillon --dry-run', 'carillon restore monday.carillon --yes'],

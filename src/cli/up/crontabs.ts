@@ -7,13 +7,13 @@
 import { closeSync, openSync } from 'node:fs'
 import { basename } from 'node:path'
 import { whyCannotRunAs } from '../../adapters/shell/account.ts'
-import { REAL_TIME } from '../../adapters/system/real-time.ts'
-import { sleep } from '../../lib/time/try-again.ts'
-import type { AllowedCommand } from '../../model/task/allowed-commands.ts'
 import { DEFAULT_DATA_DIR } from '../../adapters/stores/slots.ts'
+import { REAL_TIME } from '../../adapters/system/real-time.ts'
 import { addToAllowlist } from '../../api/handlers/announced-commands.ts'
 import { redact } from '../../lib/redact.ts'
 import { printable } from '../../lib/text.ts'
+import { sleep } from '../../lib/time/try-again.ts'
+import type { AllowedCommand } from '../../model/task/allowed-commands.ts'
 import { commandOf } from '../../model/task/task-label.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import { usageError } from '../arguments.ts'
@@ -35,8 +35,8 @@ import {
   readCrontab,
 } from '../crontab/read-crontab.ts'
 import { formatDuration, relativeText, wallClockText } from '../texts.ts'
-import type { TaskCalls } from './daemon.ts'
 import { jobsOfLines, jobsOfTasks } from './crontab-jobs.ts'
+import type { TaskCalls } from './daemon.ts'
 import { findDuplicateCommands, findNewerChange, findOtherHosts } from './shared-crontab.ts'
 import type { UpReport } from './up-report.ts'
 
@@ -115,7 +115,13 @@ export async function applyCrontabsAtStart(
     const kept: TaskView[] = []
     for await (const task of node.tasks({ tag: importTag(name) })) kept.push(task)
     if (kept.length === 0) throw read
-    keepExistingTasks({ file, name }, read.message, kept, `carillon cancel --all --tag ${importTag(name)}`, settings)
+    keepExistingTasks(
+      { file, name },
+      read.message,
+      kept,
+      `carillon cancel --all --tag ${importTag(name)}`,
+      settings,
+    )
   }
   return applied
 }
@@ -181,7 +187,10 @@ async function applyCrontab(
   // The tasks of invalid lines are retained, so their commands must stay allowed.
   const heldIds = new Set(plan.held.map(({ id }) => id))
   const held = plan.existing.filter(({ id }) => heldIds.has(id))
-  const jobs = [...jobsOfLines(name, { ...crontab, lines: plan.lines }, host), ...jobsOfTasks(name, held, host)]
+  const jobs = [
+    ...jobsOfLines(name, { ...crontab, lines: plan.lines }, host),
+    ...jobsOfTasks(name, held, host),
+  ]
   addToAllowlist(allowed, jobs)
   report.name([...plan.lines, ...plan.held, ...crontab.reboots])
   const { failed } = await executeImport(target, plan, { prune: false })
@@ -211,9 +220,13 @@ async function applyCrontab(
     )
   for (const { line, reason } of refused)
     report.print(context.paint('yellow', `  ${file}:${line} is not taken: ${printable(reason)}`))
-  for (const { line, payload } of [...crontab.lines.map(each => ({ ...each, ...each.options })), ...crontab.reboots]) {
+  for (const { line, payload } of [
+    ...crontab.lines.map(each => ({ ...each, ...each.options })),
+    ...crontab.reboots,
+  ]) {
     const why = payload.user === undefined ? undefined : whyCannotRunAs(payload.user)
-    if (why !== undefined) report.warn(`${file}:${line} cannot run as ${payload.user} here: ${why}. Edit the user column.`)
+    if (why !== undefined)
+      report.warn(`${file}:${line} cannot run as ${payload.user} here: ${why}. Edit the user column.`)
   }
   const { warnings } = crontab
   for (const { line, reason } of warnings) report.printUnlessQuiet(`  ${file}:${line} ${printable(reason)}`)

@@ -4,7 +4,8 @@ import type { ClientCalls } from '../../api/client-calls.ts'
 import type { Node } from '../../api/types.ts'
 
 /** The calls that schedule the tasks of crontabs and handlers files. */
-export type TaskCalls = Pick<Node, 'tasks' | 'task' | 'runs' | 'schedule' | 'cancel'> & Pick<ClientCalls, 'crontabHosts'>
+export type TaskCalls = Pick<Node, 'tasks' | 'task' | 'runs' | 'schedule' | 'cancel'> &
+  Pick<ClientCalls, 'crontabHosts'>
 
 export interface Daemon extends Pick<Node, 'closed' | 'close'> {
   /** Reports the start and waits for the mesh. Resolves with undefined if the daemon closes first. */

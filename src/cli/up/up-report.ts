@@ -184,7 +184,10 @@ export class UpReport {
   #formatRunLine(run: RunView): string {
     const isFirst = run.startedAt !== null && run.attempt <= 1 && run.backfillOf === undefined
     const late = isFirst ? latenessText((run.startedAt as number) - run.scheduledAt) : ''
-    const outcome = redact(outcomeText(run, 120))
+    // A log is stored and shared, and a result can be confidential.
+    const isShown =
+      this.#context.world.stdout.isTTY === true || run.error !== undefined || run.resultError !== undefined
+    const outcome = isShown ? redact(outcomeText(run, 120)) : ''
     const isText = run.error !== undefined || (run.name === 'command' && outcome !== '')
     const state = `${paintState(this.#context, run.state)}${this.#failureTimeText(run)}${isText ? ':' : ''}`
     const time = wallClockText(run.scheduledAt, this.#context.zone)

@@ -7,7 +7,7 @@ import { instanceName } from '../../adapters/system/process-identity.ts'
 import { DEFAULT_GRACE_MS } from '../../api/contracts/constants.ts'
 import { withMiddlewareFiles } from '../../api/handlers/handler-at.ts'
 import type { Middleware } from '../../api/handlers/handler-types.ts'
-import { parseKeys, withEnvironment } from '../../api/options/environment.ts'
+import { withEnvironment } from '../../api/options/environment.ts'
 import { meshSettings, parseJoinSettings } from '../../api/options/mesh-options.ts'
 import { checkApiUrl, parseListen } from '../../api/options/node-options.ts'
 import type { CreateNodeOptions } from '../../api/options/options.ts'
@@ -20,6 +20,7 @@ import type { CommandContext } from '../context.ts'
 import { type CrontabReadOptions, labelsOf, machineOf } from '../crontab/read-crontab.ts'
 import { DEFAULT_HTTP_ADDRESS, dataDirOf } from '../find-node.ts'
 import type { Flag, Flags } from '../flags.ts'
+import { readKeyFile } from '../key-file.ts'
 import { jobsOfLines } from './crontab-jobs.ts'
 import { type CrontabSettings, readCrontabsAtStart } from './crontabs.ts'
 import { loadHandlers } from './handlers-file.ts'
@@ -104,7 +105,10 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
   const patterns = all ? [] : (flags.list('--commands') ?? [])
   // Tasks can target only a process with an explicit name.
   const host = options.nodeName ?? instanceName()
-  const allowed = [...(all ? [ANY_COMMAND] : patterns), ...read.flatMap(each => jobsOfLines(each.name, each, host))]
+  const allowed = [
+    ...(all ? [ANY_COMMAND] : patterns),
+    ...read.flatMap(each => jobsOfLines(each.name, each, host)),
+  ]
   const runsCommands = all || crontabPaths.length > 0 || patterns.length > 0
   const log = await createLog(context)
   const own = new Set([...Object.keys(handlers), ...(runsCommands ? ['command'] : [])])
@@ -127,7 +131,7 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
           dataDir,
           store: flags.has('--memory') ? MEMORY : store,
           monitor,
-          encryption: await encryptionOf(context),
+          encryption: await readKeyFile(context),
           http: listen && omitUndefined({ listen, ...(options.http as object) }),
           ...meshOptions(flags, context.world.env),
         }),
@@ -163,15 +167,6 @@ function databaseUrlOf({ world, flags }: CommandContext): string | undefined {
   if (isElsewhere)
     throw usageError(`--store cannot be combined with ${flags.has('--data') ? '--data' : '--memory'}.`)
   return store
-}
-
-async function encryptionOf(context: CommandContext): Promise<CreateNodeOptions<Handlers>['encryption']> {
-  const path = context.flags.text('--encryption-keys')
-  if (path === undefined) return undefined
-  const text = await context.read(path, 'the key file')
-  // Remove comment lines from the key file, because a long comment would be accepted as a key. A real key may also
-  // start with `#`, so only lines that contain a space count as comments.
-  return parseKeys(text.replace(/^\s*#.*[ \t]\S.*$/gm, ''), path)
 }
 
 /** Returns the structured log, or undefined without `--log-format json`. */

@@ -242,6 +242,7 @@ export class Requests {
       status: () => engine.status,
       standIns: engine.standIns,
       auditStore: engine.storage.audit,
+      newBackupKey: () => engine.ports.store.newBackupKey?.(),
       close: graceMs => engine.shutdown.closeForClient(graceMs),
       wallNow: () => engine.ports.clock.now(),
       token: ttlMs => engine.ports.makeToken?.(ttlMs, engine.mesh?.membership.meshId),

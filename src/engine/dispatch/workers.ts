@@ -200,7 +200,9 @@ export class Workers<R extends DueRun> {
     const payload = input?.payload && parsedPayload(input.payload)
     // The handler reports an invalid payload.
     if (commandOf(payload) === '') return undefined
-    const allowing = serving.filter(worker => worker.allowlistOf(name)?.allows(payload as CommandPayload) !== false)
+    const allowing = serving.filter(
+      worker => worker.allowlistOf(name)?.allows(payload as CommandPayload) !== false,
+    )
     // A run for one host fails there. Waiting would block the report of a task that runs on all hosts.
     return allowing.length === 0 && isHostQueue(name) ? undefined : allowing
   }

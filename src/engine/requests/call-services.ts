@@ -5,6 +5,7 @@ import type { FreezeCalls } from '../../model/wire/calls/mesh-calls.ts'
 import type { CallRequest, CallResponses, TasksRequest } from '../../model/wire/calls.ts'
 import type { PermitsRequest, PermitsResponse } from '../../model/wire/limits.ts'
 import type { SettingName } from '../../model/wire/settings.ts'
+import type { BackupKey } from '../../ports/store.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
 import type { Workers } from '../dispatch/workers.ts'
 import type { EventFeed } from '../events/mesh-events.ts'
@@ -49,6 +50,8 @@ export interface CallsParts extends CommandsParts {
   readonly order: TaskCallSequencer
   readonly inbox: InboxReader | undefined
   readonly auditStore: AuditStore
+  /** Returns undefined if the store is not encrypted. */
+  readonly newBackupKey: () => BackupKey | undefined
   /** Reads the wall clock, instead of using the time cached for this turn. */
   readonly wallNow: () => number
   readonly status: () => StatusView

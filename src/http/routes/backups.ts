@@ -15,6 +15,9 @@ export const BACKUP_ROUTES = [
     answer: Type.Object({
       id: Type.String(),
       snapshots: opaqueArraySchema('the snapshot of each node'),
+      key: Type.Optional(
+        Type.Any('the key for the backup file if the node is encrypted, in an internal format'),
+      ),
       rates: Type.Optional(opaqueArraySchema('the rates that were set at run time')),
     }),
     handle: (node, { signal }) => node.openBackup({ signal }),

@@ -42,7 +42,10 @@ const CRON_HEADER_PATTERN = new RegExp(
 )
 
 /** Returns why the allowlist rejects the payload, or undefined if an entry admits it. */
-export function whyForbidden(payload: CommandPayload, allowed: readonly AllowedCommand[]): string | undefined {
+export function whyForbidden(
+  payload: CommandPayload,
+  allowed: readonly AllowedCommand[],
+): string | undefined {
   const { command } = payload
   let remedy = 'Add it to `commands` (`carillon up --commands`).'
   for (const entry of allowed) {

@@ -10,7 +10,10 @@ const BACKTICK = '`'
 
 /** A quoted string, an escaped character or a variable. Any other character is a token too. */
 const TOKEN_PATTERN = new RegExp(String.raw`'[^']*'|"(?:[^"\\]|\\.)*"|\\.|${VARIABLE}|\$(?= |$)|.`, 'gs')
-const DOUBLE_QUOTED_PATTERN = new RegExp(String.raw`^"(?:[^\\$${BACKTICK}]|\\.|${VARIABLE}|${DOLLAR})*"$`, 's')
+const DOUBLE_QUOTED_PATTERN = new RegExp(
+  String.raw`^"(?:[^\\$${BACKTICK}]|\\.|${VARIABLE}|${DOLLAR})*"$`,
+  's',
+)
 /** A quote or backslash is a token of its own only if it is unfinished. */
 const OPERATORS = `;&|<>()\n${BACKTICK}'"\\`
 
@@ -19,11 +22,14 @@ export function hasOnlyArgumentsFrom(command: string, start: number): boolean {
   if (leavesProgramDirectory(command, start)) return false
   for (const { 0: token, index } of command.matchAll(TOKEN_PATTERN)) {
     // Quotes mean nothing in a comment, so a quoted line break could end the comment and start a command.
-    if (token === '#' && /^\s?$/.test(command.charAt(index - 1)) && command.includes('\n', start)) return false
+    if (token === '#' && /^\s?$/.test(command.charAt(index - 1)) && command.includes('\n', start))
+      return false
     const next = command.charAt(index + 1)
     if (token === '$' && index + 1 >= start && next !== '' && next !== ' ') return false
     if (index + token.length <= start) continue
-    if (token.length === 1 ? OPERATORS.includes(token) : token[0] === '"' && !DOUBLE_QUOTED_PATTERN.test(token))
+    if (
+      token.length === 1 ? OPERATORS.includes(token) : token[0] === '"' && !DOUBLE_QUOTED_PATTERN.test(token)
+    )
       return false
   }
   return true
@@ -33,5 +39,8 @@ export function hasOnlyArgumentsFrom(command: string, start: number): boolean {
 function leavesProgramDirectory(command: string, start: number): boolean {
   const [program = ''] = command.split(/[ \t]/, 1)
   const rest = program.slice(start)
-  return rest !== '' && (/[^\p{L}\p{N}_./+@:,-]/u.test(rest) || program.slice(Math.max(0, start - 1)).includes('..'))
+  return (
+    rest !== '' &&
+    (/[^\p{L}\p{N}_./+@:,-]/u.test(rest) || program.slice(Math.max(0, start - 1)).includes('..'))
+  )
 }

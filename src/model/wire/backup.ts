@@ -9,6 +9,8 @@ import type { CopiedRuns } from './history.ts'
 export interface BackupSnapshotSet {
   readonly id: string
   readonly snapshots: readonly NodeSnapshot[]
+  /** The key for the backup file, if the node's store is encrypted. */
+  readonly key?: { readonly secret: string; readonly sealed: string }
   /** The rates that were set at run time. The caller's side adds them. */
   readonly rates?: readonly RateInEffect[]
 }

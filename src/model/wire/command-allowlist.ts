@@ -8,10 +8,18 @@
  */
 
 import { hash64Hex } from '../../lib/hash.ts'
-import { type AllowedCommand, ANY_COMMAND, type CommandPayload, commandPatternsOf, type CrontabJob, hasSettings, settingsOf } from '../task/allowed-commands.ts'
-import { hasOnlyArgumentsFrom } from '../task/shell-arguments.ts'
+import {
+  type AllowedCommand,
+  ANY_COMMAND,
+  type CommandPayload,
+  type CrontabJob,
+  commandPatternsOf,
+  hasSettings,
+  settingsOf,
+} from '../task/allowed-commands.ts'
 import { isFanOutQueue } from '../task/hosts/fan-out.ts'
 import { handlerOf } from '../task/policy/policy-text.ts'
+import { hasOnlyArgumentsFrom } from '../task/shell-arguments.ts'
 
 export const COMMAND_HANDLER = 'command'
 /** Larger allowlists are not announced, so their workers receive every command. */

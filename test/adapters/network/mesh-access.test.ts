@@ -1,6 +1,10 @@
 /** The choice between configured secrets, stored secrets and a join token. */
 
-import { expect, test } from 'vitest'
+import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, onTestFinished, test } from 'vitest'
+import { FileCredentials } from '../../../src/adapters/network/credentials.ts'
 import { writeToken } from '../../../src/adapters/network/join-token.ts'
 import {
   type ChosenAccess,
@@ -66,4 +70,17 @@ test('an unrelated secret in the environment does not lock out a node that joine
     remedy: expect.stringContaining('ignores CARILLON_SECRET'),
   })
   expect((await start()).access?.secrets).toEqual([OLD])
+})
+
+test('a rotation deletes the stored secret, and other configured secrets do not', async () => {
+  const dir = mkdtempSync(join(tmpdir(), 'carillon-rotation-'))
+  onTestFinished(() => rmSync(dir, { recursive: true }))
+  const credentials = new FileCredentials(dir)
+  await credentials.keep({ name: 'mail', secrets: [OLD] })
+  const files: string[][] = []
+  for (const secrets of [[OLD], [OTHER], [NEW, OLD]]) {
+    await chooseMeshAccess({ join: [], token: undefined, name: 'mail', secrets }, credentials, false)
+    files.push(readdirSync(dir))
+  }
+  expect(files).toEqual([['MESH_SECRET'], ['MESH_SECRET'], []])
 })

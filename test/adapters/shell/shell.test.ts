@@ -172,6 +172,19 @@ describe.runIf(isPosix)('the start of a command', () => {
 })
 
 describe.runIf(isPosix)('process exit', () => {
+  test('by SIGKILL ends running commands too', async () => {
+    const folder = mkdtempSync(join(tmpdir(), 'carillon-shell-'))
+    const file = join(folder, 'pid')
+    const killed = inProcess(
+      `process.once('SIGUSR2', () => process.kill(process.pid, 'SIGKILL'))
+      await run('sleep 100 & echo $! > ${file}; kill -USR2 $PPID; wait')`,
+    )
+    await expect(killed).rejects.toMatchObject({ signal: 'SIGKILL' })
+    const pid = Number(readFileSync(file, 'utf8'))
+    rmSync(folder, { recursive: true })
+    await expect.poll(() => isRunning(pid)).toBe(false)
+  })
+
   test('kills running commands, even if they ignore SIGTERM', async () => {
     const folder = mkdtempSync(join(tmpdir(), 'carillon-shell-'))
     const file = join(folder, 'pid')
@@ -311,6 +324,22 @@ describe.runIf(isPosix)('the handler', () => {
     const error = await rejection(handle(allow, { command }))
     expect(error.message).toContain(`The command ${JSON.stringify(command)} is not allowed`)
     expect(error.retryable).toBe(false)
+  })
+
+  test("runs a crontab's line as its user, or not at all", async () => {
+    const payload = { command: 'id -un >/dev/stdout; echo $LOGNAME', as: 'cron', user: 'nobody' }
+    if (process.getuid?.() !== 0) return expect(handle(true, payload)).rejects.toThrow('only root can')
+    expect((await handle(true, payload)).stdout).toBe('nobody\nnobody\n')
+    for (const user of ['no-such-user', 'a;b'])
+      await expect(handle(true, { ...payload, user })).rejects.toThrow(`Cannot run the command as ${user}`)
+  })
+
+  test("runs a stored task with the current variables of its crontab's line", async () => {
+    const payload = { command: 'echo $A', as: 'cron', env: { A: 'new' } } as const
+    const handler = shellHandler({ allow: [{ crontab: 'tab', payload, owner: { task: 'line', host: 'a' } }] })
+    const stored = { payload: { ...payload, env: { A: 'old' } }, signal: never }
+    expect((await handler({ ...stored, taskId: 'line' })).stdout).toBe('new\n')
+    await expect(handler({ ...stored, taskId: 'other' })).rejects.toThrow('is not allowed')
   })
 
   test.each<[unknown, RegExp]>([

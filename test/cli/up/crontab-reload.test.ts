@@ -16,7 +16,7 @@ const read = async (path: string): Promise<string> => readFileSync(path, 'utf8')
 const context = { now: NOW, zone: 'UTC', world: { env: {} }, read } as never
 const isWindows = process.platform === 'win32'
 
-function createHost(name: string, fake = new FakeNode()) {
+function createHost(name: string, fake = new FakeNode(), hostsOfLines = (): string[] => ['web']) {
   const dir = mkdtempSync(join(tmpdir(), 'carillon-reload-'))
   onTestFinished(() => rmSync(dir, { recursive: true, force: true }))
   const file = join(dir, name)
@@ -32,8 +32,8 @@ function createHost(name: string, fake = new FakeNode()) {
     crontabPaths: [file],
     crontabs: [],
     crontabChoices: {},
-    allowed: [],
-    commandPatterns: ['extra'],
+    allowed: ['extra'],
+    host: 'web',
     isInMesh: true,
   }
   const node = {
@@ -43,6 +43,10 @@ function createHost(name: string, fake = new FakeNode()) {
         .filter(({ policy }) => tag === undefined || policy.tags?.includes(tag))
         .map(task => ({ ...task, createdAt: Number.MAX_SAFE_INTEGER })),
     runs: async () => [],
+    crontabHosts: async (ids: string[]) => {
+      const hosts = hostsOfLines()
+      return { isComplete: true, crontabHosts: ids.flatMap(id => hosts.map(host => [id, host])) }
+    },
     schedule: (task: never) => fake.schedule([task]),
     cancel: (id: string) => fake.tasksById.delete(id),
   }
@@ -54,7 +58,10 @@ function createHost(name: string, fake = new FakeNode()) {
     writeFileSync(file, commands.map(command => `0 3 * * * ${command}\n`).join(''))
     vi.clearAllMocks()
     hangUp?.('SIGHUP')
-    await vi.waitFor(() => expect(String(report.printUnlessQuiet.mock.lastCall)).toContain('reloaded'))
+    await vi.waitFor(
+      () => expect(String(report.printUnlessQuiet.mock.lastCall)).toContain('reloaded'),
+      10_000,
+    )
     return report.warn.mock.calls.join('\n')
   }
   return { dir, file, settings, reload }
@@ -64,13 +71,24 @@ test('only a complete reload withdraws commands', async () => {
   const { settings, reload } = createHost('web.cron')
   let announced = new Set<string>()
   followAllowlist(withAnnouncedCommands({}, settings.allowed), allowed => {
-    announced = new Set(allowed)
+    announced = new Set(allowed?.map(each => (typeof each === 'string' ? each : each.payload.command)))
   })
   await reload('a', 'b')
   await reload()
   expect(announced).toEqual(new Set(['extra', 'a', 'b']))
   await reload('a')
   expect(announced).toEqual(new Set(['extra', 'a']))
+})
+
+test.each([
+  ['continue', [['db'], ['db']], 4],
+  ['are cancelled if that host reloads too', [['db'], []], 1],
+])('the lines that only another host has %s', async (_, answers, count) => {
+  const node = new FakeNode()
+  const { reload } = createHost('crontab', node, () => answers.shift() ?? [])
+  await reload('a', 'b', 'c')
+  await reload('own')
+  expect(node.tasksById.size).toBe(count)
 })
 
 test('an edit counts as new, whatever the clocks say', async () => {

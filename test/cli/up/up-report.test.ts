@@ -4,7 +4,8 @@ import { UpReport } from '../../../src/cli/up/up-report.ts'
 import { NOW, run, worldOf } from '../fake-node.ts'
 
 test('crontab runs are labelled by command, and other shell runs by id', () => {
-  const { world, ran } = worldOf()
+  const { world, ran } = worldOf({ env: { NO_COLOR: '1' } })
+  Object.assign(world.stdout, { isTTY: true })
   const report = new UpReport(new CommandContext(world, false), { quiet: false, own: new Set() })
   report.name([
     { id: 'crontab:tab:1', command: '/usr/local/bin/backup --all --to /mnt/far/away' },
@@ -32,6 +33,15 @@ test('crontab runs are labelled by command, and other shell runs by id', () => {
     '  2026-11-27 12:00:00  4 ms     report (own) failed at 12:01:30 (attempt 1): exit code 3: oops',
     '',
   ])
+})
+
+test('a log that is no terminal omits results, and no line can control a terminal', () => {
+  const { world, ran } = worldOf()
+  const report = new UpReport(new CommandContext(world, false), { quiet: false, own: new Set() })
+  report.flush()
+  report.event({ type: 'run', run: run({ name: 'reset', state: 'completed', result: 'a secret link' }) })
+  report.print('a\u001b[2J\u009b\r')
+  expect(ran.out).toMatch(/ reset completed\na\\u001b\[2J\\u009b\\r\n$/)
 })
 
 test('a failed attempt is logged with its task, time and next retry', () => {

@@ -3,10 +3,11 @@
 import { expect, test } from 'vitest'
 import { addToAllowlist, withAnnouncedCommands } from '../../../src/api/handlers/announced-commands.ts'
 import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
+import type { AllowedCommand } from '../../../src/model/task/allowed-commands.ts'
 import { MeshFixture } from './fixture.ts'
 
 /** Each node runs one command at a time. */
-async function hosts(allowlists: string[][], options = {}, engine = {}, partitions = undefined) {
+async function hosts(allowlists: AllowedCommand[][], options = {}, engine = {}, partitions = undefined) {
   const mesh = new MeshFixture(3, { routed: true, partitions, engine })
   await mesh.found()
   const ran: string[] = []
@@ -34,6 +35,22 @@ test.each([
   await mesh.clock.advanceBy(20_000)
   expect(ran.sort()).toEqual([...Array(12).fill('db dump on 1'), ...Array(12).fill('web on 0')])
   expect(mesh.failures).toEqual([])
+})
+
+test("a crontab's task goes to the host that has its variables, and every node knows who has its line", async () => {
+  const job = (host: string) => ({
+    crontab: 'crontab',
+    payload: { command: 'backup', env: { TARGET: host } },
+    owner: { task: `line-of-${host}`, host },
+  })
+  const { mesh, api, ran, schedule } = await hosts([[job('web')], [job('db:1')], []])
+  await schedule(4, { name: 'command', payload: job('db:1').payload })
+  await mesh.clock.advanceBy(5000)
+  expect(ran).toEqual(Array(4).fill('backup on 1'))
+  expect(await mesh.done(api.crontabHosts(['line-of-db:1', 'deleted']))).toMatchObject({
+    isComplete: true,
+    crontabHosts: [['line-of-db:1', 'db:1']],
+  })
 })
 
 test('commands that wait for a busy host do not delay other hosts', async () => {

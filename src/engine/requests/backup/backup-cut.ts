@@ -19,6 +19,7 @@ import { sleep } from '../../../lib/time/try-again.ts'
 import type { BackupPage, BackupSnapshotSet, BackupStep, NodeSnapshot } from '../../../model/wire/backup.ts'
 import type { PeerRequest } from '../../../model/wire/calls/mesh-calls.ts'
 import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
+import type { BackupKey } from '../../../ports/store.ts'
 import { snapshotLostError } from '../../store/snapshots.ts'
 import type { InboxReader } from '../inbox/reader.ts'
 import { BackupParticipant, type BackupParts, DRAIN_MS } from './backup-participant.ts'
@@ -31,6 +32,7 @@ const STANDALONE = 'standalone'
 
 interface CoordinatorParts extends BackupParts {
   readonly inbox: Pick<InboxReader, 'waitForPass'> | undefined
+  readonly newBackupKey: () => BackupKey | undefined
 }
 
 export class BackupCoordinator {
@@ -47,8 +49,8 @@ export class BackupCoordinator {
   async open(): Promise<BackupSnapshotSet> {
     const { inbox } = this.#parts
     if (inbox === undefined || (await inbox.waitForPass())) return this.#openWithRetries()
-    const { id, snapshots } = await this.#openWithRetries()
-    return { id, snapshots: snapshots.map(each => ({ ...each, isUnsure: true })) }
+    const cut = await this.#openWithRetries()
+    return { ...cut, snapshots: cut.snapshots.map(each => ({ ...each, isUnsure: true })) }
   }
 
   async #openWithRetries(): Promise<BackupSnapshotSet> {
@@ -99,7 +101,8 @@ export class BackupCoordinator {
       throw snapshotLostError(`some tasks are on unreachable nodes (${missing} of ${ranges} groups of tasks)`)
     if (covered.length > ranges)
       throw snapshotLostError('two nodes both claim responsibility for the same tasks')
-    return { id, snapshots }
+    const key = this.#parts.newBackupKey()
+    return { id, snapshots, ...(key && { key }) }
   }
 
   #step(node: string, backup: string, step: BackupStep): Promise<CallResponses['backup-step']> {

@@ -17,7 +17,7 @@ interface NodeStatusParts extends Pick<CommandsParts, 'lifecycle' | 'mesh'> {
   readonly queues: QueueParts
   readonly status: () => StatusView
   readonly standIns: { addCounts(own: StatusView): StatusView }
-  readonly workers: () => Pick<Workers<DueRun>, 'hosts' | 'hasUnnamed' | 'hasHelloFrom'>
+  readonly workers: () => Pick<Workers<DueRun>, 'hosts' | 'crontabHosts' | 'hasUnnamed' | 'hasHelloFrom'>
   readonly hangingRuns: HangingRunFinder
   readonly incidents: ProcessIncidents
 }
@@ -73,7 +73,11 @@ export class NodeStatus {
   }
 
   /** Lists the hosts that this engine can send runs to. */
-  async hosts(handler: string, label: string | undefined, tasks?: readonly string[]): Promise<CallResponses['hosts']> {
+  async hosts(
+    handler: string,
+    label: string | undefined,
+    tasks?: readonly string[],
+  ): Promise<CallResponses['hosts']> {
     await this.instance?.waitBriefly(this.instance.isReconnected)
     const isReconnected = this.instance?.isReconnected() !== false
     const workers = this.#parts.workers()

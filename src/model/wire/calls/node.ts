@@ -8,7 +8,17 @@ import type { DrainView, RingView, StatusView } from '../../task/views.ts'
 import { WATCHED_TOPICS_MAX } from '../events.ts'
 import { areCosts, type CostAnswer, type CostQuery, isPermitState } from '../limits.ts'
 import { answer, defineNodeCall, type EmptyResponse } from './definition.ts'
-import { areStrings, check, isBoolean, isCount, isList, isNumber, isObject, isString, optional } from './fields.ts'
+import {
+  areStrings,
+  check,
+  isBoolean,
+  isCount,
+  isList,
+  isNumber,
+  isObject,
+  isString,
+  optional,
+} from './fields.ts'
 
 const areTopics = check<readonly string[]>(
   value => isList(value) && value.length <= WATCHED_TOPICS_MAX && value.every(isString),
@@ -72,7 +82,12 @@ export const NODE_CALLS = {
    */
   hosts: defineNodeCall(
     { name: isString, label: optional(isString), tasks: optional(areStrings) },
-    answer<{ hosts: readonly string[]; isComplete: boolean; hasUnnamed?: boolean; crontabHosts?: ReadonlyArray<readonly [task: string, host: string]> }>(),
+    answer<{
+      hosts: readonly string[]
+      isComplete: boolean
+      hasUnnamed?: boolean
+      crontabHosts?: ReadonlyArray<readonly [task: string, host: string]>
+    }>(),
   ),
   /** With `own`, the status of other nodes is omitted. */
   status: defineNodeCall({ own: optional(isBoolean) }, answer<{ status: StatusView }>()),
