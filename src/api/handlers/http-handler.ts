@@ -28,6 +28,8 @@ export interface HttpTarget {
   readonly url: URL
   readonly secret: string | undefined
   readonly headers: Readonly<Record<string, string>>
+  /** The handler's timeout. A task can have another. */
+  readonly timeoutMs: number
 }
 
 interface ServiceResponse {
@@ -92,7 +94,8 @@ export class HttpHandler {
   async #post(run: HandlerRun): Promise<ServiceResponse> {
     const body = Buffer.from(run.payload === undefined ? '' : JSON.stringify(run.payload))
     const { isOnce = false, isLast = false } = run.message
-    const connectUntil = wallNow() + (isOnce ? CONNECT_RETRY_MS_MAX : 0)
+    // Give up before the timeout, which would make the outcome unknown although nothing was sent.
+    const connectUntil = wallNow() + (isOnce ? Math.min(CONNECT_RETRY_MS_MAX, this.#target.timeoutMs / 2) : 0)
     // The service may already have closed an idle connection, which a last attempt cannot risk.
     let mayReuse = !isLast
     for (;;) {

@@ -230,8 +230,14 @@ interface ParsedHttpOptions {
 
 /** Validates the options of an HTTP handler. Throws INVALID. */
 export function parseHttpOptions(given: HttpOptions): ParsedHttpOptions {
-  const { run: _, secret, headers = {}, ...rest } = checkedCallOptions(given, HTTP_OPTIONS)
-  const options = handlerOptionsOf({ ...rest, timeout: rest.timeout ?? DEFAULT_TIMEOUT })
+  const {
+    run: _,
+    secret,
+    headers = {},
+    timeout = DEFAULT_TIMEOUT,
+    ...rest
+  } = checkedCallOptions(given, HTTP_OPTIONS)
+  const options = handlerOptionsOf({ ...rest, timeout })
   if (secret !== undefined && (typeof secret !== 'string' || secret === ''))
     throw invalid('secret', undefined, 'a non-empty string that is shared with the service')
   if (typeof headers !== 'object' || headers === null)
@@ -250,7 +256,7 @@ export function parseHttpOptions(given: HttpOptions): ParsedHttpOptions {
       )
     }
   }
-  return { options, target: { secret, headers } }
+  return { options, target: { secret, headers, timeoutMs: parseDuration(timeout, 'timeout') } }
 }
 
 interface ParsedContainerOptions {

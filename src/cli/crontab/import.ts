@@ -232,6 +232,11 @@ async function report(
   }
   for (const { line, reason } of refused) context.warn(`${crontab.file}:${line} was not imported: ${reason}`)
   for (const { line, reason } of crontab.warnings) context.warn(`${crontab.file}:${line} ${reason}`)
+  const users = new Set(crontab.lines.flatMap(({ options }) => options.payload.user ?? []))
+  if (users.size > 0)
+    context.warn(
+      `${crontab.file} names users (${[...users].slice(0, 5).join(', ')}). A line fails unless the node runs as its user or as root.`,
+    )
   const place = workingDirectoryWarning(plan)
   if (place !== undefined) context.warn(`${crontab.file}: ${place}`)
   for (const { line, reason } of moved) context.warn(`${crontab.file}:${line} ${reason}`)

@@ -14,8 +14,7 @@ const DOUBLE_QUOTED_PATTERN = new RegExp(
   String.raw`^"(?:[^\\$${BACKTICK}]|\\.|${VARIABLE}|${DOLLAR})*"$`,
   's',
 )
-/** A quote or backslash is a token of its own only if it is unfinished. */
-const OPERATORS = `;&|<>()\n${BACKTICK}'"\\`
+const OPERATORS = `;&|<>()\n${BACKTICK}`
 
 /** True if the command's text from `start` on can neither run another program nor redirect a stream. */
 export function hasOnlyArgumentsFrom(command: string, start: number): boolean {
@@ -26,6 +25,8 @@ export function hasOnlyArgumentsFrom(command: string, start: number): boolean {
       return false
     const next = command.charAt(index + 1)
     if (token === '$' && index + 1 >= start && next !== '' && next !== ' ') return false
+    // A quote or backslash is a token of its own only if it is unfinished.
+    if (token.length === 1 && `'"\\`.includes(token)) return false
     if (index + token.length <= start) continue
     if (
       token.length === 1 ? OPERATORS.includes(token) : token[0] === '"' && !DOUBLE_QUOTED_PATTERN.test(token)

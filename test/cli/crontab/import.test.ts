@@ -97,7 +97,7 @@ describe('import crontab', () => {
     expect(err).toMatch(
       /-:1 was not imported: @reboot lines run when a node starts, so they need `carillon up --crontab`/,
     )
-    expect(err).toMatch(/names users \(root\), but all commands run as the user who runs the node/)
+    expect(err).toMatch(/names users \(root\)\. A line fails unless the node runs as its user or as root/)
     expect(out).toContain('1 added, 0 changed, 0 unchanged, 1 not imported')
     expect(code).toBe(0)
     const strict = await importing(node, '@reboot root start\n', '--form', 'system', '--strict')

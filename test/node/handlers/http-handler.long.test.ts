@@ -57,8 +57,9 @@ const url = (): URL => new URL(`http://127.0.0.1:${(server.address() as AddressI
 async function ran(options: Partial<TaskOptions> = {}): Promise<RunView> {
   const retry = { kind: 'fixed', base: 1, max: 3 } as const
   const task = await node.schedule({ name: 'resize', retry, ...options } as TaskOptions)
-  await task.result().catch(() => undefined)
-  return (await node.runs(task.id))[0] as RunView
+  // The list of runs omits a large result.
+  const result = await task.result().catch(() => undefined)
+  return { ...((await node.runs(task.id))[0] as RunView), result }
 }
 
 function status(code: number, headers: Record<string, string> = {}, body = ''): typeof answer {
