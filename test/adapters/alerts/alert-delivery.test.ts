@@ -63,7 +63,7 @@ test.runIf(isPosix)(
     const command = `printf %s "$CARILLON_ALERT_TEXT" > '${dir}/out'`
     const text = `'; touch ${dir}/a; $(touch ${dir}/b) \`touch ${dir}/c\` "\0`
     await deliverAlert({ command }, message(text), [command])
-    expect(readFileSync(join(dir, 'out'), 'utf8')).toBe(text.replace('\0', ''))
+    expect(readFileSync(join(dir, 'out'), 'utf8')).toBe(text.replace('\0', '\\u0000'))
     expect(['a', 'b', 'c'].filter(name => existsSync(join(dir, name)))).toEqual([])
   },
 )
