@@ -34,7 +34,7 @@ const { data, crontab, until, http } = settings()
 const world = machine()
 const say = (line: string): void => void world.stdout.write(`${line}\n`)
 const context = new CommandContext({ ...world, stdout: { ...world.stdout, write: withNode } }, false)
-const report = new UpReport(context, { quiet: false, own: new Set() })
+const report = new UpReport(context, { quiet: false, own: new Set(), showsResults: true })
 const nodes: ExampleNode[] = []
 /** The node that last ran each task. */
 const firedBy = new Map<string, ExampleNode>()

@@ -114,8 +114,8 @@ describe.concurrent('a single node', () => {
     expect(started.output).toMatch(
       /next from .*two-lines:\s+\d{4}-\d\d-\d\d \d\d:\d\d +(?:now|in \d+m?s?(?: \d+s)?|\d+s ago) +echo "from the shell"/,
     )
-    expect(started.output).toMatch(/\d\d:\d\d:\d\d {2}\d[\w .]*? +command \S+ completed: from the shell/)
-    expect(started.output).toMatch(/heartbeat completed "red"/)
+    expect(started.output).toMatch(/\d\d:\d\d:\d\d {2}\d[\w .]*? +command \S+ completed\n/)
+    expect(started.output).toMatch(/heartbeat completed\n/)
     expect(started.output).toMatch(/email.send \(\S+\) retrying at [\d:]+ \(attempt 1\)/)
     expect(started.output).toContain('scheduled tasks are saved')
   })

@@ -17,7 +17,7 @@ import type { AllowedCommand } from '../../model/task/allowed-commands.ts'
 import { type HandlerLimit, LIMITS_WITHOUT_HANDLER } from '../../model/task/controls/limits.ts'
 import { isFanOutQueue } from '../../model/task/hosts/fan-out.ts'
 import { isHostQueue } from '../../model/task/hosts/hosts.ts'
-import type { HandlerDefaults } from '../../model/task/policy/handler-defaults.ts'
+import type { AnnouncedDefaults } from '../../model/task/policy/handler-defaults.ts'
 import { processLabel, queueNameOf } from '../../model/task/policy/policy-text.ts'
 import { STEP_BYTES_MAX } from '../../model/task/steps/entries.ts'
 import {
@@ -118,7 +118,7 @@ export class Worker implements LinkUser, ExecutorHost {
   /** The `backoff` option for the next registration of each handler. */
   readonly backoffs = new Map<string, DelayOf | undefined>()
   /** The default `retry` and `timeout` of each handler, which are sent in the next hello message. */
-  readonly defaults = new Map<string, HandlerDefaults | undefined>()
+  readonly defaults = new Map<string, AnnouncedDefaults | undefined>()
   readonly #annotations = new RunAnnotations()
   /** The runs that have been passed to executors, by run handle. */
   readonly #runs = new HandleMap<HandlerRun>()

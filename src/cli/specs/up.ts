@@ -125,7 +125,7 @@ code 130 or 143. A handler that blocks the event loop delays the shutdown.`,
       { flags: '--public-metrics', text: 'serve /metrics without authentication' },
       {
         flags: '--commands [patterns...]',
-        text: 'allow all shell commands, or only those matching these patterns (a trailing * is a wildcard)',
+        text: 'allow all shell commands, or only those matching these patterns (a trailing * admits any arguments)',
       },
       nodeFlag(
         '--listen <address>',

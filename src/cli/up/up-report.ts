@@ -24,6 +24,8 @@ interface ReportOptions {
    * suppressed.
    */
   readonly own: ReadonlySet<string>
+  /** Set this only for a terminal. A log is stored and shared, and a result can be confidential. */
+  readonly showsResults?: boolean | undefined
   /** If set, all output goes to this structured log. */
   readonly log?: UpLog | undefined
 }
@@ -184,9 +186,7 @@ export class UpReport {
   #formatRunLine(run: RunView): string {
     const isFirst = run.startedAt !== null && run.attempt <= 1 && run.backfillOf === undefined
     const late = isFirst ? latenessText((run.startedAt as number) - run.scheduledAt) : ''
-    // A log is stored and shared, and a result can be confidential.
-    const isShown =
-      this.#context.world.stdout.isTTY === true || run.error !== undefined || run.resultError !== undefined
+    const isShown = this.#options.showsResults || run.error !== undefined || run.resultError !== undefined
     const outcome = isShown ? redact(outcomeText(run, 120)) : ''
     const isText = run.error !== undefined || (run.name === 'command' && outcome !== '')
     const state = `${paintState(this.#context, run.state)}${this.#failureTimeText(run)}${isText ? ':' : ''}`

@@ -137,7 +137,12 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
         }),
         context.world.env,
       )
-  const report = new UpReport(context, { quiet: flags.has('--quiet'), own, log })
+  const report = new UpReport(context, {
+    quiet: flags.has('--quiet'),
+    own,
+    log,
+    showsResults: context.world.stdout.isTTY,
+  })
   // Register the commands now, because stored tasks may run before the crontabs are imported.
   for (const { lines, reboots } of read) report.name([...lines, ...reboots])
   return {

@@ -2,12 +2,12 @@
 
 import type { Definition } from '../../model/task/definition.ts'
 import { isHostQueue } from '../../model/task/hosts/hosts.ts'
-import { applicableDefaults, type HandlerDefaults } from '../../model/task/policy/handler-defaults.ts'
+import { type AnnouncedDefaults, applicableDefaults } from '../../model/task/policy/handler-defaults.ts'
 import type { Policy } from '../../model/task/policy/policy.ts'
 import { handlerOf } from '../../model/task/policy/policy-text.ts'
 
 interface QueueDefaults {
-  readonly defaults: HandlerDefaults
+  readonly defaults: AnnouncedDefaults
   /** The effective policy for each stored policy. Tasks with equal options share one policy object. */
   readonly policies: WeakMap<Policy, Policy>
 }
@@ -15,12 +15,12 @@ interface QueueDefaults {
 export class DefaultPolicies {
   readonly #byQueue = new Map<string, QueueDefaults>()
 
-  of(queue: string): HandlerDefaults | undefined {
+  of(queue: string): AnnouncedDefaults | undefined {
     return this.#declaredFor(queue)?.defaults
   }
 
   /** Returns true if the queue's defaults have changed. */
-  declare(queue: string, defaults: HandlerDefaults | undefined): boolean {
+  declare(queue: string, defaults: AnnouncedDefaults | undefined): boolean {
     if (JSON.stringify(defaults) === JSON.stringify(this.of(queue))) return false
     if (defaults === undefined) this.#byQueue.delete(queue)
     else this.#byQueue.set(queue, { defaults, policies: new WeakMap() })

@@ -346,7 +346,7 @@ describe('an incomplete backup', () => {
       expect([code === 0, addresses], text).toEqual([false, []])
       expect(err, text).toMatch(/is damaged|checksum|not a Carillon backup/)
     }
-    expect((await restore(whole.replace('"format":1', '"format":2'))).err).toContain('has format 2')
+    expect((await restore(whole.replace('"format":1', '"format":3'))).err).toContain('has format 3')
     expect((await restore(whole.replaceAll('\n', '\r\n'))).err).toContain('line endings were converted')
     expect((await restore(`${whole}\n`)).err).toContain('an empty line was appended')
     const file = fileOf(whole)

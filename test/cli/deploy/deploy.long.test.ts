@@ -66,7 +66,7 @@ test('a new project starts, passes its tests and type-checks', async () => {
   ])
   expect(await run(project, ['npm', 'test'])).toMatch(/pass 2$/m)
   await run(project, ['npm', 'run', 'types'])
-  await expect.poll(() => started.output).toContain('greet completed "hello, world"')
+  await expect.poll(() => started.output).toContain('greet completed\n')
 })
 
 test('init works from an installed package', async () => {

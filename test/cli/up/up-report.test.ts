@@ -4,9 +4,12 @@ import { UpReport } from '../../../src/cli/up/up-report.ts'
 import { NOW, run, worldOf } from '../fake-node.ts'
 
 test('crontab runs are labelled by command, and other shell runs by id', () => {
-  const { world, ran } = worldOf({ env: { NO_COLOR: '1' } })
-  Object.assign(world.stdout, { isTTY: true })
-  const report = new UpReport(new CommandContext(world, false), { quiet: false, own: new Set() })
+  const { world, ran } = worldOf()
+  const report = new UpReport(new CommandContext(world, false), {
+    quiet: false,
+    own: new Set(),
+    showsResults: true,
+  })
   report.name([
     { id: 'crontab:tab:1', command: '/usr/local/bin/backup --all --to /mnt/far/away' },
     { id: 'crontab:tab:2', command: 'date' },
@@ -35,7 +38,7 @@ test('crontab runs are labelled by command, and other shell runs by id', () => {
   ])
 })
 
-test('a log that is no terminal omits results, and no line can control a terminal', () => {
+test('a log omits results by default, and no line can control a terminal', () => {
   const { world, ran } = worldOf()
   const report = new UpReport(new CommandContext(world, false), { quiet: false, own: new Set() })
   report.flush()

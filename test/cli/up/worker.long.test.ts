@@ -79,7 +79,7 @@ test('a worker runs its own tasks, and restarts with a spent token during a secr
     .toContain('No connected process allows')
   await node.cancel(forbidden.id)
   await expect(resultOf({ name: 'fail', retry: { max: 1 } })).rejects.toThrow('no luck')
-  await first.printed('greet completed "hello, Ada"')
+  await first.printed('greet completed\n')
   await first.printed('(attempt 1): no luck')
   expect(readdirSync(join(directory, 'carillon-worker'))).toEqual(['MESH_SECRET'])
   first.child.kill('SIGKILL')

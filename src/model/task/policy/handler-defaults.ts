@@ -12,6 +12,10 @@ export interface HandlerDefaults {
   readonly timeoutMs?: number
   /** The handler that runs after a permanent failure. */
   readonly onFailure?: string
+}
+
+/** What workers announce about a handler. */
+export interface AnnouncedDefaults extends HandlerDefaults {
   /** True for an HTTP handler. Its service may finish the work after a timeout, so an at-most-once run then ends as `unknown`. */
   readonly callsService?: true
 }
@@ -34,9 +38,9 @@ export function applicableDefaults(
  * Of two failure hooks, every node chooses the same.
  */
 export function mergeDefaults(
-  a: HandlerDefaults | undefined,
-  b: HandlerDefaults | undefined,
-): HandlerDefaults | undefined {
+  a: AnnouncedDefaults | undefined,
+  b: AnnouncedDefaults | undefined,
+): AnnouncedDefaults | undefined {
   if (a === undefined || b === undefined) return a ?? b
   const [retry] = [a.retry ?? [], b.retry ?? []]
     .flat()
