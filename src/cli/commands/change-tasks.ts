@@ -40,7 +40,7 @@ async function each(
       continue
     }
     if (context.json) await context.printJson({ id, ok: done.ok, ...done.data })
-    else if (done.ok) await context.print(context.withConnectionFlags(done.text))
+    else if (done.ok) await context.print(printable(context.withConnectionFlags(done.text)))
     else context.warn(`carillon: ${context.withConnectionFlags(done.text)}`)
     exit = Math.max(exit, done.ok ? EXIT.done : EXIT.failed, done.exit ?? EXIT.done)
   }

@@ -7,18 +7,21 @@ import { instanceName } from '../../adapters/system/process-identity.ts'
 import { DEFAULT_GRACE_MS } from '../../api/contracts/constants.ts'
 import { withMiddlewareFiles } from '../../api/handlers/handler-at.ts'
 import type { Middleware } from '../../api/handlers/handler-types.ts'
-import { parseKeys, withEnvironment } from '../../api/options/environment.ts'
+import { withEnvironment } from '../../api/options/environment.ts'
 import { meshSettings, parseJoinSettings } from '../../api/options/mesh-options.ts'
 import { checkApiUrl, parseListen } from '../../api/options/node-options.ts'
 import type { CreateNodeOptions } from '../../api/options/options.ts'
 import { checkedDatabaseUrl, MEMORY } from '../../api/options/storage-options.ts'
 import type { Handlers, LimitOptions, NamedLimits } from '../../api/types.ts'
 import { omitUndefined } from '../../lib/omit-undefined.ts'
+import { ANY_COMMAND } from '../../model/task/allowed-commands.ts'
 import { usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { type CrontabReadOptions, labelsOf, machineOf } from '../crontab/read-crontab.ts'
 import { DEFAULT_HTTP_ADDRESS, dataDirOf } from '../find-node.ts'
 import type { Flag, Flags } from '../flags.ts'
+import { readKeyFile } from '../key-file.ts'
+import { jobsOfLines } from './crontab-jobs.ts'
 import { type CrontabSettings, readCrontabsAtStart } from './crontabs.ts'
 import { loadHandlers } from './handlers-file.ts'
 import { isLocalOnly, meshOptions } from './mesh-options.ts'
@@ -100,18 +103,22 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
   const read = crontabs.flatMap(each => (each.read instanceof Error ? [] : [each.read]))
   const all = flags.value('--commands') === true
   const patterns = all ? [] : (flags.list('--commands') ?? [])
-  const allowed = [...patterns, ...read.flatMap(({ commands }) => commands)]
+  // Tasks can target only a process with an explicit name.
+  const host = options.nodeName ?? instanceName()
+  const allowed = [
+    ...(all ? [ANY_COMMAND] : patterns),
+    ...read.flatMap(each => jobsOfLines(each.name, each, host)),
+  ]
   const runsCommands = all || crontabPaths.length > 0 || patterns.length > 0
   const log = await createLog(context)
   const own = new Set([...Object.keys(handlers), ...(runsCommands ? ['command'] : [])])
   const limits = flags.list('--limit')
   const common: CreateNodeOptions<Handlers> = omitUndefined<object>({
     ...options,
-    // Tasks can target only a process with an explicit name.
-    nodeName: options.nodeName ?? instanceName(),
+    nodeName: host,
     handlers,
     middleware: middleware.size === 0 ? undefined : [...middleware.values()].flat(),
-    commands: runsCommands ? all || allowed : undefined,
+    commands: runsCommands ? all || patterns : undefined,
     ...labelsOf(flags.list('--label'), machine),
     limits: limits && parseLimitFlags(limits),
     log: log && ((line: string) => log.warn(line)),
@@ -124,16 +131,20 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
           dataDir,
           store: flags.has('--memory') ? MEMORY : store,
           monitor,
-          encryption: await encryptionOf(context),
+          encryption: await readKeyFile(context),
           http: listen && omitUndefined({ listen, ...(options.http as object) }),
           ...meshOptions(flags, context.world.env),
         }),
         context.world.env,
       )
-  const report = new UpReport(context, { quiet: flags.has('--quiet'), own, log })
+  const report = new UpReport(context, {
+    quiet: flags.has('--quiet'),
+    own,
+    log,
+    showsResults: context.world.stdout.isTTY,
+  })
   // Register the commands now, because stored tasks may run before the crontabs are imported.
   for (const { lines, reboots } of read) report.name([...lines, ...reboots])
-  const allowedList = runsCommands && !all ? allowed : undefined
   return {
     node,
     workerDir: isWorker ? dataDirOf(context, DEFAULT_WORKER_DIR) : undefined,
@@ -147,8 +158,8 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
     graceMs,
     isApiOpen: dataDir !== undefined || (typeof node.http === 'object' && node.http.token !== undefined),
     forMs,
-    allowed: allowedList,
-    commandPatterns: patterns,
+    allowed: patterns.length > 0 || crontabPaths.length > 0 ? allowed : undefined,
+    host,
     isInMesh: isWorker || node.listen !== undefined || node.join !== undefined,
   }
 }
@@ -161,15 +172,6 @@ function databaseUrlOf({ world, flags }: CommandContext): string | undefined {
   if (isElsewhere)
     throw usageError(`--store cannot be combined with ${flags.has('--data') ? '--data' : '--memory'}.`)
   return store
-}
-
-async function encryptionOf(context: CommandContext): Promise<CreateNodeOptions<Handlers>['encryption']> {
-  const path = context.flags.text('--encryption-keys')
-  if (path === undefined) return undefined
-  const text = await context.read(path, 'the key file')
-  // Remove comment lines from the key file, because a long comment would be accepted as a key. A real key may also
-  // start with `#`, so only lines that contain a space count as comments.
-  return parseKeys(text.replace(/^\s*#.*[ \t]\S.*$/gm, ''), path)
 }
 
 /** Returns the structured log, or undefined without `--log-format json`. */

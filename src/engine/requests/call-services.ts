@@ -5,6 +5,7 @@ import type { FreezeCalls } from '../../model/wire/calls/mesh-calls.ts'
 import type { CallRequest, CallResponses, TasksRequest } from '../../model/wire/calls.ts'
 import type { PermitsRequest, PermitsResponse } from '../../model/wire/limits.ts'
 import type { SettingName } from '../../model/wire/settings.ts'
+import type { BackupKey } from '../../ports/store.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
 import type { Workers } from '../dispatch/workers.ts'
 import type { EventFeed } from '../events/mesh-events.ts'
@@ -49,13 +50,15 @@ export interface CallsParts extends CommandsParts {
   readonly order: TaskCallSequencer
   readonly inbox: InboxReader | undefined
   readonly auditStore: AuditStore
+  /** Returns undefined if the store is not encrypted. */
+  readonly newBackupKey: () => BackupKey | undefined
   /** Reads the wall clock, instead of using the time cached for this turn. */
   readonly wallNow: () => number
   readonly status: () => StatusView
   readonly standIns: { addCounts(own: StatusView): StatusView }
   /** Returns the runs of this node's tasks that workers are executing. */
   readonly running: () => readonly LiveRun[]
-  readonly workers: () => Pick<Workers<DueRun>, 'hosts' | 'hasUnnamed' | 'hasHelloFrom'>
+  readonly workers: () => Pick<Workers<DueRun>, 'hosts' | 'crontabHosts' | 'hasUnnamed' | 'hasHelloFrom'>
   /** Returns the addresses of all live members. */
   readonly addresses: () => readonly string[]
   /** Creates a join token. Returns undefined on a standalone node. */

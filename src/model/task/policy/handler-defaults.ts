@@ -14,6 +14,12 @@ export interface HandlerDefaults {
   readonly onFailure?: string
 }
 
+/** What workers announce about a handler. */
+export interface AnnouncedDefaults extends HandlerDefaults {
+  /** True for an HTTP handler. Its service may finish the work after a timeout, so an at-most-once run then ends as `unknown`. */
+  readonly callsService?: true
+}
+
 /** Returns the defaults that the task does not override. `policy` must come from `decodePolicy`, which shares an omitted `retry`. */
 export function applicableDefaults(
   policy: Policy,
@@ -32,9 +38,9 @@ export function applicableDefaults(
  * Of two failure hooks, every node chooses the same.
  */
 export function mergeDefaults(
-  a: HandlerDefaults | undefined,
-  b: HandlerDefaults | undefined,
-): HandlerDefaults | undefined {
+  a: AnnouncedDefaults | undefined,
+  b: AnnouncedDefaults | undefined,
+): AnnouncedDefaults | undefined {
   if (a === undefined || b === undefined) return a ?? b
   const [retry] = [a.retry ?? [], b.retry ?? []]
     .flat()
@@ -45,6 +51,7 @@ export function mergeDefaults(
     ...(retry !== undefined && { retry }),
     ...(timeoutMs > 0 && { timeoutMs }),
     ...(onFailure !== undefined && { onFailure }),
+    ...((a.callsService ?? b.callsService) && { callsService: true }),
   }
 }
 
