@@ -287,7 +287,7 @@ describe('workflows', () => {
         const handlers = {
           async order(run) {
             const undo = () => void did.push(`refund ${run.payload}`)
-            await run.step('charge', () => 1, run.meta?.isFinal ? {} : { undo })
+            await run.step('charge', () => 1, run.meta?.kind === 'workflow' ? {} : { undo })
             await mesh.sleep(unseen.length === 0 ? 5000 : replayMs, { signal: run.signal })
             run.schedule({ name: 'mail', payload: run.payload })
           },
@@ -321,15 +321,12 @@ describe('workflows', () => {
         return { mesh, id, effects }
       }
 
-      test.each([false, true])(
-        'cancel() reports that the order has ended, without undo: %s',
-        async isFinal => {
-          const { mesh, id, effects } = await completeUnseen('order', 5000, { meta: { isFinal } })
-          expect(await mesh.until(mesh.node.cancel(id))).toBe(false)
-          expect(await effects()).toEqual([`mail ${id}`])
-          expect((await mesh.until(mesh.node.result(id))).state).toBe('completed')
-        },
-      )
+      test.each(['saga', 'workflow'])('cancel() reports that the %s has ended', async kind => {
+        const { mesh, id, effects } = await completeUnseen('order', 5000, { meta: { kind } })
+        expect(await mesh.until(mesh.node.cancel(id))).toBe(false)
+        expect(await effects()).toEqual([`mail ${id}`])
+        expect((await mesh.until(mesh.node.result(id))).state).toBe('completed')
+      })
 
       test('a replay that times out does not roll the order back', async () => {
         const { id, effects } = await completeUnseen('order', 60_000, { timeout: '10s', retry: 2 })
