@@ -37,6 +37,20 @@ test.each(Object.keys(PROGRAMS))(
   },
 )
 
+test('a task that is moved to the present starts only after the move is stored', async () => {
+  const fixture = new NodeFixture()
+  fixture.handle('charge', () => void (fixture.entered.length === 1 && fixture.crash()))
+  await fixture.start()
+  onTestFinished(() => fixture.stop())
+  await fixture.done(fixture.node.schedule({ ...CHARGE, id: 'order-1', after: '1d' }))
+  fixture.node.schedule({ ...CHARGE, id: 'order-1' }).catch(() => undefined)
+  await fixture.until(1000)
+  await fixture.start()
+  await fixture.until(120_000)
+  const [{ key }] = fixture.entered
+  expect(fixture.entered).toMatchObject([{ key }, { key }])
+})
+
 test('a task with a generated ID starts while its creation is being stored', async () => {
   const fixture = new NodeFixture()
   let isAcknowledged = false

@@ -6,7 +6,7 @@
  * Invariant, tested by test/engine/runs/creation-gate.test.ts: one crash never gives a task two run IDs.
  *
  * Some tasks need no wait. A generated ID recurs only with its original time. A task from the inbox is already stored.
- * A strict run waits for its claim.
+ * A strict run waits for its claim, and a task in a Raft proposal stays hidden until the commit.
  */
 
 import { isStrict } from '../../../model/task/policy/policy.ts'
@@ -31,10 +31,11 @@ export class CreationGate implements RunGate<LiveRun> {
     this.#context = context
   }
 
-  /** Call before the new task's first run is queued. */
+  /** Call when a task is created or gets a new due time, before its run is queued. */
   add(record: LiveRecord): void {
     const { isGenerated, isFromInbox, recurring, kind, policy } = record.definition
     if (isGenerated || isFromInbox || recurring || kind !== 'task' || isStrict(policy)) return
+    if (record.tenure !== undefined) return
     const { ownership, requestTurnEnd } = this.#context
     // A lone survivor must run its follow-ups, although it cannot commit them.
     if (ownership().mayBothSidesDecide && ownership().quorumRejection() !== undefined) return

@@ -94,6 +94,7 @@ export function replaceTask(
   if (moved !== undefined) record.lastAt = moved.lastAt
   if (definition.hasExtendedSchedule) lifecycle.exceptions.startVersion(record, moved?.since ?? changedAt)
   store.created(record)
+  if (!continues) lifecycle.creationGate.add(record)
   if (requestHlc === undefined) lifecycle.actions.replaced(record, before)
   if (before.name !== definition.name) lifecycle.steps.renewKeptPayloads(record)
   const isSameQueue =

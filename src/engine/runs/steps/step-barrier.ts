@@ -10,8 +10,8 @@
  * - An outcome that ends a workflow is written only after new frames have arrived from a majority. The same holds for
  *   every final failure, because a run without steps here may be a workflow on the majority side. The exceptions
  *   are lost attempts, and the tasks of a connected host that are no workflows.
- * - A workflow that is cancelled or rolled back does not complete. Its completion is written only after the note
- *   `returned` has passed the barrier. Neither change is made while a node in that note may hold the completion.
+ * - A workflow does not complete after a rollback or a successful `cancel()` call. Its completion is written only after
+ *   the note `returned` has passed the barrier. Both wait while a node in that note may hold the completion.
  */
 
 import { EarliestTimer } from '../../../lib/time/earliest-timer.ts'
