@@ -14,6 +14,8 @@ const DOUBLE_QUOTED_PATTERN = new RegExp(
   String.raw`^"(?:[^\\$${BACKTICK}]|\\.|${VARIABLE}|${DOLLAR})*"$`,
   's',
 )
+/** Matches an entry whose last word is a program, which only assignments separate from an operator or the start. */
+const PROGRAM_START_PATTERN = /(?:^|[;&|(\n])\s*(?:\w+=\S*\s+)*[^\s=]+$/
 const OPERATORS = `;&|<>()\n${BACKTICK}`
 
 /** True if the command's text from `start` on can neither run another program nor redirect a stream. */
@@ -38,10 +40,10 @@ export function hasOnlyArgumentsFrom(command: string, start: number): boolean {
 
 /** The wildcard of an entry such as `/opt/jobs/*` completes the program's path. */
 function leavesProgramDirectory(command: string, start: number): boolean {
-  const [program = ''] = command.split(/[ \t]/, 1)
-  const rest = program.slice(start)
+  if (!PROGRAM_START_PATTERN.test(command.slice(0, start))) return false
+  const [rest = ''] = command.slice(start).split(/[ \t]/, 1)
   return (
     rest !== '' &&
-    (/[^\p{L}\p{N}_./+@:,-]/u.test(rest) || program.slice(Math.max(0, start - 1)).includes('..'))
+    (/[^\p{L}\p{N}_./+@:,-]/u.test(rest) || `${command.charAt(start - 1)}${rest}`.includes('..'))
   )
 }

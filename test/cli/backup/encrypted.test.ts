@@ -47,3 +47,11 @@ test('an encrypted backup hides its tasks, and is restored only whole and with i
   expect((await cli(target, ['restore', file, '--encryption-keys', keyFile])).code).toBe(0)
   expect((await target.task('reset-1'))?.payload).toBe('a secret link')
 })
+
+test('a stored backup of format 2 is restored', async () => {
+  const node = await createNode({ http: '127.0.0.1:0', log: false, store: 'memory' })
+  onTestFinished(() => node.close())
+  const file = join(import.meta.dirname, 'format-2.carillon')
+  expect((await cli(node, ['restore', file, '--yes'], KEY)).code).toBe(0)
+  expect((await node.task('reset-1'))?.payload).toBe('a secret link')
+})

@@ -31,6 +31,9 @@ test.each([
   ['echo "*', `echo "'$(b)'"`, false],
   ['/opt/jobs/*', '/opt/jobs/../../bin/sh', false],
   ['/opt/jobs/*', '/opt/jobs/.""./b', false],
+  ['SHELL=/bin/bash /opt/jobs/*', 'SHELL=/bin/bash /opt/jobs/../../bin/sh', false],
+  ['cd /srv && ./jobs/*', 'cd /srv && ./jobs/../../bin/sh', false],
+  ['cd /srv && ./jobs/*', 'cd /srv && ./jobs/report ../out', true],
 ])('the entry %j admits %j: %s', (entry, command, isAdmitted) => {
   expect([admits(entry, { command }), routes(entry, { command })]).toEqual([isAdmitted, isAdmitted])
 })
