@@ -18,6 +18,12 @@ import { hasProcessExited, holderText, type SlotHolder } from '../../system/proc
 export const LEASE_MS = 5000
 
 /**
+ * How long a lease outlasts a database failover. Only its holder can restore the writes that the new primary lacks, and
+ * that holder may still use the old address.
+ */
+export const FAILOVER_GRACE_MS = 2 * LEASE_MS
+
+/**
  * The lease renewal interval when other nodes can take over this node's slot. It is shorter than the default, so that
  * they detect a failure sooner (adapters/failover/failover.ts).
  */

@@ -13,6 +13,7 @@ import type { Mailbox } from '../../../network/database/messages.ts'
 import type { SlotHolder } from '../../../system/process-identity.ts'
 import {
   type DatabaseSlots,
+  FAILOVER_GRACE_MS,
   type HeldSlot,
   type KnownSlot,
   LEASE_MS,
@@ -28,7 +29,17 @@ const LEASE_INTERVAL_SQL = `interval '${LEASE_MS} ms'`
 const LEASE_EXPIRY_SQL = `clock_timestamp() + ${LEASE_INTERVAL_SQL}`
 const IS_EXPIRED = `greatest(held_until, pg_postmaster_start_time() + ${LEASE_INTERVAL_SQL}) < clock_timestamp()`
 const MS_SINCE_RENEWAL_SQL = `extract(epoch from clock_timestamp() - held_until) * 1000 + ${LEASE_MS}`
-const HELD_SLOT_COLUMNS = `place, epoch, token, holder, held_until::text, ${MS_SINCE_RENEWAL_SQL}, addresses, ${IS_EXPIRED}`
+const SERVER_ADDRESS_SQL = `concat(inet_server_addr(), ' ', inet_server_port())`
+const SERVER_START_SQL = 'extract(epoch from pg_postmaster_start_time())::text'
+/** The holder's fields that identify the server on which it has last renewed its lease. */
+const SERVER_FIELDS_SQL = `jsonb_build_object('server', ${SERVER_ADDRESS_SQL}, 'serverStart', ${SERVER_START_SQL})`
+/**
+ * Identifies this server if the lease was last renewed on another one, and is otherwise null. A server that has started
+ * at the same address after that renewal has only been restarted.
+ */
+const NEW_PRIMARY_SQL = `case when holder ->> 'server' <> ${SERVER_ADDRESS_SQL} or (holder ->> 'serverStart' <> ${SERVER_START_SQL}
+    and pg_postmaster_start_time() < held_until - ${LEASE_INTERVAL_SQL}) then ${SERVER_START_SQL} end`
+const HELD_SLOT_COLUMNS = `place, epoch, token, holder, held_until::text, ${MS_SINCE_RENEWAL_SQL}, addresses, ${IS_EXPIRED}, ${NEW_PRIMARY_SQL}`
 /**
  * Returns the columns of a KnownSlot. $1 is the key of the metadata record, which contains the member ID. $2 is the key
  * of this process's session lock, or 0 if it has none. Without a lock of its own, a process checks no other locks.
@@ -44,6 +55,8 @@ const SHORT_LOCK_TIMEOUT = `set_config('lock_timeout', '500ms', true)`
 
 export class PostgresSlots implements DatabaseSlots {
   readonly #database: Database
+  /** The latest primary on which this process has found a lease of another server, and when, in monotonic ms. */
+  #newPrimary: { readonly id: unknown; readonly foundAt: number } | undefined
 
   constructor(database: Database) {
     this.#database = database
@@ -58,7 +71,7 @@ export class PostgresSlots implements DatabaseSlots {
       `select ${HELD_SLOT_COLUMNS} from carillon.places where place <= $1 and token is not null order by place`,
       [count],
     )
-    return rows.map(toHeldSlot)
+    return rows.map(row => this.#toHeldSlot(row))
   }
 
   async all(): Promise<KnownSlot[]> {
@@ -67,7 +80,7 @@ export class PostgresSlots implements DatabaseSlots {
       `select ${knownSlotColumns(key !== 0)} from carillon.places p order by place`,
       [META_KEY, key],
     )
-    return rows.map(toKnownSlot)
+    return rows.map(row => this.#toKnownSlot(row))
   }
 
   async take(slot: number, { token, holder, dead, asMesh }: SlotClaim): Promise<string | undefined> {
@@ -79,7 +92,7 @@ export class PostgresSlots implements DatabaseSlots {
       )
     const [row] = await this.#database.write(
       `update carillon.places
-       set epoch = epoch + 1, token = $2, holder = $3, held_until = ${LEASE_EXPIRY_SQL}, addresses = ${asMesh ? `'[]'` : 'null'}
+       set epoch = epoch + 1, token = $2, holder = $3::jsonb || ${SERVER_FIELDS_SQL}, held_until = ${LEASE_EXPIRY_SQL}, addresses = ${asMesh ? `'[]'` : 'null'}
        ${holder.isStandIn === true ? `from ${SHORT_LOCK_TIMEOUT}` : ''}
        where place = $1 and (token is null or epoch = $4 or ${IS_EXPIRED}) returning epoch`,
       [slot, token, JSON.stringify(holder), dead],
@@ -93,7 +106,7 @@ export class PostgresSlots implements DatabaseSlots {
     // publishes the session lock again, because a new connection may go through a pooler.
     const rows = await this.#database.control(
       `with renewed as (update carillon.places set held_until = ${LEASE_EXPIRY_SQL},
-           holder = holder || jsonb_build_object('sessionLock', $2::bigint)
+           holder = holder || jsonb_build_object('sessionLock', $2::bigint) || ${SERVER_FIELDS_SQL}
          from ${SHORT_LOCK_TIMEOUT} locks, set_config('synchronous_commit', 'off', true) syncs
          where place = $3 and token = $4 returning 1)
        select ${knownSlotColumns(key !== 0)}, ${lastWriteIdSql('$3')}
@@ -102,7 +115,10 @@ export class PostgresSlots implements DatabaseSlots {
       { isUrgent: true },
     )
     if (rows.length === 0) return undefined
-    return { mark: String(rows[0]?.at(-1) ?? ''), slots: withSlots ? rows.map(toKnownSlot) : undefined }
+    return {
+      mark: String(rows[0]?.at(-1) ?? ''),
+      slots: withSlots ? rows.map(row => this.#toKnownSlot(row)) : undefined,
+    }
   }
 
   watchConnection(onLost: () => void): () => void {
@@ -211,30 +227,35 @@ export class PostgresSlots implements DatabaseSlots {
   async messages(token: string): Promise<Mailbox> {
     return new PostgresMessages(this.#database, token)
   }
-}
 
-function toKnownSlot(row: Row): KnownSlot {
-  const [slot, epoch, token, holder] = row
-  const meta = row[8] as Buffer | null
-  return {
-    slot: Number(slot),
-    epoch: String(epoch),
-    ...(meta === null ? { store: undefined } : readStoreIds(plainBytes(meta))),
-    held: token === null ? undefined : toHeldSlot(row),
-    isAwaited: token === null && (holder as SlotHolder | null)?.isAskedFor === true,
-    isDisconnected: (row[9] as boolean | null) ?? undefined,
+  #toKnownSlot(row: Row): KnownSlot {
+    const [slot, epoch, token, holder] = row
+    const meta = row[9] as Buffer | null
+    return {
+      slot: Number(slot),
+      epoch: String(epoch),
+      ...(meta === null ? { store: undefined } : readStoreIds(plainBytes(meta))),
+      held: token === null ? undefined : this.#toHeldSlot(row),
+      isAwaited: token === null && (holder as SlotHolder | null)?.isAskedFor === true,
+      isDisconnected: (row[10] as boolean | null) ?? undefined,
+    }
   }
-}
 
-function toHeldSlot([slot, epoch, token, holder, until, silentMs, addresses, isOver]: Row): HeldSlot {
-  return {
-    slot: Number(slot),
-    epoch: String(epoch),
-    token: String(token),
-    holder: holder as SlotHolder,
-    until: String(until),
-    silentMs: Number(silentMs),
-    isOver: isOver === true,
-    addresses: (addresses as readonly string[] | null) ?? undefined,
+  /** A lease of another server counts as just renewed during the grace period. */
+  #toHeldSlot([slot, epoch, token, holder, until, silentMs, addresses, isOver, newPrimary]: Row): HeldSlot {
+    const now = performance.now()
+    if (newPrimary !== null && newPrimary !== this.#newPrimary?.id)
+      this.#newPrimary = { id: newPrimary, foundAt: now }
+    const hasGrace = newPrimary !== null && now - (this.#newPrimary?.foundAt ?? now) < FAILOVER_GRACE_MS
+    return {
+      slot: Number(slot),
+      epoch: String(epoch),
+      token: String(token),
+      holder: holder as SlotHolder,
+      until: String(until),
+      silentMs: hasGrace ? 0 : Number(silentMs),
+      isOver: isOver === true && !hasGrace,
+      addresses: (addresses as readonly string[] | null) ?? undefined,
+    }
   }
 }

@@ -61,13 +61,15 @@ return page`
  * The prelude of the lease scripts, whose ARGV[1] is the lease duration in milliseconds. After a server restart, every
  * holder gets one lease period to reconnect.
  *
- * The last ARGV is the address of the primary, or '' without Sentinel. A lease that was last renewed on another primary
+ * The last ARGV is the address of the primary, or '' without Sentinel. A promoted replica is then recognised by the
+ * replication ID of its former primary. A lease that was last renewed on another primary
  * stays valid for two more periods after it is first seen to be expired. The failover may have lost its renewals, or
  * its holder may still use the old primary. In both cases, only that holder can restore the missing writes.
  */
 const LEASE_PRELUDE = `local time = redis.call('time')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local primary = ARGV[#ARGV]
+if primary == '' then primary = string.match(redis.call('info', 'replication'), 'master_replid2:0*(%x*)') or '' end
 local isHeld = function(token, till)
   if not token or token == '' then return false end
   if tonumber(till) >= now then return true end
