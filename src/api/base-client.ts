@@ -132,6 +132,8 @@ export interface BaseClientOptions {
   readonly isDatabaseClient?: boolean | undefined
   /** The `defer` option. */
   readonly defers?: boolean | undefined
+  /** See `Outboxes.namespace`. */
+  readonly namespace?: string | undefined
 }
 
 const WORKER_FLOW_CONTROL_WINDOW = 4000
@@ -210,6 +212,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     })
     const order = new TaskCallSequencer()
     const sender = new CallSender(engineCalls, readyWait, order, options.defers)
+    sender.outboxes.namespace = options.namespace
     super(sender, clock)
     this.#link = link
     this.#engineCalls = engineCalls

@@ -3,6 +3,7 @@
 import type { Endpoint } from '../adapters/network/addresses.ts'
 import { DATABASE } from '../adapters/network/addresses.ts'
 import { shellHandler } from '../adapters/shell/shell.ts'
+import { namespaceOf } from '../adapters/stores/databases/namespace.ts'
 import { pinLevelAddon } from '../adapters/stores/level-addon.ts'
 import { portOfSlot, slotPath } from '../adapters/stores/slots.ts'
 import {
@@ -168,6 +169,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
       handlers: { ...builtInHandlers, ...options.handlers },
       autoBootstraps: store !== undefined && mesh?.join.length === 0,
       defers: options.defer,
+      namespace: namespaceOf(store),
       keepsListsLocal: mesh?.listen === DATABASE,
     },
     { ...started, commands: options.commands },

@@ -1,5 +1,6 @@
 /** The object that `createClient()` returns: a BaseClient whose background thread connects to the mesh. */
 
+import { namespaceOf } from '../adapters/stores/databases/namespace.ts'
 import { workerName } from '../adapters/system/process-identity.ts'
 import { SystemClock } from '../adapters/system/system-clock.ts'
 import { SystemRandom } from '../adapters/system/system-random.ts'
@@ -76,6 +77,7 @@ export async function openClient<C extends LocalClient>(
       handlers: options.handlers ?? {},
       isDatabaseClient: usesDatabase,
       defers: options.defer,
+      namespace: namespaceOf(options.store),
     },
   )
   const warn = daemon.warn ?? log

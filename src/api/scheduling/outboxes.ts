@@ -14,6 +14,8 @@ export const FROM_OUTBOX = Symbol.for('carillon.fromOutbox')
 type CatchUp = () => Promise<void>
 
 export class Outboxes {
+  /** The namespace of the store's URL, or '' if it has none. Undefined unless the store is a database. */
+  namespace: string | undefined
   readonly #relays = new Set<CatchUp>()
   /** For each waiting cancellation, a promise that resolves when the cancellation has been sent or aborted. */
   readonly #waiting = new Set<Promise<unknown>>()

@@ -23,7 +23,9 @@ export class MySqlOutboxTable implements OutboxTable {
   }
 
   prepare(): Promise<void> {
-    return this.#withConnection(query => ensureTable(query, 'longtext', 'character set utf8mb4'))
+    return this.#withConnection(query =>
+      ensureTable(query, 'longtext', { tableOptions: 'character set utf8mb4' }),
+    )
   }
 
   mayHaveRows(): Promise<boolean> {
@@ -51,7 +53,7 @@ export class MySqlOutboxTable implements OutboxTable {
       await query('begin')
       try {
         const locked = await query(`select id, tasks ${OLDEST_ROWS_SQL} for update skip locked`)
-        const rows = await withoutOvertaking(locked, query)
+        const rows = await withoutOvertaking(locked, () => query(PENDING_IDS_SQL))
         if (rows.length > 0) await deleteOrMarkRows(query, await relay(rows))
         await query('commit')
         return rows.length
@@ -67,7 +69,9 @@ export class MySqlOutboxTable implements OutboxTable {
   }
 }
 
-async function deleteOrMarkRows(query: Query, { done, rejected }: BatchOutcome): Promise<void> {
+async function deleteOrMarkRows(query: Query, { done, rejected, rewritten }: BatchOutcome): Promise<void> {
+  for (const [id, tasks] of rewritten ?? [])
+    await query('update carillon_outbox set tasks = ? where id = ?', [tasks, id])
   if (done.length > 0)
     await query(`delete from carillon_outbox where id in (${done.map(() => '?').join(', ')})`, done)
   for (const [id, why] of rejected)

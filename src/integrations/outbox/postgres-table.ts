@@ -15,7 +15,7 @@ import {
   HAS_PENDING_ROWS_SQL,
   idsOf,
   type OutboxTable,
-  PENDING_IDS_SQL,
+  oldestRowsSql,
   type Query,
   type RelayRows,
   ROWS_PER_BATCH_MAX,
@@ -30,12 +30,20 @@ import { LOCK_TIMEOUT_MS, type TimedConnection, TimedPool } from './timed-pool.t
 const HOLD_MS = 20_000
 /** At a stricter isolation level, the relay would abort other relays' and the application's transactions. */
 const SETTINGS_SQL = `set transaction isolation level read committed; set local lock_timeout = ${LOCK_TIMEOUT_MS}`
-const LOCK_BATCH_SQL = `from carillon_outbox
+const lockBatchSql = (order: string): string => `from carillon_outbox
   where refused is null or (refused like '${CLAIM_PREFIX}%' and refused < ${claimSql(0)} collate "C")
-  order by id limit ${ROWS_PER_BATCH_MAX} for update skip locked`
-const CLAIM_BATCH_SQL = `with claimed as (update carillon_outbox set refused = ${claimSql(HOLD_MS)}
-    where id = any(array(select id ${LOCK_BATCH_SQL})) returning id, tasks, refused)
-  select * from claimed order by id`
+  order by ${order} limit ${ROWS_PER_BATCH_MAX} for update skip locked`
+const claimBatchSql = (
+  order: string,
+): string => `with claimed as (update carillon_outbox set refused = ${claimSql(HOLD_MS)}
+    where id = any(array(select id ${lockBatchSql(order)})) returning id, tasks, refused)
+  select * from claimed order by ${order}`
+/** Is true if the collation of the IDs sorts every pair of their characters like ASCII. The first query only supplies that collation. */
+const SORTS_LIKE_ASCII_SQL = `with digits as (select regexp_split_to_table('0123456789abcdefghijklmnopqrstuvwxyz', '') as digit),
+    ids as (select id::text from carillon_outbox where false union all select a.digit || b.digit from digits a, digits b)
+  select (array_agg(id order by id) = array_agg(id order by id collate "C"))::int as same from ids`
+const COMMENT_SQL = `obj_description('carillon_outbox'::regclass, 'pg_class')`
+const NAMESPACE_MARK_PATTERN = /carillon namespace=(\w*)/
 /** PostgreSQL 9.6 added the setting. */
 const IDLE_TIMEOUT_SQL = `select set_config('idle_in_transaction_session_timeout', '${HOLD_MS}', true)
   where current_setting('server_version_num')::int >= 90600`
@@ -43,6 +51,8 @@ const IDLE_TIMEOUT_SQL = `select set_config('idle_in_transaction_session_timeout
 export class PostgresOutboxTable implements OutboxTable {
   readonly #pool: TimedPool
   #isBehindPooler = false
+  /** Sorts the IDs by time. Only the column's own collation can use the index. */
+  #order = 'id'
   /** Runs statements in one transaction and one round trip, which works in every mode of a pooler. */
   readonly #query: Query = text =>
     this.#pool.use(connection => lastRows(connection, `${SETTINGS_SQL}; ${text}`))
@@ -52,12 +62,29 @@ export class PostgresOutboxTable implements OutboxTable {
   }
 
   async prepare(): Promise<void> {
-    await ensureTable(this.#query, 'text')
+    await ensureTable(this.#query, 'text', { idOptions: 'collate "C"' })
+    const [collation] = await this.#query(SORTS_LIKE_ASCII_SQL)
+    if (Number(collation?.same) === 0) this.#order = 'id::text collate "C"'
     // A pooler invents a process ID.
     this.#isBehindPooler = await this.#pool.use(async connection => {
       const [row] = await lastRows(connection, 'select pg_backend_pid() as pid')
       return Number(row?.pid) !== connection.processID
     })
+  }
+
+  /** The mark is in the table's comment, where the application's queries do not see it. */
+  async claimFor(namespace: string): Promise<string | undefined> {
+    const read = async (): Promise<string | undefined> => {
+      const [row] = await this.#query(`select ${COMMENT_SQL} as comment`)
+      return NAMESPACE_MARK_PATTERN.exec(String(row?.comment))?.[1]
+    }
+    const known = await read()
+    if (known !== undefined) return known
+    await this.#query(`lock table carillon_outbox in share update exclusive mode; do $$ begin
+      if coalesce(${COMMENT_SQL}, '') not like '%carillon namespace=%' then
+        execute format('comment on table carillon_outbox is %L', concat_ws(' ', ${COMMENT_SQL}, ${literal(`carillon namespace=${namespace}`)}));
+      end if; end $$`).catch(() => undefined)
+    return read()
   }
 
   async mayHaveRows(): Promise<boolean> {
@@ -66,7 +93,11 @@ export class PostgresOutboxTable implements OutboxTable {
   }
 
   async pendingIds(): Promise<readonly string[]> {
-    return idsOf(await this.#query(PENDING_IDS_SQL))
+    return idsOf(await this.#pendingRows(this.#query))
+  }
+
+  #pendingRows(query: Query): Promise<readonly Row[]> {
+    return query(`select id ${oldestRowsSql(this.#order)}`)
   }
 
   processBatch(relay: RelayRows): Promise<number> {
@@ -80,9 +111,9 @@ export class PostgresOutboxTable implements OutboxTable {
         const query: Query = text => lastRows(connection, text)
         try {
           const locked = await query(
-            `begin; ${SETTINGS_SQL}; ${IDLE_TIMEOUT_SQL}; select id, tasks ${LOCK_BATCH_SQL}`,
+            `begin; ${SETTINGS_SQL}; ${IDLE_TIMEOUT_SQL}; select id, tasks ${lockBatchSql(this.#order)}`,
           )
-          const rows = await withoutOvertaking(locked, query)
+          const rows = await withoutOvertaking(locked, () => this.#pendingRows(query))
           if (rows.length > 0) outcome = await relay(rows)
           await query(outcome === undefined ? 'commit' : `${outcomeSql(outcome)}; commit`)
           return rows.length
@@ -99,12 +130,12 @@ export class PostgresOutboxTable implements OutboxTable {
   }
 
   async #processClaimedBatch(relay: RelayRows): Promise<number> {
-    const claimed = await this.#query(CLAIM_BATCH_SQL)
+    const claimed = await this.#query(claimBatchSql(this.#order))
     if (claimed.length === 0) return 0
     const releaseSql = `update carillon_outbox set refused = null
       where id in (${claimed.map(({ id }) => literal(id)).join(', ')}) and refused = ${literal(claimed[0]?.refused)}`
     try {
-      const rows = await withoutOvertaking(claimed, this.#query)
+      const rows = await withoutOvertaking(claimed, () => this.#pendingRows(this.#query))
       await this.#query(`${outcomeSql(await relay(rows))}; ${releaseSql}`)
       return rows.length
     } catch (error) {
@@ -121,11 +152,13 @@ function claimSql(ms: number): string {
 }
 
 /** Deletes the relayed rows and marks the rejected rows. */
-function outcomeSql({ done, rejected }: BatchOutcome): string {
+function outcomeSql({ done, rejected, rewritten }: BatchOutcome): string {
   const statements = [...rejected].map(
     ([id, why]) =>
       `update carillon_outbox set refused = ${literal(escapeNonAscii(why))} where id = ${literal(id)}`,
   )
+  for (const [id, tasks] of rewritten ?? [])
+    statements.push(`update carillon_outbox set tasks = ${literal(tasks)} where id = ${literal(id)}`)
   if (done.length > 0)
     statements.push(`delete from carillon_outbox where id in (${done.map(literal).join(', ')})`)
   return statements.join('; ')

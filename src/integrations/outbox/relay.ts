@@ -11,7 +11,7 @@ import { monotonicNow, NATIVE_TIME, setTimer } from '../../adapters/system/nativ
 import { outboxesOf } from '../../api/scheduling/outboxes.ts'
 import type { Node } from '../../api/types.ts'
 import { whenClosed } from '../../api/when-closed.ts'
-import { isCarillonError } from '../../errors.ts'
+import { CarillonError, isCarillonError } from '../../errors.ts'
 import { printable } from '../../lib/text.ts'
 import { backoffMs, waitUntil } from '../../lib/time/try-again.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
@@ -19,6 +19,7 @@ import { invalid } from '../../model/task/options/schema.ts'
 import { OUTBOX_CALL_META_KEY } from '../../model/task/policy/meta.ts'
 import type { Timer } from '../../ports/clock.ts'
 import { isPgPool, OutboxListener } from './listener.ts'
+import { keyedTasksOf } from './missing-keys.ts'
 import { MySqlOutboxTable } from './mysql-table.ts'
 import { PostgresOutboxTable } from './postgres-table.ts'
 import {
@@ -123,6 +124,7 @@ export async function relayOutbox(
     () => rows.prepare(),
     why => log(`The outbox relay failed and will retry: ${printable(why)}`),
   )
+  await claimTable(rows, outboxesOf(node)?.namespace, log)
   const createListener = (wake: () => void): OutboxListener | undefined =>
     listen && isPgPool(db) ? new OutboxListener({ pool: db, pollMs, wake, log }) : undefined
   // The node's `meta` function must not see the request that happened to start the relay.
@@ -132,6 +134,26 @@ export async function relayOutbox(
     () => relay.close(),
   )
   return relay
+}
+
+/** A row does not name its namespace, so a table can serve only one. */
+async function claimTable(
+  table: OutboxTable,
+  namespace: string | undefined,
+  log: (line: string) => void,
+): Promise<void> {
+  if (namespace === undefined || table.claimFor === undefined) return
+  const owner = await table.claimFor(namespace)
+  const comment = `comment on table carillon_outbox is 'carillon namespace=${namespace}'`
+  if (owner === undefined && namespace !== '')
+    log(
+      `Cannot mark the outbox table, so the relay of another namespace could take its rows. As the table's owner, run: ${comment}`,
+    )
+  if (owner === undefined || owner === namespace) return
+  throw new CarillonError(
+    'CONFLICT',
+    `Cannot start the outbox relay: the table carillon_outbox belongs to ${owner === '' ? 'the default namespace' : `the namespace "${owner}"`}. Give this application's pool its own search_path. To move the table to this namespace instead, run: ${comment}`,
+  )
 }
 
 function outboxTableOf(db: Pool | SyncDatabase): OutboxTable {
@@ -296,6 +318,9 @@ class Relay implements OutboxRelay {
 
   async #scheduleRows(rows: readonly Row[]): Promise<BatchOutcome> {
     const rejected = new Map<string, string>()
+    // The keys must be committed before any task is scheduled. The other rows wait too, so that they keep their order.
+    const rewritten = keyedTasksOf(rows)
+    if (rewritten.size > 0) return { done: [], rejected, rewritten }
     const tasks: TaskOptions[] = []
     const rowIds: string[] = []
     for (const row of rows) {

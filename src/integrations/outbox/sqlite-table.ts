@@ -35,8 +35,10 @@ export class SqliteOutboxTable implements OutboxTable {
     this.#selectPending ??= this.#db.prepare(`select id, tasks ${OLDEST_ROWS_SQL}`)
     const rows = this.#selectPending.all() as Row[]
     if (rows.length === 0) return 0
-    const { done, rejected } = await relay(rows)
+    const { done, rejected, rewritten } = await relay(rows)
     await this.#waitForTransactionEnd()
+    for (const [id, tasks] of rewritten ?? [])
+      this.#db.prepare('update carillon_outbox set tasks = ? where id = ?').run(tasks, id)
     for (const id of done) this.#db.prepare('delete from carillon_outbox where id = ?').run(id)
     for (const [id, why] of rejected)
       this.#db.prepare('update carillon_outbox set refused = ? where id = ?').run(why, id)

@@ -8,7 +8,9 @@ export const ROWS_PER_BATCH_MAX = 200
 export const CLAIM_PREFIX = 'claimed until '
 export const IS_PENDING_SQL = `(refused is null or refused like '${CLAIM_PREFIX}%')`
 export const HAS_PENDING_ROWS_SQL = `exists (select 1 from carillon_outbox where ${IS_PENDING_SQL})`
-export const OLDEST_ROWS_SQL = `from carillon_outbox where ${IS_PENDING_SQL} order by id limit ${ROWS_PER_BATCH_MAX}`
+export const oldestRowsSql = (order: string): string =>
+  `from carillon_outbox where ${IS_PENDING_SQL} order by ${order} limit ${ROWS_PER_BATCH_MAX}`
+export const OLDEST_ROWS_SQL = oldestRowsSql('id')
 export const PENDING_IDS_SQL = `select id ${OLDEST_ROWS_SQL}`
 /** Checks that the table exists, without needing more permissions than the relay already has. */
 const TABLE_EXISTS_SQL = 'select id, tasks, refused from carillon_outbox where 1 = 0'
@@ -19,6 +21,8 @@ export type Query = (text: string, values?: readonly string[]) => Promise<readon
 export interface OutboxTable {
   /** Creates the table if it does not exist. */
   prepare(): Promise<void>
+  /** Marks the table as this namespace's, unless it has a mark. Returns the marked namespace, or undefined if the role may not mark the table. */
+  claimFor?(namespace: string): Promise<string | undefined>
   /** Returns false only if the table has no pending rows. This is cheaper than an empty batch. */
   mayHaveRows(): Promise<boolean>
   /** Returns the IDs of the oldest batch of pending rows, including the rows that another relay holds. */
@@ -33,17 +37,23 @@ export interface OutboxTable {
 export interface BatchOutcome {
   readonly done: readonly string[]
   readonly rejected: ReadonlyMap<string, string>
+  /** New values for the `tasks` column, by row ID. These rows stay pending. */
+  readonly rewritten?: ReadonlyMap<string, string>
 }
 
 /** Creates the table on a database server if it does not exist. */
-export async function ensureTable(query: Query, textType: string, tableOptions = ''): Promise<void> {
+export async function ensureTable(
+  query: Query,
+  textType: string,
+  { idOptions = '', tableOptions = '' },
+): Promise<void> {
   try {
     await query(TABLE_EXISTS_SQL)
   } catch (missing) {
     if (!isMissingTable(missing)) throw missing
     try {
       await query(
-        `create table carillon_outbox (id varchar(64) primary key, tasks ${textType} not null, refused ${textType}) ${tableOptions}`,
+        `create table carillon_outbox (id varchar(64) ${idOptions} primary key, tasks ${textType} not null, refused ${textType}) ${tableOptions}`,
       )
     } catch (error) {
       // Another relay may have created the table first.
@@ -65,9 +75,12 @@ export function idsOf(rows: readonly Row[]): string[] {
 }
 
 /** Returns the rows of a batch that can be relayed without overtaking a row that they must follow. */
-export async function withoutOvertaking(rows: readonly Row[], query: Query): Promise<readonly Row[]> {
+export async function withoutOvertaking(
+  rows: readonly Row[],
+  pending: () => Promise<readonly Row[]>,
+): Promise<readonly Row[]> {
   if (!rows.some(isOrderSensitive)) return rows
-  const oldest = await query(PENDING_IDS_SQL)
+  const oldest = await pending()
   return rows.filter((row, i) => String(row.id) === String(oldest[i]?.id) || !isOrderSensitive(row))
 }
 

@@ -66,6 +66,32 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
     expect(ran).toEqual(['kept'])
   })
 
+  test('the relay of another namespace does not start', async () => {
+    const url = server.database()
+    const shared = new pg.Pool({ connectionString: url })
+    onTestFinished(() => shared.end())
+    await using shop = await createNode({ store: url })
+    await using blog = await createNode({ store: `${url}?namespace=blog` })
+    for (let start = 0; start < 2; start++) await (await relayOutbox(shop, shared)).close()
+    await expect(relayOutbox(blog, shared)).rejects.toThrow('belongs to the default namespace')
+    await shared.query(`comment on table carillon_outbox is 'carillon namespace=blog'`)
+    await (await relayOutbox(blog, shared)).close()
+    await expect(relayOutbox(shop, shared)).rejects.toMatchObject({ code: 'CONFLICT' })
+  })
+
+  test('rows are relayed in ASCII order, whatever the collation', async () => {
+    ran.length = 0
+    const estonian = new pg.Pool({ connectionString: server.database() })
+    onTestFinished(() => estonian.end())
+    await estonian.query(`create table carillon_outbox (id varchar(64) collate "et-x-icu" primary key, tasks text not null, refused text);
+      insert into carillon_outbox select id, json_build_array(json_build_object('name', 'mail', 'tenant', 'a', 'inOrder', true, 'payload', id))
+      from unnest(array['s', 't', 'z']) id`)
+    const relay = await relayOutbox(node, estonian)
+    await until(() => ran.length === 3)
+    await relay.close()
+    expect(ran).toEqual(['s', 't', 'z'])
+  })
+
   test('cancel() waits for a committed row that another relay has locked', async () => {
     await Promise.all(relays.splice(0).map(relay => relay.close()))
     const { id } = await enqueue(autocommit(pool), { name: 'mail', after: '1h' })

@@ -318,6 +318,20 @@ test.each(['debounce', 'throttle'])(
   },
 )
 
+test('a plain SQL row without a key creates one task, although it is relayed twice', async () => {
+  let calls = 0
+  const schedule = async (tasks: readonly TaskOptions[]): Promise<void> => {
+    await node.schedule(tasks)
+    if (++calls === 1) throw new Error('The response was lost')
+  }
+  const relay = await relayOutbox({ schedule }, file, { log })
+  app.exec(`insert into carillon_outbox (id, tasks) values ('a', '[{"name":"mail","payload":"once"}]')`)
+  await until(() => left().length === 0)
+  await relay.close()
+  await (await node.schedule({ name: 'mail', payload: 'last' })).result()
+  expect([calls, ran]).toEqual([2, ['once', 'last']])
+})
+
 test('plain SQL can reuse the ID of a debounced row for a new call', async () => {
   await relayOutbox(node, file, { log })
   const insert = app.prepare("insert into carillon_outbox (id, tasks) values ('mail-17', ?)")

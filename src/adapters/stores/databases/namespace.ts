@@ -34,6 +34,11 @@ export function splitNamespace(url: string): NamespacedUrl {
   return { url: before + (before.includes('?') ? after : after.replace('&', '?')), namespace }
 }
 
+/** Returns '' for the default namespace, and undefined if the store is no database. */
+export function namespaceOf(store: string | undefined): string | undefined {
+  return store === undefined ? undefined : (splitNamespace(store).namespace ?? '')
+}
+
 export function isNamespace(text: string): boolean {
   return NAMESPACE_PATTERN.test(text)
 }
