@@ -8,6 +8,7 @@
  */
 
 import type { KeyRange, StoreCursor, StoreOp } from '../../ports/store.ts'
+import { keyOfNumber, numberOfKey } from './key-numbers.ts'
 
 export interface Compactable {
   /** The size of the range in the table files, including deleted values. */
@@ -26,8 +27,6 @@ const SAMPLE_PAGE_ENTRIES = 500
 const ENTRY_OVERHEAD_BYTES = 12
 /** A slice is compacted if its files are this many times as large as its live entries. */
 const WASTE_FACTOR = 2
-/** The length of the keys between slices. It must reach past the prefix that many keys share. */
-const BOUND_BYTES = 32
 const CHECK_INTERVAL_MS = 3000
 /** A pass is postponed while more than this is written per interval, but for no longer than `POSTPONE_MS_MAX`. */
 const BUSY_BYTES = 4 * MIB
@@ -101,16 +100,16 @@ export class SpaceReclaimer {
 
   /** Bisects the key space, because a cursor cannot see deleted keys. */
   async #firstSliceOf({ gte, lt }: KeyRange): Promise<KeyRange> {
-    let [low, high] = [numberOf(gte), numberOf(lt)]
+    let [low, high] = [numberOfKey(gte), numberOfKey(lt)]
     while (high - low > 1n) {
       const middle = (low + high) / 2n
-      const slice = { gte, lt: keyOf(middle) }
+      const slice = { gte, lt: keyOfNumber(middle) }
       const bytes = await this.#store.sizeOf(slice)
       if (bytes > SLICE_BYTES) high = middle
       else if (bytes < SLICE_BYTES / 2) low = middle
       else return slice
     }
-    return { gte, lt: keyOf(high) }
+    return { gte, lt: keyOfNumber(high) }
   }
 
   async #isMostlyDeleted(slice: KeyRange): Promise<boolean> {
@@ -130,12 +129,4 @@ export class SpaceReclaimer {
     }
     return (await this.#store.sizeOf(sampled)) > WASTE_FACTOR * liveBytes
   }
-}
-
-function numberOf(key: Uint8Array): bigint {
-  return BigInt(`0x${Buffer.concat([key], BOUND_BYTES).toString('hex')}`)
-}
-
-function keyOf(number: bigint): Uint8Array {
-  return Buffer.from(number.toString(16).padStart(2 * BOUND_BYTES, '0'), 'hex')
 }

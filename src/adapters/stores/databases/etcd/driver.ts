@@ -22,6 +22,7 @@ import type {
 import { parseEtcdUrl } from './address.ts'
 import { Cluster } from './cluster.ts'
 import type { Field, Message } from './protobuf.ts'
+import { tailStart } from './range-tail.ts'
 
 /**
  * etcd's default limit on operations per transaction. Nested transactions are not summed, so 16 groups of 64 are
@@ -39,13 +40,13 @@ const PAGE_ENTRIES_MAX = 256
 /** How long free space is cached. A node that is low on space checks it on every call. */
 const SPACE_CACHE_MS = 2000
 
-const RANGE_FIELDS = { key: 1, end: 2, limit: 3, revision: 4, order: 5, keysOnly: 8 }
+const RANGE_FIELDS = { key: 1, end: 2, limit: 3, revision: 4, order: 5, keysOnly: 8, countOnly: 9 }
 const DESCENDING = 2
 const TXN_FIELDS = { compare: 1, success: 2 }
 const OPERATION_FIELDS = { range: 1, put: 2, delete: 3, txn: 4 }
 const COMPARE_FIELDS = { target: 2, key: 3, version: 4, value: 7 }
 const COMPARE_TARGET_VALUE = 3
-const RESPONSE_FIELDS = { header: 1, entries: 2, more: 3, succeeded: 2, operations: 3 }
+const RESPONSE_FIELDS = { header: 1, entries: 2, more: 3, count: 4, succeeded: 2, operations: 3 }
 const HEADER_REVISION = 3
 
 const decoder = new TextDecoder()
@@ -148,6 +149,21 @@ class EtcdDriver implements RecordDriver {
   }
 
   async page(slot: number, area: SlotArea, range: Required<CursorOptions>, max: number): Promise<Entry[]> {
+    if (!range.reverse) return this.#page(slot, area, range, max)
+    const gte = await tailStart(range, PAGE_ENTRIES_MAX, async from => {
+      const response = await this.#cluster.call('KV/Range', [
+        [RANGE_FIELDS.key, this.#key(slot, area, from)],
+        [RANGE_FIELDS.end, this.#key(slot, area, range.lt)],
+        [RANGE_FIELDS.countOnly, 1],
+      ])
+      return response.number(RESPONSE_FIELDS.count)
+    })
+    const entries = await this.#page(slot, area, { ...range, gte }, max)
+    // The counted keys may have been deleted since.
+    return entries.length > 0 || gte === range.gte ? entries : this.page(slot, area, range, max)
+  }
+
+  async #page(slot: number, area: SlotArea, range: Required<CursorOptions>, max: number): Promise<Entry[]> {
     const key = this.#key(slot, area, range.gte)
     const { entries } = await this.#readRangePage([
       [RANGE_FIELDS.key, key],
