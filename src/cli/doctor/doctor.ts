@@ -6,6 +6,7 @@ import { type CommandContext, type Style, toCliFailure } from '../context.ts'
 import { DEFAULT_HTTP_ADDRESS, dataDirOf, findNode, listSlotDirectories } from '../find-node.ts'
 import { fetchQueueTotals } from '../queue-totals.ts'
 import { checkDataDirectory } from './data-checks.ts'
+import { checkDatabase } from './database-checks.ts'
 import { type Finding, failure, unknown } from './finding.ts'
 import { checkDisk, checkEnvironment, checkSystemClock, port } from './machine-checks.ts'
 import { checkClockSkew, checkIncidents, checkPeers, checkStuckRuns, checkWorkload } from './node-checks.ts'
@@ -30,6 +31,7 @@ export async function doctor(context: CommandContext): Promise<number> {
     if (!isRunning)
       findings.push(await port('--http', addressOf(flags.text('--http') ?? DEFAULT_HTTP_ADDRESS)))
   }
+  findings.push(...(await checkDatabase(flags.text('--store'))))
   if (listen !== undefined) findings.push(await port('--listen', addressOf(listen, 7400)))
   if (monitor !== undefined) findings.push(await port('--monitor', addressOf(monitor)))
   if (isRunning) {

@@ -81,11 +81,11 @@ export async function readPostgres(
   use: ReaderCallback<PostgresReader>,
 ): Promise<void> {
   checkUrl(url, /^postgres(?:ql)?:$/, 'postgres://USER@HOST/DATABASE')
-  const { postgresDriver } = await import('./postgres/database.ts')
+  const { driverUrlOf, postgresDriver } = await import('./postgres/database.ts')
   const { Client } = await postgresDriver('the source')
   const wrapErrors = createErrorWrapper(url)
   const limits = { connectionTimeoutMillis: CONNECT_MS, query_timeout: RESPONSE_TIMEOUT_MS }
-  const client = await wrapErrors(async () => new Client({ connectionString: url, ...limits }))
+  const client = await wrapErrors(async () => new Client({ connectionString: driverUrlOf(url), ...limits }))
   client.on('error', () => undefined)
   try {
     await wrapErrors(() => client.connect())

@@ -72,6 +72,17 @@ export interface MongoHandles {
 
 type Driver = typeof import('mongodb')
 
+/** Every command must reach the primary. The driver rejects the related parameters beside that preference. */
+function withoutReadPreference(url: string): string {
+  const at = url.indexOf('?')
+  if (at < 0) return url
+  const kept = url
+    .slice(at + 1)
+    .split('&')
+    .filter(each => !/^(?:readPreference(?:Tags)?|maxStalenessSeconds)=/i.test(each))
+  return kept.length === 0 ? url.slice(0, at) : `${url.slice(0, at)}?${kept.join('&')}`
+}
+
 export class Server {
   /** The database name for error messages, without secrets. */
   readonly name: string
@@ -88,7 +99,7 @@ export class Server {
     const { url, namespace } = splitNamespace(storeUrl)
     this.name = databaseName(storeUrl)
     this.#collectionName = storageName(namespace)
-    this.#url = url
+    this.#url = withoutReadPreference(url)
     this.#password = password
     this.#driver = driver
     this.#stallDetector = new StallDetector<Server>({

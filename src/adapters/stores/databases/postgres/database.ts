@@ -165,7 +165,7 @@ export class Database {
    * malformed.
    */
   static async of(url: string, password?: PasswordSource): Promise<Database> {
-    const target = splitNamespace(url)
+    const target = splitNamespace(driverUrlOf(url))
     const driver = await postgresDriver('the store')
     try {
       // The constructor validates the URL and reads the certificate files that it names.
@@ -464,6 +464,12 @@ function reasonOf(error: unknown): { readonly code: string; readonly message: st
   const first = error instanceof AggregateError && error.message === '' ? error.errors[0] : error
   const { code = '', message = String(first) } = first as { code?: string; message?: string }
   return { code: String(code), message }
+}
+
+/** Translates the `sslrootcert=system` of libpq, which implies `verify-full`. The driver would read a file of that name. */
+export function driverUrlOf(url: string): string {
+  // The driver uses the last value of a repeated parameter.
+  return url.replace(/([?&])sslrootcert=system(?=&|$)(.*)/, '$1sslrootcert=$2&sslmode=verify-full')
 }
 
 /** Imports `pg`, or rejects with UNSUPPORTED. `what` names the purpose in the error, such as 'the store'. */

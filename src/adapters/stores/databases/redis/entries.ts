@@ -22,7 +22,7 @@ import type { SequencedWrite, Statement } from '../recent-writes.ts'
 import { RedisInbox } from './inbox.ts'
 import { CLEAR_RANGE_SCRIPT, READ_PAGE_SCRIPT, WRITE_BATCH_SCRIPT } from './scripts.ts'
 import { type Argument, Server } from './server.ts'
-import { serverCheck, spaceOf } from './server-checks.ts'
+import { hiddenSyncWarning, serverCheck, spaceOf } from './server-checks.ts'
 import { RedisSlots } from './slots.ts'
 
 /** Maximum keys deleted per script, because a script blocks the server. */
@@ -48,6 +48,8 @@ export function redisDatabase(url: string, password?: PasswordSource): ConnectDa
       inbox,
       entries: async context => {
         const entries = new RedisEntries(server, context, await readLastWriteId(server, context.lease.slot))
+        const warning = context.options.deadSlot === undefined ? await hiddenSyncWarning(server) : undefined
+        if (warning !== undefined) context.options.tell(warning)
         // Any read restores the lost writes. A failover engine's slot is held only temporarily.
         if (context.options.deadSlot === undefined) inbox.slotAcquired(() => entries.values([]))
         return entries

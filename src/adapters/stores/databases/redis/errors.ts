@@ -35,7 +35,7 @@ export function serverError(errorReply: Error, name: string, hasWritten: boolean
 
 /** The keys and commands that the store uses, including those in its scripts. */
 const ACL_RULES =
-  '~{carillon:* +@connection +@transaction +@string +@hash +@sortedset +@stream +eval +del +exists +pexpire +time +info'
+  '~{carillon:* +@connection +@transaction +@string +@hash +@sortedset +@stream +eval +del +exists +pexpire +time +info +wait'
 
 function adviceFor(rejection: string): string {
   if (/\bNOPERM\b|permission|can't run this command/.test(rejection))

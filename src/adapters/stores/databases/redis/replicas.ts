@@ -41,7 +41,6 @@ export class Replicas {
   #asking: Promise<void> | undefined
   /** Each connection's latest WAIT. Later writes share it until it is sent. */
   readonly #waits = new WeakMap<object, { readonly confirmed: Promise<number>; isSent: boolean }>()
-  #isWaitForbidden = false
 
   constructor(parts: ReplicasParts) {
     this.#parts = parts
@@ -69,7 +68,7 @@ export class Replicas {
   }
 
   get #required(): number {
-    if (this.#isWaitForbidden || !this.#healthyCount) return this.#requiredMin
+    if (!this.#healthyCount) return this.#requiredMin
     // WAIT also counts unpromotable replicas, so one that keeps up could otherwise confirm in place of a healthy replica.
     return this.#healthyCount + this.#upToDate.filter(each => this.#unpromotable.has(each)).length
   }
@@ -80,23 +79,11 @@ export class Replicas {
     if (latest?.isSent === false) return latest.confirmed
     const start = (): Promise<number> => {
       next.isSent = true
-      return send(['WAIT', String(this.#required), String(WAIT_MS)]).then(Number, error =>
-        this.#waitFailed(error),
-      )
+      return send(['WAIT', String(this.#required), String(WAIT_MS)]).then(Number)
     }
     const next = { confirmed: Promise.resolve(latest?.confirmed).then(start, start), isSent: false }
     this.#waits.set(connection, next)
     return next.confirmed
-  }
-
-  /** Before Redis 7, WAIT is not in the `@connection` category, so an existing user may lack that permission. */
-  #waitFailed(error: unknown): number {
-    if (this.#requiredMin > 0 || !/\bNOPERM\b|unknown command/.test(String(error))) throw error
-    this.#isWaitForbidden = true
-    this.#parts.warn(
-      'Redis rejects the WAIT command, so a failover can lose tasks. Grant +wait, and restart this process.',
-    )
-    return 0
   }
 
   async #readInfo(send: Send): Promise<void> {

@@ -119,7 +119,13 @@ async function checkDurability(server: Server, info: Info, isLax: boolean): Prom
     reject('it does not sync while rewriting its append-only file. Set no-appendfsync-on-rewrite to no')
 }
 
-/** Returns a server setting, or undefined if CONFIG is forbidden. Hosted servers are then trusted to be durable. */
+/** Returns a warning if the server hides whether it syncs its writes. Many hosted servers do, so they are not rejected. */
+export async function hiddenSyncWarning(server: Server): Promise<string | undefined> {
+  if ((await settingOf(server, 'appendfsync')) !== undefined) return undefined
+  return `Cannot check whether ${server.name} syncs its writes, because it rejects CONFIG GET. Make sure that appendfsync is always, and that no-appendfsync-on-rewrite is no.`
+}
+
+/** Returns a server setting, or undefined if CONFIG is forbidden. */
 async function settingOf(server: Server, name: string): Promise<string | undefined> {
   const response = await server.tryCommand<unknown>('CONFIG', ['GET', name])
   return response === undefined ? undefined : replyToMap(response).get(name)

@@ -5,7 +5,7 @@
 
 import { CarillonError } from '../../../../errors.ts'
 import type { Endpoint } from '../../../network/addresses.ts'
-import { parseServer } from '../store-url.ts'
+import { invalidStore, parseServer } from '../store-url.ts'
 
 /** An empty string means that the URL omits the value. */
 export interface Login {
@@ -43,7 +43,10 @@ export function parseSentinelUrl(url: string): SentinelUrl | undefined {
       { field: 'store' },
     )
   if (!/\+sentinel$/i.test(scheme)) {
-    if (!hosts.includes(',') || `${path}${query}${fragment}`.includes('@')) return undefined
+    if (`${path}${fragment}`.includes('@') || /(?:^|&)[^=&]*@/.test(query))
+      throw invalidStore('the URL has a reserved character. Percent-encode each @, /, ? and # in a password')
+    checkParameters(new URLSearchParams(query), scheme, path)
+    if (!hosts.includes(',') || query.includes('@')) return undefined
     throw new CarillonError(
       'INVALID',
       `store: a redis:// URL cannot have several hosts. If the hosts are sentinels, use a URL like ${SENTINEL_URL_EXAMPLE}. ${CLUSTER_ADVICE}.`,
@@ -66,6 +69,18 @@ export function parseSentinelUrl(url: string): SentinelUrl | undefined {
     login: { username: decode(username), password: decode(password) },
     sentinelLogin: parseSentinelLogin(query),
   }
+}
+
+/** Rejects the parameters of other libraries that would select another database or TLS, because the driver ignores them. */
+function checkParameters(parameters: URLSearchParams, scheme: string, path: string): void {
+  const database = parameters.get('db')
+  if (database !== null && Number(database) !== Number(path.slice(1)))
+    throw invalidStore(
+      'a Redis URL has no db parameter. Put the number in the path, as in redis://HOST/3. To keep the tasks that this URL has stored so far, only remove the parameter',
+    )
+  const wantsTls = ['tls', 'ssl'].some(name => /^(?:true|1|yes)$/i.test(parameters.get(name) ?? ''))
+  if (wantsTls && scheme.toLowerCase() !== 'rediss')
+    throw invalidStore('a Redis URL has no tls or ssl parameter. For TLS, begin the URL with rediss://')
 }
 
 function parseAddress(text: string): Endpoint {

@@ -154,11 +154,10 @@ describe.runIf(hasSentinel)('by default', () => {
     await context.expect(inserted).rejects.toThrow('Only 0 of 2 replicas')
   })
 
-  test('a user without the WAIT permission gets a warning', async context => {
-    const { set, store, lines } = await withTwoReplicas(context)
+  test('a user without the WAIT permission gets no acknowledgement', async context => {
+    const { set, store } = await withTwoReplicas(context)
     set.primary.cli('acl', 'setuser', 'default', '-wait')
-    for (const key of 'ab') await store.write([put(key, 'acknowledged')], SYNC)
-    context.expect(lines).toEqual([context.expect.stringContaining('Grant +wait')])
+    await context.expect(store.write([put('a', 'unconfirmed')], SYNC)).rejects.toThrow(/NOPERM.*wait/)
   })
 })
 

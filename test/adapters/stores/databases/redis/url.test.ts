@@ -19,9 +19,12 @@ test('a Sentinel URL has default ports, a database number and two logins', () =>
   expect(databaseName(url)).toBe('rediss+sentinel://ann@a,[::1]:7/main/3')
 })
 
-test.each(['redis://host', 'rediss://ann:a,b@host:1/2?c=d,e'])('%s is left to the driver', url => {
-  expect(parseSentinelUrl(url)).toBeUndefined()
-})
+test.each(['redis://host', 'rediss://host/3?db=3&tls=true', 'rediss://ann:a,b@host:1/2?c=d,e'])(
+  '%s is left to the driver',
+  url => {
+    expect(parseSentinelUrl(url)).toBeUndefined()
+  },
+)
 
 test.each([
   ['a', '/MASTER_NAME or'],
@@ -45,6 +48,14 @@ test.each([
   'main%3FsentinelPassword%3Dhidden',
 ])('the misplaced parameter in the path %s is rejected and not shown', path => {
   expect(() => parseSentinelUrl(`redis+sentinel://a/${path}`)).toThrow(/^(?!.*hidden).*Put a \? before/)
+})
+
+test.each([
+  ['redis://host?db=3', 'Put the number in the path'],
+  ['redis://host/3?tls=true', 'rediss://'],
+  ...['#', '/', '?'].map(each => [`redis://ann:a${each}b@host`, 'Percent-encode']),
+])('%s is rejected with advice', (url, advice) => {
+  expect(() => parseSentinelUrl(url as string)).toThrow(advice)
 })
 
 test('a Sentinel URL in join gets the hint for database URLs', () => {
