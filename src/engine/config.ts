@@ -14,6 +14,7 @@ import type { StoreLease } from '../ports/store-lease.ts'
 import { DEFAULT_MEMBERSHIP_OPTIONS } from '../protocols/membership/options.ts'
 import { REPLICATION_DEFAULTS } from '../protocols/replication/options.ts'
 import type { ClientOptions } from './client/proxy.ts'
+import { SPACE_DEFAULTS } from './disk-space.ts'
 import type { DispatcherOptions } from './dispatch/dispatcher.ts'
 import type { ForwardedRunsOptions } from './dispatch/remote/forwarded-runs.ts'
 import type { Mesh } from './mesh/mesh.ts'
@@ -114,8 +115,7 @@ export const DEFAULT_OPTIONS: EngineOptions = {
   },
   backlogMax: 50_000,
   payloadUnitBytes: Number.POSITIVE_INFINITY,
-  freeBytesMin: 128 * 1024 * 1024,
-  freeShareMax: 0.25,
+  ...SPACE_DEFAULTS,
   housekeepingMs: 1000,
   mesh: {
     ...DEFAULT_MEMBERSHIP_OPTIONS,

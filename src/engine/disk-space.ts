@@ -15,6 +15,11 @@ interface SpaceOptions {
   readonly database?: string | undefined
 }
 
+export const SPACE_DEFAULTS: Omit<SpaceOptions, 'database'> = {
+  freeBytesMin: 128 * 2 ** 20,
+  freeShareMax: 0.25,
+}
+
 /**
  * Below this much free space, every new task triggers a check, because the disk could fill up between two periodic
  * checks.
@@ -26,6 +31,27 @@ const FREQUENT_CHECK_BELOW_BYTES = 2 ** 30
 const RESERVE_BYTES_MIN = 32 * 2 ** 20
 /** New tasks are accepted again only when free space reaches this multiple of the reserve, which prevents flapping. */
 const HYSTERESIS_FACTOR = 1.2
+/** One burst of runs can fill a smaller store between two checks, so its history is always limited. */
+const SMALL_STORE_BYTES = 2 ** 30
+const SMALL_STORE_HISTORY_SHARE = 1 / 8
+/** The share of a nearly full store that the run history keeps. A smaller history is not what has filled the store. */
+const SCARCE_HISTORY_SHARE = 1 / 64
+
+/** Returns the free bytes below which a store of this size accepts no new tasks. */
+export function reserveOf(totalBytes: number, { freeBytesMin, freeShareMax }: SpaceOptions): number {
+  return Math.min(
+    freeBytesMin,
+    Math.max(totalBytes * freeShareMax, Math.min(RESERVE_BYTES_MIN, totalBytes / 2)),
+  )
+}
+
+/** `location` is a phrase such as 'in redis://host'. */
+export function noSpaceError(freeBytes: number, location: string): CarillonError {
+  return new CarillonError(
+    'STORE_FULL',
+    `Not enough space for new tasks: ${freeBytes} bytes are free ${location}. Free some space and try again.`,
+  )
+}
 
 export class DiskSpaceMonitor {
   readonly #options: SpaceOptions
@@ -55,6 +81,29 @@ export class DiskSpaceMonitor {
     return this.#space.totalBytes
   }
 
+  /** True if new tasks are rejected for lack of space, or are about to be. */
+  get isScarce(): boolean {
+    return this.#space.freeBytes < HYSTERESIS_FACTOR * reserveOf(this.#space.totalBytes, this.#options)
+  }
+
+  /** The space that the run history may take from tasks. The recent results get as much again. */
+  get historyBytesMax(): number {
+    const { totalBytes } = this.#space
+    if (this.isScarce) return totalBytes * SCARCE_HISTORY_SHARE
+    return totalBytes < SMALL_STORE_BYTES ? totalBytes * SMALL_STORE_HISTORY_SHARE : Number.POSITIVE_INFINITY
+  }
+
+  /**
+   * True if only new tasks are rejected, and not acknowledged ones as from the inbox. Those may use half of the reserve,
+   * because only their runs free any space.
+   */
+  get admitsAcknowledged(): boolean {
+    const { freeBytes, totalBytes } = this.#space
+    return (
+      this.#isLow && this.#writeError === undefined && freeBytes >= reserveOf(totalBytes, this.#options) / 2
+    )
+  }
+
   setWriteError(why: CarillonError | undefined): void {
     this.#writeError = why
     this.#reportChange()
@@ -70,11 +119,7 @@ export class DiskSpaceMonitor {
   async #check(): Promise<void> {
     this.#space = await this.#read()
     const { freeBytes, totalBytes } = this.#space
-    const { freeBytesMin, freeShareMax } = this.#options
-    const reserve = Math.min(
-      freeBytesMin,
-      Math.max(totalBytes * freeShareMax, Math.min(RESERVE_BYTES_MIN, totalBytes / 2)),
-    )
+    const reserve = reserveOf(totalBytes, this.#options)
     this.#isLow = freeBytes < (this.#isLow ? HYSTERESIS_FACTOR * reserve : reserve)
     this.#reportChange()
   }
@@ -90,11 +135,7 @@ export class DiskSpaceMonitor {
         cause: why,
       })
     }
-    if (!this.#isLow) return undefined
-    return new CarillonError(
-      'STORE_FULL',
-      `Not enough space for new tasks: ${this.#space.freeBytes} bytes are free ${this.#location}. Free some space and try again.`,
-    )
+    return this.#isLow ? noSpaceError(this.#space.freeBytes, this.#location) : undefined
   }
 
   get #location(): string {

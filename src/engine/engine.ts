@@ -394,6 +394,12 @@ export class Engine {
     return this.state === 'leaving' ? this.storage.space.rejection : this.#notReadyError
   }
 
+  /** Like `writeRefusal`, for tasks that were already acknowledged. */
+  get acknowledgedRefusal(): CarillonError | undefined {
+    const refusal = this.writeRefusal
+    return refusal?.code === 'STORE_FULL' && this.storage.space.admitsAcknowledged ? undefined : refusal
+  }
+
   get #notReadyError(): CarillonError | undefined {
     if (this.state === 'running') return this.storage.space.rejection
     return new CarillonError('CLOSED', SHUTTING_DOWN_TEXT)

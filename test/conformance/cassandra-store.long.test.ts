@@ -33,6 +33,7 @@ import { eventually } from '../support/loopback-nodes.ts'
 import { NodeProcess } from '../support/node-process.ts'
 import { TcpProxy } from '../support/tcp-proxy.ts'
 import { databaseConformance, NEVER_MS, put, textAt } from './database.ts'
+import { fullStoreConformance } from './full-store.ts'
 
 const START_MS = 300_000
 const SYNC = { sync: true }
@@ -310,5 +311,13 @@ describe.runIf(hasCassandra)('on a server with passwords, TLS and periodic commi
     await store.close()
     const next = await opened(own, LAX)
     expect(await Promise.all(['a', 'b', 'c'].map(key => textAt(next, key)))).toEqual(['a', 'b', 'c'])
+  })
+})
+
+describe.runIf(hasCassandra)('on a server of its own', () => {
+  fullStoreConformance(async () => {
+    const server = await CassandraServer.start()
+    onTestFinished(() => server.stop())
+    return { location: { store: await server.database() } }
   })
 })

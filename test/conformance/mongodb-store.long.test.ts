@@ -13,6 +13,7 @@ import { isShortRun } from '../support/matrix.ts'
 import { hasMongo, MongoServer } from '../support/mongo-server.ts'
 import { TcpProxy } from '../support/tcp-proxy.ts'
 import { NEVER_MS, put, textAt } from './database.ts'
+import { fullStoreConformance } from './full-store.ts'
 import { recordDriverConformance } from './record-driver.ts'
 
 async function opened(url: string, options: Partial<DatabaseStoreOptions> = {}): Promise<DatabaseStore> {
@@ -167,6 +168,19 @@ describe.runIf(hasMongo)('on a replica set of one', () => {
 })
 
 describe.runIf(hasMongo)('on a dedicated server', () => {
+  test('the read preference of a URL is ignored', async () => {
+    const server = await MongoServer.start()
+    onTestFinished(() => server.stop())
+    const url = await server.database()
+    const store = await databaseStore(
+      `${url}${url.includes('?') ? '&' : '?'}readPreference=secondary&maxStalenessSeconds=90`,
+    )
+    await store.open()
+    onTestFinished(() => store.close())
+    await store.write([put('a', 'stored')], { sync: true })
+    expect(await textAt(store, 'a')).toBe('stored')
+  })
+
   test('loses no acknowledged write when two successive primaries of three members are killed', async () => {
     const server = await MongoServer.start({ members: 3 })
     onTestFinished(() => server.stop())
@@ -233,5 +247,13 @@ describe.runIf(hasMongo)('on a dedicated server', () => {
       code: 'UNSUPPORTED',
       message: expect.stringContaining('--replSet rs0'),
     })
+  })
+})
+
+describe.runIf(hasMongo)('on a server of its own', () => {
+  fullStoreConformance(async () => {
+    const server = await MongoServer.start()
+    onTestFinished(() => server.stop())
+    return { location: { store: await server.database() } }
   })
 })

@@ -1,6 +1,7 @@
-import { afterAll, beforeAll, describe } from 'vitest'
+import { afterAll, beforeAll, describe, onTestFinished } from 'vitest'
 import { connect } from '../../src/adapters/stores/databases/zookeeper/driver.ts'
 import { hasZooKeeper, ZooKeeperServer } from '../support/zookeeper-server.ts'
+import { fullStoreConformance } from './full-store.ts'
 import { recordDriverConformance } from './record-driver.ts'
 
 describe.runIf(hasZooKeeper)('on a server', () => {
@@ -20,4 +21,13 @@ describe.runIf(hasZooKeeper)('on a server', () => {
     },
     { runs: 15 },
   )
+})
+
+describe.runIf(hasZooKeeper)('on a server of its own', () => {
+  const CAPACITY_BYTES = 32 * 2 ** 20
+  fullStoreConformance(async () => {
+    const server = await ZooKeeperServer.start()
+    onTestFinished(() => server.stop())
+    return { location: { store: await server.database() }, capacityBytes: CAPACITY_BYTES }
+  })
 })

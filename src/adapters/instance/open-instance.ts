@@ -1,12 +1,17 @@
 /** Connects to a shared database and assembles an instance from the real adapters. */
 
 import { randomUUID } from 'node:crypto'
+import { noSpaceError, reserveOf, SPACE_DEFAULTS } from '../../engine/disk-space.ts'
 import { Instance } from '../../engine/instance/instance.ts'
 import type { CarillonError } from '../../errors.ts'
 import { DATABASE } from '../network/addresses.ts'
 import { INSTANCE_MAILBOX_PREFIX } from '../network/database/messages.ts'
 import { SharedServer } from '../stores/databases/database-server.ts'
-import type { DatabaseStoreOptions } from '../stores/databases/database-store.ts'
+import {
+  type Database,
+  type DatabaseStoreOptions,
+  UNLIMITED_SPACE,
+} from '../stores/databases/database-store.ts'
 import { databaseConnector } from '../stores/databases/kinds.ts'
 import { LEASE_OPTIONS } from '../stores/databases/slot-search.ts'
 import { FAILOVER_RENEW_MS, type KnownSlot, SLOTS_MAX } from '../stores/databases/slots.ts'
@@ -93,6 +98,7 @@ export async function openInstance(
       probe,
       launcher,
       inbox,
+      checkSpace: () => checkSpace(database),
       incompatibility,
       log,
       defers: data.defers,
@@ -103,6 +109,12 @@ export async function openInstance(
     await close().catch(() => undefined)
     throw error
   }
+}
+
+/** Keeps the reserve that a node needs in order to run the tasks in the inbox. */
+async function checkSpace({ space, slots }: Database): Promise<void> {
+  const { freeBytes, totalBytes } = (await space?.ask()) ?? UNLIMITED_SPACE
+  if (freeBytes < reserveOf(totalBytes, SPACE_DEFAULTS)) throw noSpaceError(freeBytes, `in ${slots.name}`)
 }
 
 function storeOptionsOf(

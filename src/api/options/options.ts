@@ -309,7 +309,7 @@ export interface KeepRunsOptions {
   readonly runs?: number | undefined
   /**
    * The maximum size of the run history on this node, in bytes, including logs. At the limit, the oldest logs and
-   * runs are deleted first, and failures are deleted last.
+   * runs are deleted first, and failures are deleted last. A small or nearly full store lowers the limit.
    * @default 128 MiB
    */
   readonly bytes?: number | undefined

@@ -40,6 +40,7 @@ interface RequestsHost extends EngineBase {
   readonly status: StatusView
   readonly standIns: CallsParts['standIns']
   readonly writeRefusal: CarillonError | undefined
+  readonly acknowledgedRefusal: CarillonError | undefined
   readonly shutdown: { closeForClient(graceMs: number): Promise<void> }
 }
 
@@ -87,7 +88,7 @@ export class Requests {
       lifecycle,
       creator,
       upsert,
-      refusal: () => engine.writeRefusal,
+      refusal: () => engine.acknowledgedRefusal,
     })
     const pacer = new RequestPacer(context)
     const scheduleCalls = this.#createScheduleCalls(context, creator, upsert, pacer)
@@ -185,7 +186,8 @@ export class Requests {
       waitedCalls: this.#waitedCalls,
       rejectedRequests: this.#rejectedRequests,
       order: this.#order,
-      refusal: () => this.#engine.writeRefusal,
+      refusal: isAcknowledged =>
+        isAcknowledged ? this.#engine.acknowledgedRefusal : this.#engine.writeRefusal,
       hasLoaded: () => !recordCache.hasUnreadTasks,
       withQueueCounts: (tasks, use) => this.#withQueueCounts(tasks, use),
     })

@@ -60,7 +60,11 @@ export class Storage {
     this.#housekeepingAt = now
     this.#engine.execution.deadLetterLimit.enforce()
     this.store.history.sweep(now)
-    this.store.history.runHistory?.sweep(now)
+    const { historyBytesMax } = this.space
+    this.store.history.runHistory?.sweep(now, historyBytesMax)
+    this.store.history.limitTo(historyBytesMax)
+    // Only a flush frees the space of the finished tasks.
+    if (this.space.isScarce) this.store.journal.closeSegment()
     // A sweep that a shutdown interrupts is repeated after the restart.
     if (this.audit.isSweepDue)
       this.audit

@@ -32,6 +32,8 @@ interface InboxWriterHost {
   isCompatible(): boolean
   /** Whether every scheduler has confirmed that it knows about a process with the `defer` option. */
   isDeferralConfirmed(): boolean
+  /** Rejects with STORE_FULL if a node would have no space for new tasks. */
+  checkSpace(): Promise<void>
   /** Called when calls can be deferred for the first time. */
   changed(): void
   /** The `defer` option. */
@@ -159,10 +161,10 @@ export class InboxWriter implements ClientInbox {
     this.#queued = undefined
     // Task IDs are unique and ordered by time.
     for (const some of splitIntoRows(tasks.flat(), areCloseInTime))
-      await this.#insert({ id: (some[0] as Definition).id, bytes: encodeInboxRow(some) })
+      await this.#insert({ id: (some[0] as Definition).id, bytes: encodeInboxRow(some) }, some)
     for (const some of splitIntoRows(calls.flat())) {
       const id = DEFERRED_ROW_PREFIX + this.#nextId()
-      await this.#insert({ id, bytes: encodeDeferredRow({ process, calls: some }) })
+      await this.#insert({ id, bytes: encodeDeferredRow({ process, calls: some }) }, some)
     }
     this.update()
     if (!this.#host.isAlone() || this.#clock.monotonic() < this.#warnsFrom) return
@@ -172,7 +174,10 @@ export class InboxWriter implements ClientInbox {
     )
   }
 
-  async #insert(row: InboxRow): Promise<void> {
+  async #insert(row: InboxRow, calls: readonly DeferredCall[]): Promise<void> {
+    // A cancellation is a way to free space.
+    if (calls.some(call => call instanceof Definition))
+      await tryAgain(this.#clock, () => this.#host.checkSpace(), INSERT_TRIES)
     await tryAgain(this.#clock, () => this.#inbox.table.insert(row), INSERT_TRIES)
     this.#isUnannounced = true
   }

@@ -49,6 +49,8 @@ export interface InstancePorts {
   /** Undefined for a client. */
   readonly launcher: SchedulerLauncher | undefined
   readonly inbox: InboxTable
+  /** Rejects with STORE_FULL if the database's free space is below the reserve. */
+  readonly checkSpace?: (() => Promise<void>) | undefined
   /** Returns an error if the database's nodes cannot serve this instance, for example because it lacks their key. */
   readonly incompatibility?: () => CarillonError | undefined
   readonly log: (line: string) => void
@@ -116,6 +118,7 @@ export class Instance {
   readonly #closeBegan = Promise.withResolvers<void>()
   readonly #ended = Promise.withResolvers<void>()
   #survey: SlotSurvey = { holders: [], replaced: [], hasVacancy: false, isSteady: false, outage: undefined }
+  #hasLoggedMessagingFailure = false
   /** The latest database outage that this instance has seen, in epoch ms. */
   #lastOutage: Engine['outageBeforeStart']
   #workerCount = 0
@@ -161,6 +164,7 @@ export class Instance {
       ports.clock,
       { table: ports.inbox, log: ports.log },
       {
+        checkSpace: async () => ports.checkSpace?.(),
         session: () => this.#appClient.session,
         isAlone: () => ports.launcher === undefined && this.#survey.holders.length === 0,
         isCompatible: () => this.#incompatibility === undefined,
@@ -435,6 +439,9 @@ export class Instance {
     const { clock } = this.#ports
     if (this.#survey.outage === undefined) this.peers.heartbeat(this.#survey.isSteady, this.#successor)
     for (const client of this.#clients) client.checkDetachedAttempts(clock.monotonic())
+    const failure = this.#survey.isSteady ? this.#messagingFailure : undefined
+    if (failure !== undefined && !this.#hasLoggedMessagingFailure) this.#ports.log(failure)
+    this.#hasLoggedMessagingFailure = failure !== undefined
     this.#heartbeatTimer = clock.setTimer(HEARTBEAT_MS, () => this.#heartbeat())
     this.#update()
   }
@@ -505,11 +512,17 @@ export class Instance {
     return this.engine === undefined ? this.#survey.outage : undefined
   }
 
+  /** Why messages keep failing although the database responds. */
+  get #messagingFailure(): string | undefined {
+    const error = this.#survey.outage === undefined ? this.#ports.network.databaseOutage?.() : undefined
+    return error && `Cannot exchange messages with the other instances. ${error.message}`
+  }
+
   #unavailableError(waitedMs: number): CarillonError {
     const failure = this.#candidacy?.failure
     const why =
       failure === undefined
-        ? 'Check that a node is running on this database.'
+        ? (this.#messagingFailure ?? 'Check that a node is running on this database.')
         : `This instance cannot become the scheduler: ${failure.message}`
     return new CarillonError(
       'NOT_CONNECTED',

@@ -95,7 +95,7 @@ export function isRetryableRejection(rejection: unknown): boolean {
   return isCarillonError(rejection, 'NOT_OWNER') || isCarillonError(rejection, 'CLOSED')
 }
 
-/** Whether the inbox drops a deferred call after this rejection. */
+/** Whether the inbox gives up on a deferred call after this rejection. */
 export function isPermanentRejection({ code }: CarillonError): boolean {
   return code === 'INVALID' || code === 'CONFLICT' || code === 'UNSUPPORTED'
 }

@@ -26,6 +26,7 @@ import { fifoQueueOf, orderKeysOfTask, type RetryRound, type TaskCallSequencer }
 import { hasCalendars } from './controls/calendars.ts'
 import type { RejectedRequests } from './rejected-requests.ts'
 import { outboxReceiptIdOf, writeOutboxReceipt } from './schedule/outbox-receipts.ts'
+import { keepRejectedTasks } from './schedule/rejected-tasks.ts'
 import { EXISTS, findRequest, REPLACED, type ScheduleResult } from './schedule/results.ts'
 import { sameDefinition, type TaskUpsert, type TaskUpsertParts } from './schedule/upsert.ts'
 
@@ -39,8 +40,8 @@ interface ScheduleCallsParts extends Omit<TaskUpsertParts, 'queueRefusal'> {
   /** Returns false while the queues lack tasks after a restart or a takeover. */
   readonly hasLoaded: () => boolean
   readonly hasLimits: (handler: string) => boolean
-  /** Returns an error if the node currently accepts no new work. */
-  readonly refusal: () => CarillonError | undefined
+  /** Returns an error if the node currently accepts no new work. A task from the inbox has been acknowledged. */
+  readonly refusal: (isAcknowledged: boolean) => CarillonError | undefined
 }
 
 /** A smaller batch is queued so quickly that an earlier commit would gain nothing. */
@@ -65,13 +66,17 @@ export class ScheduleCalls {
     // An earlier call about a plain task waits for this batch (inbox/plain-tasks.ts).
     if (isFromInbox && given.every(isPlainTask)) return this.#schedule(given, mark, round)
     const definitions = isFromInbox ? given.map(each => this.#parts.waitedCalls.admit(each)) : given
-    return this.#parts.order.change(withFifoQueues(definitions), () =>
+    const batch = this.#parts.order.change(withFifoQueues(definitions), () =>
       this.#parts.withQueueCounts(definitions, () =>
         definitions.some(hasCalendars)
           ? this.#withCalendars(definitions, mark, round)
           : this.#schedule(definitions, mark, round),
       ),
     )
+    if (!isFromInbox) return batch
+    const keep = (scheduled: ScheduledBatch): ScheduledBatch | Promise<ScheduledBatch> =>
+      keepRejectedTasks(this.#parts, definitions, scheduled)
+    return batch instanceof Promise ? batch.then(keep) : keep(batch)
   }
 
   /** Refreshes the calendars first, because one may have just been set on another node. */
@@ -108,7 +113,7 @@ export class ScheduleCalls {
       (!first.recurring || first.requestNumber === 0) &&
       !this.#parts.waitedCalls.isDeferred(first)
     const refusal =
-      this.#parts.refusal() ??
+      this.#parts.refusal(first.isFromInbox || this.#parts.waitedCalls.isDeferred(first)) ??
       store.memoryRefusal ??
       (mayHaveRequestId ? store.requestIdRefusal(at, first.recurring ? 'essential' : 'ordinary') : undefined)
     // A bulk cancellation is a way to free disk space.

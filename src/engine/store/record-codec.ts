@@ -34,6 +34,7 @@ import {
   writeVersion,
 } from '../../model/task/versions.ts'
 import type { RecordHead } from '../../protocols/replication/replica-host.ts'
+import { RETAINED_PAYLOAD_BYTES_MAX } from './history/ended-run.ts'
 import { mayBeTrimmed } from './record-dots.ts'
 
 const FORMAT = 1
@@ -139,13 +140,12 @@ export function encodeSnapshot<R extends Run>(
   return out.take()
 }
 
-/** A cancelled task from the inbox keeps its record (record-retention.ts), but must free its space in a full database. */
+/** An ended task from the inbox keeps its record (record-retention.ts), but must free its space in a full database. */
 function onlyReservesId({ cancelled, definition, runs }: TaskRecord): boolean {
-  return (
-    cancelled &&
-    definition.isFromInbox &&
-    runs.every(({ attempt, steps }) => attempt === 0 && steps === undefined)
-  )
+  if (!definition.isFromInbox || runs.some(({ steps }) => steps !== undefined)) return false
+  if (cancelled) return runs.every(({ attempt }) => attempt === 0)
+  const isLarge = definition.end - definition.payloadStart > RETAINED_PAYLOAD_BYTES_MAX
+  return isLarge && runs.length > 0 && runs.every(({ state }) => state === 'completed')
 }
 
 /** Throws CorruptBytes for anything that encodeSnapshot did not write. */

@@ -158,7 +158,30 @@ describe('I9: a deferred call takes effect once', () => {
       expect(await node.task('t0')).toBeNull()
     }))
 
-  test('a call that the scheduler rejects is dropped, and blocks no later call', () =>
+  test.each([1, 3])('a rejected task becomes one dead letter, with %i schedulers', schedulers =>
+    onSharedDatabase(async db => {
+      const web = await db.client(DEFERS)
+      await web.schedule(later('x', 'first'))
+      await web.schedule({ ...later('x', 'strict'), guarantee: 'exactly-once' })
+      await web.schedule({ name: 'work', cron: '@daily', except: ['missing'], payload: 'recurring' })
+      const restoreRows = keepRows(db)
+      const nodes: Member[] = []
+      while (nodes.length < schedulers) nodes.push(await db.node({ schedulers }))
+      await db.sleep(10_000)
+      restoreRows()
+      await db.sleep(15_000)
+      const dead = await nodes[0].call(api => Array.fromAsync(api.tasks({ state: 'dead' })))
+      const strict = dead.find(({ payload }) => payload === 'strict')
+      expect(dead.map(({ payload }) => payload).sort()).toEqual(['recurring', 'strict'])
+      expect([db.ran, db.rowCount, strict.policy.guarantee]).toEqual([[], 0, 'exactly-once'])
+      expect(await nodes[0].call(api => api.runs(strict.id))).toMatchObject([{ error: { code: 'CONFLICT' } }])
+      for (const { id } of dead) await nodes[0].call(api => api.retry(id))
+      await db.sleep(5000)
+      expect(db.ran.toSorted()).toEqual(['recurring', 'strict'])
+    }),
+  )
+
+  test('a call that the scheduler rejects changes no task, and blocks no later call', () =>
     onSharedDatabase(async db => {
       const web = await db.client(DEFERS)
       await web.schedule(later('x', 1))

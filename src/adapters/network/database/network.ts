@@ -55,6 +55,13 @@ interface DialState {
   failures: number
 }
 
+interface RepeatedFailure {
+  readonly error: Error
+  /** The first and the latest failure, in monotonic ms. */
+  readonly since: number
+  readonly at: number
+}
+
 interface PendingHello {
   readonly connection: number
   /** The dialled address. */
@@ -74,6 +81,8 @@ const HELLO_RESEND_MS = 1000
 const RETRY_MS = 200
 /** Calls to other nodes wait through a shorter database outage. */
 const OUTAGE_AFTER_MS = 4000
+/** A read counts as working if it has not failed again for this long. */
+const READ_RECOVERED_MS = 2 * RETRY_MS
 /** How long `stop` waits for the final messages to be sent. */
 const STOP_TIMEOUT_MS = 1000
 
@@ -100,7 +109,8 @@ export class DatabaseNetwork implements Network {
   #outgoingMessages: OutgoingMessage[] = []
   #isFlushDue = false
   #sendInFlight: Promise<void> | undefined
-  #sendFailure: { readonly error: Error; readonly since: number } | undefined
+  #sendFailure: RepeatedFailure | undefined
+  #receiveFailure: RepeatedFailure | undefined
   #receiveLoop: Promise<void> | undefined
   #stopped: Promise<void> | undefined
 
@@ -166,10 +176,13 @@ export class DatabaseNetwork implements Network {
   }
 
   databaseOutage(): Error | undefined {
-    const failure = this.#sendFailure
-    return failure !== undefined && performance.now() - failure.since >= OUTAGE_AFTER_MS
-      ? failure.error
-      : undefined
+    const now = performance.now()
+    // A read that works again returns only with the next message.
+    const received =
+      now - (this.#receiveFailure?.at ?? 0) < READ_RECOVERED_MS ? this.#receiveFailure : undefined
+    return [this.#sendFailure, received].find(
+      each => each !== undefined && now - each.since >= OUTAGE_AFTER_MS,
+    )?.error
   }
 
   stop(): Promise<void> {
@@ -323,7 +336,11 @@ export class DatabaseNetwork implements Network {
     while (this.#events !== undefined) {
       try {
         for (const message of await this.#table.receive()) this.#handleOrReset(message)
-      } catch {
+        this.#receiveFailure = undefined
+      } catch (error) {
+        const [before, at] = [this.#receiveFailure, performance.now()]
+        const since = before !== undefined && at - before.at < READ_RECOVERED_MS ? before.since : at
+        this.#receiveFailure = { error: error as Error, since, at }
         await sleep(REAL_TIME, RETRY_MS)
       }
     }
@@ -444,7 +461,7 @@ export class DatabaseNetwork implements Network {
     const since = performance.now()
     const send = (): Promise<void> =>
       this.#table.send(messages).catch((error: Error) => {
-        this.#sendFailure = { error, since }
+        this.#sendFailure = { error, since, at: performance.now() }
         throw error
       })
     await tryAgain(REAL_TIME, send, tries).catch(() => undefined)

@@ -177,10 +177,11 @@ export class DeferredPass implements PassExecutor<DeferredRow> {
   }
 
   #logRejection(call: DeferredCall, { message }: CarillonError): void {
-    const method = call instanceof Definition ? 'schedule' : 'cancel'
+    const [method, effect] =
+      call instanceof Definition ? ['schedule', 'is kept as a dead letter'] : ['cancel', 'has no effect']
     this.#parts.inbox.log(
       printable(
-        `The deferred ${method}() call for task "${call.id}" was rejected, and has no effect. ${message}`,
+        `The deferred ${method}() call for task "${call.id}" was rejected, and ${effect}. ${message}`,
       ),
     )
   }

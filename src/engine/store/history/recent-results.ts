@@ -72,6 +72,8 @@ class EndedTaskEntry {
   readonly instant: number
   readonly endedAt: number
   readonly state: RunState
+  /** The approximate size in the index. */
+  readonly storedBytes: number
   /** The journal segment of the task's first change, or 0 if replay may be unable to rebuild the entry. */
   readonly createdSegment: number
   /**
@@ -101,6 +103,7 @@ class EndedTaskEntry {
     this.instant = run.instant
     this.endedAt = run.endedAt
     this.state = run.state
+    this.storedBytes = UNFLUSHED_OVERHEAD_BYTES + run.body.length
     this.createdSegment = createdSegment
     // The record of a dead task has the payload.
     this.task = task && this.dead ? { ...task, definition: retainedDefinition(task.definition, false) } : task
@@ -178,6 +181,9 @@ export class RecentResults {
   /** Each task's earlier runs that the next flush writes. */
   #unflushedRuns = new Map<string, EndedRun[]>()
   #keysToDelete: Uint8Array[] = []
+  /** True if the store needs the space of `#keysToDelete`. */
+  #isDeletionUrgent = false
+  #bytesMax = Number.POSITIVE_INFINITY
   /** An upper bound on the large payloads that the entries still reference. */
   #largePayloadBytes = 0
   /** The memory of the unflushed entries when their records were last released. */
@@ -317,8 +323,9 @@ export class RecentResults {
     record.kept = []
   }
 
-  /** True if the recent results or the run history use too much memory to wait for the flush of a segment. */
+  /** True if the recent results or the run history use too much memory or space to wait for the flush of a segment. */
   get needsFlush(): boolean {
+    if (this.#isDeletionUrgent) return true
     return this.#unflushedBytes + (this.runHistory?.unflushedBytes ?? 0) > UNFLUSHED_BYTES_MAX
   }
 
@@ -338,6 +345,26 @@ export class RecentResults {
       if (ring.entries.length === 0) this.#resultsByHandler.delete(name)
     this.#enforceTotalLimit()
     this.#releaseRecords()
+  }
+
+  /** Limits the space of the entries, now and at each flush. */
+  limitTo(bytesMax: number): void {
+    this.#bytesMax = bytesMax
+    this.#enforceSizeLimit()
+  }
+
+  /** Evicts the oldest entries until each handler has at most an equal share of the limit. */
+  #enforceSizeLimit(): void {
+    if (this.#bytesMax === Number.POSITIVE_INFINITY) return
+    const before = this.#keysToDelete.length
+    const rings = [...this.#resultsByHandler.values(), this.#deadResults]
+    const bytesOf = (entry: EndedTaskEntry | undefined): number =>
+      entry?.gone === false ? entry.storedBytes : 0
+    for (const ring of rings) {
+      let bytes = [...ring.entries].reduce((sum, entry) => sum + bytesOf(entry), 0)
+      for (; bytes > this.#bytesMax / rings.length; this.#evict(ring)) bytes -= bytesOf(ring.entries.peek())
+    }
+    this.#isDeletionUrgent ||= this.#keysToDelete.length > before
   }
 
   /** Divides `completedTotalMax` equally. A handler that needs less than its share leaves the rest to the others. */
@@ -390,8 +417,10 @@ export class RecentResults {
     needsMemory = this.needsFlush,
   ): { ops: StoreOp[]; stored: () => void } {
     this.#buildEntriesThrough(segment)
+    this.#enforceSizeLimit()
     const ops: StoreOp[] = this.#keysToDelete.map(key => ({ type: 'del', key }))
     this.#keysToDelete = []
+    this.#isDeletionUrgent = false
     const through = needsMemory ? Number.POSITIVE_INFINITY : segment
     const pending = this.#unflushedEntries.filter(entry => !entry.gone && entry.run !== undefined)
     const entries = pending.filter(({ createdSegment }) => createdSegment <= through)

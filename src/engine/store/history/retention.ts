@@ -177,13 +177,14 @@ export class Retention {
     return quota.minuteCount++ < minuteMax
   }
 
-  /** Deletes runs that exceed the age or size limit. Call this every second. */
-  sweep(now: number): void {
-    const isOversize = this.#parts.size.total > OVERSIZE_FACTOR * this.#options.bytesMax
+  /** Deletes runs that exceed the age or size limit. Call this every second. `roomBytes` lowers the size limit. */
+  sweep(now: number, roomBytes: number): void {
+    const bytesMax = Math.min(this.#options.bytesMax, roomBytes)
+    const isOversize = this.#parts.size.total > OVERSIZE_FACTOR * bytesMax
     const intervalMs = isOversize ? OVERSIZE_SWEEP_INTERVAL_MS : SWEEP_INTERVAL_MS
     if (this.#sweeping || this.#stopped || (now >= this.#sweptAt && now - this.#sweptAt < intervalMs)) return
     this.#sweeping = true
-    this.#sweep(now)
+    this.#sweep(now, bytesMax)
       .then(isDone => {
         if (isDone) this.#sweptAt = now
       })
@@ -226,7 +227,7 @@ export class Retention {
     this.hasSuccesses = true
   }
 
-  async #sweep(now: number): Promise<boolean> {
+  async #sweep(now: number, bytesMax: number): Promise<boolean> {
     if (!this.hasSuccesses) await this.#migrateLastSuccesses()
     const isRetained = ({ kind, place }: UnflushedRun): boolean =>
       decodePosition(place).endedAt >= now - retentionMsOf(kind)
@@ -234,7 +235,7 @@ export class Retention {
     let isDone = true
     for (const kind of this.classes.keys())
       if (!(await this.#deleteExpired(kind, now - retentionMsOf(kind)))) isDone = false
-    await this.#enforceSizeLimit()
+    await this.#enforceSizeLimit(bytesMax)
     const { failedMs } = this.#options
     await this.#store.clear(this.#parts.counts.expireBefore(now - failedMs))
     const longest = Math.max(failedMs, ...[...this.classes.keys(), ...freshKinds].map(retentionMsOf))
@@ -256,9 +257,8 @@ export class Retention {
     }
   }
 
-  async #enforceSizeLimit(): Promise<void> {
+  async #enforceSizeLimit(bytesMax: number): Promise<void> {
     const { size } = this.#parts
-    const { bytesMax } = this.#options
     if (size.needsMeasuring(bytesMax)) {
       await size.measure(this.#store)
       await this.#store.write(size.counted([]), false)

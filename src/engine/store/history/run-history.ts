@@ -30,6 +30,7 @@ import {
   historyKey,
   historyPositionOf,
   historyTaskKey,
+  isFailure,
   isReusableId,
   isRun,
   LARGE_RESULT_CLASS,
@@ -102,6 +103,8 @@ export class RunHistoryStore {
   #unflushed: UnflushedRun[] = []
   /** The approximate memory of the runs that were added since the last flush began. */
   unflushedBytes = 0
+  /** The space that the store can spare for the history. */
+  #roomBytes = Number.POSITIVE_INFINITY
   /** Incremented whenever `unflushed` changes. */
   version = 0
   #countedSeq = 0
@@ -204,7 +207,7 @@ export class RunHistoryStore {
     const endsRecurrence = recurring && isTaskFinished(record)
     if (!recurring || endsRecurrence) this.superseded.taskFinished(range, record.id, record.life)
     const kind = this.#retention.classOf(name, policy, run, definition.tenant, endsRecurrence)
-    if (kind === undefined) return false
+    if (kind === undefined || !this.#hasRoomFor(run)) return false
     const { id, life, firstLife, fired, lastAt } = record
     const task = { definition, fired, lastAt, earlier: NO_INSTANTS }
     this.#addEntry(
@@ -246,7 +249,13 @@ export class RunHistoryStore {
     if (this.#isCounting) this.counts.add(range, name, run.state as RunEnd, run.endedAt)
     this.superseded.taskFinished(range, taskId, ended.life)
     const kind = this.#retention.classOf(name, task?.definition.policy, run, task?.definition.tenant)
-    if (kind !== undefined) this.#addEntry(kind, ended)
+    if (kind !== undefined && this.#hasRoomFor(run)) this.#addEntry(kind, ended)
+  }
+
+  /** A burst of runs must not fill the store before the next sweep. */
+  #hasRoomFor({ state }: Run): boolean {
+    if (this.#roomBytes === Number.POSITIVE_INFINITY || isFailure(state)) return true
+    return this.#size.total + this.unflushedBytes < 2 * this.#roomBytes
   }
 
   /** Counts a completed run without decoding or storing it. */
@@ -286,9 +295,10 @@ export class RunHistoryStore {
     return this.#unflushed
   }
 
-  /** Deletes runs that exceed the age or size limit. Call this every second. */
-  sweep(now: number): void {
-    this.#retention.sweep(now)
+  /** Deletes runs that exceed the age or size limit. Call this every second. `roomBytes` lowers the size limit. */
+  sweep(now: number, roomBytes = Number.POSITIVE_INFINITY): void {
+    this.#roomBytes = roomBytes
+    this.#retention.sweep(now, roomBytes)
   }
 
   // --- flushing
