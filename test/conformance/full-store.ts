@@ -4,6 +4,7 @@
  */
 
 import { randomBytes } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { type Client, createClient, createNode, type Run } from '../../src/index.ts'
 
@@ -11,6 +12,8 @@ export interface SmallStore {
   readonly location: { readonly store: string } | { readonly dataDir: string }
   /** Undefined if the store reports no size. Such a store gets a fixed amount, and never rejects a task. */
   readonly capacityBytes?: number
+  /** The pause after each task, for a store that reports its free space late. */
+  readonly pauseMs?: number
 }
 
 const TASK_BYTES = 50_000
@@ -23,7 +26,7 @@ type Scheduler = Pick<Client, 'schedule'>
 /** `start` is called inside the test, and stops its server when the test has finished. */
 export function fullStoreConformance(start: () => Promise<SmallStore>): void {
   test('a full store runs every acknowledged task, and recovers by itself', async () => {
-    const { location, capacityBytes } = await start()
+    const { location, capacityBytes, pauseMs } = await start()
     const countMax = (capacityBytes ?? UNLIMITED_STORE_BYTES) / TASK_BYTES
     const unfinished = new Set<number>()
     const finished = new Set<number>()
@@ -43,6 +46,7 @@ export function fullStoreConformance(start: () => Promise<SmallStore>): void {
         throw error
       }
       unfinished.add(n)
+      if (pauseMs !== undefined) await sleep(pauseMs)
       return true
     }
 
