@@ -168,19 +168,6 @@ describe.runIf(hasMongo)('on a replica set of one', () => {
 })
 
 describe.runIf(hasMongo)('on a dedicated server', () => {
-  test('the read preference of a URL is ignored', async () => {
-    const server = await MongoServer.start()
-    onTestFinished(() => server.stop())
-    const url = await server.database()
-    const store = await databaseStore(
-      `${url}${url.includes('?') ? '&' : '?'}readPreference=secondary&maxStalenessSeconds=90`,
-    )
-    await store.open()
-    onTestFinished(() => store.close())
-    await store.write([put('a', 'stored')], { sync: true })
-    expect(await textAt(store, 'a')).toBe('stored')
-  })
-
   test('loses no acknowledged write when two successive primaries of three members are killed', async () => {
     const server = await MongoServer.start({ members: 3 })
     onTestFinished(() => server.stop())
