@@ -74,7 +74,8 @@ export function fullStoreConformance(start: () => Promise<SmallStore>): void {
     const options = { ...location, ...('store' in location && { listen: 'database' }), log: false } as const
     {
       await using node = await createNode({ ...options, handlers: { history: work } })
-      while (finished.size < countMax) {
+      // The reserve is half of a small store.
+      while (finished.size < 0.6 * countMax) {
         for (let i = 0; i < TASKS_PER_ROUND; i++) await offer(node, 'history')
         await expectRecovery(node)
       }

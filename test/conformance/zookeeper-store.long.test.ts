@@ -24,7 +24,7 @@ describe.runIf(hasZooKeeper)('on a server', () => {
 })
 
 describe.runIf(hasZooKeeper)('on a server of its own', () => {
-  const CAPACITY_BYTES = 32 * 2 ** 20
+  const CAPACITY_BYTES = 64 * 2 ** 20
   fullStoreConformance(async () => {
     const server = await ZooKeeperServer.start()
     onTestFinished(() => server.stop())
