@@ -38,6 +38,7 @@ function setUp(bed = new NodeFixture()) {
     session: (): unknown => undefined,
     isAlone: () => false,
     isCompatible: () => true,
+    checkSpace: async () => undefined,
     random: new SeededRandom('writer'),
   }
   const writer = new InboxWriter(bed.clock, bed.inbox, host)

@@ -19,17 +19,22 @@ import { openRun, startAttempt } from '../../../model/task/transitions.ts'
 import type { LogPosition } from '../../runs/commit-log.ts'
 import { LiveRun } from '../../runs/live-run.ts'
 import { isPermanentRejection } from '../call-order.ts'
-import type { ScheduledBatch } from '../schedule.ts'
+import type { ScheduleResult } from './results.ts'
 import type { TaskUpsertParts } from './upsert.ts'
+
+interface Batch {
+  readonly results: ReadonlyArray<ScheduleResult | undefined>
+  readonly position: LogPosition
+}
 
 type Parts = Omit<TaskUpsertParts, 'queueRefusal'>
 
 /** Returns the batch once its position includes the dead letters. A dead letter that must wait replaces its result by the reason. */
-export function keepRejectedTasks(
+export function keepRejectedTasks<B extends Batch>(
   parts: Parts,
   definitions: readonly Definition[],
-  batch: ScheduledBatch,
-): ScheduledBatch | Promise<ScheduledBatch> {
+  batch: B,
+): B | Promise<B> {
   const rejected = definitions.flatMap((given, i) => {
     const error = batch.results[i]
     return isCarillonError(error) && isPermanentRejection(error)
