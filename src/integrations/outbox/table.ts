@@ -45,7 +45,7 @@ export interface BatchOutcome {
 export async function ensureTable(
   query: Query,
   textType: string,
-  { idOptions = '', tableOptions = '' },
+  { idOptions = '', tableOptions = '' } = {},
 ): Promise<void> {
   try {
     await query(TABLE_EXISTS_SQL)
