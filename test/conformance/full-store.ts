@@ -12,7 +12,7 @@ export interface SmallStore {
   readonly location: { readonly store: string } | { readonly dataDir: string }
   /** Undefined if the store reports no size. Such a store gets a fixed amount, and never rejects a task. */
   readonly capacityBytes?: number
-  /** The pause after each task, for a store that reports its free space late. */
+  /** The pause after each task. Without it, a burst exceeds etcd's quota (docs/reference/known-bugs.md). */
   readonly pauseMs?: number
 }
 

@@ -74,6 +74,7 @@ test('every node method has a route or a documented exemption', () => {
     'closeExtensions',
     'announceListeners',
     'onRecurringWithoutId',
+    'crontabHosts',
   ])
   const ofRoutes = new Set([
     'scheduleEach',
