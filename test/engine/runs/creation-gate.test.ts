@@ -1,6 +1,7 @@
 /** A task that is created again after a crash keeps its idempotency key, because its lost creation started no run. */
 
 import { expect, onTestFinished, test } from 'vitest'
+import { CreationGate } from '../../../src/engine/runs/lifecycle/creation-gate.ts'
 import { NodeFixture } from '../../node/fixture.ts'
 
 const CHARGE = { name: 'charge' }
@@ -60,4 +61,26 @@ test('a task with a generated ID starts while its creation is being stored', asy
   onTestFinished(() => fixture.stop())
   await fixture.done(fixture.node.schedule(CHARGE).then(() => (isAcknowledged = true)))
   expect(seen).toEqual([false])
+})
+
+test.each([
+  ['queued', true, true],
+  ['running', true, false],
+  ['queued', false, false],
+])('a run that is %s after the commit, and owned: %s, may start: %s', (state, isOwned, mayStart) => {
+  const commits = []
+  const gate = new CreationGate({
+    ownership: () => ({ ownsTask: () => isOwned }),
+    commitLog: () => ({ position: () => new Set(), committed: (_, done) => commits.push(done) }),
+    requestTurnEnd: () => undefined,
+  })
+  const record = { id: 'a', definition: { kind: 'task', policy: { guarantee: 'at-least-once' } } }
+  const run = { record, state: 'queued' }
+  const answers = []
+  gate.add(record)
+  gate.flush()
+  gate.enter(run, answer => answers.push(answer))
+  run.state = state
+  commits[0]()
+  expect(answers).toEqual([mayStart])
 })

@@ -17,7 +17,7 @@ import type { RunContext } from './host.ts'
 /** The tasks that one turn has created in a range. They share one wait. */
 interface Creations {
   readonly records: LiveRecord[]
-  readonly answers: Array<(mayStart: boolean) => void>
+  readonly answers: Array<(isCommitted: boolean) => void>
 }
 
 export class CreationGate implements RunGate<LiveRun> {
@@ -82,7 +82,10 @@ export class CreationGate implements RunGate<LiveRun> {
   }
 
   enter(run: LiveRun, answer: (mayStart: boolean) => void): void {
-    this.#uncommitted.get(run.record.id)?.answers.push(answer)
+    // Another node may start the run or take its range during the wait.
+    const isStillOurs = (): boolean =>
+      run.state === 'queued' && this.#context.ownership().ownsTask(run.record)
+    this.#uncommitted.get(run.record.id)?.answers.push(isCommitted => answer(isCommitted && isStillOurs()))
   }
 
   leave(): void {}
