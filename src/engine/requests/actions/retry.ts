@@ -157,16 +157,13 @@ function recreate(parts: CommandParts, run: LiveRun, payload: string): object {
   const messages = lifecycle.steps.movableMessagesOf([run])
   let answer!: object
   lifecycle.context.commitLog().atomically(run.record, () => {
-    creator.create(
-      withCorrectedPayload(definition, payload, Math.floor(now()), request),
-      undefined,
-      0,
-      record => {
+    creator.create(withCorrectedPayload(definition, payload, Math.floor(now()), request), undefined, {
+      prepare: record => {
         lifecycle.steps.transferMessages(record, messages)
         answer = { id, run: runIdOf(id, record.life, record.firstLife, record.definition.at) }
         journal(parts, record, {}, answer)
       },
-    )
+    })
   })
   return answer
 }

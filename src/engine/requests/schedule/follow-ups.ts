@@ -152,7 +152,7 @@ export class FollowUps {
    */
   #createOrDiscard(definition: Definition, position: LogPosition): void {
     try {
-      this.#parts.creator.create(definition, position)
+      this.#parts.creator.create(definition, position, { isCommitted: true })
     } catch (error) {
       if (!isCarillonError(error)) throw error
     }

@@ -22,6 +22,15 @@ export interface TaskCreatorParts extends EngineContext {
   readonly stampOf: (definition: Definition) => number
 }
 
+interface CreateOptions {
+  /** The number of occurrences from earlier generations that count towards `max`. */
+  readonly fired?: number
+  /** True if another range has committed the definition, so that a repeated creation has the same due time. */
+  readonly isCommitted?: boolean
+  /** Called before a run opens. */
+  readonly prepare?: (record: LiveRecord) => void
+}
+
 export class TaskCreator {
   readonly #parts: TaskCreatorParts
   /** The records that `commitFirst` has yet to pass to the lifecycle. */
@@ -47,12 +56,10 @@ export class TaskCreator {
     }
   }
 
-  /** `fired` is the number of occurrences from earlier generations that count towards `max`. `prepare` is called before a run opens. */
   create(
     given: Definition,
     position?: LogPosition,
-    fired = 0,
-    prepare?: (record: LiveRecord) => void,
+    { fired = 0, isCommitted = false, prepare }: CreateOptions = {},
   ): typeof EXISTS | undefined {
     const { store, lifecycle, now } = this.#parts
     const definition = given.policy.inOrder === true ? clampToOwnerClock(given, now()) : given
@@ -82,7 +89,7 @@ export class TaskCreator {
     // generation.
     if (previousGeneration !== undefined) store.removeResult(record)
     if (before !== undefined) lifecycle.disarm(before)
-    lifecycle.creationGate.add(record)
+    if (!isCommitted || definition !== given) lifecycle.creationGate.add(record)
     prepare?.(record)
     lifecycle.reporter.taskCreated(record)
     if (this.#unsettled === undefined) lifecycle.settle(record)

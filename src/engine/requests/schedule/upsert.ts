@@ -182,7 +182,7 @@ export class TaskUpsert {
   #recreate(before: LiveRecord, definition: Definition, position: LogPosition): typeof EXISTS | undefined {
     const fired = carriedOccurrenceCount(before, definition)
     if (fired === 0 || fired < maxOccurrencesOf(definition.schedule))
-      return this.#parts.creator.create(definition, position, fired)
+      return this.#parts.creator.create(definition, position, { fired })
     if (!before.gone) this.#parts.lifecycle.expiry.extend(before)
     return this.#keepExisting(before, definition, position)
   }

@@ -5,8 +5,9 @@
  *
  * Invariant, tested by test/engine/runs/creation-gate.test.ts: one crash never gives a task two run IDs.
  *
- * Some tasks need no wait. A generated ID recurs only with its original time. A task from the inbox is already stored.
- * A strict run waits for its claim, and a task in a Raft proposal stays hidden until the commit.
+ * Some tasks need no wait. A generated ID recurs only with its original time. A task from the inbox or from another
+ * range's outbox is already stored. A strict run waits for its claim, and a task in a Raft proposal stays hidden
+ * until the commit.
  */
 
 import { isStrict } from '../../../model/task/policy/policy.ts'
