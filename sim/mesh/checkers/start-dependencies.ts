@@ -8,7 +8,7 @@ import { RANGES } from '../engine-node.ts'
 import type { InjectedFault, MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import { ownersOf } from './duplicate-causes.ts'
-import { CATCH_UP_MS, faultsAffecting, overlaps, replicasOf, wasNodeRunning } from './fault-queries.ts'
+import { faultsAffecting, overlaps, replicasOf, wasNodeRunning } from './fault-queries.ts'
 
 /** A node has executed or rejected a call within this time. */
 const CALL_DEADLINE_MS = 30_000
@@ -70,9 +70,7 @@ function faultsOfAttempt(wait: Wait, { story, client, fence }: Attempt): Injecte
       : history.starts.map(({ node }) => node)
   const faults = faultsAffecting(history, nodes, since, until)
   const lostVotes = fence === undefined ? [] : faults.flatMap(each => diskLossesProlongedBy(history, each))
-  // Raft may need an election after a blocked link has cleared, as after any other fault.
-  const blocked = fence === undefined ? wait : { ...wait, since: since - CATCH_UP_MS }
-  return [...faults, ...lostVotes, ...slowLinksInFlight(blocked, nodes), ...faultsOfTakeover(wait, range)]
+  return [...faults, ...lostVotes, ...slowLinksInFlight(wait, nodes), ...faultsOfTakeover(wait, range)]
 }
 
 /** A slow link blocks its connections until the frames that were sent over it have arrived, even after the fault has ended. */

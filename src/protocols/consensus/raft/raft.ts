@@ -421,8 +421,10 @@ export class Raft {
     this.#output.sendAfterSync(from, { type: 'vote', term, trial, granted })
   }
 
-  #onVote(from: string, { trial, granted }: RaftMessage & { readonly type: 'vote' }): void {
+  #onVote(from: string, { term, trial, granted }: RaftMessage & { readonly type: 'vote' }): void {
     if (this.#role !== (trial ? 'trial' : 'candidate')) return
+    // A delayed pre-vote for an earlier term would let this member depose the leader that has won that term.
+    if (trial && granted && term !== this.#term + 1) return
     this.#votes.set(from, granted)
     this.#countVotes()
   }

@@ -205,6 +205,18 @@ test('a learner votes even before it learns of its promotion', () => {
   expect(world.leader?.id).toBe(other)
 })
 
+test('a delayed pre-vote for an earlier term starts no election', () => {
+  const world = new World(1, THREE)
+  world.settle(5000)
+  const { raft } = world.up.find(each => each !== world.leader)
+  const { term, nextAt } = raft
+  for (let now = nextAt - 100; raft.role !== 'trial'; now += 10) raft.tick(now)
+  raft.receive(world.leader.id, { type: 'vote', term, trial: true, granted: true })
+  expect(raft).toMatchObject({ role: 'trial', term })
+  raft.receive(world.leader.id, { type: 'vote', term: term + 1, trial: true, granted: true })
+  expect(raft).toMatchObject({ role: 'candidate', term: term + 1 })
+})
+
 test('a member that returns with a higher term rejoins the group', () => {
   const world = new World(5, THREE)
   world.settle(5000)
