@@ -70,10 +70,10 @@ const LEASE_PRELUDE = `local time = redis.call('time')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local primary = ARGV[#ARGV]
 if primary == '' then primary = string.match(redis.call('info', 'replication'), 'master_replid2:0*(%x*)') or '' end
-local isHeld = function(token, till)
+local isHeld = function(token, till, skipsGrace)
   if not token or token == '' then return false end
   if tonumber(till) >= now then return true end
-  if primary ~= '' then
+  if primary ~= '' and not skipsGrace then
     if redis.call('hget', KEYS[1], 'primary') ~= primary then
       redis.call('hset', KEYS[1], 'primary', primary, 'grace', now + 2 * ARGV[1])
     end
@@ -109,11 +109,12 @@ return { isValid and 1 or 0, redis.call('hexists', KEYS[2], ARGV[2]), held[1], h
 
 /**
  * Acquires a slot. KEYS: the holder's hash. ARGV: the lease duration, the token, the holder's identity, the epoch of a
- * holder known to be dead, and the addresses. Returns the new epoch, or false if the slot is held.
+ * holder known to be dead, the addresses, and 'reclaim' to ignore the grace period or ''. Returns the new epoch, or false
+ * if the slot is held.
  */
 export const ACQUIRE_SLOT_SCRIPT = `${LEASE_PRELUDE}
 local held = redis.call('hmget', KEYS[1], 'epoch', 'token', 'until')
-if held[1] ~= ARGV[4] and isHeld(held[2], held[3]) then return false end
+if held[1] ~= ARGV[4] and isHeld(held[2], held[3], ARGV[6] == 'reclaim') then return false end
 redis.call('hset', KEYS[1], 'token', ARGV[2], 'holder', ARGV[3], 'addresses', ARGV[5])
 extend()
 return tostring(redis.call('hincrby', KEYS[1], 'epoch', 1))`

@@ -75,11 +75,21 @@ export class RedisSlots implements DatabaseSlots {
     { token, holder, dead, asMesh, isReclaim }: SlotClaim,
   ): Promise<string | undefined> {
     const keys = [this.#server.key(slot, 'holder')]
-    const args = [LEASE_MS, token, JSON.stringify(holder), dead, asMesh ? '[]' : '']
     // The grace period after a failover protects the real holder, so that holder does not wait for it.
-    const epoch = await (isReclaim === true
-      ? this.#server.run<Buffer | null>(ACQUIRE_SLOT_SCRIPT, keys, [...args, ''], 'replicated')
-      : this.#server.runWithPrimary<Buffer | null>(ACQUIRE_SLOT_SCRIPT, keys, args, 'replicated'))
+    const args = [
+      LEASE_MS,
+      token,
+      JSON.stringify(holder),
+      dead,
+      asMesh ? '[]' : '',
+      isReclaim ? 'reclaim' : '',
+    ]
+    const epoch = await this.#server.runWithPrimary<Buffer | null>(
+      ACQUIRE_SLOT_SCRIPT,
+      keys,
+      args,
+      'replicated',
+    )
     return epoch === null ? undefined : String(epoch)
   }
 
