@@ -31,6 +31,6 @@ describe.runIf(hasEtcd)('on a server of its own', () => {
       flags: { 'quota-backend-bytes': String(CAPACITY_BYTES), 'auto-compaction-retention': '1s' },
     })
     onTestFinished(() => server.stop())
-    return { location: { store: await server.database() }, capacityBytes: CAPACITY_BYTES, pauseMs: 30 }
+    return { location: { store: await server.database() }, capacityBytes: CAPACITY_BYTES }
   })
 })

@@ -185,8 +185,8 @@ function buildEngineOptions(
   // Keep segments small on small disks, because an index flush temporarily doubles a segment's space.
   const segmentBytesMax = Math.min(budget.segmentBytesMax, diskBytes / 64)
   const lazyMs = data.store === undefined ? store.journal.lazyMs : DATABASE_LAZY_COMMIT_MS
-  // Commits to a database are not limited, because each one costs a round trip.
-  const blobBytesMax = data.store === undefined ? localCommitBytesMax : undefined
+  // Each commit to a database costs a round trip, so it only has to fit into the reserve of a small database.
+  const blobBytesMax = data.store === undefined ? localCommitBytesMax : diskBytes / 64
   const journal = { ...store.journal, durability: data.durability, segmentBytesMax, lazyMs, blobBytesMax }
   const { join = [], foundsAlone, expect } = network ?? {}
   const isAdoptable = shared !== undefined

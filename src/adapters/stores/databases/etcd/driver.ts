@@ -8,7 +8,7 @@
 
 import { CarillonError } from '../../../../errors.ts'
 import type { CursorOptions, Space } from '../../../../ports/store.ts'
-import { keyAfter, UNLIMITED_SPACE } from '../database-store.ts'
+import { keyAfter } from '../database-store.ts'
 import type { PasswordSource } from '../password.ts'
 import type {
   Entry,
@@ -19,9 +19,11 @@ import type {
   SlotArea,
   VersionedRecord,
 } from '../records/driver.ts'
+import { bytesOf } from '../records/entry-ops.ts'
 import { parseEtcdUrl } from './address.ts'
 import { Cluster } from './cluster.ts'
 import type { Field, Message } from './protobuf.ts'
+import { Quota } from './quota.ts'
 import { tailStart } from './range-tail.ts'
 
 /**
@@ -37,8 +39,6 @@ const OPS_PER_NESTED_TXN = 64
 const LIMITS: Limits = { valueBytes: 128 * 1024, parts: 16 * OPS_PER_NESTED_TXN, bytes: 1024 * 1024 }
 /** Maximum entries per page. etcd cannot limit a response by size, so this bounds it to 32 MB. */
 const PAGE_ENTRIES_MAX = 256
-/** How long free space is cached. A node that is low on space checks it on every call. */
-const SPACE_CACHE_MS = 2000
 
 const RANGE_FIELDS = { key: 1, end: 2, limit: 3, revision: 4, order: 5, keysOnly: 8, countOnly: 9 }
 const DESCENDING = 2
@@ -73,13 +73,13 @@ class EtcdDriver implements RecordDriver {
   readonly clearsRanges = true
   readonly #prefix: string
   readonly #cluster: Cluster
-  #space: Promise<Space> = Promise.resolve(UNLIMITED_SPACE)
-  #spaceQueriedAt = Number.NEGATIVE_INFINITY
+  readonly #quota: Quota
 
   constructor(name: string, prefix: string, cluster: Cluster) {
     this.name = name
     this.#prefix = `${prefix}@`
     this.#cluster = cluster
+    this.#quota = new Quota(name, () => cluster.metrics())
   }
 
   async record({ kind, id }: RecordName): Promise<VersionedRecord | undefined> {
@@ -105,7 +105,7 @@ class EtcdDriver implements RecordDriver {
             [COMPARE_FIELDS.target, COMPARE_TARGET_VALUE],
             [COMPARE_FIELDS.value, before],
           ]
-    const response = await this.#cluster.call('KV/Txn', [
+    const response = await this.#write(parts, [
       [TXN_FIELDS.compare, [[COMPARE_FIELDS.key, `${at}version`], ...condition]],
       operation('put', `${at}version`, next.version),
       operation('put', `${at}body`, next.body),
@@ -120,8 +120,8 @@ class EtcdDriver implements RecordDriver {
     // Send flat transactions here. etcd checks its storage quota only for top-level puts, so nested transactions would
     // bypass the quota.
     for (const some of chunks(parts, OPERATIONS_MAX))
-      await this.#cluster.call(
-        'KV/Txn',
+      await this.#write(
+        some,
         some.map(part => this.#operation(slot, part)),
       )
   }
@@ -183,17 +183,16 @@ class EtcdDriver implements RecordDriver {
 
   /** Returns the remaining quota, so that the node rejects new work before etcd blocks writes for all its clients. */
   space(): Promise<Space> {
-    const now = performance.now()
-    if (now - this.#spaceQueriedAt >= SPACE_CACHE_MS) {
-      this.#spaceQueriedAt = now
-      const before = this.#space
-      this.#space = this.#cluster.metrics().then(text => parseSpace(text ?? '') ?? before)
-    }
-    return this.#space
+    return this.#quota.space()
   }
 
   async close(): Promise<void> {
     this.#cluster.close()
+  }
+
+  #write(parts: readonly EntryOp[], transaction: readonly Field[]): Promise<Message> {
+    const bytes = parts.reduce((sum, part) => sum + (part.type === 'put' ? bytesOf(part) : 0), 0)
+    return this.#quota.spend(bytes, () => this.#cluster.call('KV/Txn', transaction))
   }
 
   /** Returns records by ID. `folder` selects one record or all records of a kind. */
@@ -278,17 +277,4 @@ function entriesOf(range: Message): Entry[] {
 
 function chunks<T>(all: readonly T[], size: number): T[][] {
   return Array.from({ length: Math.ceil(all.length / size) }, (_, i) => all.slice(i * size, (i + 1) * size))
-}
-
-/**
- * Computes free space from the metrics. etcd reuses free pages, but rejects all writes once its file reaches the quota.
- */
-function parseSpace(metrics: string): Space | undefined {
-  const [quota = 0, file = 0, used = 0] = [
-    'server_quota_backend_bytes',
-    'mvcc_db_total_size_in_bytes',
-    'mvcc_db_total_size_in_use_in_bytes',
-  ].map(name => Number(new RegExp(`^etcd_${name} (\\S+)$`, 'm').exec(metrics)?.[1]))
-  if (!(quota > 0 && used > 0)) return undefined
-  return { freeBytes: file >= quota ? 0 : quota - used, totalBytes: quota }
 }

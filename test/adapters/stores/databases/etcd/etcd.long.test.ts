@@ -186,6 +186,37 @@ describe.runIf(hasEtcd)('over etcd', () => {
     },
   )
 
+  test('a burst of large tasks waits for compaction, and raises no alarm', async () => {
+    const server = await started({ flags: { 'quota-backend-bytes': 32 * 2 ** 20 } })
+    const { first } = server
+    const node = await nodeOver(server.database())
+    const acknowledged = new Set<string>()
+    const burst = async (): Promise<void> => {
+      for (;;) {
+        const payload = randomBytes(40_000).toString('base64')
+        acknowledged.add((await node.schedule({ name: 'echo', payload })).id)
+      }
+    }
+    const bursts = await Promise.allSettled(Array.from({ length: 16 }, burst))
+    expect(bursts).toMatchObject(bursts.map(() => ({ reason: { code: 'STORE_FULL' } })))
+    expect(acknowledged.size).toBeGreaterThan(50)
+
+    const finished = new Set<string>()
+    node.handle('echo', run => {
+      finished.add(run.taskId)
+      return run.payload
+    })
+    // The results alone would exceed the quota.
+    await expect.poll(async () => (await node.status()).refusal).toContain('until storage recovers')
+    const afterCompaction = async (): Promise<string | number> => {
+      const { header } = await first.ask<{ header: { revision: string } }>('maintenance/status')
+      await first.ask('kv/compaction', { revision: header.revision, physical: true }).catch(() => undefined)
+      return acknowledged.difference(finished).size || scheduled(node, 'later')
+    }
+    await expect.poll(afterCompaction, { interval: 1000, timeout: 120_000 }).toBe('taken')
+    expect(await first.ask('maintenance/alarm')).not.toHaveProperty('alarms')
+  })
+
   test('a node rejects work near the quota and recovers when space is freed', async () => {
     const quota = 24 * 2 ** 20
     const server = await started({ flags: { 'quota-backend-bytes': quota } })
