@@ -4,16 +4,14 @@
  */
 
 import { randomBytes } from 'node:crypto'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { type Client, createClient, createNode, type Run } from '../../src/index.ts'
+import { isShortRun } from '../support/matrix.ts'
 
 export interface SmallStore {
   readonly location: { readonly store: string } | { readonly dataDir: string }
   /** Undefined if the store reports no size. Such a store gets a fixed amount, and never rejects a task. */
   readonly capacityBytes?: number
-  /** The pause after each task. Without it, a burst exceeds etcd's quota (docs/reference/known-bugs.md). */
-  readonly pauseMs?: number
 }
 
 const TASK_BYTES = 50_000
@@ -26,7 +24,7 @@ type Scheduler = Pick<Client, 'schedule'>
 /** `start` is called inside the test, and stops its server when the test has finished. */
 export function fullStoreConformance(start: () => Promise<SmallStore>): void {
   test('a full store runs every acknowledged task, and recovers by itself', async () => {
-    const { location, capacityBytes, pauseMs } = await start()
+    const { location, capacityBytes } = await start()
     const countMax = (capacityBytes ?? UNLIMITED_STORE_BYTES) / TASK_BYTES
     const unfinished = new Set<number>()
     const finished = new Set<number>()
@@ -46,7 +44,6 @@ export function fullStoreConformance(start: () => Promise<SmallStore>): void {
         throw error
       }
       unfinished.add(n)
-      if (pauseMs !== undefined) await sleep(pauseMs)
       return true
     }
 
@@ -86,15 +83,22 @@ export function fullStoreConformance(start: () => Promise<SmallStore>): void {
       await expectFreedSpace(node)
     }
     if (!('store' in location)) return
-    {
+    async function fillInbox(): Promise<void> {
       await using client = await createClient({ ...location, log: false })
       await fill(client, 'inbox', 1 / 20)
     }
-    await using node = await createNode({
-      ...options,
-      handlers: { history: work, inbox: (run: Run<[number, string]>) => void work(run) },
-    })
+    await fillInbox()
+    {
+      const inbox = (run: Run<[number, string]>): void => void work(run)
+      await using node = await createNode({ ...options, handlers: { history: work, inbox } })
+      await expectRecovery(node)
+      await expectFreedSpace(node)
+    }
+    // The records of these tasks have their results, and yield only after a minute.
+    if (isShortRun) return
+    await fillInbox()
+    await using node = await createNode({ ...options, handlers: { history: work, inbox: work } })
     await expectRecovery(node)
-    await expectFreedSpace(node)
+    await fill(node, 'waiting', 1 / 4)
   })
 }

@@ -67,7 +67,10 @@ interface ExecutionHost extends EngineBase {
     readonly settings: Settings
     readonly inbox:
       | {
-          readonly plainTasks: { readonly passes: { readonly isBehind: boolean } }
+          readonly plainTasks: {
+            readonly passes: { readonly isBehind: boolean }
+            readonly reservedIds: { release(): void }
+          }
           readonly deferredCalls: { readonly blocksRuns: boolean }
         }
       | undefined
@@ -369,6 +372,10 @@ export class Execution implements LifecycleHost {
         return this.dispatcher.workers.localWorker ?? `${store}/${boot}`
       },
     })
+  }
+
+  releaseReservedIds(): void {
+    this.#engine.requests.inbox?.plainTasks.reservedIds.release()
   }
 
   get isInboxBehind(): boolean {

@@ -139,6 +139,8 @@ export class Requests {
     return new InboxReader({
       ...context,
       inbox,
+      isRunning: () => engine.state === 'running',
+      drop: record => engine.execution.lifecycle.expiry.drop(record),
       schedule: (tasks, mark) => this.router.internalSchedule(tasks, mark),
       cancel: request => {
         context.requestTurnEnd()

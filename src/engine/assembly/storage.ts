@@ -63,8 +63,11 @@ export class Storage {
     const { historyBytesMax } = this.space
     this.store.history.runHistory?.sweep(now, historyBytesMax)
     this.store.history.limitTo(historyBytesMax)
-    // Only a flush frees the space of the finished tasks.
-    if (this.space.isScarce) this.store.journal.closeSegment()
+    if (this.space.isScarce) {
+      this.#engine.execution.releaseReservedIds()
+      // Only a flush frees the space of the finished tasks.
+      this.store.journal.closeSegment()
+    }
     // A sweep that a shutdown interrupts is repeated after the restart.
     if (this.audit.isSweepDue)
       this.audit

@@ -49,7 +49,7 @@
  * - `v/...`: membership state (protocols/membership/persistence.ts).
  */
 
-import { writeSortableF64 } from '../../lib/bytes.ts'
+import { readSortableF64, writeSortableF64 } from '../../lib/bytes.ts'
 
 export const TASK_PREFIX = 0x74
 const DUE_PREFIX = 0x64
@@ -186,6 +186,10 @@ export function firstDueKey(range: number, due?: number): Uint8Array {
   key[2] = range & 255
   writeSortableF64(key, 3, due)
   return key
+}
+
+export function dueOfDueKey(key: Uint8Array): number {
+  return readSortableF64(key, 3)
 }
 
 export function taskIdOfDueKey(key: Uint8Array): string {

@@ -276,7 +276,7 @@ function setRunState(run: Run, to: RunState): void {
  */
 const EXHAUSTED_RETENTION_MS = 366 * 86_400_000
 /** How long an ended task from the inbox keeps its ID reserved, in case its row is read again. */
-const INBOX_RETENTION_MS = 7 * 86_400_000
+export const INBOX_RETENTION_MS = 7 * 86_400_000
 
 /**
  * Returns when an ended task's record expires, or NEVER if it is not retained. `deadMs` is the retention of dead tasks.

@@ -8,19 +8,18 @@ import { hexOf } from '../../../lib/bytes.ts'
 import { generatedAt } from '../../../lib/id-generator.ts'
 import { CALLER_BYTES, type Definition, withRequest } from '../../../model/task/definition.ts'
 import { decodeInboxRow, MARKER_ROW_PREFIX } from '../../../model/wire/inbox-row.ts'
-import type { EngineContext } from '../../runs/context.ts'
 import type { ScheduleResults } from '../schedule.ts'
 import { IDLE_POLL_MS_MAX, InboxPasses, type InboxPassesParts } from './passes.ts'
+import { ReservedIds, type ReservedIdsParts } from './reserved-ids.ts'
 import { type RowRange, rowsNear, rowsOf } from './rows.ts'
 
-export interface PlainTasksParts
-  extends InboxPassesParts,
-    Pick<EngineContext, 'random' | 'store' | 'ownership'> {
+export interface PlainTasksParts extends InboxPassesParts, ReservedIdsParts {
   readonly schedule: (tasks: readonly Definition[], mark: number) => Promise<ScheduleResults>
 }
 
 export class PlainTasks {
   readonly passes: InboxPasses<readonly Definition[]>
+  readonly reservedIds: ReservedIds
   readonly #parts: PlainTasksParts
   readonly #rows: RowRange
   readonly #caller: string
@@ -38,6 +37,7 @@ export class PlainTasks {
       prefix: '',
       before: MARKER_ROW_PREFIX,
     }
+    this.reservedIds = new ReservedIds(parts, this.#rows)
     const execute = async (batch: ReadonlyMap<string, readonly Definition[]>): Promise<string[]> => {
       await this.#schedule([...batch.values()].flat())
       return [...batch.keys()]
