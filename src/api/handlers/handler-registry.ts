@@ -29,6 +29,7 @@ import { type AnyHandler, InlineExecutor, withConsoleCapture } from './inline-ex
 import { callThrough, checkedMiddleware } from './middleware.ts'
 import { checkPayload, type PayloadSchema } from './payload-schema.ts'
 import type { Executor } from './run.ts'
+import { ServiceExecutor } from './service-executor.ts'
 
 interface HandlerRegistryParts {
   readonly worker: Worker
@@ -175,7 +176,8 @@ export class HandlerRegistry {
         capture === 'console' ? withConsoleCapture(wrapped) : wrapped,
         sourceOf(handle),
       )
-      worker.add(name, this.#gated(name, executor), concurrency, version, broadcast)
+      const placed = given.callsService ? new ServiceExecutor(executor) : executor
+      worker.add(name, this.#gated(name, placed), concurrency, version, broadcast)
     } else {
       // Batch handlers do not capture console output, because a line cannot be attributed to one run.
       const changed = (): void => worker.setCapacity(gated, executor.capacity)

@@ -3,7 +3,7 @@
  * a run more than once, with the same `idempotency-key` (see docs/guides/http-handlers.md).
  *
  * The status alone decides the outcome. A 429, or a 503 with Retry-After, pauses the handler and uses no attempt. The
- * engine enforces the timeout, as for every handler.
+ * engine enforces the timeout, as for every handler (see also service-executor.ts).
  *
  * Invariant: an at-most-once run is never resent after a request that may have reached the service. Tested by
  * test/node/handlers/http-handler.long.test.ts.
@@ -11,9 +11,9 @@
 
 import { createHmac } from 'node:crypto'
 import type * as http from 'node:http'
-import { NATIVE_TIME, wallNow } from '../../adapters/system/native-time.ts'
+import { NATIVE_TIME, setTimer, wallNow } from '../../adapters/system/native-time.ts'
 import { parseKeepingDigits } from '../../lib/json.ts'
-import { RETRY_AFTER_MS_MAX, reportTooManyRequests, retryPermitOf } from '../../lib/retry-permit.ts'
+import { RETRY_AFTER_MS_MAX, reportTooManyRequests } from '../../lib/retry-permit.ts'
 import { jsonByteLength, TRUNCATION_MARKER, truncateMiddle } from '../../lib/text.ts'
 import { sleep } from '../../lib/time/try-again.ts'
 import { boundedPauseMs } from '../../model/wire/limits.ts'
@@ -23,13 +23,12 @@ import { parseRetryAfter } from '../limits/retry-after.ts'
 import type { AnyHandler } from './inline-executor.ts'
 import type { HandlerRun } from './run.ts'
 import { OutcomeUnknownError } from './run-errors.ts'
+import { CONNECT_MS_MAX, requestObserverOf } from './service-executor.ts'
 
 export interface HttpTarget {
   readonly url: URL
   readonly secret: string | undefined
   readonly headers: Readonly<Record<string, string>>
-  /** The handler's timeout. A task can have another. */
-  readonly timeoutMs: number
 }
 
 interface ServiceResponse {
@@ -52,9 +51,9 @@ interface RequestState {
 const CONNECTION_CLOSED_CODES: readonly string[] = ['ECONNRESET', 'EPIPE']
 /** Maximum number of characters from an error response to include in the error message. */
 const REASON_LENGTH_MAX = 500
-/** How long an at-most-once run keeps trying to connect. It gets no second attempt, and the service may be starting. */
-const CONNECT_RETRY_MS_MAX = 10_000
 const CONNECT_RETRY_DELAY_MS = 250
+/** The last try to connect gets at least this long. */
+const CONNECT_TRY_MS_MIN = 500
 /** The 4xx statuses that allow a retry. 409 means that the service is still processing an earlier attempt. */
 const RETRYABLE_STATUSES: readonly number[] = [408, 409, 425, 429]
 
@@ -66,40 +65,30 @@ export class HttpHandler {
   }
 
   readonly handle: AnyHandler = async run => {
-    for (let isRepeat = false; ; isRepeat = true) {
-      const permit = isRepeat ? await retryPermitOf(run, run.signal) : undefined
-      permit?.begin()
-      const answer = await this.#post(run).finally(() => permit?.release())
-      const { status } = answer
-      if (status >= 200 && status < 300) return resultOf(answer)
-      const error = this.#statusError(answer)
-      const isOnce = run.message.isOnce === true
-      // Never resend an at-most-once run after a 503. A proxy also returns that status if the service crashed after
-      // doing the work.
-      const isBusy = status === 429 || (status === 503 && !isOnce)
-      const waitMs = isBusy ? retryAfterMs(answer.headers['retry-after']) : undefined
-      if (waitMs !== undefined && !isOnce)
-        throw new RateLimitError({ retryAfter: waitMs, message: error.message })
-      if (status === 429) reportTooManyRequests(run, waitMs)
-      if (waitMs === undefined) throw error
-      // An at-most-once run cannot restart, so it waits here.
-      run.log(
-        `${this.#target.url.origin} is busy. Waiting ${Math.ceil(waitMs / 1000)} s, as requested by its Retry-After header.`,
-      )
-      await sleep(NATIVE_TIME, waitMs, run.signal)
-      run.signal.throwIfAborted()
+    const answer = await this.#post(run)
+    const { status } = answer
+    if (status >= 200 && status < 300) return resultOf(answer)
+    const error = this.#statusError(answer)
+    // Never resend an at-most-once run after a 503. A proxy also returns that status if the service crashed after
+    // doing the work.
+    const isBusy = status === 429 || (status === 503 && run.message.isOnce !== true)
+    const retryAfter = isBusy ? retryAfterMs(answer.headers['retry-after']) : undefined
+    if (retryAfter !== undefined) {
+      requestObserverOf(run)?.refused()
+      throw new RateLimitError({ retryAfter, message: error.message })
     }
+    if (status === 429) reportTooManyRequests(run, undefined)
+    throw error
   }
 
   async #post(run: HandlerRun): Promise<ServiceResponse> {
     const body = Buffer.from(run.payload === undefined ? '' : JSON.stringify(run.payload))
     const { isOnce = false, isLast = false } = run.message
-    // Give up before the timeout, which would make the outcome unknown although nothing was sent.
-    const connectUntil = wallNow() + (isOnce ? Math.min(CONNECT_RETRY_MS_MAX, this.#target.timeoutMs / 2) : 0)
+    const connectUntil = isOnce ? wallNow() + CONNECT_MS_MAX : undefined
     // The service may already have closed an idle connection, which a last attempt cannot risk.
     let mayReuse = !isLast
     for (;;) {
-      const { state, answer } = this.#send(run, body, mayReuse)
+      const { state, answer } = this.#send(run, body, mayReuse, connectUntil)
       try {
         return await answer
       } catch (error) {
@@ -111,7 +100,7 @@ export class HttpHandler {
           mayReuse = false
           continue
         }
-        if (!isConnected && wallNow() + CONNECT_RETRY_DELAY_MS < connectUntil) {
+        if (!isConnected && wallNow() + CONNECT_RETRY_DELAY_MS < (connectUntil ?? 0)) {
           await sleep(NATIVE_TIME, CONNECT_RETRY_DELAY_MS, run.signal)
           run.signal.throwIfAborted()
           continue
@@ -129,6 +118,7 @@ export class HttpHandler {
     run: HandlerRun,
     body: Buffer,
     mayReuse: boolean,
+    connectUntil: number | undefined,
   ): { state: () => RequestState; answer: Promise<ServiceResponse> } {
     const { url } = this.#target
     // A static import of node:http would also load fetch and WebSocket in every process that imports the package.
@@ -142,10 +132,21 @@ export class HttpHandler {
       signal: run.signal,
     })
     let isConnected = false
+    const giveUp = (): void => void request.destroy(new Error(`no connection within ${CONNECT_MS_MAX} ms`))
+    const timer =
+      connectUntil === undefined
+        ? undefined
+        : setTimer(Math.max(CONNECT_TRY_MS_MIN, connectUntil - wallNow()), giveUp)
+    const onConnected = (): void => {
+      isConnected = true
+      timer?.cancel()
+      requestObserverOf(run)?.connected()
+    }
+    request.once('close', () => timer?.cancel())
     request.once('socket', socket => {
       const connected = url.protocol === 'https:' ? 'secureConnect' : 'connect'
-      if (socket.connecting) socket.once(connected, () => (isConnected = true))
-      else isConnected = true
+      if (socket.connecting) socket.prependOnceListener(connected, onConnected)
+      else onConnected()
     })
     const answer = new Promise<ServiceResponse>((resolve, reject) => {
       request.on('error', reject)

@@ -256,7 +256,7 @@ export function parseHttpOptions(given: HttpOptions): ParsedHttpOptions {
       )
     }
   }
-  return { options, target: { secret, headers, timeoutMs: parseDuration(timeout, 'timeout') } }
+  return { options, target: { secret, headers } }
 }
 
 interface ParsedContainerOptions {

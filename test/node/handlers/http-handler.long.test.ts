@@ -274,6 +274,22 @@ test('an at-most-once run retries a refused connection, because no request was s
   expect(received).toHaveLength(1)
 })
 
+test('the wait of an at-most-once run after HTTP 429 does not count towards the timeout', async () => {
+  answer = (request, response, count) =>
+    (count === 1 ? status(429, { 'retry-after': '2' }) : json)(request, response, count)
+  const run = await ran({ guarantee: 'at-most-once', retry: false, timeout: 1500 })
+  expect([run.state, run.attempt, received.length]).toEqual(['completed', 1, 2])
+  const [busy, next] = received as [Received, Received]
+  expect(next.at - busy.at).toBeGreaterThan(1950)
+  expect(next.headers['idempotency-key']).toBe(busy.headers['idempotency-key'])
+})
+
+test('an at-most-once run with a short timeout fails if its service is unreachable', async () => {
+  server.close()
+  const run = await ran({ guarantee: 'at-most-once', retry: false, timeout: 200 })
+  expect([run.state, run.error?.message]).toEqual(['failed', expect.stringContaining('ECONNREFUSED')])
+})
+
 test('an at-most-once run ends as failed, not unknown, if the TLS handshake fails', async () => {
   const file = (name: string): Buffer =>
     readFileSync(new URL(`../../http/certificates/${name}`, import.meta.url))
