@@ -64,7 +64,7 @@ export function whyForbidden(
         remedy = `The * in ${JSON.stringify(entry)} admits only arguments. Quote them, or add the whole command to \`commands\` (\`carillon up --commands\`).`
         continue
       }
-      const unnamed = unnamedSettings(payload, entry)
+      const unnamed = unnamedSettings(payload, declarationsOf(entry))
       if (unnamed.length === 0) return undefined
       remedy = `Its entry in \`commands\` (\`carillon up --commands\`) must name its shell and variables: ${JSON.stringify([...unnamed, entry].join(' '))}.`
     }
@@ -77,17 +77,25 @@ export function commandPatternsOf(entry: string): readonly string[] {
   return [...new Set([entry, entry.replace(DECLARATIONS_PATTERN, '')])]
 }
 
-/** Returns the declarations that the entry lacks for this payload. */
-function unnamedSettings({ shell = DEFAULT_SHELL, env = {}, as }: CommandPayload, entry: string): string[] {
+/** Returns the entry's declarations, such as `TARGET=*`, and `$NAME` for each variable that its command uses. */
+export function declarationsOf(entry: string): string[] {
   const declared = DECLARATIONS_PATTERN.exec(entry)?.[0].split(' ') ?? []
-  const used = [...entry.matchAll(/\$\{?([A-Za-z_]\w*)/g)].map(([, name]) => name)
+  const used = [...entry.matchAll(/\$\{?([A-Za-z_]\w*)/g)].map(([, name]) => `$${name}`)
+  return [...new Set([...declared, ...used])].filter(each => each !== '')
+}
+
+/** Returns the declarations that this payload needs in addition to `declared`. */
+export function unnamedSettings(
+  { shell = DEFAULT_SHELL, env = {}, as }: CommandPayload,
+  declared: readonly string[],
+): string[] {
   const isDeclared = (name: string, value: string): boolean =>
     declared.includes(`${name}=*`) ||
     declared.includes(`${name}=${value}`) ||
     (as === 'cron' && !name.includes('=') && CRON_HEADER_PATTERN.test(`${name}=${value}`))
   const unnamed = Object.entries(env)
     .filter(([name, value]) => !isDeclared(name, value))
-    .filter(([name]) => !used.includes(name) || PROGRAM_VARIABLES.includes(name))
+    .filter(([name]) => !declared.includes(`$${name}`) || PROGRAM_VARIABLES.includes(name))
     .map(([name, value]) => (name === 'SHELL' ? `SHELL=${value}` : `${name}=*`))
   if (shell !== DEFAULT_SHELL && !isDeclared('SHELL', shell)) unnamed.unshift(`SHELL=${shell}`)
   return [...new Set(unnamed)]

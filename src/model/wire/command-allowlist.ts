@@ -1,7 +1,8 @@
 /**
  * The shell commands that a worker allows, as announced in its hello message. Hellos are frequent and commands can be long, so
  * an allowlist is a string of hashes: `HASH` for a whole command, and `LENGTH:HASH` for a prefix. The list only guides dispatching.
- * The worker still checks each command.
+ * The worker still checks each command. `~KEY~DECLARATIONS` lists the shell and the variables that an entry with one of
+ * those keys admits. Workers of earlier versions announce no declarations, and admit everything.
  *
  * A crontab's line adds `!HASH`, which restricts its command to the payloads that are listed as `=HASH`. It also adds
  * `HASH@HOST` for its task's ID, so that other hosts do not cancel that task.
@@ -14,8 +15,10 @@ import {
   type CommandPayload,
   type CrontabJob,
   commandPatternsOf,
+  declarationsOf,
   hasSettings,
   settingsOf,
+  unnamedSettings,
 } from '../task/allowed-commands.ts'
 import { isFanOutQueue } from '../task/hosts/fan-out.ts'
 import { handlerOf } from '../task/policy/policy-text.ts'
@@ -34,17 +37,40 @@ export function isCommandQueue(queue: string): boolean {
 }
 
 export function encodeAllowlist(allowed: readonly AllowedCommand[]): string {
-  const patterns = new Set(allowed.filter(each => typeof each === 'string').flatMap(commandPatternsOf))
+  const listed = allowed.filter(each => typeof each === 'string')
+  const patterns = new Set(listed.flatMap(commandPatternsOf))
   const encodeJob = ({ payload, owner }: CrontabJob): string[] => [
     ...(patterns.has(payload.command) ? [] : [hash64Hex(payload.command), `!${hash64Hex(payload.command)}`]),
     `=${hash64Hex(settingsOf(payload))}`,
     ...(owner === undefined ? [] : [`${hash64Hex(owner.task)}@${encodeURIComponent(owner.host)}`]),
   ]
-  const entries = [...patterns].map(each =>
-    each.endsWith('*') ? `${each.length - 1}:${hash64Hex(each.slice(0, -1))}` : hash64Hex(each),
-  )
+  const entries = listed.flatMap(encodeEntry)
   const jobs = allowed.filter(each => typeof each !== 'string').flatMap(encodeJob)
   return [...new Set([...entries, ...jobs])].join(' ')
+}
+
+function encodeEntry(entry: string): string[] {
+  const declarations = declarationsOf(entry).join('\t')
+  return commandPatternsOf(entry).flatMap(pattern => {
+    const key = pattern.endsWith('*') ? prefixKey(pattern.slice(0, -1)) : hash64Hex(pattern)
+    return entry === ANY_COMMAND ? [key] : [key, `~${key}~${declarations}`]
+  })
+}
+
+/** Any worker with the command may receive such a payload, and then reports the mistake. */
+function isMalformed({
+  shell = '',
+  env = {},
+}: {
+  readonly shell?: unknown
+  readonly env?: unknown
+}): boolean {
+  if (typeof shell !== 'string' || typeof env !== 'object' || env === null) return true
+  return Array.isArray(env) || Object.values(env).some(value => typeof value !== 'string')
+}
+
+function prefixKey(prefix: string): string {
+  return `${prefix.length}:${hash64Hex(prefix)}`
 }
 
 /** Combines the encoded lists of each queue's workers. An undefined list allows every command. */
@@ -72,26 +98,40 @@ export class CommandAllowlist {
   readonly encoded: string
   readonly #entries: ReadonlySet<string>
   readonly #prefixLengths: readonly number[]
+  /** The declarations of each entry, by its key. */
+  readonly #declarations = new Map<string, string[][]>()
 
   constructor(encoded: string) {
     const entries = encoded.split(' ')
     this.encoded = encoded
     this.#entries = new Set(entries)
     this.#prefixLengths = [
-      ...new Set(entries.filter(each => each.includes(':')).map(each => Number.parseInt(each, 10))),
+      ...new Set(entries.filter(each => /^\d+:/.test(each)).map(each => Number.parseInt(each, 10))),
     ]
+    for (const entry of this.#entries) {
+      const [, key, declarations = ''] = /^~(.+?)~(.*)$/.exec(entry) ?? []
+      if (key === undefined) continue
+      this.#declarations.set(key, [...(this.#declarations.get(key) ?? []), declarations.split('\t')])
+    }
   }
 
   allows(payload: CommandPayload): boolean {
     const { command } = payload
     const hash = hash64Hex(command)
     const entries = this.#entries
-    if (entries.has(hash) && !(entries.has(`!${hash}`) && hasSettings(payload))) return true
+    const admits = (key: string): boolean =>
+      entries.has(key) &&
+      (this.#declarations
+        .get(key)
+        ?.some(each => isMalformed(payload) || unnamedSettings(payload, each).length === 0) ??
+        true)
+    if (admits(hash) && !(entries.has(`!${hash}`) && hasSettings(payload))) return true
     return (
       entries.has(`=${hash64Hex(settingsOf(payload))}`) ||
       this.#prefixLengths.some(
         length =>
-          entries.has(`${length}:${hash64Hex(command.slice(0, length))}`) &&
+          length <= command.length &&
+          admits(prefixKey(command.slice(0, length))) &&
           (length === 0 || hasOnlyArgumentsFrom(command, length)),
       )
     )

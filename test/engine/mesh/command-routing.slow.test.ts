@@ -53,6 +53,13 @@ test("a crontab's task goes to the host that has its variables, and every node k
   })
 })
 
+test('a task goes to the host whose entry names its variables', async () => {
+  const { mesh, ran, schedule } = await hosts([['backup'], ['TARGET=* backup'], ['OTHER=* backup']])
+  await schedule(6, { name: 'command', payload: { command: 'backup', env: { TARGET: 'db' } } })
+  await mesh.clock.advanceBy(10_000)
+  expect(ran).toEqual(Array(6).fill('backup on 1'))
+})
+
 test('commands that wait for a busy host do not delay other hosts', async () => {
   const { mesh, ran, schedule } = await hosts([['slow'], ['fast']])
   await schedule(6, { command: 'slow' })

@@ -47,7 +47,17 @@ test.each<[string, Omit<CommandPayload, 'command'>, boolean]>([
   ['job', { as: 'cron', env: { PATH: '/bin:' } }, false],
   ['job', { as: 'cron', env: { BASH_ENV: '/tmp/x' } }, false],
 ])('the entry %j admits the settings %j: %s', (command, settings, isAdmitted) => {
-  expect(admits(command, { command, ...settings })).toBe(isAdmitted)
+  const payload = { command, ...settings }
+  expect([admits(command, payload), routes(command, payload)]).toEqual([isAdmitted, isAdmitted])
+})
+
+test("routing uses any entry's declarations, and leaves a malformed payload to the worker", () => {
+  const list = new CommandAllowlist(encodeAllowlist(['A=* job *', 'SHELL=/opt/a:b B=* job *']))
+  const allows = (settings: object): boolean => list.allows({ command: 'job 1', ...settings })
+  const declared = [{ env: { A: '' } }, { env: { B: '' }, shell: '/opt/a:b' }]
+  const malformed = [{ env: null }, { env: 'C=1' }, { env: { C: 1 } }, { shell: null }]
+  expect([...declared, ...malformed].filter(each => !allows(each))).toEqual([])
+  expect([{ env: { A: '', B: '' } }, { shell: '/bin/zsh' }].filter(allows)).toEqual([])
 })
 
 test('a rejection names the entry that would admit the payload', () => {
