@@ -1,6 +1,6 @@
 /** Finds the account under which a command runs. */
 
-import { execFile } from 'node:child_process'
+import { type ChildProcess, execFile, type SpawnOptions, spawn } from 'node:child_process'
 import { statSync } from 'node:fs'
 import { homedir, userInfo } from 'node:os'
 import { promisify } from 'node:util'
@@ -9,12 +9,22 @@ export interface Account {
   readonly name: string
   readonly home: string
   /** Undefined for the account of this process. */
-  readonly ids?: { readonly uid: number; readonly gid: number } | undefined
+  readonly ids?: AccountIds | undefined
+}
+
+interface AccountIds {
+  readonly uid: number
+  readonly gid: number
+  /** All groups of the user, separated by commas. */
+  readonly groups: string
+  /** The path of util-linux's setpriv(1), or '' if the system lacks it. */
+  readonly setpriv: string
 }
 
 /** The script evaluates the name, so only a plain name is accepted. */
 const NAME_PATTERN = /^[A-Za-z_][\w.@-]*$/
-const LOOKUP_SCRIPT = 'id -u "$1" && id -g "$1" && eval "echo ~$1"'
+const LOOKUP_SCRIPT = `id -u "$1" && id -g "$1" && id -G "$1" && eval "echo ~$1" || exit
+if setpriv --version >/dev/null 2>&1; then command -v setpriv; fi`
 
 /** Returns why this process cannot run a command as `user`, or undefined if it has the right to do so. */
 export function whyCannotRunAs(user: string): string | undefined {
@@ -36,8 +46,29 @@ export async function findAccount(user: string | undefined): Promise<Account> {
       throw new Error(`Cannot run the command as ${user}: ${error.stderr?.trim() || error.message}`)
     },
   )
-  const [uid, gid, home = '/'] = stdout.split('\n')
-  return { name: user, home: usableHome(() => home), ids: { uid: Number(uid), gid: Number(gid) } }
+  const [uid, gid, groups = '', home = '/', setpriv = ''] = stdout.split('\n')
+  const ids = { uid: Number(uid), gid: Number(gid), groups: groups.replaceAll(' ', ','), setpriv }
+  return { name: user, home: usableHome(() => home), ids }
+}
+
+/** Like `spawn`, as the account with these IDs. Node.js cannot set a child's supplementary groups, so setpriv(1) does. */
+export function spawnAs(
+  ids: Account['ids'],
+  file: string,
+  args: readonly string[],
+  options: SpawnOptions,
+): ChildProcess {
+  if (ids === undefined) return spawn(file, args, options)
+  const { uid, gid, groups, setpriv } = ids
+  if (setpriv === '' || groups === String(gid)) return spawn(file, args, { ...options, uid, gid })
+  // setpriv starts as root, so variables such as LD_PRELOAD are set only after the switch.
+  const exports = Object.entries(options.env ?? {}).map(
+    ([name, value = '']) => `command export '${`${name}=${value}`.replaceAll("'", "'\\''")}'`,
+  )
+  const restore = ['/bin/sh', '-c', 'eval "unset EXPORTS; $EXPORTS"; exec "$@"', 'sh']
+  const flags = [`--reuid=${uid}`, `--regid=${gid}`, `--groups=${groups}`]
+  const env = { EXPORTS: exports.join('\n') }
+  return spawn(setpriv, [...flags, ...restore, file, ...args], { ...options, env })
 }
 
 /** Falls back to the environment or the UID, because containers often have no passwd entry. */

@@ -3,13 +3,13 @@
  * time if the system runs out of file descriptors, processes or memory.
  */
 
-import { type ChildProcess, spawn } from 'node:child_process'
+import type { ChildProcess } from 'node:child_process'
 import { accessSync, closeSync, constants, fchownSync, statSync } from 'node:fs'
 import { resolve } from 'node:path'
 import type { Readable, Writable } from 'node:stream'
 import { tryAgain } from '../../lib/time/try-again.ts'
 import { NATIVE_TIME } from '../system/native-time.ts'
-import type { Account } from './account.ts'
+import { type Account, spawnAs } from './account.ts'
 import { shellWithoutInheritedFiles } from './inherited-files.ts'
 import { openPipes } from './pipes.ts'
 
@@ -78,10 +78,10 @@ async function start(
   { hasInput, signal }: StartOptions,
 ): Promise<StartedShell> {
   const input = hasInput ? 'pipe' : 'ignore'
-  const options = { cwd, env, detached: true, ...ids }
+  const options = { cwd, env, detached: true }
   if (process.platform !== 'linux') {
     signal.throwIfAborted()
-    const child = spawn(shell, ['-c', command], { ...options, stdio: [input, 'pipe', 'pipe'] })
+    const child = spawnAs(ids, shell, ['-c', command], { ...options, stdio: [input, 'pipe', 'pipe'] })
     return awaitSpawn(child, 2)
   }
   // A command that is too long for an argument is passed on descriptor 4. The command's stderr uses descriptor 3, so
@@ -102,7 +102,7 @@ async function start(
     signal.throwIfAborted()
     // Only the owner of a pipe can open it as /dev/stdout.
     for (const pipe of [stdin, stdout, stderr]) if (ids && pipe) fchownSync(pipe.childFd, ids.uid, ids.gid)
-    const child = spawn(file, [...args, file, shell, '-c', text], {
+    const child = spawnAs(ids, file, [...args, file, shell, '-c', text], {
       ...options,
       // Set SHLVL to mark a nested shell. Otherwise bash reads the user's startup files when stdin is a socket.
       env: { SHLVL: '1', ...env },

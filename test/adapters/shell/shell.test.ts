@@ -1,8 +1,8 @@
 import { execFile } from 'node:child_process'
-import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import {
   CommandFailed,
   type CommandResult,
@@ -333,6 +333,28 @@ describe.runIf(isPosix)('the handler', () => {
     for (const user of ['no-such-user', 'a;b'])
       await expect(handle(true, { ...payload, user })).rejects.toThrow(`Cannot run the command as ${user}`)
   })
+
+  test.runIf(process.platform === 'linux' && process.getuid?.() === 0)(
+    "gives a command its user's supplementary groups, and its variables only as that user",
+    async () => {
+      // This `id` adds groups, so that the test need not change the machine's accounts.
+      const bin = mkdtempSync(join(tmpdir(), 'carillon-id-'))
+      const id = '#!/bin/sh\nif [ "$1" = -G ]; then echo 4001 4002; else exec /usr/bin/id "$@"; fi\n'
+      writeFileSync(join(bin, 'id'), id, { mode: 0o755 })
+      vi.stubEnv('PATH', `${bin}:${process.env.PATH}`)
+      onTestFinished(() => {
+        vi.unstubAllEnvs()
+        rmSync(bin, { recursive: true })
+      })
+      // The dynamic loader of each process that has these variables creates a file, which only root could do here.
+      const env = { TEXT: "it's\n$HOME", LD_DEBUG: 'statistics', LD_DEBUG_OUTPUT: join(bin, 'loaded') }
+      const command = 'grep ^Groups /proc/$$/status; echo "$LOGNAME $TEXT $EXPORTS."'
+      const { stdout } = await handle(true, { command, as: 'cron', user: 'nobody', env })
+      expect(stdout).toMatch(/^Groups:\s+4001 4002 ?$/m)
+      expect(stdout).toContain("nobody it's\n$HOME .")
+      expect(readdirSync(bin)).toEqual(['id'])
+    },
+  )
 
   test("runs a stored task with the current variables of its crontab's line", async () => {
     const payload = { command: 'echo $A', as: 'cron', env: { A: 'new' } } as const
