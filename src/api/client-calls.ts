@@ -96,7 +96,7 @@ export class ClientCalls {
   /** Finds the running hosts whose crontabs have the lines of these tasks. */
   crontabHosts(
     tasks: readonly string[],
-  ): Promise<Pick<CallResponses['hosts'], 'crontabHosts' | 'isComplete'>> {
+  ): Promise<Pick<CallResponses['hosts'], 'crontabHosts' | 'isComplete' | 'isHostDown'>> {
     return this.#sender.query('hosts', { name: COMMAND_HANDLER, tasks }, undefined)
   }
 

@@ -1,6 +1,6 @@
 /**
- * Compares a crontab with the copies that other hosts may have loaded. A task continues while a running host has its
- * line. Other findings are only warnings, because an outdated copy looks the same as a rollback.
+ * Compares a crontab with the copies that other hosts may have loaded. A task continues while another host may have
+ * its line. Other findings are only warnings, because an outdated copy looks the same as a rollback.
  */
 
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
@@ -18,7 +18,7 @@ const COMPARED_TASKS_MAX = 1000
 const CONNECTING_POLL_MS = 250
 const CONNECTING_POLLS_MAX = 20
 
-/** Returns, by task ID, the name of another running host whose crontab has the task's line. */
+/** Returns, by task ID, the name of another host whose crontab may have the task's line. */
 export async function findOtherHosts(
   node: TaskCalls,
   tasks: ImportPlan['gone'],
@@ -26,8 +26,9 @@ export async function findOtherHosts(
 ): Promise<ReadonlyMap<string, string>> {
   if (tasks.length === 0) return new Map()
   for (let polls = 0; polls < CONNECTING_POLLS_MAX; polls++) {
-    const { crontabHosts = [], isComplete } = await node.crontabHosts(tasks.map(({ id }) => id))
-    if (isComplete) return new Map(crontabHosts.filter(([, host]) => host !== ownHost))
+    const { crontabHosts = [], isComplete, isHostDown } = await node.crontabHosts(tasks.map(({ id }) => id))
+    const unknown = isHostDown === true ? tasks.map(({ id }) => [id, 'a host that is down'] as const) : []
+    if (isComplete) return new Map([...unknown, ...crontabHosts.filter(([, host]) => host !== ownHost)])
     await sleep(REAL_TIME, CONNECTING_POLL_MS)
   }
   return new Map(tasks.map(({ id }) => [id, 'a host that is still connecting']))

@@ -173,6 +173,23 @@ test.concurrent('shared and own crontabs survive an edit, a rolling restart and 
   }
 }, 300_000)
 
+test.concurrent('a crontab with the same name cancels no job of a host that is down', async context => {
+  const hosts = await createHosts(context, () => ['--crontab', 'crontab'])
+  const [web, db] = hosts
+  for (const host of hosts) host.write('crontab', [everySecond('shared'), everySecond(host.name)])
+  await Promise.all(hosts.map(host => host.start()))
+  await db.keepsRunning(['db'])
+  await Promise.all([web.prints('is away'), db.stop('SIGTERM')])
+  await web.reload()
+  expect(web.output).toMatch(/crontab has no line for \S+, which continues on a host that is down/)
+  expect(web.output).not.toContain('Cancelled')
+
+  db.write('crontab', [everySecond('shared'), everySecond('edited')])
+  await db.start()
+  expect(db.output).toMatch(/Cancelled \S+ for all hosts, because crontab has no line for `mark db`/)
+  expect(web.marks('db')).toEqual([])
+}, 300_000)
+
 test.concurrent("a host's own jobs run while the other hosts are down, even after a reboot", async context => {
   const hosts = await createHosts(context, name => ['--crontab', 'crontab', '--crontab-here', name])
   const [web, ...others] = hosts

@@ -87,11 +87,14 @@ export class NodeStatus {
     const hasSilentMember = members.some(
       ({ node, state }) => state === 'live' && node !== own && !workers.hasHelloFrom(node),
     )
+    // A database's slots belong to no host.
+    const { isInDatabase } = this.#parts.lifecycle.context.store.options
+    const isHostDown = !isInDatabase && members.some(({ state }) => state !== 'live')
     return {
       hosts: workers.hosts(handler, label),
       isComplete: isReconnected && !hasSilentMember,
       hasUnnamed: workers.hasUnnamed(handler, label),
-      ...(tasks && { crontabHosts: workers.crontabHosts(tasks) }),
+      ...(tasks && { crontabHosts: workers.crontabHosts(tasks), isHostDown }),
     }
   }
 

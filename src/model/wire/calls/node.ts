@@ -78,7 +78,7 @@ export const NODE_CALLS = {
   /**
    * Lists the connected hosts that have the handler and the label. `isComplete` is false while some may be connecting.
    * `hasUnnamed` is true if a process that is not a host has them too. `crontabHosts` pairs each of `tasks` with the
-   * hosts whose crontabs have its line.
+   * hosts whose crontabs have its line. `isHostDown` is true if a member's crontab is unknown, because the member is down.
    */
   hosts: defineNodeCall(
     { name: isString, label: optional(isString), tasks: optional(areStrings) },
@@ -87,6 +87,7 @@ export const NODE_CALLS = {
       isComplete: boolean
       hasUnnamed?: boolean
       crontabHosts?: ReadonlyArray<readonly [task: string, host: string]>
+      isHostDown?: boolean
     }>(),
   ),
   /** With `own`, the status of other nodes is omitted. */
