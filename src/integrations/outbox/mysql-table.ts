@@ -6,6 +6,8 @@ import {
   ensureTable,
   HAS_PENDING_ROWS_SQL,
   idsOf,
+  markedNamespace,
+  markOf,
   OLDEST_ROWS_SQL,
   type OutboxTable,
   PENDING_IDS_SQL,
@@ -14,6 +16,9 @@ import {
   withoutOvertaking,
 } from './table.ts'
 import { TimedPool } from './timed-pool.ts'
+
+const COMMENT_SQL = `select table_comment as text from information_schema.tables
+  where table_schema = database() and table_name = 'carillon_outbox'`
 
 export class MySqlOutboxTable implements OutboxTable {
   readonly #pool: TimedPool
@@ -26,6 +31,28 @@ export class MySqlOutboxTable implements OutboxTable {
     return this.#withConnection(query =>
       ensureTable(query, 'longtext', { tableOptions: 'character set utf8mb4' }),
     )
+  }
+
+  /** The mark is in the table's comment, where the application's queries do not see it. */
+  claimFor(namespace: string): Promise<string | undefined> {
+    return this.#withConnection(async query => {
+      const [before] = await query(COMMENT_SQL)
+      if (markedNamespace(before?.text) === undefined) {
+        const comment = `${before?.text ?? ''} ${markOf(namespace)}`.trim()
+        // The change waits for open transactions, and blocks new ones meanwhile.
+        await query('set @carillon_wait = @@session.lock_wait_timeout, session lock_wait_timeout = 1')
+        await query('alter table carillon_outbox comment = ?', [comment]).catch(() => undefined)
+        await query('set session lock_wait_timeout = @carillon_wait')
+      }
+      const [after] = await query(COMMENT_SQL)
+      // Without autocommit, the query has opened a transaction.
+      await query('commit')
+      return markedNamespace(after?.text)
+    })
+  }
+
+  markSql(namespace: string): string {
+    return `alter table carillon_outbox comment = '${markOf(namespace)}'`
   }
 
   mayHaveRows(): Promise<boolean> {

@@ -14,6 +14,8 @@ import {
   ensureTable,
   HAS_PENDING_ROWS_SQL,
   idsOf,
+  markedNamespace,
+  markOf,
   type OutboxTable,
   oldestRowsSql,
   type Query,
@@ -43,7 +45,6 @@ const SORTS_LIKE_ASCII_SQL = `with digits as (select regexp_split_to_table('0123
     ids as (select id::text from carillon_outbox where false union all select a.digit || b.digit from digits a, digits b)
   select (array_agg(id order by id) = array_agg(id order by id collate "C"))::int as same from ids`
 const COMMENT_SQL = `obj_description('carillon_outbox'::regclass, 'pg_class')`
-const NAMESPACE_MARK_PATTERN = /carillon namespace=(\w*)/
 /** PostgreSQL 9.6 added the setting. */
 const IDLE_TIMEOUT_SQL = `select set_config('idle_in_transaction_session_timeout', '${HOLD_MS}', true)
   where current_setting('server_version_num')::int >= 90600`
@@ -76,15 +77,19 @@ export class PostgresOutboxTable implements OutboxTable {
   async claimFor(namespace: string): Promise<string | undefined> {
     const read = async (): Promise<string | undefined> => {
       const [row] = await this.#query(`select ${COMMENT_SQL} as comment`)
-      return NAMESPACE_MARK_PATTERN.exec(String(row?.comment))?.[1]
+      return markedNamespace(row?.comment)
     }
     const known = await read()
     if (known !== undefined) return known
     await this.#query(`lock table carillon_outbox in share update exclusive mode; do $$ begin
       if coalesce(${COMMENT_SQL}, '') not like '%carillon namespace=%' then
-        execute format('comment on table carillon_outbox is %L', concat_ws(' ', ${COMMENT_SQL}, ${literal(`carillon namespace=${namespace}`)}));
+        execute format('comment on table carillon_outbox is %L', concat_ws(' ', ${COMMENT_SQL}, ${literal(markOf(namespace))}));
       end if; end $$`).catch(() => undefined)
     return read()
+  }
+
+  markSql(namespace: string): string {
+    return `comment on table carillon_outbox is '${markOf(namespace)}'`
   }
 
   async mayHaveRows(): Promise<boolean> {

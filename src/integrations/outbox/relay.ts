@@ -142,17 +142,17 @@ async function claimTable(
   namespace: string | undefined,
   log: (line: string) => void,
 ): Promise<void> {
-  if (namespace === undefined || table.claimFor === undefined) return
+  if (namespace === undefined) return
   const owner = await table.claimFor(namespace)
-  const comment = `comment on table carillon_outbox is 'carillon namespace=${namespace}'`
+  const markSql = table.markSql(namespace)
   if (owner === undefined && namespace !== '')
     log(
-      `Cannot mark the outbox table, so the relay of another namespace could take its rows. As the table's owner, run: ${comment}`,
+      `Cannot mark the outbox table, so the relay of another namespace could take its rows. As the table's owner, run: ${markSql}`,
     )
   if (owner === undefined || owner === namespace) return
   throw new CarillonError(
     'CONFLICT',
-    `Cannot start the outbox relay: the table carillon_outbox belongs to ${owner === '' ? 'the default namespace' : `the namespace "${owner}"`}. Give this application's pool its own search_path. To move the table to this namespace instead, run: ${comment}`,
+    `Cannot start the outbox relay: the table carillon_outbox belongs to ${owner === '' ? 'the default namespace' : `the namespace "${owner}"`}. Give this application its own database, or on PostgreSQL its own search_path. To move the table to this namespace instead, run: ${markSql}`,
   )
 }
 

@@ -3,7 +3,17 @@
 import { NATIVE_TIME } from '../../adapters/system/native-time.ts'
 import { sleep } from '../../lib/time/try-again.ts'
 import { isWithinTransaction, type Row, type SyncDatabase } from './sql.ts'
-import { idsOf, OLDEST_ROWS_SQL, type OutboxTable, PENDING_IDS_SQL, type RelayRows } from './table.ts'
+import {
+  idsOf,
+  markedNamespace,
+  markOf,
+  OLDEST_ROWS_SQL,
+  type OutboxTable,
+  PENDING_IDS_SQL,
+  type RelayRows,
+} from './table.ts'
+
+const MARK_TRIGGER = 'carillon_outbox_namespace'
 
 export class SqliteOutboxTable implements OutboxTable {
   readonly #db: SyncDatabase
@@ -19,6 +29,19 @@ export class SqliteOutboxTable implements OutboxTable {
         'create table if not exists carillon_outbox (id text primary key, tasks text not null, refused text)',
       )
       .run()
+  }
+
+  /** SQLite has no table comments, so the mark is in a trigger that never fires. */
+  async claimFor(namespace: string): Promise<string | undefined> {
+    this.#db.prepare(createMarkSql(namespace)).run()
+    const [row] = this.#db
+      .prepare(`select sql from sqlite_master where name = '${MARK_TRIGGER}'`)
+      .all() as Row[]
+    return markedNamespace(row?.sql)
+  }
+
+  markSql(namespace: string): string {
+    return `drop trigger ${MARK_TRIGGER}; ${createMarkSql(namespace)}`
   }
 
   async mayHaveRows(): Promise<boolean> {
@@ -49,4 +72,8 @@ export class SqliteOutboxTable implements OutboxTable {
   async #waitForTransactionEnd(): Promise<void> {
     while (isWithinTransaction(this.#db)) await sleep(NATIVE_TIME, 1)
   }
+}
+
+function createMarkSql(namespace: string): string {
+  return `create trigger if not exists ${MARK_TRIGGER} before update of id on carillon_outbox when 0 begin select '${markOf(namespace)}'; end`
 }

@@ -22,7 +22,9 @@ export interface OutboxTable {
   /** Creates the table if it does not exist. */
   prepare(): Promise<void>
   /** Marks the table as this namespace's, unless it has a mark. Returns the marked namespace, or undefined if the role may not mark the table. */
-  claimFor?(namespace: string): Promise<string | undefined>
+  claimFor(namespace: string): Promise<string | undefined>
+  /** Returns the SQL with which an operator gives the table to this namespace. */
+  markSql(namespace: string): string
   /** Returns false only if the table has no pending rows. This is cheaper than an empty batch. */
   mayHaveRows(): Promise<boolean>
   /** Returns the IDs of the oldest batch of pending rows, including the rows that another relay holds. */
@@ -39,6 +41,15 @@ export interface BatchOutcome {
   readonly rejected: ReadonlyMap<string, string>
   /** New values for the `tasks` column, by row ID. These rows stay pending. */
   readonly rewritten?: ReadonlyMap<string, string>
+}
+
+export function markOf(namespace: string): string {
+  return `carillon namespace=${namespace}`
+}
+
+/** Returns the namespace of the mark in this text, if it has one. */
+export function markedNamespace(text: unknown): string | undefined {
+  return /carillon namespace=(\w*)/.exec(String(text))?.[1]
 }
 
 /** Creates the table on a database server if it does not exist. */

@@ -1,5 +1,6 @@
 /** Tests the outbox in PostgreSQL and MariaDB, with their drivers and with query libraries. */
 
+import { DatabaseSync } from 'node:sqlite'
 import { sql } from 'drizzle-orm'
 import { drizzle } from 'drizzle-orm/node-postgres'
 import knex from 'knex'
@@ -248,4 +249,29 @@ describe.runIf(hasMariaDb)('MariaDB', () => {
     }
     await relay.close()
   })
+})
+
+test.runIf(hasPostgres && hasMariaDb)('a MySQL or SQLite table also serves one namespace', async () => {
+  const [postgres, mariaDb] = await Promise.all([PostgresServer.start(), MariaDbServer.start()])
+  const [pool, file] = [mysql.createPool({ uri: mariaDb.url }), new DatabaseSync(':memory:')]
+  onTestFinished(async () => {
+    await pool.end()
+    await Promise.all([postgres.stop(), mariaDb.stop()])
+  })
+  const url = postgres.database()
+  await using shop = await createNode({ store: url })
+  await using blog = await createNode({ store: `${url}?namespace=blog` })
+  for (const db of [pool, file]) {
+    for (let start = 0; start < 2; start++) await (await relayOutbox(shop, db)).close()
+    const { message } = (await relayOutbox(blog, db).catch(error => error)) as Error
+    expect(message).toContain('belongs to the default namespace')
+    const remedy = message.split('run: ')[1] as string
+    await (db === pool ? pool.query(remedy) : file.exec(remedy))
+    await (await relayOutbox(blog, db)).close()
+    await expect(relayOutbox(shop, db)).rejects.toMatchObject({ code: 'CONFLICT' })
+  }
+  const [[waits]] = await pool.query(
+    'select @@session.lock_wait_timeout = @@global.lock_wait_timeout as same',
+  )
+  expect(waits.same).toBe(1)
 })
