@@ -9,8 +9,8 @@ import { portOfSlot, slotPath } from '../adapters/stores/slots.ts'
 import {
   announceApi,
   apiToken,
+  discardOtherToken,
   generateToken,
-  hasOtherToken,
   withdrawApi,
 } from '../adapters/system/api-files.ts'
 import { wallNow } from '../adapters/system/native-time.ts'
@@ -253,12 +253,8 @@ async function startHttpApi(
   try {
     const given = typeof http === 'object' ? http.token?.trim() : undefined
     const token = given ?? (dataDir === undefined ? generateToken() : await apiToken(dataDir))
-    if (
-      dataDir !== undefined &&
-      token === process.env.CARILLON_TOKEN?.trim() &&
-      (await hasOtherToken(dataDir, token))
-    )
-      log?.(`The HTTP API uses the token in CARILLON_TOKEN and rejects the one in ${dataDir}/TOKEN.`)
+    if (dataDir !== undefined && (await discardOtherToken(dataDir, 'TOKEN', token)))
+      log?.(`Deleted ${dataDir}/TOKEN, because CARILLON_TOKEN or http.token has replaced its token.`)
     const signIn = given === undefined && dataDir !== undefined ? 'file' : 'given'
     const { startHttp } = await loadHttp()
     const server = await startHttp(node, { ...address, port, token, tls: tlsOf(http), signIn })

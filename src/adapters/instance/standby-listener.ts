@@ -91,6 +91,7 @@ function temporaryCredentials(record: MeshRecord): Credentials {
     nodeKey: async () => generateNodeKey(),
     access: () => record.access(),
     keep: access => record.keep(access),
+    discardRotated: configured => record.discardRotated(configured),
     usedTokens: {
       load: async () => [],
       save: () => Promise.reject(new CarillonError('TOKEN_REFUSED', 'Only a scheduler redeems join tokens.')),

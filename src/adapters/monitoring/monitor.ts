@@ -16,7 +16,7 @@ import type { Metric } from '../../engine/node-metrics.ts'
 import { CarillonError } from '../../errors.ts'
 import type { Store } from '../../ports/store.ts'
 import { portOfSlot } from '../stores/slots.ts'
-import { accessToken, generateToken } from '../system/api-files.ts'
+import { accessToken, discardOtherToken, generateToken } from '../system/api-files.ts'
 import {
   bearerToken,
   CONNECTION_TIMEOUTS,
@@ -68,6 +68,7 @@ export async function openMonitor(
   const given =
     settings.token ?? (path === undefined ? generateToken() : await accessToken(path, 'METRICS_TOKEN'))
   const token = given === false ? undefined : given
+  if (path !== undefined && token !== undefined) await discardOtherToken(path, 'METRICS_TOKEN', token)
   const port = slot === undefined ? settings.port : portOfSlot(settings.port, slot)
   const loops = { engine: new LoopDelay().start(), user: new LoopDelay(userLoop) }
   const url = await startMonitor(

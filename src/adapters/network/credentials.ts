@@ -13,7 +13,7 @@ import type { Store } from '../../ports/store.ts'
 import type { SharedDatabase } from '../stores/databases/shared-database.ts'
 import { assertPrivate, readIfExists, storeError, writeAtomically } from '../system/atomic-files.ts'
 import { parseUsedTokens, type UsedTokenStore } from './join-token.ts'
-import { type MeshAccess, parseMeshAccess } from './mesh-secret.ts'
+import { isRotatingFrom, type MeshAccess, parseMeshAccess } from './mesh-secret.ts'
 
 export interface Credentials {
   /** Returns the 32-byte seed of the node's key. The first call generates and stores it, so the node ID is stable. */
@@ -22,8 +22,8 @@ export interface Credentials {
   access(): Promise<MeshAccess | undefined>
   /** Stores the mesh name and secrets. Resolves to the stored value, which differs if another node wrote first. */
   keep(access: MeshAccess): Promise<MeshAccess>
-  /** Deletes the stored secrets. A database keeps them, because instances with the old settings may still start. */
-  discard?(): Promise<void>
+  /** Deletes the stored secrets if a rotation to the configured secrets has replaced them. */
+  discardRotated(configured: readonly string[]): Promise<void>
   readonly usedTokens: UsedTokenStore
 }
 
@@ -92,7 +92,10 @@ export class FileCredentials implements Credentials {
     return access
   }
 
-  async discard(): Promise<void> {
+  async discardRotated(configured: readonly string[]): Promise<void> {
+    // The configured secrets also replace an unreadable file.
+    const stored = (await this.access().catch(() => undefined))?.secrets ?? []
+    if (!isRotatingFrom(stored, configured)) return
     const path = join(this.#directory, SECRET_FILE)
     await rm(path, { force: true }).catch(error => Promise.reject(storeError(error, `Cannot delete ${path}`)))
   }
@@ -164,15 +167,17 @@ function parseKeyFile(text: string, path: string): Uint8Array {
 const NODE_KEY = Uint8Array.of(0x6e, 0x6b)
 const TOKENS_KEY = Uint8Array.of(0x6e, 0x74)
 
+type SharedSecrets = Pick<SharedDatabase, 'access' | 'keep' | 'discardRotated'>
+
 /**
  * Stores credentials in a database. The node key and redeemed tokens belong to the slot, so the slot's next holder
  * inherits the node's identity. All slots share the mesh secret.
  */
 export class DatabaseCredentials implements Credentials {
   readonly #store: Pick<Store, 'get' | 'write'>
-  readonly #shared: Pick<SharedDatabase, 'access' | 'keep'>
+  readonly #shared: SharedSecrets
 
-  constructor(store: Pick<Store, 'get' | 'write'>, shared: Pick<SharedDatabase, 'access' | 'keep'>) {
+  constructor(store: Pick<Store, 'get' | 'write'>, shared: SharedSecrets) {
     this.#store = store
     this.#shared = shared
   }
@@ -191,6 +196,10 @@ export class DatabaseCredentials implements Credentials {
 
   keep(access: MeshAccess): Promise<MeshAccess> {
     return this.#shared.keep(access)
+  }
+
+  discardRotated(configured: readonly string[]): Promise<void> {
+    return this.#shared.discardRotated(configured)
   }
 
   readonly usedTokens: UsedTokenStore = {

@@ -7,7 +7,7 @@ import { CarillonError } from '../../errors.ts'
 import { isLocal, isMdns } from './addresses.ts'
 import type { Credentials } from './credentials.ts'
 import { isTokenOfMesh, readToken } from './join-token.ts'
-import { DEFAULT_MESH_NAME, generateSecret, type MeshAccess } from './mesh-secret.ts'
+import { continuesRotation, DEFAULT_MESH_NAME, generateSecret, type MeshAccess } from './mesh-secret.ts'
 
 /** How a node or a client joins the mesh. */
 export interface JoinSettings {
@@ -32,20 +32,21 @@ export interface ChosenAccess {
 }
 
 /**
- * Generates a secret if there is none and this node bootstraps the mesh. A database never replaces its stored secret,
+ * Generates a secret if there is none and this node bootstraps the mesh. A database never stores a configured secret,
  * so there the environment always wins over a redeemed token. Only a token of the member's own mesh (`meshId`) can
  * replace a member's secret. Rejects with INVALID or a store error.
  */
 export async function chooseMeshAccess(
   settings: JoinSettings,
-  credentials: Pick<Credentials, 'access' | 'keep' | 'discard'> | undefined,
+  credentials: Pick<Credentials, 'access' | 'keep' | 'discardRotated'> | undefined,
   isInDatabase: boolean,
   meshId?: string,
 ): Promise<ChosenAccess> {
   const { token, secrets, join, environmentSecrets } = settings
   const name = token === undefined ? (settings.name ?? DEFAULT_MESH_NAME) : readToken(token).mesh
   if (secrets !== undefined) {
-    await discardRotatedSecret(secrets, credentials)
+    // Configured secrets are never stored.
+    await credentials?.discardRotated(secrets)
     return { access: { name, secrets } }
   }
   const stored = await credentials?.access()
@@ -67,26 +68,10 @@ export async function chooseMeshAccess(
         token === undefined ? undefined : storedSecretRemedy(environmentSecrets, isInDatabase, isForeign),
     }
   const access = { name: stored.name, secrets: environmentSecrets }
+  if (isInDatabase) await credentials?.discardRotated(environmentSecrets)
   // The next step of the rotation shares a secret only with this step.
   if (JSON.stringify(access.secrets) !== JSON.stringify(stored.secrets)) await credentials?.keep(access)
   return { access }
-}
-
-/** Configured secrets are never stored, so a rotation only deletes the stored secret that it replaces. */
-async function discardRotatedSecret(
-  secrets: readonly string[],
-  credentials: Pick<Credentials, 'access' | 'discard'> | undefined,
-): Promise<void> {
-  if (credentials?.discard === undefined) return
-  // The configured secrets also replace an unreadable file.
-  const stored = (await credentials.access().catch(() => undefined))?.secrets ?? []
-  if (continuesRotation(stored, secrets) && stored.some(each => each !== secrets[0]))
-    await credentials.discard()
-}
-
-/** Each step of a rotation shares a secret with the step before it: [old], [new, old], [new]. */
-function continuesRotation(stored: readonly string[], next: readonly string[]): boolean {
-  return next.some(secret => stored.includes(secret))
 }
 
 function storedSecretRemedy(

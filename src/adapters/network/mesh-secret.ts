@@ -112,3 +112,13 @@ function lengthPrefix(part: Uint8Array): Uint8Array {
   length.writeUInt32BE(part.length)
   return length
 }
+
+/** Each step of a rotation shares a secret with the step before it: [old], [new, old], [new]. */
+export function continuesRotation(stored: readonly string[], next: readonly string[]): boolean {
+  return next.some(secret => stored.includes(secret))
+}
+
+/** True if `next` continues a rotation, and makes a stored secret obsolete. */
+export function isRotatingFrom(stored: readonly string[], next: readonly string[]): boolean {
+  return continuesRotation(stored, next) && stored.some(each => each !== next[0])
+}

@@ -26,6 +26,8 @@ export interface ApiAccess {
   readonly token: string
 }
 
+type TokenFile = 'TOKEN' | 'METRICS_TOKEN'
+
 const TOKEN_FILE = 'TOKEN'
 const HTTP_FILE = 'HTTP'
 const TOKEN_BYTES = 32
@@ -44,10 +46,7 @@ export function apiToken(dataDir: string): Promise<string> {
  * Reads or creates a token file in the data directory. Rejects with INVALID if the file is malformed or readable by
  * other users, and with STORE_FAILED or STORE_FULL on I/O errors.
  */
-export async function accessToken(
-  dataDir: string,
-  file: typeof TOKEN_FILE | 'METRICS_TOKEN',
-): Promise<string> {
+export async function accessToken(dataDir: string, file: TokenFile): Promise<string> {
   const path = join(resolve(dataDir), file)
   try {
     const known = await readIfExists(path)
@@ -63,10 +62,16 @@ export async function accessToken(
   }
 }
 
-/** Whether the data directory has a TOKEN file with a different token. */
-export async function hasOtherToken(dataDir: string, token: string): Promise<boolean> {
-  const stored = await readIfExists(join(resolve(dataDir), TOKEN_FILE)).catch(() => undefined)
-  return stored !== undefined && stored.trim() !== token
+/**
+ * Deletes a token file that `token` has replaced, and returns true if there was one. The old token would otherwise be
+ * valid again after a start without `token`.
+ */
+export async function discardOtherToken(dataDir: string, file: TokenFile, token: string): Promise<boolean> {
+  const path = join(resolve(dataDir), file)
+  const stored = await readIfExists(path).catch(() => undefined)
+  if (stored === undefined || stored.trim() === token) return false
+  await rm(path, { force: true }).catch(error => Promise.reject(storeError(error, `Cannot delete ${path}`)))
+  return true
 }
 
 /** Records the API's current address in the HTTP file. */

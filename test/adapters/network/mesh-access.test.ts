@@ -31,6 +31,7 @@ function nodeWith(
   let stored: MeshAccess | undefined = secrets && { name: 'mail', secrets }
   const credentials = {
     access: async () => stored,
+    discardRotated: async () => undefined,
     keep: async (access: MeshAccess) => {
       if (!isInDatabase) stored = access
       return stored ?? access

@@ -1,6 +1,6 @@
 /** The library reads the same security variables as the command line. */
 
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, expect, onTestFinished, test, vi } from 'vitest'
@@ -59,14 +59,15 @@ test.each([
 test('a node with a data directory uses the keys and the token of the environment', async () => {
   const dataDir = mkdtempSync(join(tmpdir(), 'carillon-environment-'))
   onTestFinished(() => rmSync(dataDir, { recursive: true }))
-  await (await createNode({ dataDir, http: listen })).close()
+  await (await createNode({ dataDir, http: listen, monitor: listen })).close()
   for (const [name, value] of Object.entries(ENV)) vi.stubEnv(name, value)
   const log = vi.fn()
-  const node = await createNode({ dataDir, http: listen, log })
+  const node = await createNode({ dataDir, http: listen, monitor: listen, log })
   const token = node.http?.token
   await node.close()
   expect(token).toBe(ENV.CARILLON_TOKEN)
-  expect(log).toHaveBeenCalledWith(expect.stringContaining('rejects the one in'))
+  expect(log).toHaveBeenCalledWith(expect.stringContaining('has replaced its token'))
+  expect(readdirSync(dataDir).filter(name => name.endsWith('TOKEN'))).toEqual([])
   vi.unstubAllEnvs()
   await expect(createNode({ dataDir })).rejects.toMatchObject({ code: 'STORE_ENCRYPTED' })
 })

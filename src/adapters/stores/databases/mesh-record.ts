@@ -9,7 +9,14 @@
 import { randomUUID } from 'node:crypto'
 import { CarillonError } from '../../../errors.ts'
 import { sleep } from '../../../lib/time/try-again.ts'
-import { DEFAULT_MESH_NAME, type MeshAccess, parseMeshAccess } from '../../network/mesh-secret.ts'
+import {
+  continuesRotation,
+  DEFAULT_MESH_NAME,
+  generateSecret,
+  isRotatingFrom,
+  type MeshAccess,
+  parseMeshAccess,
+} from '../../network/mesh-secret.ts'
 import { REAL_TIME } from '../../system/real-time.ts'
 import { type DatabaseSlots, LEASE_MS, SLOTS_MAX } from './slots.ts'
 
@@ -27,6 +34,8 @@ interface StoredMesh {
   /** The generated secrets, and the name from which their keys are derived. */
   readonly secrets?: readonly string[]
   readonly mesh?: string
+  /** True between the two steps of a rotation that replaces `secrets`. */
+  readonly isRotating?: true | undefined
   /** The database's identity. */
   readonly home?: string | undefined
   /** A random ID that copies retain (network/lease-check.ts). Absent until a node has used TCP. */
@@ -77,6 +86,19 @@ export class MeshRecord {
   async keep({ name: mesh, secrets }: MeshAccess): Promise<MeshAccess> {
     const kept = await this.#update(stored => (stored.secrets ? stored : { ...stored, mesh, secrets }))
     return parseMeshAccess(JSON.stringify(kept))
+  }
+
+  /**
+   * Overwrites the stored secrets in the second step of a rotation. During the first step, instances with the old
+   * settings may still start. A random secret takes their place, so that no process redeems a spent join token.
+   */
+  async discardRotated(configured: readonly string[]): Promise<void> {
+    await this.#update(stored => {
+      const { secrets = [], isRotating } = stored
+      if (isRotatingFrom(secrets, configured)) return { ...stored, isRotating: true }
+      if (isRotating !== true || continuesRotation(secrets, configured)) return stored
+      return { ...stored, secrets: [generateSecret()], isRotating: undefined }
+    })
   }
 
   /** Returns when this copy was first used, in epoch milliseconds, or undefined if the data is not a copy. */

@@ -99,6 +99,10 @@ export class SharedDatabase {
     return new MeshRecord(this.#databaseSlots).keep(access)
   }
 
+  discardRotated(configured: readonly string[]): Promise<void> {
+    return new MeshRecord(this.#databaseSlots).discardRotated(configured)
+  }
+
   /** Publishes this node's addresses until its store is closed. */
   announce(addresses: readonly string[]): Promise<void> {
     return this.#lease.announce(addresses)
