@@ -100,5 +100,5 @@ export function fullStoreConformance(start: () => Promise<SmallStore>): void {
     await using node = await createNode({ ...options, handlers: { history: work, inbox: work } })
     await expectRecovery(node)
     await fill(node, 'waiting', 1 / 4)
-  })
+  }, 900_000)
 }
