@@ -23,6 +23,7 @@ export type {
   SetLimitOptions,
   SkipOptions,
   TaskSearchFilter,
+  UpdateOptions,
 } from './api/contracts/common-calls.ts'
 export { createClient } from './api/create-client.ts'
 export { createNode } from './api/create-node.ts'
@@ -124,6 +125,7 @@ export type { Failure } from './model/task/failures/failure-hook.ts'
 export type { HostReport, HostResult } from './model/task/hosts/host-report.ts'
 export type { ProcessIncident } from './model/task/monitoring/process-incident.ts'
 export type { RunForecast } from './model/task/monitoring/run-forecast.ts'
+export type { TaskChanges } from './model/task/options/changes.ts'
 export type { AnyTaskOptions } from './model/task/options/options.ts'
 export type { RunHistory, RunsFilter } from './model/task/options/run-filter.ts'
 export type { HandlerDefaults } from './model/task/policy/handler-defaults.ts'
@@ -158,6 +160,7 @@ export type {
   StatusView,
   StepView,
   TaskView,
+  Updated,
   Verdict,
 } from './model/task/views.ts'
 export type { AuditEntry, AuditPage } from './model/wire/audit.ts'

@@ -17,6 +17,7 @@ const CALL_LABELS: Readonly<Record<string, string>> = {
   trigger: 'Triggered',
   retry: 'Retried',
   skip: 'Skipped',
+  update: 'Edited',
   backfill: 'Backfilled',
   send: 'Message sent',
   restoreInbox: 'Restored',

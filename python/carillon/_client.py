@@ -1,4 +1,4 @@
-"""Schedules and cancels tasks, and waits for their results."""
+"""Schedules, updates and cancels tasks, and waits for their results."""
 
 from __future__ import annotations
 
@@ -84,6 +84,27 @@ class Client:
         task = self._call("POST", "/v1/tasks", body)
         return Task(task["id"], task["name"], task["status"], self)
 
+    def task(self, id: str) -> dict[str, Any] | None:
+        """Returns the task as the HTTP API describes it, or None if it has finished or does not exist."""
+        try:
+            return self._call("GET", f"/v1/tasks/{quote(id, safe='')}")
+        except CarillonError as error:
+            if error.code == "NOT_FOUND":
+                return None
+            raise
+
+    def update(self, id: str, *, if_unchanged: str | None = None, **changes: object) -> str:
+        """Changes the named options of a task, and returns its new version. None restores an option's default.
+
+        Raises CONFLICT if the task's "version" is no longer `if_unchanged`.
+        """
+        verbatim = {key: changes.pop(key) for key in ("payload", "meta") if key in changes}
+        if isinstance(meta := verbatim.get("meta"), Mapping):
+            verbatim["meta"] = dict(meta)
+        query = "" if if_unchanged is None else f"?ifUnchanged={quote(if_unchanged, safe='')}"
+        body = {**_encode_options(changes, keeps_none=True), **verbatim}
+        return str(self._call("PATCH", f"/v1/tasks/{quote(id, safe='')}{query}", body)["version"])
+
     def cancel(self, id: str) -> bool:
         """Cancels a task or a single run. Returns False if it has already ended. Raises NOT_FOUND if unknown."""
         return bool(self._call("DELETE", f"/v1/tasks/{quote(id, safe='')}")["cancelled"])
@@ -163,7 +184,7 @@ def _check_schedule_is_set(options: Mapping[str, object]) -> None:
     raise CarillonError("INVALID", message, unset)
 
 
-def _encode_options(options: Mapping[str, object], parent: str = "") -> dict[str, object]:
+def _encode_options(options: Mapping[str, object], parent: str = "", keeps_none: bool = False) -> dict[str, object]:
     encoded: dict[str, object] = {}
     for key, value in options.items():
         name = re.sub(r"_(.?)", lambda match: match[1].upper(), key)
@@ -174,11 +195,11 @@ def _encode_options(options: Mapping[str, object], parent: str = "") -> dict[str
         if isinstance(value, datetime) and value.utcoffset() is None:
             raise CarillonError("INVALID", f"{parent}{key} has no time zone. Set its tzinfo.", parent + key)
         if isinstance(value, Mapping):
-            encoded[name] = _encode_options(value, f"{parent}{name}.")
+            encoded[name] = _encode_options(value, f"{parent}{name}.", keeps_none)
         elif isinstance(value, timedelta):
             encoded[name] = round(value.total_seconds() * 1000)
         elif isinstance(value, date):
             encoded[name] = value.isoformat()
-        elif value is not None:
+        elif value is not None or keeps_none:
             encoded[name] = value
     return encoded

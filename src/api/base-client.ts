@@ -13,6 +13,7 @@ import { CarillonError } from '../errors.ts'
 import { printable } from '../lib/text.ts'
 import { type HandlerLimit, parseCallLimit } from '../model/task/controls/limits.ts'
 import { idOfKey } from '../model/task/ids/derived-ids.ts'
+import type { TaskChanges } from '../model/task/options/changes.ts'
 import type { AnyTaskOptions, CommandOptions } from '../model/task/options/options.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { checkName, type TaskDefaults } from '../model/task/options/validate.ts'
@@ -21,7 +22,7 @@ import type { Profile } from '../model/task/policy/policy.ts'
 import { type Origin, processLabel, TENANT_BYTES_MAX } from '../model/task/policy/policy-text.ts'
 import { isBuiltInQueue, isBulkHandler } from '../model/task/record-kind.ts'
 import { type OccurrenceSpec, occurrences } from '../model/task/schedule/recurrence.ts'
-import type { TaskView } from '../model/task/views.ts'
+import type { TaskView, Updated } from '../model/task/views.ts'
 import { APP_PREFIX, type AuditPage } from '../model/wire/audit.ts'
 import type { BackupSnapshotSet } from '../model/wire/backup.ts'
 import type { EngineEvent } from '../model/wire/engine-event.ts'
@@ -47,6 +48,7 @@ import type {
   RetryRunOptions,
   ScheduledBody,
   SetLimitOptions,
+  UpdateOptions,
 } from './contracts/common-calls.ts'
 import { DEFAULT_GRACE_MS } from './contracts/constants.ts'
 import { checkedFilter } from './contracts/event-filter.ts'
@@ -72,6 +74,7 @@ import { OUTBOXES, type Outboxes } from './scheduling/outboxes.ts'
 import { AutoJitterPlanner } from './scheduling/quiet-minutes.ts'
 import { RecurringBroadcasts } from './scheduling/recurring-broadcasts.ts'
 import { Scheduling } from './scheduling/schedule.ts'
+import { type UpdateParts, updateTask } from './scheduling/update.ts'
 import { DependencyScheduler } from './scheduling/when.ts'
 import { CalendarCalls } from './settings/calendars.ts'
 import { SharedSettings } from './settings/settings.ts'
@@ -179,6 +182,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   readonly #thread: Thread
   readonly #clock: WorkerClock
   readonly #scheduling: Scheduling
+  readonly #updateParts: UpdateParts
   readonly #broadcasts: RecurringBroadcasts
   readonly #kind: ClientKind
   readonly #sender: CallSender
@@ -301,6 +305,13 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       tasksOf: name => this.tasks({ name }),
       warn: line => this.warn(line),
     })
+    const quietMinutes = new AutoJitterPlanner({
+      now,
+      task,
+      tasks: () => this.tasks(),
+      calendars: () => this.calendars.list(),
+    })
+    this.#updateParts = { sender, handlers: this.#handlers, quietMinutes, when, order, task, now }
     this.#scheduling = new Scheduling({
       broadcasts: this.#broadcasts,
       engineCalls,
@@ -311,12 +322,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       when,
       order,
       meta: options.meta,
-      quietMinutes: new AutoJitterPlanner({
-        now,
-        task,
-        tasks: () => this.tasks(),
-        calendars: () => this.calendars.list(),
-      }),
+      quietMinutes,
       task,
       defers: options.defers === true,
       status: call => this.status(call),
@@ -403,6 +409,10 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
 
   broadcast(task: AnyTaskOptions, options?: ChangeOptions): Promise<Task<never>[]> {
     return this.#scheduling.broadcast(task, options)
+  }
+
+  update(id: string, changes: TaskChanges, options?: UpdateOptions): Promise<Updated> {
+    return updateTask(this.#updateParts, id, changes, options)
   }
 
   override async cancel(id: string, options?: ChangeOptions): Promise<boolean> {

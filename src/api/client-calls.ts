@@ -33,6 +33,7 @@ import {
   SEARCH_PAGE_SIZE_MAX,
   type TaskSearchPage,
 } from '../model/task/search.ts'
+import { versionOf } from '../model/task/updated-definition.ts'
 import type {
   BackfillView,
   DrainView,
@@ -128,7 +129,8 @@ export class ClientCalls {
   }
 
   async task(id: string, options?: CallOptions): Promise<TaskView | null> {
-    return (await this.#sender.query('task', { id }, options)).task
+    const { task } = await this.#sender.query('task', { id }, options)
+    return task && { ...task, version: versionOf(task) }
   }
 
   async result(id: string, options?: CallOptions): Promise<RunView> {

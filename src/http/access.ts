@@ -94,7 +94,7 @@ export async function resolveCors(
     isPreflight: true,
     headers: {
       ...allowed,
-      'access-control-allow-methods': 'GET, POST, DELETE',
+      'access-control-allow-methods': 'GET, POST, PATCH, DELETE',
       'access-control-allow-headers': 'authorization, content-type, idempotency-key',
       'access-control-max-age': String(PREFLIGHT_MAX_AGE_S),
     },

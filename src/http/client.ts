@@ -31,12 +31,14 @@ import type {
   TaskSearchFilter,
   TasksFilter,
   TokenOptions,
+  UpdateOptions,
   WatchFilter,
 } from '../api/contracts/common-calls.ts'
 import { WAIT_MS_MAX } from '../api/contracts/constants.ts'
 import { checkedFreeze, waitUntilFrozen } from '../api/contracts/freeze.ts'
 import { changesPayload, toJsonChange } from '../api/contracts/retry.ts'
 import { matchingRuns, matchingTasks } from '../api/contracts/search.ts'
+import { checkVersion, toJsonChanges } from '../api/contracts/update.ts'
 import { CarillonError, isCarillonError, TRANSIENT_REMOTE_CODES } from '../errors.ts'
 import { inParallel } from '../lib/in-parallel.ts'
 import { isDate } from '../lib/is-date.ts'
@@ -47,6 +49,7 @@ import { type QueueList, toQueueList } from '../model/task/controls/queues.ts'
 import type { Failures } from '../model/task/failures/failure-groups.ts'
 import { parseRunId } from '../model/task/ids/run-ids.ts'
 import type { RunForecast } from '../model/task/monitoring/run-forecast.ts'
+import type { TaskChanges } from '../model/task/options/changes.ts'
 import { checkContentFilter } from '../model/task/options/content-filter.ts'
 import { checkStepName, invalid, serializeMessage } from '../model/task/options/invalid-input.ts'
 import type { Instant } from '../model/task/options/options.ts'
@@ -262,6 +265,16 @@ export class HttpClient implements CommonCalls {
 
   async cancel(id: string, call?: ChangeOptions): Promise<boolean> {
     return (await this.#call('DELETE /v1/tasks/{id}', { ...call, id })).cancelled
+  }
+
+  async update(
+    id: string,
+    changes: TaskChanges,
+    { ifUnchanged, ...call }: UpdateOptions = {},
+  ): Promise<views.Updated> {
+    checkVersion(ifUnchanged)
+    const body = JSON.stringify(toJsonChanges(changes))
+    return this.#call('PATCH /v1/tasks/{id}', { ...call, id, query: { ifUnchanged }, body })
   }
 
   async pause(id: string, call?: ChangeOptions): Promise<void> {

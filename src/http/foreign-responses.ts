@@ -31,7 +31,7 @@ function adviceFor(status: number): string | undefined {
   if (status < 400 || status === 404) return undefined
   if (status === 401 || status === 403)
     return 'Configure its login, CSRF check or firewall to allow the request'
-  if (status === 405) return 'It must forward GET, POST and DELETE requests to the node'
+  if (status === 405) return 'It must forward GET, POST, PATCH and DELETE requests to the node'
   if (status === 429) return 'Its rate limit was reached: try again later, or raise the limit'
   if (status === 408 || status === 504)
     return 'The proxy timed out: check that the node is running, and set the proxy timeout to more than a minute'

@@ -143,7 +143,7 @@ interface RouteSpec<Query extends Properties, Body, Documented, Result> {
   handle(node: NodeCalls, request: RouteRequest<ObjectOf<Query>, Body>): Promise<Result>
 }
 
-type HttpMethod = 'GET' | 'POST' | 'DELETE'
+type HttpMethod = 'GET' | 'POST' | 'PATCH' | 'DELETE'
 
 /** A normalized route, as used by the server, the OpenAPI generator and the client's types. */
 export interface Route<At extends string = string, Query = unknown, Result = object>

@@ -68,6 +68,18 @@ class ClientTest(unittest.TestCase):
         self.assertRaises(TimeoutError, task.result, 0.05)
         self.assertEqual([task.cancel(), task.cancel()], [True, False])
 
+    def test_updates_only_the_named_options(self):
+        task = self.schedule({"a_b": 1}, after="1h", timeout="1m", meta={"trace_id": "t", "old_key": "o"})
+        before = self.client.task(task.id)
+        changes = {"timeout": None, "retry": {"max_delay": timedelta(minutes=2)}, "meta": {"old_key": None}}
+        version = self.client.update(task.id, if_unchanged=before["version"], **changes)
+        policy = {**before["policy"], "timeoutMs": 0, "retry": {**before["policy"]["retry"], "maxDelayMs": 120_000}}
+        expected = {**before, "policy": policy, "meta": {"trace_id": "t"}, "version": version}
+        self.assertEqual(self.client.task(task.id), expected)
+        self.fails("CONFLICT", self.client.update, task.id, if_unchanged=before["version"], priority=1)
+        task.cancel()
+        self.assertIsNone(self.client.task("absent"))
+
     def test_explains_bad_input(self):
         self.fails("NOT_FOUND", self.client.cancel, "absent")
         self.fails("has no unit", self.schedule, after=10)

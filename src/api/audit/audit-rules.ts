@@ -1,6 +1,7 @@
 /** Decides which audit entries a call to a node or client gets. */
 
 import { type ErrorCode, isCarillonError } from '../../errors.ts'
+import { namedOptionsOf } from '../../model/task/options/changes.ts'
 import { isExported } from '../../model/task/options/export.ts'
 import type { BaseClient } from '../base-client.ts'
 import type { AccessKeyCalls } from '../contracts/access.ts'
@@ -36,6 +37,9 @@ export const RULES: Rules<BaseClient & { readonly keys: AccessKeyCalls; readonly
   // The scheduler records a deferred call when it knows the outcome.
   cancel: ([id], cancelled) =>
     cancelled !== undefined && cancelled !== true ? [] : taskChange('cancel', id),
+  // Only the names are recorded, because the values may be parts of payloads.
+  update: ([id, changes], updated) =>
+    updated?.changed === false ? [] : taskChange('update', id, namedOptionsOf(changes).join(', ')),
   pause: ([id]) => taskChange('pause', id),
   resume: ([id], resumed) => (resumed === false ? [] : taskChange('resume', id)),
   trigger: ([id], run) => taskChange('trigger', run ?? id),

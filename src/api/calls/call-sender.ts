@@ -74,11 +74,15 @@ export class CallSender {
     }
   }
 
-  /** Sends a call that changes a task, once the mesh is ready. Throws INVALID. */
+  /**
+   * Sends a call that changes a task, once the mesh is ready. With `isAtHead`, the call is already first in the order of
+   * its task's calls, and must not wait for itself. Throws INVALID.
+   */
   change<M extends MethodOf<'change'>>(
     method: M,
     { id, ...fields }: CallFields<M> & { readonly id: string },
     options: ChangeOptions | undefined,
+    isAtHead = false,
   ): Promise<CallResponses[M]> {
     const { signal, requestId } = checkedChangeOptions(options)
     checkId(id)
@@ -92,6 +96,7 @@ export class CallSender {
       this.#engineCalls.change(method, id, signal, fields, request, isAutoKey, mayDefer)
     const send = (): Promise<CallResponses[M]> =>
       this.#readinessGate.admits(mayDefer) ? change() : this.#readinessGate.runWhenReady(change, 1, signal)
+    if (isAtHead) return send()
     if (!isCancel || !this.outboxes.mayHave(id))
       return Promise.resolve(this.#perTaskCallOrder.after([{ id }], send))
     return Promise.resolve(

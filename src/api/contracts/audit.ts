@@ -5,6 +5,7 @@ import type { RunsFilter } from '../../model/task/options/run-filter.ts'
 export const AUDITED_CALLS = [
   ...(['schedule', 'cancel', 'pause', 'resume', 'trigger', 'retry', 'skip', 'backfill', 'send'] as const),
   ...([
+    'update',
     'broadcast',
     'freeze',
     'thaw',

@@ -10,6 +10,7 @@ import type { FreezeProgress, FreezeView, Thawed } from '../../model/task/contro
 import type { QueuePause } from '../../model/task/controls/queue-controls.ts'
 import type { QueueList } from '../../model/task/controls/queues.ts'
 import type { RunForecast } from '../../model/task/monitoring/run-forecast.ts'
+import type { TaskChanges } from '../../model/task/options/changes.ts'
 import type { Duration, Instant } from '../../model/task/options/options.ts'
 import type { RunHistory, RunsFilter } from '../../model/task/options/run-filter.ts'
 import type { CalendarView } from '../../model/task/schedule/calendars/calendar.ts'
@@ -26,6 +27,7 @@ import type {
   Skipped,
   StatusView,
   TaskView,
+  Updated,
 } from '../../model/task/views.ts'
 import type { AuditPage } from '../../model/wire/audit.ts'
 import type { EventFilter, MeshEvent } from '../../model/wire/events.ts'
@@ -126,6 +128,15 @@ export interface CommonCalls {
    * await node.cancel('welcome-42')
    */
   cancel(id: string, options?: ChangeOptions): Promise<boolean>
+  /**
+   * Changes the named options of an unfinished task, and keeps all others. `null` restores an option's default. The
+   * call never creates a task or an extra run.
+   * @throws `NOT_FOUND` if the task has finished or does not exist. `CONFLICT` if `ifUnchanged` is outdated, if the
+   * task is dead or `inOrder`, or if you change the time or the payload of a one-off task that has started.
+   * @example
+   * await node.update('nightly-report', { cron: '0 4 * * *', timeout: null })
+   */
+  update(id: string, changes: TaskChanges, options?: UpdateOptions): Promise<Updated>
   /**
    * Pauses a task. Runs in flight continue, but no scheduled run starts until you call `resume()`. A one-off
    * task can also be paused while it is queued or waiting for a retry.
@@ -359,6 +370,16 @@ export interface Calendars {
    * await node.calendars.remove('holidays')
    */
   remove(name: string, options?: CallOptions): Promise<boolean>
+}
+
+/** Options for `update()`. */
+export interface UpdateOptions extends ChangeOptions {
+  /**
+   * The `version` of the task that `task()` has returned. If the task's options have changed since then, the call
+   * rejects with `CONFLICT` and changes nothing.
+   * @default the changes apply to the current options
+   */
+  readonly ifUnchanged?: string | undefined
 }
 
 /** Options for `skip()`. */

@@ -40,6 +40,8 @@ interface AutoJitterPlannerParts {
 
 type Recurring = Exclude<Schedule, { kind: 'at' }>
 
+type JitteredTask = Pick<DefinitionInput, 'id' | 'name' | 'schedule' | 'madeAt' | 'isGenerated'>
+
 interface TaskSnapshot {
   readonly at: number
   readonly tasks: ForecastTask[]
@@ -70,8 +72,8 @@ export class AutoJitterPlanner {
   }
 
   /** Returns the definitions with a delay assigned to each task that has automatic jitter. */
-  async assignJitter(inputs: readonly DefinitionInput[], call: SendOptions): Promise<DefinitionInput[]> {
-    const placed = new Map<DefinitionInput, Recurring>()
+  async assignJitter<T extends JitteredTask>(inputs: readonly T[], call: SendOptions): Promise<T[]> {
+    const placed = new Map<T, Recurring>()
     const jittered = inputs.filter(hasAutoJitter)
     await inParallel(jittered, async input => {
       // Even the lookup of a new ID shows whether a scheduler responds.
@@ -119,7 +121,7 @@ export class AutoJitterPlanner {
   }
 
   #chooseQuietestMinute(
-    { id, name, madeAt, schedule: given }: DefinitionInput,
+    { id, name, madeAt, schedule: given }: JitteredTask,
     snapshot: TaskSnapshot,
   ): Recurring {
     const wanted = given as Recurring

@@ -84,6 +84,16 @@ export class DependencyScheduler {
     })
   }
 
+  /** Like `send`, for an existing task that gets new dependencies. The caller keeps the task's calls in order. */
+  async change<T>(task: TaskSchedule, send: () => Promise<T>, call: SendOptions): Promise<T> {
+    const lookUp = this.#createLookup(call)
+    await this.#checkForCycles([task], lookUp)
+    await this.#checkGeneratedIds(task, [task], lookUp, call)
+    const response = await send()
+    await this.#waitUntilSubscribed(task.id, call)
+    return response
+  }
+
   #createLookup(call: SendOptions): TaskLookup {
     const tasks = new Map<string, ReturnType<TaskLookup>>()
     return id => {

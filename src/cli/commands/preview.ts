@@ -28,8 +28,8 @@ import { findNode } from '../find-node.ts'
 import type { Flag } from '../flags.ts'
 import { parseTimeArg } from '../instants.ts'
 import type { RemoteNode } from '../remote.ts'
+import { rruleUsesLocalZone } from '../task-flags.ts'
 import { formatDuration, relativeText, scheduleText, utcText, wallClockText } from '../texts.ts'
-import { rruleUsesLocalZone } from './schedule.ts'
 
 export async function preview(context: CommandContext, [word]: readonly string[]): Promise<number> {
   const { flags, now } = context

@@ -23,7 +23,17 @@ export const COMMAND_GROUPS: readonly CommandGroup[] = [
     id: 'tasks',
     title: 'Manage tasks',
     summary: 'Schedule, list, pause and cancel tasks.',
-    commands: commandsNamed('schedule', 'ls', 'show', 'trigger', 'pause', 'resume', 'cancel', 'bulk'),
+    commands: commandsNamed(
+      'schedule',
+      'ls',
+      'show',
+      'update',
+      'trigger',
+      'pause',
+      'resume',
+      'cancel',
+      'bulk',
+    ),
   },
   {
     id: 'schedules',

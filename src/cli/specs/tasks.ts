@@ -1,7 +1,8 @@
 /** Specs of the commands that create, show and change tasks. */
 
+import { isFixedOption } from '../../model/task/options/changes.ts'
 import { PERIODS } from '../../model/task/schedule/period.ts'
-import type { OptionSpec } from '../flags.ts'
+import { longFlag, type OptionSpec } from '../flags.ts'
 import { DISPLAY_STATE_OPTION, TASK_STATE_OPTION } from '../states.ts'
 import { BULK_START_OPTIONS, FAILURE_OPTION, QUEUE_STATE_OPTION } from './bulk.ts'
 import type { CommandSpec } from './command.ts'
@@ -53,6 +54,110 @@ const BULK_OPTIONS: readonly OptionSpec[] = [
   { flags: '--dry-run', text: 'count the matching tasks without changing them' },
 ]
 
+const TASK_OPTIONS: readonly OptionSpec[] = [
+  taskFlag('--command <command>', 'run a shell command instead of a handler'),
+  {
+    flags: '--file <file>',
+    text: 'read tasks from a JSON array or JSON Lines file (- for stdin)',
+    completion: 'file',
+  },
+  { flags: '--payload <json>', text: 'JSON value passed to the handler' },
+  {
+    flags: '--payload-file <file>',
+    text: 'read the payload from a file (- for stdin)',
+    completion: 'file',
+  },
+  taskFlag('--id <id>', 'task ID (default: generated)'),
+  taskFlag('--after <duration>', 'run once after this delay'),
+  taskFlag('--at <time>', 'run once at this time, like 2030-01-31T09:00 or 2030-01-31T09:00:00Z'),
+  { flags: '--every <duration>', text: 'repeat at this interval' },
+  taskFlag(
+    '--cron <pattern>',
+    'repeat by a cron pattern: 5 fields, 6 with leading seconds, or a macro like @daily (days support L, L-3, 15W and LW)',
+  ),
+  RRULE_OPTION,
+  {
+    flags: '--when <ids>',
+    text: 'run each time all of these tasks have completed (comma-separated IDs)',
+    many: true,
+    commas: true,
+  },
+  { flags: '--any', text: 'with --when, run each time any one of the tasks has completed' },
+  {
+    flags: '--per <period>',
+    text: 'with --when, pair the runs scheduled in the same period',
+    choices: PERIODS,
+  },
+  {
+    ...TZ_OPTION,
+    text: 'time zone for --cron, --rrule and --per (default: UTC), and for times without an offset',
+  },
+  taskFlag('--first <when>', 'also run a recurring task once when it is first created'),
+  ...CALENDAR_FLAGS,
+  taskFlag('--start <time>', 'do not run before this time'),
+  taskFlag('--end <time>', 'do not run after this time (a date includes the whole day)'),
+  taskFlag('--max <n>', 'maximum number of occurrences'),
+  {
+    flags: '--jitter <duration>',
+    text: 'spread load by delaying runs by at most this long (the delay is constant for each task; auto picks the least busy minute within an hour)',
+  },
+  taskFlag('--anchor <time>', 'reference time that --every intervals are aligned to'),
+  taskFlag(
+    '--from <mode>',
+    'how --every is measured: phase keeps a fixed rate (default), completion counts from the end of the previous run',
+  ),
+  { flags: '--retry <n>', text: 'total number of attempts, or off for a single attempt (default: 5)' },
+  taskFlag('--retry-kind <kind>', 'retry backoff strategy', 'retry.kind'),
+  taskFlag('--retry-base <duration>', 'initial retry delay (default: 1s)', 'retry.base'),
+  taskFlag('--retry-max-delay <duration>', 'maximum retry delay (default: 1h)', 'retry.maxDelay'),
+  taskFlag('--timeout <duration>', 'time limit for each attempt (default: none)'),
+  taskFlag('--on-failure <handler>', 'handler that runs after a permanent failure'),
+  taskFlag('--guarantee <guarantee>', 'delivery guarantee'),
+  taskFlag('--precision <precision>', 'start time precision: high is 100 ms, normal is 1 s, low is 10 s'),
+  taskFlag('--priority <n>', 'priority from -100 to 100, where higher runs first'),
+  taskFlag('--tenant <name>', 'tenant that the task belongs to (tenants are served round-robin)'),
+  taskFlag('--in-order', "run this tenant's tasks for the handler one at a time, in order (FIFO)"),
+  taskFlag('--label <label>', 'run only on nodes with this label or name'),
+  taskFlag(
+    '--on <hosts>',
+    'all runs the task on every host that matches --label, and broadcast in every process',
+  ),
+  taskFlag(
+    '--start-within <duration>',
+    'mark a run as missed if it has not started this long after it was due',
+  ),
+  taskFlag('--done-by <time>', 'alert if a run will not finish by this time of day, such as 06:00'),
+  taskFlag('--overlap <policy>', 'what to do when an occurrence is due before the previous run has finished'),
+  taskFlag('--misfire <policy>', 'how to catch up on missed occurrences'),
+  ...DST_OPTIONS,
+  taskFlag('--tag <tag>', 'add a tag (repeatable)', 'tags'),
+  {
+    flags: '--meta <entry>',
+    text: 'KEY=VALUE to store as context with the task (repeatable)',
+    many: true,
+  },
+  taskFlag('--key <key>', 'idempotency key: tasks with the same handler and key are deduplicated'),
+  taskFlag(
+    '--key-ttl <duration>',
+    'how long --key keeps preventing duplicates after the task finishes (default: 24h)',
+  ),
+  taskFlag(
+    '--debounce <duration>',
+    'wait this long before running, and restart the wait whenever the same --key is scheduled again',
+  ),
+  taskFlag(
+    '--throttle <duration>',
+    'run at most once per interval for the same --key, with the latest payload',
+  ),
+]
+/** The flags of `schedule` that set an option which an update can change. An omitted flag has no default there. */
+const CHANGE_OPTIONS: readonly OptionSpec[] = TASK_OPTIONS.filter(
+  spec => longFlag(spec) !== '--file' && !isFixedOption(spec.sets?.path[0] ?? ''),
+).map(spec => ({
+  ...spec,
+  text: spec.text.replace(/ \(default[^)]*\)/, '').replace('add a tag', 'replace the tags'),
+}))
+
 export const TASK_COMMANDS: readonly CommandSpec[] = [
   {
     name: 'schedule',
@@ -77,103 +182,7 @@ preserved. Check the result with \`carillon preview\`.`,
       { name: 'name', text: 'name of the handler that runs the task', optional: true, completion: 'handler' },
     ],
     options: [
-      taskFlag('--command <command>', 'run a shell command instead of a handler'),
-      {
-        flags: '--file <file>',
-        text: 'read tasks from a JSON array or JSON Lines file (- for stdin)',
-        completion: 'file',
-      },
-      { flags: '--payload <json>', text: 'JSON value passed to the handler' },
-      {
-        flags: '--payload-file <file>',
-        text: 'read the payload from a file (- for stdin)',
-        completion: 'file',
-      },
-      taskFlag('--id <id>', 'task ID (default: generated)'),
-      taskFlag('--after <duration>', 'run once after this delay'),
-      taskFlag('--at <time>', 'run once at this time, like 2030-01-31T09:00 or 2030-01-31T09:00:00Z'),
-      { flags: '--every <duration>', text: 'repeat at this interval' },
-      taskFlag(
-        '--cron <pattern>',
-        'repeat by a cron pattern: 5 fields, 6 with leading seconds, or a macro like @daily (days support L, L-3, 15W and LW)',
-      ),
-      RRULE_OPTION,
-      {
-        flags: '--when <ids>',
-        text: 'run each time all of these tasks have completed (comma-separated IDs)',
-        many: true,
-        commas: true,
-      },
-      { flags: '--any', text: 'with --when, run each time any one of the tasks has completed' },
-      {
-        flags: '--per <period>',
-        text: 'with --when, pair the runs scheduled in the same period',
-        choices: PERIODS,
-      },
-      {
-        ...TZ_OPTION,
-        text: 'time zone for --cron, --rrule and --per (default: UTC), and for times without an offset',
-      },
-      taskFlag('--first <when>', 'also run a recurring task once when it is first created'),
-      ...CALENDAR_FLAGS,
-      taskFlag('--start <time>', 'do not run before this time'),
-      taskFlag('--end <time>', 'do not run after this time (a date includes the whole day)'),
-      taskFlag('--max <n>', 'maximum number of occurrences'),
-      {
-        flags: '--jitter <duration>',
-        text: 'spread load by delaying runs by at most this long (the delay is constant for each task; auto picks the least busy minute within an hour)',
-      },
-      taskFlag('--anchor <time>', 'reference time that --every intervals are aligned to'),
-      taskFlag(
-        '--from <mode>',
-        'how --every is measured: phase keeps a fixed rate (default), completion counts from the end of the previous run',
-      ),
-      { flags: '--retry <n>', text: 'total number of attempts, or off for a single attempt (default: 5)' },
-      taskFlag('--retry-kind <kind>', 'retry backoff strategy', 'retry.kind'),
-      taskFlag('--retry-base <duration>', 'initial retry delay (default: 1s)', 'retry.base'),
-      taskFlag('--retry-max-delay <duration>', 'maximum retry delay (default: 1h)', 'retry.maxDelay'),
-      taskFlag('--timeout <duration>', 'time limit for each attempt (default: none)'),
-      taskFlag('--on-failure <handler>', 'handler that runs after a permanent failure'),
-      taskFlag('--guarantee <guarantee>', 'delivery guarantee'),
-      taskFlag('--precision <precision>', 'start time precision: high is 100 ms, normal is 1 s, low is 10 s'),
-      taskFlag('--priority <n>', 'priority from -100 to 100, where higher runs first'),
-      taskFlag('--tenant <name>', 'tenant that the task belongs to (tenants are served round-robin)'),
-      taskFlag('--in-order', "run this tenant's tasks for the handler one at a time, in order (FIFO)"),
-      taskFlag('--label <label>', 'run only on nodes with this label or name'),
-      taskFlag(
-        '--on <hosts>',
-        'all runs the task on every host that matches --label, and broadcast in every process',
-      ),
-      taskFlag(
-        '--start-within <duration>',
-        'mark a run as missed if it has not started this long after it was due',
-      ),
-      taskFlag('--done-by <time>', 'alert if a run will not finish by this time of day, such as 06:00'),
-      taskFlag(
-        '--overlap <policy>',
-        'what to do when an occurrence is due before the previous run has finished',
-      ),
-      taskFlag('--misfire <policy>', 'how to catch up on missed occurrences'),
-      ...DST_OPTIONS,
-      taskFlag('--tag <tag>', 'add a tag (repeatable)', 'tags'),
-      {
-        flags: '--meta <entry>',
-        text: 'KEY=VALUE to store as context with the task (repeatable)',
-        many: true,
-      },
-      taskFlag('--key <key>', 'idempotency key: tasks with the same handler and key are deduplicated'),
-      taskFlag(
-        '--key-ttl <duration>',
-        'how long --key keeps preventing duplicates after the task finishes (default: 24h)',
-      ),
-      taskFlag(
-        '--debounce <duration>',
-        'wait this long before running, and restart the wait whenever the same --key is scheduled again',
-      ),
-      taskFlag(
-        '--throttle <duration>',
-        'run at most once per interval for the same --key, with the latest payload',
-      ),
+      ...TASK_OPTIONS,
       {
         flags: '--force',
         text: 'schedule the task even if no worker has its handler yet',
@@ -191,6 +200,37 @@ preserved. Check the result with \`carillon preview\`.`,
       'carillon schedule --file tasks.jsonl',
     ],
     load: async () => (await import('../commands/schedule.ts')).schedule,
+  },
+  {
+    name: 'update',
+    also: ['edit'],
+    summary: 'change some options of a task, and keep all others',
+    details: `The command never creates a task or an extra run. It rejects a finished, dead
+or --in-order task. It also rejects a new time or payload for a one-shot task
+that has started.
+
+A time without an offset uses --tz, or else the task's time zone, or else this
+machine's time zone.`,
+    words: [TASK_ID_ARGUMENT],
+    options: [
+      ...CHANGE_OPTIONS,
+      {
+        flags: '--reset <option>',
+        text: 'restore the default of a task option, such as timeout, tags or meta.region (repeatable)',
+        many: true,
+        commas: true,
+      },
+      {
+        flags: '--if-unchanged <version>',
+        text: 'fail if the task no longer has the version that `carillon show --json` has printed',
+      },
+      ...CONNECTION_OPTIONS,
+    ],
+    examples: [
+      "carillon update nightly --cron '0 4 * * *'",
+      'carillon update nightly --priority 5 --reset timeout',
+    ],
+    load: async () => (await import('../commands/update.ts')).update,
   },
   {
     name: 'ls',

@@ -5,6 +5,7 @@ import { recurrenceOf } from '../../model/task/schedule/recurrence.ts'
 import { calendarsOf } from '../../model/task/schedule/schedule.ts'
 import { awaitedIds, isDependencySchedule } from '../../model/task/schedule/when.ts'
 import type { RunView, TaskView } from '../../model/task/views.ts'
+import { scheduledSinceOf } from '../../model/task/views.ts'
 import type { InternalCalls } from '../mesh/peers/internal-calls.ts'
 
 export interface StalledDependency {
@@ -62,8 +63,9 @@ export class StalledDependencies {
   }
 
   /** Returns the first occurrence after `since` and after the latest success, if it has passed. Skips and calendars are ignored. */
-  #passedOccurrence({ id, schedule, createdAt, lastSuccess }: TaskView, since: number): number | undefined {
-    const after = Math.max(since, createdAt, lastSuccess?.endedAt ?? 0)
+  #passedOccurrence(task: TaskView, since: number): number | undefined {
+    const { id, schedule, lastSuccess } = task
+    const after = Math.max(since, scheduledSinceOf(task), lastSuccess?.endedAt ?? 0)
     const at = schedule.kind === 'at' ? schedule.at : recurrenceOf(schedule, id).next(after)
     return at !== undefined && at >= after && at <= this.#now ? at : undefined
   }
@@ -89,6 +91,6 @@ export class StalledDependencies {
   }
 }
 
-function waitingSince({ createdAt, lastAt, lastRun }: TaskView): number {
-  return Math.max(createdAt, (lastAt ?? 0) + 1, (lastRun?.endedAt ?? 0) + 1)
+function waitingSince(task: TaskView): number {
+  return Math.max(scheduledSinceOf(task), (task.lastAt ?? 0) + 1, (task.lastRun?.endedAt ?? 0) + 1)
 }

@@ -4,17 +4,17 @@
  * same response.
  */
 
-import { CarillonError } from '../../errors.ts'
 import { parseRunId } from '../../model/task/ids/ids.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { CallRequest, MethodOf } from '../../model/wire/calls.ts'
 import type { LiveRecord } from '../runs/live-run.ts'
-import { type CommandParts, journal } from './actions/command-parts.ts'
+import { type CommandParts, finishedTaskError, journal } from './actions/command-parts.ts'
 import { pause, resume } from './actions/pause.ts'
 import type { ParentRole } from './actions/relatives.ts'
 import { retry } from './actions/retry.ts'
 import { trigger } from './actions/trigger.ts'
+import { update } from './actions/update.ts'
 import { restoreNotices } from './backup/restore-notices.ts'
 import { skip } from './skip.ts'
 
@@ -42,6 +42,8 @@ export function applyCommand(
       parts.lifecycle.settle(record)
       return answer
     }
+    case 'update':
+      return update(parts, request, record)
     case 'trigger':
       return trigger(parts, record)
     case 'retry':
@@ -51,13 +53,6 @@ export function applyCommand(
     case 'send':
       return send(parts, request, record)
   }
-}
-
-export function finishedTaskError(verb: string, id: string): CarillonError {
-  return new CarillonError(
-    'NOT_FOUND',
-    `Cannot ${verb} task "${id}": the task does not exist or has already finished.`,
-  )
 }
 
 /** Delivers a message to a workflow run. */

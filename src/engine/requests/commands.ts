@@ -21,6 +21,7 @@ import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { OwnedTask, Ownership } from '../runs/ownership.ts'
 import type { TaskStore } from '../store/task-store.ts'
+import { finishedTaskError } from './actions/command-parts.ts'
 import {
   askParent,
   checkParentAllowsRetry,
@@ -30,11 +31,12 @@ import {
 } from './actions/relatives.ts'
 import { planRetry } from './actions/retry.ts'
 import { reviveFailedRun } from './actions/revive-run.ts'
+import { namesCalendars } from './actions/update.ts'
 import { definitionOf, restore, retriedChildOf } from './backup/restore.ts'
 import { meetsPrecondition } from './bulk/precondition.ts'
 import { checkBulkRules, operationIdError } from './bulk/rejections.ts'
 import type { RetryRound } from './call-order.ts'
-import { applyCommand, type Command, finishedTaskError, toTaskId } from './change-tasks.ts'
+import { applyCommand, type Command, toTaskId } from './change-tasks.ts'
 import { hasCalendars } from './controls/calendars.ts'
 import { journalResponse } from './journal-response.ts'
 import { isOpenRemotely, notReplicatedYet } from './merge-responses.ts'
@@ -486,5 +488,6 @@ function mayRevokeRollback({ method }: CallRequest<Command>, record: LiveRecord 
 /** Whether the command needs the next occurrence of a task that uses calendars. */
 function needsCalendars(request: CallRequest<Command>, record: LiveRecord | undefined): boolean {
   if (request.method === 'restore') return hasCalendars(definitionOf(request))
-  return hasCalendars(record?.definition) && ['skip', 'resume', 'send'].includes(request.method)
+  if (request.method === 'update' && namesCalendars(request.changes)) return true
+  return hasCalendars(record?.definition) && ['skip', 'resume', 'send', 'update'].includes(request.method)
 }

@@ -3,6 +3,7 @@
  * and results only here.
  */
 
+import { createdAtOf } from '../../model/task/definition.ts'
 import { fromStoredPolicy } from '../../model/task/hosts/fan-out.ts'
 import { childGroupIdPrefix } from '../../model/task/ids/derived-ids.ts'
 import { backfillSourceOf, runIdOf } from '../../model/task/ids/ids.ts'
@@ -80,7 +81,8 @@ export function taskView(record: LiveRecord, self: string | undefined): TaskView
     ...keyField(definition.key),
     payload: payloadOf(record),
     ...(definition.keyTtlMs > 0 ? { keyTtlMs: definition.keyTtlMs } : {}),
-    createdAt: definition.madeAt,
+    createdAt: createdAtOf(definition),
+    ...(definition.extras?.createdAt === undefined ? {} : { rescheduledAt: definition.madeAt }),
     nextAt: isDependencySchedule(schedule) ? null : finiteOrNull(record.nextAt),
     lastAt: finiteOrNull(record.lastAt),
     occurrences: record.fired,
@@ -144,7 +146,7 @@ export function endedTaskView(ended: EndedRun): TaskView {
     ...metaField(definition?.meta),
     ...keyField(definition?.key),
     payload: definition?.hasPayload === true ? parseStoredJson(definition.payload) : undefined,
-    createdAt: definition?.madeAt ?? ended.life,
+    createdAt: definition === undefined ? ended.life : createdAtOf(definition),
     nextAt: null,
     lastAt: finiteOrNull(task?.lastAt ?? run.instant),
     occurrences: task?.fired ?? 1,

@@ -1,6 +1,7 @@
 /** Converts task records and history entries to the columns of the SQL views (docs/databases/sql.md). */
 
 import type { Definition } from '../../model/task/definition.ts'
+import { createdAtOf } from '../../model/task/definition.ts'
 import { runIdOf } from '../../model/task/ids/ids.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import { recordKind } from '../../model/task/record-kind.ts'
@@ -31,7 +32,7 @@ export function taskColumns(record: TaskRecord): RowColumns | 'absent' {
       priority: definition.policy.priority,
       recurring: definition.recurring,
       attempts: run?.attempt ?? 0,
-      created_at: timeOf(definition.madeAt),
+      created_at: timeOf(createdAtOf(definition)),
       due_at: timeOf(
         Math.min(
           definition.when === undefined ? record.nextAt : Infinity,

@@ -6,6 +6,7 @@ import { FOR_REMOTE_CALLER, NEVER_DEFERRED } from '../../api/contracts/constants
 import { CarillonError } from '../../errors.ts'
 import { Type } from '../../lib/json-schema.ts'
 import { QUEUE_STATES } from '../../model/task/controls/queues.ts'
+import { CHANGES_SCHEMA } from '../../model/task/options/changes.ts'
 import { isExported } from '../../model/task/options/export.ts'
 import { optionHint } from '../../model/task/options/hints.ts'
 import { TASK_SCHEMA, type TaskOptions } from '../../model/task/options/options.ts'
@@ -123,6 +124,24 @@ export const TASK_ROUTES = [
         `Task "${id}" was not found. If the task has finished, look for it in the run history.`,
       )
     },
+  }),
+  route('PATCH /v1/tasks/{id}', 'update', {
+    role: 'worker',
+    summary: 'Update a task',
+    description:
+      'Changes only the options in the body, for example `{"priority":5,"timeout":null}`. `null` restores a default. The request never creates a task or an extra run.',
+    isRepeatable: true,
+    query: {
+      ifUnchanged: text(
+        40,
+        "the task's `version`. If the task has changed since, the request fails with `CONFLICT`",
+      ),
+    },
+    body: CHANGES_SCHEMA,
+    isCheckedByCall: true,
+    answer: view('Updated'),
+    handle: (node, { id, body, query: { ifUnchanged }, signal, requestId }) =>
+      node.update(id, body, { ifUnchanged, signal, requestId }),
   }),
   route('DELETE /v1/tasks/{id}', 'cancel', {
     role: 'worker',

@@ -58,6 +58,7 @@ export interface Views {
   RunSearchPage: SearchResponse<RunSearchPage>
   RunsPerMinute: RunsPerMinute
   Skipped: views.Skipped
+  Updated: views.Updated
   TaskSearchPage: SearchResponse<TaskSearchPage>
   Thawed: Thawed
 }

@@ -69,7 +69,7 @@ export interface DefinitionInput extends EmbeddedFields {
   readonly extras?: DefinitionExtras | undefined
 }
 
-/** Rarely used fields that link a task to a workflow run. */
+/** Rarely used fields, most of which link a task to a workflow run. */
 interface DefinitionExtras {
   /** The parent run that is waiting for this child task to end. */
   readonly parent?: ParentRun | undefined
@@ -85,6 +85,8 @@ interface DefinitionExtras {
   readonly cleansUp?: CancelledRun | undefined
   /** For a follow-up with an `id` or a `key`, when its run or step was committed, in epoch ms with a fraction. */
   readonly committedAt?: number | undefined
+  /** When the task was created, if an update has given it a new schedule and therefore a new `madeAt`. */
+  readonly createdAt?: number | undefined
 }
 
 export interface CancelledRun {
@@ -325,6 +327,10 @@ export class Definition {
   get payload(): Uint8Array {
     return this.source.subarray(this.payloadStart, this.end)
   }
+}
+
+export function createdAtOf({ extras, madeAt }: Definition): number {
+  return extras?.createdAt ?? madeAt
 }
 
 /** Returns a copy of a one-off definition with a new due time and creation time. */

@@ -47,6 +47,13 @@ export interface TaskView {
   readonly keyTtlMs?: Integer | undefined
   /** When the task was created, in epoch milliseconds. */
   readonly createdAt: number
+  /** When `update()` last changed the task's schedule, in epoch milliseconds. Absent if it never has. */
+  readonly rescheduledAt?: number
+  /**
+   * Changes whenever the task's options change. Pass it to `update()` as `ifUnchanged`. Returned by `task()`, but not by
+   * `tasks()`.
+   */
+  readonly version?: string
   /** The time of the next occurrence, in epoch milliseconds, or null if there is none. */
   readonly nextAt: number | null
   /** When the task was last due to run, in epoch milliseconds, or null if it has never been due. */
@@ -140,6 +147,21 @@ export function hasPendingRuns({ nextAt, open, schedule, state }: TaskView): boo
 /** Returns the tag shared by all backfill tasks of a recurring task. */
 export function backfillTagOf(task: string): string {
   return `backfill:${task}`.slice(0, 100)
+}
+
+/** Returns when the task got its current schedule, in epoch ms. */
+export function scheduledSinceOf({ createdAt, rescheduledAt }: TaskView): number {
+  return rescheduledAt ?? createdAt
+}
+
+/** The result of `update()`. */
+export interface Updated {
+  /** The task id. */
+  readonly id: string
+  /** The task's version after the update. You can pass it to the next `update()` as `ifUnchanged`. */
+  readonly version: string
+  /** False if the task already had these values. */
+  readonly changed: boolean
 }
 
 /** The result of `skip()`: which scheduled runs were skipped, and when the task runs next. */

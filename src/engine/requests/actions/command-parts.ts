@@ -1,5 +1,6 @@
 /** What every command needs to change a task and to journal its response. */
 
+import { CarillonError } from '../../../errors.ts'
 import type { Update } from '../../../model/task/change.ts'
 import type { Lifecycle } from '../../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
@@ -28,4 +29,11 @@ export function journal(
   answer: object,
 ): void {
   parts.store.updated(record, { ...update, request: { ...parts.request, answer: JSON.stringify(answer) } })
+}
+
+export function finishedTaskError(verb: string, id: string): CarillonError {
+  return new CarillonError(
+    'NOT_FOUND',
+    `Cannot ${verb} task "${id}": the task does not exist or has already finished.`,
+  )
 }

@@ -6,7 +6,7 @@
 import { CarillonError } from '../../../errors.ts'
 import { ByteReader, tryDecode } from '../../../lib/bytes.ts'
 import { isJson } from '../../../lib/json.ts'
-import { Definition } from '../../../model/task/definition.ts'
+import { createdAtOf, Definition } from '../../../model/task/definition.ts'
 import { BEFORE_ALL_TIMES } from '../../../model/task/record.ts'
 import { isHidden } from '../../../model/task/record-kind.ts'
 import { type Completion, PENDING_COMPLETIONS_MAX } from '../../../model/task/schedule/when-periods.ts'
@@ -34,7 +34,7 @@ export function restoreNotices(
     (when === undefined || isListOf(when?.completions, isCompletion, PENDING_COMPLETIONS_MAX + 1))
   if (isHidden(id) || !isValid) throw invalidNotices(id)
   const messages = notices.map((notice, i) => encodeNotice(notice, id, `${caller} ${n} ${i}`, now()))
-  if (when?.createdAt === definition.madeAt && (when.lastAt ?? BEFORE_ALL_TIMES) === lastAt)
+  if (when?.createdAt === createdAtOf(definition) && (when.lastAt ?? BEFORE_ALL_TIMES) === lastAt)
     for (const [i, { from, at, scheduledAt, periods }] of when.completions.entries())
       messages.push(
         encodeMarker(

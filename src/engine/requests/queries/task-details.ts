@@ -39,7 +39,7 @@ export class TaskDetails {
 
   async task(id: string): Promise<CallResponses['task']> {
     const { task: stored } = await this.#parts.queries.task(id)
-    const task = stored && this.#withHandlerDefaults(stored)
+    const task = stored && withHandlerDefaults(this.#parts.lifecycle, stored)
     if (task === null || !isDependencySchedule(task.schedule)) return { task }
     const { when } = this.#parts.lifecycle
     const isWaiting = task.occurrences < (task.schedule.max ?? Number.POSITIVE_INFINITY)
@@ -51,13 +51,6 @@ export class TaskDetails {
     const [record] = await this.#parts.lifecycle.context.store.loadStored([id])
     const own = record?.runs.at(-1)?.steps?.payload
     return { ...(await this.task(id)), runPayload: own === undefined ? null : utf8Of(own) }
-  }
-
-  #withHandlerDefaults(task: TaskView): TaskView {
-    const declared = this.#parts.lifecycle.dispatcher.defaults.of(queueNameOf(task.name, task.policy.label))
-    return declared === undefined
-      ? task
-      : { ...task, handlerDefaults: applicableDefaults(task.policy, declared) }
   }
 
   /** Returns the local replica's state of a task, for a query from the task's owner. */
@@ -100,4 +93,11 @@ export class TaskDetails {
       return { runs: runs.slice(0, limit) }
     }
   }
+}
+
+export function withHandlerDefaults({ dispatcher }: Lifecycle, task: TaskView): TaskView {
+  const declared = dispatcher.defaults.of(queueNameOf(task.name, task.policy.label))
+  return declared === undefined
+    ? task
+    : { ...task, handlerDefaults: applicableDefaults(task.policy, declared) }
 }

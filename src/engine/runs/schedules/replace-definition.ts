@@ -45,13 +45,15 @@ interface ReplaceParts {
 
 /**
  * Replaces the definition. Returns false if the task ended first, for example with a due occurrence. A correction passes the
- * timestamp of the original request as `requestHlc`.
+ * timestamp of the original request as `requestHlc`. Unlike a `schedule()` call, an update asks for no run of its own, and
+ * does not restart the count of occurrences.
  */
 export function replaceTask(
   parts: ReplaceParts,
   record: LiveRecord,
   given: Definition,
   requestHlc?: number,
+  cause: 'schedule' | 'update' = 'schedule',
 ): boolean {
   const { store, lifecycle, now } = parts
   const before = record.definition
@@ -61,7 +63,8 @@ export function replaceTask(
   const obsolete = record.runs.filter(run => record.isOpen(run) && changesWorkflow(run, before, definition))
   for (const run of obsolete) lifecycle.cancellation.cancelRun(run, 'replaced')
   if (obsolete.length > 0 && (record.gone || isTaskFinished(record))) return false
-  const continues = keepsOccurrences(record, definition)
+  const isUpdate = cause === 'update'
+  const continues = (isUpdate && before.at === definition.at) || keepsOccurrences(record, definition)
   const isMoved = !continues && !before.recurring && !definition.recurring
   if (!continues && !isMoved && !record.paused && record.nextAt <= now()) {
     lifecycle.occurrences.openDueRuns(record, now(), lifecycle.occurrences.wasOnTime(record))
@@ -75,8 +78,11 @@ export function replaceTask(
     )
   )
     store.updated(record, { times: true })
-  const fired = continues && !definition.recurring ? record.fired : carriedOccurrenceCount(record, definition)
-  const messages = lifecycle.steps.movableMessagesOf(runsEndedBy(record, definition))
+  const keepsCount = definition.recurring
+    ? isUpdate && maxOccurrencesOf(definition.schedule) === NEVER
+    : continues
+  const fired = keepsCount ? record.fired : carriedOccurrenceCount(record, definition)
+  const messages = lifecycle.steps.movableMessagesOf(runsEndedBy(record, definition, continues))
   const staysAtOldTime = (run: LiveRun): boolean =>
     !run.manual && record.isOpen(run) && !isCancelledByReschedule(run, definition)
   const isNextCall = isMoved && before.name === definition.name
@@ -87,7 +93,9 @@ export function replaceTask(
     Math.floor(now()),
   )
   const moved = progressWithNewJitter(lifecycle, record, definition, changedAt)
-  const next = nextOccurrenceOf(parts, record, definition, continues, fired, moved?.since)
+  // An update can keep an old `madeAt`, from which past occurrences would follow.
+  const since = moved?.since ?? (isUpdate ? Math.floor(now()) : undefined)
+  const next = nextOccurrenceOf(parts, record, definition, continues, fired, since)
   lifecycle.hooks.taskReplacing(record)
   const hlc = requestHlc ?? lifecycle.actions.replacing(record, definition)
   replaceDefinition(record, definition, next, fired, hlc, store.actorOf(record))
@@ -259,9 +267,12 @@ function isSameWork(a: Definition, b: Definition): boolean {
 }
 
 /** Returns the runs whose messages move to the next run when the definition is replaced. */
-export function runsEndedBy(record: LiveRecord, definition: Definition): LiveRun[] {
-  const isMoved =
-    !record.definition.recurring && !definition.recurring && !keepsOccurrences(record, definition)
+export function runsEndedBy(
+  record: LiveRecord,
+  definition: Definition,
+  continues = keepsOccurrences(record, definition),
+): LiveRun[] {
+  const isMoved = !record.definition.recurring && !definition.recurring && !continues
   return record.runs.filter(
     run => isCreatedEarly(run) || (isMoved && isCancelledByReschedule(run, definition)),
   )
@@ -304,7 +315,7 @@ function nextOccurrenceOf(
   definition: Definition,
   continues: boolean,
   fired: number,
-  movedSince: number | undefined,
+  givenSince: number | undefined,
 ): number {
   const recurrence = lifecycle.occurrences.recurrence({ definition })
   if (recurrence === undefined) return continues ? record.next : unusedRunTime(record, definition.at)
@@ -327,7 +338,7 @@ function nextOccurrenceOf(
   if (isFromCompletion(schedule) && record.runs.some(run => !run.manual && record.isOpen(run)))
     return record.lastAt
   // The caller's clock may be ahead, which must not skip any occurrence.
-  const since = movedSince ?? Math.min(Math.floor(definition.madeAt), Math.floor(now()))
+  const since = givenSince ?? Math.min(Math.floor(definition.madeAt), Math.floor(now()))
   return recurrence.next(Math.max(since, record.lastAt)) ?? NEVER
 }
 

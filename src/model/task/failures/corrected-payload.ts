@@ -29,6 +29,7 @@ export function withCorrectedPayload(
     extras: extras?.parent && {
       ...extras,
       again: undefined,
+      createdAt: undefined,
       requestedPayload: requestedPayloadHashOf(definition),
     },
   } as const

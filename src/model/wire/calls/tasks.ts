@@ -1,7 +1,16 @@
 /** The calls that change or read one task. */
 
 import type { RunForecast } from '../../task/monitoring/run-forecast.ts'
-import type { BackfillView, Explanation, RunLog, RunView, Skipped, TaskView } from '../../task/views.ts'
+import type { TaskChanges } from '../../task/options/changes.ts'
+import type {
+  BackfillView,
+  Explanation,
+  RunLog,
+  RunView,
+  Skipped,
+  TaskView,
+  Updated,
+} from '../../task/views.ts'
 import type { PendingNotices } from '../backup.ts'
 import type { Precondition } from '../bulk.ts'
 import { answer, type ChangeResponse, change, defineTaskQuery } from './definition.ts'
@@ -22,6 +31,19 @@ export const TASK_CALLS = {
   ),
   pause: change(PRECONDITION_FIELD, answer<ChangeResponse & { paused: boolean; firm: boolean }>()),
   resume: change(PRECONDITION_FIELD, answer<ChangeResponse & { resumed: boolean }>()),
+  /**
+   * `changes` excludes the payload, which is JSON, or null to remove it. `version` is the caller's `ifUnchanged`.
+   * `autoJitterMs` is the delay that the caller has chosen for `jitter: 'auto'`.
+   */
+  update: change(
+    {
+      changes: isObject<TaskChanges>,
+      payload: optional(check<string | null>(value => value === null || isString(value))),
+      version: optional(isString),
+      autoJitterMs: optional(isCount),
+    },
+    answer<ChangeResponse & Updated>(),
+  ),
   trigger: change({}, answer<ChangeResponse & { run: string }>(), { adds: true }),
   /**
    * `at` is a timestamp, or a date or time string in `tz` or the task's time zone. It defaults to the next occurrence,
