@@ -3,6 +3,7 @@
 import { isQueueFilter } from '../model/task/bulk.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../model/task/controls/freeze.ts'
 import { type QueueList, toQueueList } from '../model/task/controls/queues.ts'
+import { withinFailureGroup } from '../model/task/failures/failed-run.ts'
 import { idsOfKey } from '../model/task/ids/derived-ids.ts'
 import type { RunForecast } from '../model/task/monitoring/run-forecast.ts'
 import { checkContentFilter } from '../model/task/options/content-filter.ts'
@@ -157,10 +158,13 @@ export class ClientCalls {
   #history(filter: RunsFilter): RunHistory {
     const query = this.#runFilterOf(filter)
     if (isContentSearch(filter)) return matchingRuns(this, filter)
-    const { signal, limit, cursor } = filter
+    const { signal, limit, cursor, failure } = filter
     const source: HistorySource = {
-      page: (after, pageSize) =>
-        this.#sender.query('history', { filter: query, after, limit: pageSize }, { signal }),
+      page: async (after, pageSize) =>
+        withinFailureGroup(
+          await this.historyPage({ filter: query, after, limit: pageSize }, { signal }),
+          failure,
+        ),
       counts: async () => (await this.#sender.query('run-counts', { filter: query }, { signal })).counts,
     }
     return new PagedHistory(source, { limit, cursor })
@@ -178,10 +182,10 @@ export class ClientCalls {
     return runsPerMinute(minutes, counts)
   }
 
-  /** Validates the filter, and converts its times to epoch ms. Throws INVALID. */
+  /** Validates the filter, and converts its times to epoch ms. The caller applies `failure`. Throws INVALID. */
   #runFilterOf(filter: RunsFilter): RunFilter {
-    const { signal, since, until, limit, cursor, ...rest } = filter
-    checkRunsFilterShape({ ...rest, since, until, limit, cursor })
+    const { signal, since, until, limit, cursor, failure, ...rest } = filter
+    checkRunsFilterShape({ ...rest, failure, since, until, limit, cursor })
     if (signal !== undefined) checkSignal(signal)
     const now = this.#clock.now()
     const instant = (value: RunsFilter['since'], field: string): number | undefined =>
@@ -198,7 +202,10 @@ export class ClientCalls {
   async searchRuns(search: RunsFilter): Promise<RunSearchPage> {
     const filter = this.#runFilterOf(checkedSearch(search))
     const { signal } = search
-    return this.#sender.query('search-runs', { filter, ...searchPaging(search) }, { signal })
+    return withinFailureGroup(
+      await this.#sender.query('search-runs', { filter, ...searchPaging(search) }, { signal }),
+      search.failure,
+    )
   }
 
   async #runsOf(id: string, options?: RunsOptions): Promise<readonly RunView[]> {

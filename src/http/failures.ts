@@ -28,7 +28,12 @@ export const FAILURE_FILTER = {
   since: text(40, 'a timestamp or a duration before now, such as 24h: only runs that failed since then'),
   name: HANDLER_FILTER_PARAM,
   tag: TAG_FILTER_PARAM,
-  state: Type.Optional(Type.Enum(['dead'], 'dead, to count only dead tasks and skip the run history')),
+  state: Type.Optional(
+    Type.Enum(
+      ['dead', 'retrying'],
+      'dead (only dead tasks) or retrying (the tasks that wait for a retry, instead of permanent failures)',
+    ),
+  ),
   after: text(
     SCAN_CURSOR_LENGTH_MAX,
     `the word ${FIRST_PART} for the first part, and then the cursor from the previous response`,
@@ -58,7 +63,7 @@ export async function groupFailures(
     since: since === undefined ? undefined : readPastInstant(since, 'since', { now: Date.now() }),
   }
   const part = await countPart(node, { ...filter, state, after }, options, scannedMax)
-  if (part.isWhole || after !== undefined || state === 'dead') return part
+  if (part.isWhole || after !== undefined || state !== undefined) return part
   const history = await countHistory(node, filter, options)
   // The two scans overlap, so each group takes its higher count.
   const ascending = [...part.failures, ...history.failures].sort((a, b) => a.count - b.count)
@@ -92,12 +97,12 @@ async function countPart(
   let after: string | null | undefined = from === FIRST_PART ? undefined : from
   for (let scanned = 0; after !== null; ) {
     const position = historyPositionOf(after)
-    if (position !== undefined && state === 'dead') break
+    if (position !== undefined && state !== undefined) break
     if (scanned >= scannedMax || performance.now() >= endsAt)
       return { failures: groups.sorted(), isWhole: false, after }
     const page: GroupsPage =
       position === undefined
-        ? await deadLetterGroups(node, filter, after, { signal })
+        ? await taskGroups(node, filter, state ?? 'dead', after, { signal })
         : await historyGroups(node, filter, position, { signal })
     for (const group of page.failures) {
       groups.add(group)
@@ -115,14 +120,15 @@ interface GroupsPage {
   readonly after: string | null
 }
 
-/** The owners group their own dead letters. */
-async function deadLetterGroups(
+/** The owners group their own tasks. */
+async function taskGroups(
   node: Reads,
   { since = 0, ...filter }: PageFilter,
+  queueState: NonNullable<FailureFilter['state']>,
   after: string | undefined,
   options: CallOptions,
 ): Promise<GroupsPage> {
-  const selection = { action: 'retry', filter: { ...filter, queueState: 'dead' }, since } as const
+  const selection = { action: 'retry', filter: { ...filter, queueState }, since } as const
   const page = await node.bulk.scan({ selection, output: 'failures', after, limit: PAGE_SIZE }, options)
   return { failures: page.failures, after: page.after ?? HISTORY_START }
 }

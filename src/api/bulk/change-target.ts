@@ -2,6 +2,7 @@
 
 import { isCarillonError } from '../../errors.ts'
 import type { BulkView } from '../../model/task/bulk.ts'
+import { isDeadLetterGroup } from '../../model/task/bulk.ts'
 import type { Cutoff, Target } from '../../model/wire/bulk.ts'
 import type { ClientCalls } from '../client-calls.ts'
 import type { RetryChange } from '../contracts/common-calls.ts'
@@ -26,7 +27,7 @@ export async function changeTarget(parts: ChangeParts, plan: BulkPlan, target: T
   const { action, filter } = plan.operation
   const [id, createdAt, revision] = target
   // A task in a failure group must not be cancelled after somebody has retried it.
-  const queueState = filter.failure === undefined || action === 'retry' ? filter.queueState : 'dead'
+  const queueState = action !== 'retry' && isDeadLetterGroup(filter) ? 'dead' : filter.queueState
   const ifUnchanged = { createdAt, revision, state: filter.state, queueState }
   if (action !== 'retry') {
     const response = await parts.sender.change(action, { id, ifUnchanged }, undefined)

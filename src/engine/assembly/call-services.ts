@@ -61,6 +61,7 @@ export function createCallServices(options: CallsOptions, parts: CallsParts): Ca
     exceptions,
     startRules,
     noted: attemptHistory,
+    runs: (id, limit) => queries.runs(id, limit),
     queuePauses: parts.queues.limits.queuePauses,
     isServed: name => lifecycle.dispatcher.hasWorker(name),
     waitReasons: (id, schedule) => waitReasons(id, schedule, lifecycle.when, parts.otherTasks),

@@ -199,13 +199,15 @@ export function historyRunView(
   const first = notes?.attempts.find(({ startedAt }) => startedAt > 0)
   const isFirst = ended.run.attempt === 1 && ended.run.startedAt > 0
   const startedAt = first?.attempt === 1 ? first.startedAt : isFirst ? ended.run.startedAt : undefined
+  // A retry with a new payload keeps the scheduled time, but its run was not due before the retry.
+  const dueAt = Math.max(ended.run.instant, ended.firstLife ? 0 : (ended.task?.definition.madeAt ?? 0))
   return {
     ...view,
     ...(node === undefined ? {} : { node }),
     ...(ran === undefined || ran.worker === '' ? {} : { worker: ran.worker }),
     ...(startedAt === undefined || view.backfillOf !== undefined
       ? {}
-      : { latenessMs: Math.max(0, startedAt - ended.run.instant) }),
+      : { latenessMs: Math.max(0, startedAt - dueAt) }),
   }
 }
 

@@ -42,6 +42,7 @@ export const RUN_FILTER_PARAMS = {
   task: text(256, 'a task id'),
   key: text(512, 'the idempotency key of the task'),
   node: text(200, 'the id or id suffix of the node that executed the run'),
+  failure: text(40, 'the id of an error group from GET /v1/failures'),
   retried: Type.Optional(
     Type.Enum(['true', 'false'], 'true (only runs that were retried manually) or false (only other runs)'),
   ),

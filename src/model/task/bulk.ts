@@ -106,3 +106,11 @@ export function unconfirmedText({ unconfirmed }: BulkView): string | undefined {
 export function isQueueFilter(filter: BulkFilter & { readonly horizon?: number | undefined }): boolean {
   return (filter.queueState ?? filter.failure ?? filter.horizon) !== undefined
 }
+
+/** Whether `failure` names a group of dead tasks. With `queueState: 'retrying'`, it names a group of retrying tasks. */
+export function isDeadLetterGroup({
+  failure,
+  queueState,
+}: Pick<BulkFilter, 'failure' | 'queueState'>): boolean {
+  return failure !== undefined && queueState !== 'retrying'
+}

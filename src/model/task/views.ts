@@ -978,6 +978,8 @@ export interface Explanation {
   readonly reasons: readonly Reason[]
   /** The run that is being explained, or null if no run exists for that scheduled time. */
   readonly run: RunView | null
+  /** For a cancelled or failed workflow, the run of the clean-up task that undoes its steps. */
+  readonly cleanUp?: RunView
   /** The recorded attempts of the run that is being explained, including retries. */
   readonly attempts: readonly AttemptView[]
   /** The time of the next occurrence, in epoch milliseconds, or null if there is none. */

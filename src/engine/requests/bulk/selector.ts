@@ -1,6 +1,7 @@
 /** Decides whether a bulk operation applies to a task. The count before an operation and the operation itself share this code. */
 
 import { isCarillonError } from '../../../errors.ts'
+import { isDeadLetterGroup } from '../../../model/task/bulk.ts'
 import type { QueueState } from '../../../model/task/controls/queues.ts'
 import { failureGroupOf } from '../../../model/task/failures/failed-run.ts'
 import { isContentSearch } from '../../../model/task/search.ts'
@@ -15,7 +16,7 @@ import { openRunView, stateOf } from '../../runs/views.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import { hasRun, isLeftToRelative } from '../actions/relatives.ts'
 import { type Queries, RUNS_MAX } from '../queries/queries.ts'
-import { isListed } from '../queries/task-lists.ts'
+import { isListed, retryingRunsOf } from '../queries/task-lists.ts'
 import { TaskMatcher } from '../search/task-matcher.ts'
 import { failureRevisionOf, isInState, pauseRevisionOf } from './precondition.ts'
 
@@ -28,7 +29,7 @@ export interface SelectorParts {
 
 export interface Match {
   readonly target: Target
-  /** The failed or blocked run, if the task was selected because of a run. */
+  /** The failed, retrying or blocked run, if the task was selected because of a run. */
   readonly run?: RunView
 }
 
@@ -55,7 +56,9 @@ export class Selector {
       ? new TaskMatcher(parts.store, { where, text }, parts.now)
       : undefined
     this.needsOnlyDeadLetters =
-      state === 'dead' || queueState === 'dead' || (failure !== undefined && action !== 'retry')
+      state === 'dead' ||
+      queueState === 'dead' ||
+      (action !== 'retry' && isDeadLetterGroup({ failure, queueState }))
   }
 
   /** A task has several matches only if several of its runs are blocked. */
@@ -87,9 +90,12 @@ export class Selector {
     if (dead !== undefined && (action === 'retry' || this.needsOnlyDeadLetters))
       return this.#matchFailure(record, openRunView(record, dead, undefined))
     if (this.needsOnlyDeadLetters || FINAL_TASK_STATES.includes(stateOf(record))) return NO_MATCHES
-    if (action !== 'retry') return [{ target: taskTargetOf(record) }]
+    if (action !== 'retry')
+      return filter.failure === undefined || this.#matchRetryingRuns(record).length > 0
+        ? [{ target: taskTargetOf(record) }]
+        : NO_MATCHES
     if (ignoreStepChanges === true) return this.#matchBlockedRuns(record)
-    if (filter.queueState === 'retrying' && filter.failure === undefined) return retryingRunsOf(record)
+    if (filter.queueState === 'retrying') return this.#matchRetryingRuns(record)
     return record.definition.recurring && !record.hasOpenRun ? this.#matchLatestRun(record) : NO_MATCHES
   }
 
@@ -127,6 +133,13 @@ export class Selector {
       .filter(run => run.steps !== undefined && record.isOpen(run))
       .map(run => openRunView(record, run, undefined))
       .filter(run => run.held !== undefined && this.#isInGroup(run))
+      .map(run => ({ run, target: runTargetOf(record, run) }))
+  }
+
+  #matchRetryingRuns(record: LiveRecord): readonly Match[] {
+    const { since = 0 } = this.#selection
+    return retryingRunsOf(record)
+      .filter(run => this.#isInGroup(run) && (run.startedAt ?? run.scheduledAt) >= since)
       .map(run => ({ run, target: runTargetOf(record, run) }))
   }
 
@@ -171,12 +184,6 @@ function isFailedCleanUp(record: LiveRecord): boolean {
 
 function taskTargetOf(record: LiveRecord, revision = pauseRevisionOf(record)): Target {
   return targetOf(record, record.id, revision)
-}
-
-function retryingRunsOf(record: LiveRecord): readonly Match[] {
-  return record.runs
-    .filter(run => run.state === 'retrying' && record.isOpen(run))
-    .map(run => ({ target: runTargetOf(record, openRunView(record, run, undefined)) }))
 }
 
 function runTargetOf(record: LiveRecord, { id, attempt }: RunView): Target {

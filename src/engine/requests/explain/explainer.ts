@@ -38,8 +38,10 @@ import type { HistoryRun } from '../../store/history/history-format.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import { hasCalendars } from '../controls/calendars.ts'
 import { type AttemptHistory, type HistoryQueries, isCounted } from '../queries/history.ts'
-import { notFound } from '../queries/queries.ts'
+import { notesPeriodOf } from '../queries/notes-period.ts'
+import { notFound, type Queries } from '../queries/queries.ts'
 import { additionalReasons, removedStepsReason, withFreeze, withQueuePause } from './circumstances.ts'
+import { cleanUpReason, findCleanUp } from './clean-up.ts'
 import { explainEndedRun, requeuedReason, withError } from './ended-run.ts'
 import { exceptionReasons } from './exceptions.ts'
 import { createFinding, type OccurrenceFacts } from './finding.ts'
@@ -50,6 +52,7 @@ interface ExplainerParts {
   readonly store: TaskStore<LiveRun>
   readonly history: HistoryQueries
   readonly noted: AttemptHistory
+  readonly runs: Queries['runs']
   readonly events: Events
   readonly now: () => number
   readonly status: () => StatusView
@@ -162,8 +165,11 @@ export class Explainer {
       preferCompleted(requestedRun ?? ends[0], all)
     const count = ended === undefined ? (open?.attempt ?? 1) - 1 : ended.ended.run.attempt
     const noted = await this.#parts.noted.fromAllReplicas(taskId, at, Math.min(count, RECORDED_ATTEMPTS_MAX))
-    const returned = noted.attempts.filter(({ end }) => end === 'returned')
-    const attempts = noted.attempts.filter(isCounted).map(each => withError(each, ended))
+    const generation = open === undefined ? (ended?.ended ?? record) : record
+    const isOwn = generation && notesPeriodOf(generation, at, all, record?.life)
+    const own = noted.attempts.filter(each => isOwn?.(each.startedAt ?? each.endedAt ?? facts.now) !== false)
+    const returned = own.filter(({ end }) => end === 'returned')
+    const attempts = own.filter(isCounted).map(each => withError(each, ended))
     const before = ended === undefined ? predecessor : undefined
     const finding =
       before !== undefined && at <= facts.now
@@ -187,6 +193,8 @@ export class Explainer {
     const { calendars } = definition.policy
     const quiet = calendars && at === record?.nextAt && quietHoursReason(exceptions, calendars, at)
     const ownerThen = noted.ownerThen ?? this.#likelyOwner(ended)
+    const cleanUp =
+      open === undefined && ended !== undefined ? await findCleanUp(this.#parts.runs, ended) : undefined
     return {
       task: taskId,
       name: definition.name,
@@ -197,6 +205,7 @@ export class Explainer {
           ? await this.#hangingReasons(taskId, at)
           : []),
         ...withFreeze(freeze, withQueuePause(queuePauses, finding, facts, view), facts, view),
+        ...(cleanUp === undefined ? [] : [cleanUpReason(cleanUp, taskId)]),
         ...(await this.#backfillReasons(facts)),
         ...exceptionReasons(facts, finding),
         ...(quiet ? [quiet] : []),
@@ -207,6 +216,7 @@ export class Explainer {
         ...additionalReasons(facts, view, this.#parts.status()),
       ],
       run: view,
+      ...(cleanUp !== undefined && { cleanUp }),
       attempts,
       nextAt: record?.paused === true || isAwaiting || !Number.isFinite(nextAt) ? null : nextAt,
       owner: store.history.runHistory?.nodesByStartId.node ?? '',

@@ -39,6 +39,7 @@ import { COUNTED_STATES } from '../../store/history/run-counts.ts'
 import type { RunHistoryStore, WrittenNotes } from '../../store/history/run-history.ts'
 import { isSupersededBy } from '../../store/history/superseded-runs.ts'
 import type { TaskStore } from '../../store/task-store.ts'
+import { notesPeriodOf } from './notes-period.ts'
 
 const PAGE_SIZE_MAX = 1000
 const RECORDS_PER_LOAD = 100
@@ -225,7 +226,8 @@ export class HistoryQueries {
         if (seen.has(name) || (instant !== undefined && run.ended.run.instant !== instant)) continue
         seen.add(name)
         const notes = await past.allNotesOf(historyPositionOf(run.ended))
-        for (const { at, line } of notes?.lines ?? []) lines.push({ run: name, at, line })
+        const isOwn = notesPeriodOf(run.ended, run.ended.run.instant, all, this.#store.inMemory(id)?.life)
+        for (const { at, line } of notes?.lines ?? []) if (isOwn(at)) lines.push({ run: name, at, line })
       }
       return lines.sort((a, b) => a.at - b.at)
     }

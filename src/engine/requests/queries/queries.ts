@@ -2,7 +2,7 @@
 
 import { CarillonError } from '../../../errors.ts'
 import { generatedAt, hashedSuffixStart } from '../../../lib/id-generator.ts'
-import { isQueueFilter } from '../../../model/task/bulk.ts'
+import { isDeadLetterGroup, isQueueFilter } from '../../../model/task/bulk.ts'
 import { parseRunId } from '../../../model/task/ids/ids.ts'
 import { isHiddenAsEnded, KEY_TTL_MS } from '../../../model/task/pending.ts'
 import { isStrict } from '../../../model/task/policy/policy.ts'
@@ -209,7 +209,7 @@ export class Queries {
 
   /** Returns a source of the IDs in a state that needs no full scan, or undefined for other states. */
   #idsInState({ state, queueState, failure }: TaskFilter): IdSource | undefined {
-    if (state === 'dead' || queueState === 'dead' || failure !== undefined)
+    if (state === 'dead' || queueState === 'dead' || isDeadLetterGroup({ failure, queueState }))
       return (range, after) => this.#store.deadLetterPages(range, after)
     if (state !== 'running' && queueState !== 'running') return undefined
     // Running tasks are in memory, unless the scan after a restart or a takeover has yet to find them.

@@ -66,7 +66,8 @@ export class TaskDetails {
   /** Merges the logs of finished runs from the history with the in-memory logs of other runs. */
   async logs(id: string): Promise<CallResponses['logs']['logs']> {
     const parsedRunId = parseRunId(id)
-    const past = await this.#parts.history.linesOf(toTaskId(id), parsedRunId?.instant, RUNS_WITH_LOGS_MAX)
+    const lines = await this.#parts.history.linesOf(toTaskId(id), parsedRunId?.instant, RUNS_WITH_LOGS_MAX)
+    const past = lines.filter(({ run }) => parsedRunId === undefined || run === id)
     const ended = new Set(past.map(({ run }) => run))
     const open = this.#parts.logs.of(toTaskId(id), parsedRunId && id).filter(({ run }) => !ended.has(run))
     return [...past, ...open].sort((a, b) => a.at - b.at)

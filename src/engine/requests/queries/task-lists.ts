@@ -8,7 +8,7 @@ import { failureGroupOf } from '../../../model/task/failures/failed-run.ts'
 import type { Run } from '../../../model/task/record.ts'
 import { CONSECUTIVE_FAILURES_MAX, type RunEnd } from '../../../model/task/states.ts'
 import { deadRunOf, isExhaustedTombstone } from '../../../model/task/transitions.ts'
-import type { LastRun, TaskView } from '../../../model/task/views.ts'
+import type { LastRun, RunView, TaskView } from '../../../model/task/views.ts'
 import type { TaskFilter } from '../../../model/wire/calls/listings.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import { referencedChunkIds } from '../../runs/steps/result-chunks.ts'
@@ -120,8 +120,15 @@ export function matchesRecord(
     if (record.paused || record.nextAt <= now || record.nextAt >= horizon) return false
   if (queueState !== undefined && !isCountedAs(record, queueState, now)) return false
   if (failure === undefined) return true
+  if (queueState === 'retrying') return retryingRunsOf(record).some(run => failureGroupOf(run).id === failure)
   const run = deadRunOf(record)
   return run !== undefined && failureGroupOf(openRunView(record, run, undefined)).id === failure
+}
+
+export function retryingRunsOf(record: LiveRecord): RunView[] {
+  return record.runs
+    .filter(run => run.state === 'retrying' && record.isOpen(run))
+    .map(run => openRunView(record, run, undefined))
 }
 
 export function compareKeys(a: RecordKey, b: RecordKey): number {

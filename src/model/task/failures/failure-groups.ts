@@ -1,6 +1,7 @@
 /** Adds up failed runs by error, because thousands of failures usually have only a few causes. Browsers load this file too. */
 
 import type { Integer } from '../../../lib/integer.ts'
+import type { RunView } from '../views.ts'
 
 /** The runs of one handler that failed with the same error. */
 export interface FailureGroup {
@@ -13,6 +14,7 @@ export interface FailureGroup {
     readonly name: string
     /** The error message with numbers and ids removed. */
     readonly message: string
+    /** The code of the error, or else the first code among its causes. */
     readonly code?: string | undefined
   } & ErrorStatus
   /** The original message of the latest failure. */
@@ -126,8 +128,33 @@ export function errorStatusOf({
   }
 }
 
-/** Returns the group's latest message, followed by the status if the message does not contain it. */
+const UNKNOWN_OUTCOME_ERROR = { name: 'RunLost', message: 'the outcome of the run is unknown' }
+
+/** Returns the parts of a run's error that decide its group, and the original message. */
+export function groupedErrorOf(run: Pick<RunView, 'error'>): Pick<FailureGroup, 'error' | 'message'> {
+  const stored: NonNullable<RunView['error']> = run.error ?? UNKNOWN_OUTCOME_ERROR
+  const message = textOf(stored.message)
+  // Some errors have their only code in a cause, such as "fetch failed".
+  const causes = Array.isArray(stored.causes) ? stored.causes : []
+  const code = [stored, ...causes].map(each => textOf(each?.code)).find(Boolean)
+  const error = { name: textOf(stored.name), message: errorPattern(message) }
+  return { error: { ...error, ...(code !== undefined && { code }), ...errorStatusOf(stored) }, message }
+}
+
+/** The error of an imported task can be any JSON value. */
+function textOf(field: unknown): string {
+  return typeof field === 'string' ? field.slice(0, MESSAGE_LENGTH_MAX) : ''
+}
+
+/** Returns a text that is equal for the errors of one group. */
+export function errorKeyOf({ name, code, message, status, exitCode }: FailureGroup['error']): string {
+  return [name, code, message, status, exitCode].join('\0')
+}
+
+/** Returns the group's latest message, followed by the code and the status if the message does not contain them. */
 export function failureText({ error, message = error.message }: FailureGroup): string {
-  const isShown = error.status === undefined || message.includes(String(error.status))
-  return isShown ? message : `${message} (status ${error.status})`.trimStart()
+  const missing = Object.entries({ code: error.code, status: error.status })
+    .filter(([, value]) => value !== undefined && !message.includes(String(value)))
+    .map(entry => entry.join(' '))
+  return missing.length === 0 ? message : `${message} (${missing.join(', ')})`.trimStart()
 }

@@ -95,3 +95,8 @@ export function sequenceKeyOf({
 }: Pick<Definition, 'name' | 'tenant' | 'policy'>): string {
   return windowOf(policy)?.of ?? `${name}\0${tenant}`
 }
+
+/** Whether the task rolls back a cancelled or failed workflow. derived-ids.ts builds these ids. */
+export function isCleanUpId(id: string): boolean {
+  return /\/clean-up\.[^/]+$/.test(id)
+}

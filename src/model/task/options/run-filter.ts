@@ -28,6 +28,8 @@ export interface RunsFilter extends ContentFilter {
    * those runs.
    */
   readonly retried?: boolean | undefined
+  /** Only runs in this failure group. `carillon failures` lists the ids of the groups. */
+  readonly failure?: string | undefined
   /**
    * The maximum total number of runs to return.
    * @default unlimited

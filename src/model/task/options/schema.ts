@@ -114,6 +114,7 @@ export const checkRunsFilterShape = createValidator(
       description: 'at least 4 characters of a node id or store id',
     }),
     retried: FLAG,
+    failure: text(40, 'the id of a failure group'),
     ...CONTENT_FILTER,
     ...PAGING,
   }),
