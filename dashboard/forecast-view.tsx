@@ -23,8 +23,8 @@ import { clockText, formatDuration, formatExactDuration, numberText, pluralize }
 import { OutcomeIcon } from './parts/marks.tsx'
 import { ErrorBanner, useNotify } from './parts/parts.tsx'
 import { hrefOf } from './route.ts'
-import { currentOptions } from './task/draft.ts'
 import { isDefinedInCode } from './task/origin.tsx'
+import { callEach } from './tasks/bulk.ts'
 
 const PAGE_SIZE = 1000
 const RETRY_DELAY_MS = 5000
@@ -264,20 +264,14 @@ function JitterDialog({
   const spread = async (): Promise<void> => {
     if (isBusy) return
     setBusy(true)
-    try {
-      const answers = await calls.scheduleEach(tasks.map(task => ({ ...currentOptions(task), jitter })))
-      const refused = answers.flatMap(answer => ('error' in answer ? [answer.error.message] : []))
-      const done = `${pluralize(answers.length - refused.length, 'task')} spread over ${formatDuration(spreadMs)}`
-      notify(
-        refused.length === 0 ? done : `${done}, ${numberText(refused.length)} failed: ${refused[0]}`,
-        refused.length > 0,
-      )
-      closed()
-      again()
-    } catch (error) {
-      notify(errorOf(error).message, true)
-      setBusy(false)
-    }
+    const { done, refused, why } = await callEach(
+      tasks.map(({ id }) => id),
+      id => calls.update(id, { jitter }),
+    )
+    const text = `${pluralize(done, 'task')} spread over ${formatDuration(spreadMs)}`
+    notify(refused === 0 ? text : `${text}, ${numberText(refused)} failed: ${why}`, refused > 0)
+    closed()
+    again()
   }
   return (
     <Dialog

@@ -17,7 +17,7 @@ import {
 } from './data/mesh.ts'
 import { RoleProvider } from './data/role.tsx'
 import { BASE_URL, IS_MOUNTED_IN_APP, SIGN_IN_METHOD } from './data/served.ts'
-import { forgetToken, requestTokenFromTabs, storedToken, storeToken } from './data/session.ts'
+import { endSession, onSessionEnd, requestTokenFromTabs, startSession, storedToken } from './data/session.ts'
 import { ForecastPage } from './forecast-view.tsx'
 import { MeshPage } from './mesh/mesh-view.tsx'
 import { Overview } from './overview/overview.tsx'
@@ -31,6 +31,7 @@ import { Task } from './task/task.tsx'
 import { TaskForm } from './task/task-form.tsx'
 import { Tasks } from './tasks/tasks.tsx'
 import { goTo, useRoute } from './use-route.ts'
+import { useScrollPosition } from './use-scroll-position.ts'
 
 const VIEWS: readonly {
   readonly view: string
@@ -89,21 +90,26 @@ function App({ first }: { first: string | undefined }): JSX.Element {
   useEffect(() => {
     if (first !== undefined || SIGN_IN_METHOD === 'app') return
     void requestTokenFromTabs(TOKEN_FROM_TAB_TIMEOUT_MS).then(late => {
-      if (late === undefined || storedToken() !== undefined) return
-      storeToken(late)
-      setToken(late)
+      if (late !== undefined) setToken(late)
     })
   }, [first])
+  useEffect(() => {
+    if (!token) return undefined
+    return onSessionEnd(() => {
+      setWhy('You were signed out in another tab.')
+      setToken(undefined)
+    })
+  }, [token])
   if (mesh === undefined && SIGN_IN_METHOD === 'app') return <SignInToAppNotice />
   if (mesh === undefined) {
     const signedIn = (given: string): void => {
-      storeToken(given)
+      startSession(given)
       setToken(given)
     }
     return <SignIn why={why} signedIn={signedIn} />
   }
   const signOut = (reason = ''): void => {
-    forgetToken()
+    endSession()
     setWhy(reason)
     setToken(undefined)
   }
@@ -130,7 +136,7 @@ function Layout({ signOut }: { signOut: (why?: string) => void }): JSX.Element {
   useEffect(() => {
     document.title = `${place.id ?? current?.title}, Carillon`
   }, [place.id, current])
-  useEffect(() => scrollTo(0, 0), [place.view, place.id])
+  useScrollPosition(place)
   useEffect(() => {
     addEventListener('keydown', onSearchShortcut)
     return () => removeEventListener('keydown', onSearchShortcut)
@@ -189,6 +195,13 @@ function onSearchShortcut(event: KeyboardEvent): void {
   setTimeout(() => document.getElementById('find')?.focus(), 50)
 }
 
+/** The second click of a double click must not repeat an action, or hit the button that has replaced the first. */
+function ignoreRepeatedClick(event: MouseEvent): void {
+  if (event.detail < 2 || (event.target as Element).closest('button') === null) return
+  event.preventDefault()
+  event.stopPropagation()
+}
+
 function ConnectionStatus({ signOut }: { signOut: (why: string) => void }): JSX.Element {
   const mesh = useMesh()
   const silentSince = useDisconnectedSince()
@@ -245,7 +258,7 @@ const root = document.getElementById('page')
 if (root !== null) {
   const first =
     SIGN_IN_METHOD === 'app' ? await authenticateViaApp() : (storedToken() ?? (await requestTokenFromTabs()))
-  if (first) storeToken(first)
+  addEventListener('click', ignoreRepeatedClick, { capture: true })
   root.replaceChildren()
   render(<App first={first} />, root)
   document.documentElement.dataset.ready = ''

@@ -55,7 +55,7 @@ export class ExampleNode {
     // Only one node needs to schedule the tasks.
     if (number === 1) args.push('--handlers', here('tasks.ts'))
     for (const crontab of crontabs) args.push('--crontab', crontab)
-    args.push('--listen', address, '--expect', String(peers.length + 1))
+    args.push('--node-name', `node-${number}`, '--listen', address, '--expect', String(peers.length + 1))
     for (const peer of peers) args.push('--join', peer)
     const child = spawn(
       process.execPath,

@@ -16,11 +16,15 @@ import { CONSECUTIVE_FAILURES_MAX } from '../../src/model/task/states.ts'
 import { heldTitle } from '../../src/model/task/steps/held.ts'
 import type { LastRun, RingView, StatusView, TaskView } from '../../src/model/task/views.ts'
 import { meshIssues } from '../mesh/mesh-issues.ts'
-import { dateText, pluralize, toSentence } from '../parts/format.ts'
+import { dateText, formatDuration, pluralize, toSentence } from '../parts/format.ts'
 import { titleOf } from '../parts/labels.ts'
 
 /** This many consecutive failures turn a warning into an error. */
 const FAILURES_FOR_ERROR = 3
+/** A queue that is not shrinking becomes an issue once its oldest task has waited this long. */
+const BACKLOG_AGE_MS_MIN = 15_000
+/** A few retries are normal. */
+const RETRYING_TASKS_MIN = 10
 const UNKNOWN_ERROR_TEXT = 'All attempts have failed.'
 
 export interface Issue {
@@ -53,7 +57,9 @@ export interface IssueInputs {
   /** Undefined while the status is loading. */
   readonly status: StatusView | undefined
   readonly ring: RingView | null
-  readonly queues: ReadonlyArray<Pick<QueueView, 'name' | 'dead'>>
+  readonly queues: ReadonlyArray<
+    Pick<QueueView, 'name' | 'dead' | 'queued' | 'retrying' | 'oldestQueuedMs' | 'drainMs'>
+  >
   /** One dead task each from some of the queues. */
   readonly deadSamples: readonly TaskView[]
   /** Recurring tasks whose latest run failed. */
@@ -90,9 +96,18 @@ export function findIssues({
   now,
   askedAt = now,
 }: IssueInputs): Issue[] {
-  const failures = [...deadIssues(queues, deadSamples), ...failingIssues(failing, now)]
+  const failures = [
+    ...deadIssues(queues, deadSamples),
+    ...failingIssues(failing, now),
+    ...retryingIssues(queues),
+  ]
   if (status === undefined) return failures
-  return [...statusIssues(status, now), ...failures, ...meshIssues(status, ring, askedAt)]
+  return [
+    ...statusIssues(status, now),
+    ...failures,
+    ...backlogIssues(queues, status),
+    ...meshIssues(status, ring, askedAt),
+  ]
 }
 
 function statusIssues(status: StatusView, now: number): Issue[] {
@@ -144,6 +159,43 @@ function deadIssues(queues: IssueInputs['queues'], samples: readonly TaskView[])
         see: { view: 'tasks', query: { name, state: 'dead' } },
       }
     })
+}
+
+/** Omits the queues that another issue already explains. */
+function backlogIssues(
+  queues: IssueInputs['queues'],
+  { freeze, withoutWorker, pausedQueues = [] }: StatusView,
+): Issue[] {
+  if (freeze !== undefined) return []
+  const explained = new Set(
+    [...withoutWorker, ...pausedQueues.filter(({ tenant }) => tenant === null)].map(({ name }) => name),
+  )
+  return queues
+    .filter(
+      ({ name, drainMs, oldestQueuedMs }) =>
+        drainMs === null && (oldestQueuedMs ?? 0) >= BACKLOG_AGE_MS_MIN && !explained.has(name),
+    )
+    .map(({ name, queued, oldestQueuedMs }) => ({
+      key: `backlog ${name}`,
+      isBad: false,
+      title: `The queue ${name} is not draining: ${pluralize(queued, 'task')} queued`,
+      reason: `The oldest task has waited ${formatDuration(oldestQueuedMs ?? 0)}. Check the handler's workers, concurrency and limits.`,
+      see: { view: 'tasks', query: { name, state: 'queued' } },
+    }))
+}
+
+function retryingIssues(queues: IssueInputs['queues']): Issue[] {
+  return queues
+    .filter(({ retrying }) => retrying >= RETRYING_TASKS_MIN)
+    .map(({ name, retrying }) => ({
+      key: `retrying ${name}`,
+      isBad: false,
+      title: `${name} is failing: ${pluralize(retrying, 'task')} wait for a retry`,
+      reason:
+        'These tasks are retried automatically. Once you have fixed the cause, you can retry them immediately.',
+      retryAll: { name, queueState: 'retrying' },
+      see: { view: 'tasks', query: { name, state: 'retrying' } },
+    }))
 }
 
 function failingIssues(failing: readonly TaskView[], now: number): Issue[] {

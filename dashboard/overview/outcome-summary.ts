@@ -5,7 +5,7 @@ import type { RunCount } from '../../src/model/task/views.ts'
 import { numberText, pluralize } from '../parts/format.ts'
 
 /**
- * Returns a summary such as '120 runs finished. 3 failed.' Failed runs that were since retried need no attention, so
+ * Returns a summary such as '120 runs finished. 3 failed.' Failed runs that were since retried or cancelled need no attention, so
  * they are counted separately. `isComplete` means that `groups` contains every unresolved failure.
  */
 export function outcomeSummary(
@@ -25,7 +25,7 @@ export function outcomeSummary(
     ...(retried === 0
       ? []
       : [
-          `${numberText(retried)} ${unresolved === 0 ? 'failed and' : 'more'} ${retried === 1 ? 'was' : 'were'} retried`,
+          `${numberText(retried)} ${unresolved === 0 ? 'failed and' : 'more'} ${retried === 1 ? 'was' : 'were'} retried or cancelled`,
         ]),
     ...(missed === 0 ? [] : [`${numberText(missed)} ${missed === 1 ? 'was' : 'were'} missed`]),
   ]

@@ -78,7 +78,7 @@ export function Queues({ queues: { value, at, error, again }, status, changed }:
         </p>
       )}
       {dialog !== undefined && (
-        <OpenDialog name={dialog.name} then={changed} closed={() => setDialog(undefined)} />
+        <OpenDialog name={dialog.name} status={status} then={changed} closed={() => setDialog(undefined)} />
       )}
     </div>
   )

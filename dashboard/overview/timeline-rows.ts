@@ -4,6 +4,7 @@
  * worst outcome.
  */
 
+import type { ForecastTask } from '../../src/model/task/schedule/forecast.ts'
 import { isDependencySchedule } from '../../src/model/task/schedule/when.ts'
 import type { TaskView } from '../../src/model/task/views.ts'
 import { effectiveRecurrence } from '../data/calendars.ts'
@@ -40,7 +41,7 @@ const OCCURRENCES_MAX = 2000
 
 /** Returns a task's occurrences from its stored `nextAt` up to `until`. */
 export function nextOccurrences(
-  { id, nextAt, schedule, state }: TaskView,
+  { id, nextAt, schedule, state, occurrences }: Omit<ForecastTask, 'name'>,
   until: number,
   max = OCCURRENCES_MAX,
 ): number[] {
@@ -49,7 +50,8 @@ export function nextOccurrences(
   if (schedule.kind === 'at' || (schedule.kind === 'every' && schedule.from === 'completion')) return instants
   const recurrence = effectiveRecurrence(schedule, id)
   let at: number | undefined = nextAt
-  while (instants.length < max) {
+  const count = schedule.max === undefined ? max : Math.min(max, schedule.max - occurrences)
+  while (instants.length < count) {
     at = recurrence.next(at)
     if (at === undefined || at > until) break
     instants.push(at)

@@ -61,7 +61,8 @@ export function Chart({
       plot.current?.destroy()
       const axis = {
         stroke: colourOf('soft'),
-        font: '11.5px system-ui, sans-serif',
+        // uPlot scales only an integer font size to the screen's pixel ratio.
+        font: '12px system-ui, sans-serif',
         ticks: { show: false },
         grid: { stroke: colourOf('line'), width: 1 },
       }

@@ -1,9 +1,10 @@
 /** Modal dialogs based on the native `<dialog>`, which traps focus and closes on Escape. */
 
 import type { ComponentChildren, JSX } from 'preact'
-import { useEffect, useRef, useState } from 'preact/hooks'
+import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import type { Role } from '../../src/api/contracts/access.ts'
 import { errorOf } from '../data/mesh.ts'
+import { messageWithLabel } from './format.ts'
 import { CallButton, useNotify } from './parts.tsx'
 
 export function Dialog({
@@ -16,7 +17,18 @@ export function Dialog({
   children: ComponentChildren
 }): JSX.Element {
   const element = useRef<HTMLDialogElement>(null)
-  useEffect(() => element.current?.showModal(), [])
+  useLayoutEffect(() => {
+    const [dialog, opener] = [
+      element.current as HTMLDialogElement,
+      document.activeElement as HTMLElement | null,
+    ]
+    dialog.showModal()
+    // The last button closes the dialog. A stray Enter must not confirm an action.
+    if (document.activeElement instanceof HTMLButtonElement)
+      [...dialog.querySelectorAll('button')].at(-1)?.focus()
+    // The opener can take the focus only after the dialog has left the page.
+    return () => queueMicrotask(() => opener?.focus())
+  }, [])
   return (
     <dialog ref={element} onClose={closed} aria-labelledby="dialog-title">
       <h2 id="dialog-title">{title}</h2>
@@ -100,7 +112,8 @@ export function CallForm({
   const submitted = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault()
     if (isBusy || isDisabled) return
-    const fields = [...new FormData(event.currentTarget as HTMLFormElement)]
+    const form = event.currentTarget as HTMLFormElement
+    const fields = [...new FormData(form)]
     setBusy(true)
     try {
       notify(
@@ -111,7 +124,10 @@ export function CallForm({
       closed()
       then?.()
     } catch (error) {
-      setProblem(errorOf(error).message)
+      const cause = errorOf(error)
+      const input = form.elements.namedItem(cause.field ?? '') as HTMLInputElement | null
+      const label = input?.labels?.[0]?.firstChild?.textContent
+      setProblem(label == null ? cause.message : messageWithLabel(cause, label))
     }
     setBusy(false)
   }

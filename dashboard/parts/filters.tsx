@@ -55,7 +55,7 @@ export function Filters({
         </label>
         <label>
           Tag
-          <input value={tag} onInput={event => setFilter(place, 'tag', event.currentTarget.value.trim())} />
+          <input value={tag} onInput={event => setFilter(place, 'tag', event.currentTarget.value)} />
         </label>
         {behind}
       </form>

@@ -2,6 +2,7 @@
 
 import cronstrue from 'cronstrue'
 import { formatDuration } from '../../src/cli/texts.ts'
+import type { CarillonError } from '../../src/errors.ts'
 import { meshNamer, nodeNamer } from '../../src/lib/text.ts'
 import { hostReportOf, hostSummary } from '../../src/model/task/hosts/host-report.ts'
 import { jitterText } from '../../src/model/task/schedule/auto-jitter.ts'
@@ -84,6 +85,13 @@ export function pluralize(count: number, what: string, many = `${what}s`): strin
 /** Capitalizes a message, and adds a full stop if it has none. */
 export function toSentence(text: string): string {
   return `${text.charAt(0).toUpperCase()}${text.slice(1)}${/[.?!]$/.test(text) ? '' : '.'}`
+}
+
+/** Replaces the API's name of a field, which begins a validation error, with the field's label up to any hint. */
+export function messageWithLabel({ message, field }: CarillonError, label: string): string {
+  return message.startsWith(`${field} `)
+    ? `${label.split(/,| \(/)[0]}${message.slice(field?.length)}`
+    : message
 }
 
 export function issuesText(count: number): string {

@@ -4,11 +4,11 @@
 
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
-import { applyMergePatch } from '../../src/lib/json.ts'
 import type { RunView } from '../../src/model/task/views.ts'
 import { LOAD_ONCE, useLoaded, useMesh } from '../data/mesh.ts'
 import { CallForm, Dialog } from '../parts/dialog.tsx'
 import { pluralize } from '../parts/format.ts'
+import { hrefOf } from '../route.ts'
 import { parsePayload } from '../task/draft.ts'
 import { parsePayloadPatch, redrive, redriveSummary } from './redrive.ts'
 
@@ -34,8 +34,8 @@ export function EditPayloadDialog({
   const written = text ?? (isOne ? known : '')
   const isRecurring = task != null && task.schedule.kind !== 'at'
   const submit = async (): Promise<string> => {
-    const given = isOne ? parsePayload(written) : parsePayloadPatch(written)
-    const outcome = await redrive(calls, runs, payload => (isOne ? given : applyMergePatch(payload, given)))
+    const edit = isOne ? { payload: parsePayload(written) ?? null } : { merge: parsePayloadPatch(written) }
+    const outcome = await redrive(calls, runs, edit)
     driven([...outcome.started, ...outcome.well])
     if (outcome.refused > 0) throw new Error(redriveSummary(outcome))
     return redriveSummary(outcome)
@@ -51,18 +51,25 @@ export function EditPayloadDialog({
     >
       {task === null || error !== undefined ? (
         <p>{error?.message ?? 'The task has finished, and its payload is no longer stored.'}</p>
+      ) : isRecurring ? (
+        <>
+          <p>
+            All runs of a recurring task share its payload. To change the payload,{' '}
+            <a href={hrefOf('schedule', task.id)}>edit the task</a>. Then retry the run.
+          </p>
+          <div class="acts">
+            <button type="button" onClick={closed}>
+              Close
+            </button>
+          </div>
+        </>
       ) : (
         <CallForm
           action={isOne ? 'Retry' : `Retry ${pluralize(runs.length, 'run')}`}
           submit={submit}
+          isDisabled={task === undefined}
           closed={closed}
         >
-          {isRecurring && (
-            <p>
-              This task is recurring, so the edited payload runs as a separate one-off task. Future runs keep
-              the original payload.
-            </p>
-          )}
           <label>
             {isOne ? 'Payload (JSON)' : 'Fields to change in each payload (JSON, null removes a field)'}
             <textarea
@@ -70,7 +77,7 @@ export function EditPayloadDialog({
               rows={isOne ? 8 : 4}
               spellcheck={false}
               onInput={event => setText(event.currentTarget.value)}
-              placeholder={isOne ? 'none' : '{"field": "new value"}'}
+              placeholder={isOne ? 'null' : '{"field": "new value"}'}
             />
           </label>
           {!isOne && known !== '' && (

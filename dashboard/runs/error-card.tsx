@@ -80,12 +80,11 @@ function ErrorCard({ group, scope: { state, tag }, now, again }: CardProps): JSX
   const { id: failure, name, count, firstAt, lastAt, tasks } = group
   const filter = { name, failure, queueState: state, tag }
   const { when } = useRoute().query
-  // The run history has no filter for a group, so the link searches for the longest constant part of the message.
-  const [q] = group.error.message.split('…').sort((a, b) => b.length - a.length)
   const listHref =
-    state === 'dead'
-      ? hrefOf('tasks', undefined, { name, failure, state, tag })
-      : hrefOf('runs', undefined, { when, name, q })
+    state === undefined
+      ? hrefOf('runs', undefined, { when, name, failure, tag })
+      : hrefOf('tasks', undefined, { name, failure, state, tag })
+  const errorText = failureText(group) || group.error.name
   const retried = (runs: readonly RunView[]): void => {
     setSelected(selected.filter(run => !runs.includes(run)))
     again()
@@ -94,18 +93,25 @@ function ErrorCard({ group, scope: { state, tag }, now, again }: CardProps): JSX
     <li class="need">
       <OutcomeIcon outcome="failed" />
       <div>
-        <h3>{failureText(group) || group.error.name}</h3>
+        <h3>{errorText}</h3>
         <p>
-          {name}: <a href={listHref}>{pluralize(count, state === 'dead' ? 'task' : 'run')}</a>,{' '}
+          {name}: <a href={listHref}>{pluralize(count, state === undefined ? 'run' : 'task')}</a>,{' '}
           {count > 1 && `from ${dateText(firstAt, now)} to `}
           {dateText(lastAt, now)}
         </p>
       </div>
       <div class="do">
-        <a class="button main" href={hrefOf('tasks', tasks[0], { ended: String(lastAt) })}>
+        <a
+          class="button main"
+          href={hrefOf('tasks', tasks[0], state === 'retrying' ? {} : { ended: String(lastAt) })}
+        >
           Details
         </a>
-        {selected.length > 0 ? (
+        {state === 'retrying' ? (
+          <BulkButton action="retry" {...{ filter, errorText }}>
+            Retry now
+          </BulkButton>
+        ) : selected.length > 0 ? (
           <RetryRunsButtons
             label={`Retry ${numberText(selected.length)} selected`}
             load={async () => selected}
@@ -123,16 +129,16 @@ function ErrorCard({ group, scope: { state, tag }, now, again }: CardProps): JSX
           )
         ) : (
           <>
-            <BulkButton action="retry" filter={filter}>
+            <BulkButton action="retry" {...{ filter, errorText }}>
               Retry all
             </BulkButton>
-            <BulkButton action="retry" filter={filter} editsPayload>
+            <BulkButton action="retry" {...{ filter, errorText }} editsPayload>
               Edit and retry
             </BulkButton>
           </>
         )}
       </div>
-      {canRetry && count > 1 && (
+      {canRetry && count > 1 && state !== 'retrying' && (
         <details onToggle={event => setOpen(event.currentTarget.open)}>
           <summary>Select runs</summary>
           {isOpen && <RunPicker {...{ group, tag, selected, setSelected, now }} />}

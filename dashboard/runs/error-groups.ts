@@ -4,11 +4,10 @@ import { useEffect, useRef } from 'preact/hooks'
 import { isCarillonError } from '../../src/errors.ts'
 import {
   allFailures,
-  errorPattern,
-  errorStatusOf,
+  errorKeyOf,
   type FailureGroup,
   type Failures,
-  MESSAGE_LENGTH_MAX,
+  groupedErrorOf,
 } from '../../src/model/task/failures/failure-groups.ts'
 import type { RunView } from '../../src/model/task/views.ts'
 import { type LoadState, type Mesh, useLoaded, useMesh } from '../data/mesh.ts'
@@ -24,15 +23,15 @@ export interface FailureScope {
   readonly since?: string | undefined
   readonly name?: string | undefined
   readonly tag?: string | undefined
-  readonly state?: 'dead' | undefined
+  readonly state?: 'dead' | 'retrying' | undefined
 }
 
 /** Grouping reads every failure. The groups are therefore reloaded only after a change, with long pauses between scans. */
 export function useFailures(scope: FailureScope): LoadState<Failures> {
   const mesh = useMesh()
   const queues = useQueues().value
-  const dead = queues && countInQueues(queues, { name: scope.name, queueState: 'dead' })
-  const scan = useRef({ isStale: false, allowedAt: 0, dead }).current
+  const count = queues && countInQueues(queues, { name: scope.name, queueState: scope.state ?? 'dead' })
+  const scan = useRef({ isStale: false, allowedAt: 0, count }).current
   const load = (signal: AbortSignal): Promise<Failures> => {
     const startedAt = Date.now()
     Object.assign(scan, { isStale: false, allowedAt: Number.POSITIVE_INFINITY })
@@ -42,9 +41,9 @@ export function useFailures(scope: FailureScope): LoadState<Failures> {
   }
   const failures = useLoaded(`failures ${JSON.stringify(scope)}`, load, RELOAD_MS)
   useEffect(() => {
-    scan.isStale ||= scan.dead !== undefined && scan.dead !== dead
-    scan.dead = dead
-  }, [dead])
+    scan.isStale ||= scan.count !== undefined && scan.count !== count
+    scan.count = count
+  }, [count])
   useEffect(() => {
     const unsubscribe = mesh.listen(events => {
       scan.isStale ||= events.some(event => event.type === 'run' && event.state === 'failed')
@@ -99,13 +98,5 @@ export function runsOfGroup(
     .toSorted((a, b) => (b.endedAt ?? 0) - (a.endedAt ?? 0))
     .filter(({ id }) => !seen.has(id) && seen.add(id))
     .filter(({ state }) => state === 'failed' || state === 'unknown')
-    .filter(({ error }) =>
-      error === undefined
-        ? wanted.name === 'RunLost'
-        : error.name === wanted.name &&
-          error.code === wanted.code &&
-          errorStatusOf(error).status === wanted.status &&
-          errorStatusOf(error).exitCode === wanted.exitCode &&
-          errorPattern(error.message.slice(0, MESSAGE_LENGTH_MAX)) === wanted.message,
-    )
+    .filter(run => errorKeyOf(groupedErrorOf(run).error) === errorKeyOf(wanted))
 }

@@ -1,23 +1,18 @@
-/**
- * Retries failed runs, optionally with an edited payload. A one-shot task is retried with the new payload. A recurring
- * task shares its payload between all runs, so the edited run becomes a separate one-shot task.
- */
+/** Retries failed runs, optionally with a changed payload, and counts the outcomes. */
 
 import { changeInOrder, fifoTargetsOf } from '../../src/api/bulk/fifo-targets.ts'
-import { CarillonError, isTransientError } from '../../src/errors.ts'
+import type { PayloadChange } from '../../src/api/contracts/common-calls.ts'
+import { isTransientError } from '../../src/errors.ts'
 import type { HttpClient } from '../../src/http/client.ts'
 import { isObject } from '../../src/lib/json.ts'
 import { isFailed } from '../../src/model/task/states.ts'
 import type { RunView, TaskView } from '../../src/model/task/views.ts'
 import { errorOf } from '../data/mesh.ts'
 import { numberText, pluralize } from '../parts/format.ts'
-import { currentOptions, MANUAL_TAG, parsePayload } from '../task/draft.ts'
+import { parsePayload } from '../task/draft.ts'
 import { callEach } from '../tasks/bulk.ts'
 
-type RedriveApi = Pick<HttpClient, 'each' | 'runs' | 'retry' | 'task' | 'scheduleEach'>
-
-/** Computes the retry's payload from the task's payload. */
-export type PayloadEdit = (payload: unknown) => unknown
+type RedriveApi = Pick<HttpClient, 'each' | 'runs' | 'retry' | 'task'>
 
 export interface RedriveResult {
   /** The runs that were retried. */
@@ -32,7 +27,7 @@ export interface RedriveResult {
 export async function redrive(
   calls: RedriveApi,
   runs: readonly RunView[],
-  edit?: PayloadEdit,
+  edit?: PayloadChange,
 ): Promise<RedriveResult> {
   const byId = new Map(runs.map(run => [run.id, run]))
   const refused = new Map<string, { readonly code: string; readonly message: string }>()
@@ -43,8 +38,7 @@ export async function redrive(
     const tasks = new Map<string, TaskView | null>()
     const refuse = (id: string) => (error: unknown) => void refused.set(id, errorOf(error))
     const taskIdOf = (id: string): string => (byId.get(id) as RunView).task
-    const retry = (id: string): Promise<void> =>
-      retryWithEdit(calls, taskIdOf(id), tasks.get(id) ?? null, edit)
+    const retry = (id: string): Promise<string> => calls.retry(id, edit)
     await callEach([...byId.keys()], id =>
       calls.task(taskIdOf(id)).then(task => tasks.set(id, task), refuse(id)),
     )
@@ -91,36 +85,4 @@ export function parsePayloadPatch(text: string): object {
   const patch = parsePayload(text)
   if (isObject(patch)) return patch
   throw new Error('Enter a JSON object with the fields to change, such as {"retries": 3}.')
-}
-
-async function retryWithEdit(
-  calls: RedriveApi,
-  id: string,
-  task: TaskView | null,
-  edit: PayloadEdit,
-): Promise<void> {
-  if (task === null) throw new CarillonError('NOT_FOUND', `Task ${id} has already finished.`)
-  const payload = edit(task.payload)
-  if (task.schedule.kind === 'at') {
-    await calls.retry(task.id, { payload })
-    return
-  }
-  const [answer] = await calls.scheduleEach([oneShotCopy(task, payload)])
-  if (answer !== undefined && 'error' in answer)
-    throw new CarillonError('INVALID', answer.error.message, answer.error)
-}
-
-/** Builds a one-shot task that runs immediately with the task's handler and policies. */
-function oneShotCopy(task: TaskView, payload: unknown): object {
-  const { name, guarantee, precision, priority, retry, timeout, keep, tags = [] } = currentOptions(task)
-  const own = {
-    guarantee,
-    precision,
-    priority,
-    retry,
-    timeout,
-    keep,
-    tags: [...new Set([...tags, MANUAL_TAG])],
-  }
-  return { name, payload, meta: task.meta, ...own }
 }

@@ -1,6 +1,7 @@
 /** Describes the outcome of a run and its causes in plain sentences. */
 
 import { hostReportOf, hostSummary } from '../../src/model/task/hosts/host-report.ts'
+import { isCleanUpId } from '../../src/model/task/ids/ids.ts'
 import { PRECISION_MS } from '../../src/model/task/policy/policy.ts'
 import type { AttemptView, Explanation, RunView, TaskView } from '../../src/model/task/views.ts'
 import {
@@ -92,8 +93,10 @@ export function describeExplanation(explanation: Explanation, task: TaskView | n
   const further = others.map(({ text }) => toSentence(humanizeTimesAndNodes(text, now)))
   if (run === null || (STATES_EXPLAINED_BY_NODE.has(run.state) && further.length > 0))
     return [`${VERDICT_SENTENCES[explanation.verdict]}.`, ...further].join(' ')
+  // A clean-up task ends in the state of the run that it rolls back, which says nothing about its own work.
+  if (isCleanUpId(run.task) && reasons.some(({ code }) => code === 'cleaned-up')) return further.join(' ')
   const story = isInAttempts ? describeAttempts(explanation, startedAttempts) : describeRun(run, task, now)
-  return [story, ...further].join(' ')
+  return [further.length === 0 ? story : toSentence(story.trim()), ...further].join(' ')
 }
 
 const VERDICT_SENTENCES = {
@@ -123,7 +126,10 @@ function describeAttempts({ reasons, run, at }: Explanation, attempts: readonly 
   const sentences = attempts.map(({ attempt, node, worker, startedAt, endedAt, end, error }, i) => {
     const nodeName = node === '' ? 'an unknown node' : `node ${nodeText(node, worker)}`
     const where = spansNodes ? ` on ${nodeName}` : ''
-    const since = (startedAt ?? 0) - (i === 0 ? (at ?? 0) : (attempts[i - 1]?.endedAt ?? startedAt ?? 0))
+    const since =
+      i === 0
+        ? (run?.latenessMs ?? (startedAt ?? 0) - (at ?? 0))
+        : (startedAt ?? 0) - (attempts[i - 1]?.endedAt ?? startedAt ?? 0)
     const when =
       i === 0
         ? since < 1000

@@ -6,6 +6,7 @@
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import { hostReportOf } from '../../src/model/task/hosts/host-report.ts'
+import { isCleanUpId } from '../../src/model/task/ids/ids.ts'
 import { isRunEnd } from '../../src/model/task/states.ts'
 import type { RunView, TaskView } from '../../src/model/task/views.ts'
 import type { MeshEvent } from '../../src/model/wire/events.ts'
@@ -15,6 +16,7 @@ import { dateText, timeWithSecondsText } from '../parts/format.ts'
 import { OutcomeIcon } from '../parts/marks.tsx'
 import { outcomeOf } from '../parts/outcomes.ts'
 import { CallButton, ErrorBanner } from '../parts/parts.tsx'
+import { hrefOf } from '../route.ts'
 import { Steps } from '../workflows/steps.tsx'
 import { AttemptsTimeline } from './attempts.tsx'
 import { EditPayloadDialog } from './edit-payload-dialog.tsx'
@@ -24,11 +26,14 @@ import { describeExplanation, describeRun } from './run-descriptions.ts'
 export function RunDetails({
   run,
   task,
+  isOutdated,
   now,
   again,
 }: {
   run: RunView
   task: TaskView | null
+  /** True if the task has run again since this outcome. */
+  isOutdated: boolean
   now: number
   again: () => void
 }): JSX.Element {
@@ -47,13 +52,15 @@ export function RunDetails({
     // The page's forecast card shows the position and the estimated start.
     signal => calls.explain(id, undefined, { forecast: false, signal }),
     isOpen ? 5000 : 60_000,
-    concernsRun,
+    // A clean-up task reports under its own ID.
+    event => concernsRun(event) || ('task' in event && isCleanUpId(event.task)),
   )
   // The explanation is stale if the run's state has changed since it was fetched.
   const isCurrent = explanation?.run?.state === state
   const isTwice = explanation?.reasons.some(({ code }) => code === 'ran-twice') === true
   const outcome = isTwice && state === 'completed' ? 'twice' : outcomeOf(run, task?.policy.precision)
   const report = hostReportOf(run)
+  const cleanUp = isCurrent && explanation.cleanUp?.task !== run.task ? explanation.cleanUp : undefined
   const hasFailed = state === 'failed' || state === 'unknown'
   return (
     <section aria-labelledby="run">
@@ -70,7 +77,9 @@ export function RunDetails({
         {explanation !== undefined && explanation.attempts.length > 1 && (
           <AttemptsTimeline at={scheduledAt} attempts={explanation.attempts} now={now} />
         )}
-        {hasFailed && report === undefined && <RetryButtons run={run} task={task} again={again} />}
+        {hasFailed && !isOutdated && report === undefined && (
+          <RetryButtons run={run} task={task} again={again} />
+        )}
         {isOpen && (
           <p class="acts">
             {run.held !== undefined && (
@@ -93,6 +102,21 @@ export function RunDetails({
           <>
             <h3>Steps</h3>
             <Steps run={run} now={now} />
+          </>
+        )}
+        {cleanUp !== undefined && (
+          <>
+            <h3>
+              Rollback by the <a href={hrefOf('tasks', cleanUp.task)}>clean-up task</a>
+            </h3>
+            <Steps
+              run={{
+                ...cleanUp,
+                steps: cleanUp.steps?.filter(({ kind }) => kind === 'undo') ?? [],
+                children: [],
+              }}
+              now={now}
+            />
           </>
         )}
         {logs.length > 0 && (
@@ -150,7 +174,7 @@ function RetryButtons({
       <CallButton needs="operator" call={() => calls.retry(run.id)} done="Run retried" then={again}>
         Retry run
       </CallButton>
-      {task !== null && (
+      {task?.schedule.kind === 'at' && (
         <button type="button" onClick={() => setEditing(true)}>
           Edit and retry
         </button>

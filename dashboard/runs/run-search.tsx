@@ -3,13 +3,21 @@
 import type { JSX } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import type { RunsFilter } from '../../src/model/task/options/run-filter.ts'
-import { gapWarnings, mergeGaps, type RunSearchPage } from '../../src/model/task/search.ts'
+import {
+  gapWarnings,
+  mergeGaps,
+  type RunSearchPage,
+  SEARCH_PAGE_SIZE_MAX,
+} from '../../src/model/task/search.ts'
 import type { RunView } from '../../src/model/task/views.ts'
-import { errorOf, useMesh } from '../data/mesh.ts'
+import { errorOf, useLoaded, useMesh } from '../data/mesh.ts'
 import { dateText } from '../parts/format.ts'
 import { ErrorBanner, Loading } from '../parts/parts.tsx'
 
 const PAGE_SIZE = 50
+/** A refresh searches only the runs that have finished since the search began. */
+const REFRESH_MS = 5000
+const CLOCK_SKEW_MS = 10_000
 
 /** Uses the first `filter` that it receives. Change the component's `key` to start another search. */
 export function RunSearch({
@@ -26,7 +34,17 @@ export function RunSearch({
   const [pages, setPages] = useState<readonly RunSearchPage[]>([])
   const [wanted, setWanted] = useState(PAGE_SIZE)
   const [error, setError] = useState<ReturnType<typeof errorOf>>()
-  const runs = pages.flatMap(page => page.runs)
+  const [since] = useState(() => new Date(Date.now() - CLOCK_SKEW_MS))
+  const { value: newer } = useLoaded(
+    `newer runs ${JSON.stringify(query)}`,
+    async signal =>
+      query.until === undefined
+        ? (await calls.searchRuns({ ...query, since, limit: SEARCH_PAGE_SIZE_MAX, signal })).runs
+        : [],
+    REFRESH_MS,
+  )
+  const found = [...(newer ?? []), ...pages.flatMap(page => page.runs)]
+  const runs = [...new Map(found.map(run => [`${run.id} ${run.endedAt}`, run])).values()]
   const last = pages.at(-1)
   const cursor = last?.cursor
   const isSearching = cursor !== null && runs.length < wanted && error === undefined

@@ -3,8 +3,9 @@
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import { shortNode } from '../../src/lib/text.ts'
+import { isCleanUpId } from '../../src/model/task/ids/ids.ts'
 import type { FoundRun } from '../../src/model/task/search.ts'
-import { RUN_ENDS } from '../../src/model/task/states.ts'
+import { isFailed, RUN_ENDS } from '../../src/model/task/states.ts'
 import type { RunCount, RunView } from '../../src/model/task/views.ts'
 import type { MeshEvent } from '../../src/model/wire/events.ts'
 import { useLoaded, useMesh } from '../data/mesh.ts'
@@ -15,6 +16,7 @@ import { Filters, SearchBox, setFilter, useSearchText } from '../parts/filters.t
 import { clockText, dateText, formatDuration, nodeText, numberText, resultText } from '../parts/format.ts'
 import { isCrontabTask, labelOf, labelOfRun, payloadBeside } from '../parts/labels.ts'
 import { OutcomeIcon } from '../parts/marks.tsx'
+import { findMatch, MatchText } from '../parts/match.tsx'
 import { latenessOf, outcomeOf } from '../parts/outcomes.ts'
 import { ErrorBanner, Loading, useNow } from '../parts/parts.tsx'
 import { hrefOf, type Route } from '../route.ts'
@@ -31,10 +33,10 @@ const HOUR_MS = 3_600_000
 export function Runs({ place }: { place: Route }): JSX.Element {
   const mesh = useMesh()
   const now = useNow(10_000)
-  const { state = '', task = '', name = '', tag = '', node = '' } = place.query
+  const { state = '', task = '', name = '', tag = '', node = '', failure = '' } = place.query
   const when = PERIODS.find(({ id }) => id === place.query.when)?.id ?? 'day'
-  const key = JSON.stringify([when, state, task, name, tag, node])
-  const own = Object.entries({ state, task, name, tag, node }).filter(([, text]) => text !== '')
+  const key = JSON.stringify([when, state, task, name, tag, node, failure])
+  const own = Object.entries({ state, task, name, tag, node, failure }).filter(([, text]) => text !== '')
   const q = useSearchText(place)
   const [pages, setPages] = useState({ key, count: 1 })
   const count = pages.key === key ? pages.count : 1
@@ -47,13 +49,13 @@ export function Runs({ place }: { place: Route }): JSX.Element {
     affectsRuns,
   )
   const counts = useLoaded(`counts ${when}`, signal => mesh.counts(period, signal), 15_000, affectsRuns)
-  const scope = { since: period.since }
+  const scope = { since: period.since, name: name || undefined, tag: tag || undefined }
   const failures = useFailures(scope)
   // Sort again, because runs can finish during the query.
   const runs = listed.value?.items.toSorted(newestFirst) ?? []
   const labels = useCommandLabels(runs)
-  // The groups extend to now, so they do not describe a period that has ended.
-  const unresolved = until === undefined ? failures.value : undefined
+  // The groups extend to now, so they do not describe a period that has ended. The counts ignore the filters.
+  const unresolved = until === undefined && name + tag === '' ? failures.value : undefined
   const again = (): void => {
     for (const part of [listed, counts, failures]) part.again()
   }
@@ -83,7 +85,21 @@ export function Runs({ place }: { place: Route }): JSX.Element {
       <FailureGroups failures={{ ...failures, again }} scope={scope} now={now} />
       <section aria-labelledby="all">
         <h2 id="all">All runs</h2>
-        <Filters place={place} title="Outcome" states={RUN_ENDS} behind={<NodeFilter place={place} />}>
+        <Filters
+          place={place}
+          title="Outcome"
+          states={RUN_ENDS}
+          behind={
+            <>
+              <NodeFilter place={place} />
+              {failure !== '' && (
+                <a class="button" href={hrefOf('runs', undefined, { ...place.query, failure: undefined })}>
+                  Include other runs
+                </a>
+              )}
+            </>
+          }
+        >
           <label>
             Exact task ID
             <input
@@ -99,7 +115,7 @@ export function Runs({ place }: { place: Route }): JSX.Element {
             key={`${key} ${q}`}
             filter={{ ...periodOf(when, now), ...Object.fromEntries(own), text: q }}
             now={now}
-            table={found => <Table runs={found} labels={labels} now={now} />}
+            table={found => <Table runs={found} labels={labels} search={q} now={now} />}
           />
         )}
         {q === '' && <ErrorBanner {...listed} />}
@@ -227,11 +243,13 @@ const COLUMNS: readonly Column[] = [
 function Table({
   runs,
   labels,
+  search = '',
   now,
 }: {
   runs: readonly RunView[]
   /** Display labels by task ID. */
   labels: ReadonlyMap<string, string>
+  search?: string
   now: number
 }): JSX.Element {
   return (
@@ -239,33 +257,63 @@ function Table({
       <TableHead columns={COLUMNS} />
       <tbody>
         {runs.map(run => (
-          <Row key={outcomeKey(run)} run={run} label={labels.get(run.task) ?? labelOfRun(run)} now={now} />
+          <Row
+            key={outcomeKey(run)}
+            run={run}
+            label={labels.get(run.task) ?? labelOfRun(run)}
+            search={search}
+            now={now}
+          />
         ))}
       </tbody>
     </table>
   )
 }
 
-function Row({ run, label, now }: { run: FoundRun; label: string; now: number }): JSX.Element {
+function Row({
+  run,
+  label,
+  search,
+  now,
+}: {
+  run: FoundRun
+  label: string
+  search: string
+  now: number
+}): JSX.Element {
   const { id, task, name, node, state, error, payload, scheduledAt, startedAt, endedAt } = run
   const outcome = outcomeOf(run)
+  const match = findMatch(
+    { payload, meta: run.meta, result: run.result, error: error?.message, id: task },
+    search,
+  )
+  const word = state === 'cancelled' && isCleanUpId(task) ? 'clean-up ended' : state
   return (
     <tr>
       <td class="ended soft">{dateText(endedAt ?? scheduledAt, now)}</td>
       <td class="id">
-        <a href={hrefOf('tasks', task, { run: id })} title={id}>
+        <a
+          href={hrefOf('tasks', task, { run: id, ended: isFailed(run) ? String(endedAt) : undefined })}
+          title={id}
+        >
           {label}
         </a>{' '}
-        <span class="soft">{payloadBeside(label, payload)}</span>
+        {match === undefined ? (
+          <span class="soft">{payloadBeside(label, payload)}</span>
+        ) : (
+          <MatchText {...match} />
+        )}
       </td>
       <td class="state">
         <OutcomeIcon
           outcome={outcome}
-          word={outcome === 'late' ? `${formatDuration(latenessOf(run) ?? 0)} late` : state}
+          word={outcome === 'late' ? `${formatDuration(latenessOf(run) ?? 0)} late` : word}
           isNamed
         />
       </td>
-      <td class="handler soft">{name}</td>
+      <td class="handler soft" title={name}>
+        {name}
+      </td>
       <td class="node soft" title={node}>
         {node === undefined ? '' : nodeText(node, run.worker)}
       </td>

@@ -2,6 +2,7 @@
 
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
+import { type RecurringSchedule, zoneNameOf } from '../../src/model/task/schedule/schedule.ts'
 import { isDependencySchedule } from '../../src/model/task/schedule/when.ts'
 import { DAY_MS } from '../../src/model/task/schedule/zone.ts'
 import { type BackfillView, backfillTagOf, type TaskView } from '../../src/model/task/views.ts'
@@ -33,12 +34,14 @@ export function BackfillDialog({ task, close }: { task: TaskView; close: () => v
     signal => calls.backfill(id, { since, until, dryRun: true, signal }),
     REFRESH_MS,
   )
+  const zone = zoneNameOf(schedule as RecurringSchedule)
+  const timeText = (at: number): string => dateText(at, now, zone)
   const plan = error === undefined ? value : undefined
   return (
     <Dialog title={`Backfill ${id}`} closed={close}>
       <div class="fields">
         <label>
-          First day, in {'tz' in schedule ? schedule.tz : 'UTC'}
+          First day, in {zone}
           <input type="date" value={since} onInput={event => setSince(event.currentTarget.value)} />
         </label>
         <label>
@@ -54,13 +57,18 @@ export function BackfillDialog({ task, close }: { task: TaskView; close: () => v
           />
         </label>
         <p class={error === undefined ? 'soft' : 'bad'} role="status">
-          {error?.message ?? (plan === undefined ? '' : planText(plan, now))}
+          {error?.message ?? (plan === undefined ? '' : planText(plan, timeText, zone))}
         </p>
         {plan?.leftOut?.slice(0, EXCLUSIONS_SHOWN).map(({ at, why }) => (
           <p key={at} class="soft">
-            No run at {dateText(at, now)}: {why}.
+            No run at {timeText(at)}: {why}.
           </p>
         ))}
+        {plan?.instants.some(({ state }) => state === 'dead') === true && (
+          <a href={hrefOf('tasks', undefined, { tag: backfillTagOf(id), state: 'dead' })}>
+            Show the failed backfills to retry them
+          </a>
+        )}
         <div class="acts">
           {plan?.instants.some(({ state }) => state === 'new') === true && (
             <CallButton
@@ -84,15 +92,18 @@ export function BackfillDialog({ task, close }: { task: TaskView; close: () => v
   )
 }
 
-function planText({ instants }: BackfillView, now: number): string {
-  const fresh = instants.filter(({ state }) => state === 'new')
+function planText({ instants }: BackfillView, timeText: (at: number) => string, zone: string): string {
+  if (instants.length === 0) return 'The task has no occurrences on these days.'
+  const { new: fresh = [], ...earlier } = Object.groupBy(instants, ({ state }) => state)
+  const counts = Object.entries(earlier).map(
+    ([state, each]) => `${each.length} ${state === 'dead' ? 'failed' : state}`,
+  )
+  const others =
+    counts.length === 0
+      ? ''
+      : ` The occurrences of an earlier backfill do not run again: ${counts.join(', ')}.`
   const [first, last] = [fresh[0], fresh.at(-1)]
-  if (first === undefined || last === undefined)
-    return instants.length === 0
-      ? 'The task has no occurrences on these days.'
-      : 'These days were already backfilled.'
-  const before = instants.length - fresh.length
-  const when = first === last ? '' : ` to ${dateText(last.at, now)}`
-  const others = before === 0 ? '' : ` ${before} from an earlier backfill will not run again.`
-  return `${pluralize(fresh.length, 'occurrence')} would run: ${dateText(first.at, now)}${when}.${others}`
+  if (first === undefined || last === undefined) return others.trim()
+  const when = first === last ? '' : ` to ${timeText(last.at)}`
+  return `${pluralize(fresh.length, 'occurrence')} would run: ${timeText(first.at)}${when} (${zone}).${others}`
 }

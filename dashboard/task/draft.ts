@@ -1,20 +1,18 @@
 /**
- * A draft holds the text of the task form's fields. This file converts drafts to task options and validates them with
- * the same code as `node.schedule()`. Options that the user did not edit keep their values, including those that have
- * no form field.
+ * A draft holds the text of the task form's fields. This file converts a draft to the options of a new task, or to the
+ * changes for `update()`, and validates them with the node's own code.
  */
 
 import { CarillonError } from '../../src/errors.ts'
 import { readJson } from '../../src/lib/json.ts'
 import { omitUndefined } from '../../src/lib/omit-undefined.ts'
-import type { DefinitionInput } from '../../src/model/task/definition.ts'
-import { toExportedTask } from '../../src/model/task/options/export.ts'
+import { applyChanges, type TaskChanges } from '../../src/model/task/options/changes.ts'
 import type { AnyTaskOptions } from '../../src/model/task/options/options.ts'
 import { defineTask } from '../../src/model/task/options/validate.ts'
 import { doneByText } from '../../src/model/task/policy/done-by.ts'
 import { DEFAULT_POLICY } from '../../src/model/task/policy/policy.ts'
 import { checkCalendars } from '../../src/model/task/schedule/calendars/names.ts'
-import { calendarsOf, type Exclusions } from '../../src/model/task/schedule/schedule.ts'
+import { calendarsOf, type Exclusions, type Schedule } from '../../src/model/task/schedule/schedule.ts'
 import { awaitedIds, isDependencySchedule, periodUnitOf } from '../../src/model/task/schedule/when.ts'
 import { localFields } from '../../src/model/task/schedule/zone.ts'
 import type { TaskView } from '../../src/model/task/views.ts'
@@ -77,7 +75,8 @@ export function emptyDraft(more: Partial<Draft> = {}): Draft {
 }
 
 export function draftOf(task: TaskView): Draft {
-  const { schedule, policy, payload } = task
+  const { schedule, payload } = task
+  const policy = { ...task.policy, ...task.handlerDefaults }
   const { retry, timeoutMs, misfire, keep } = policy
   const exclusions: Exclusions = schedule.kind === 'at' ? (policy.calendars ?? {}) : schedule
   // A task with calendars but no zone uses UTC. Defaulting to the browser's zone would shift its calendar days.
@@ -138,78 +137,98 @@ export function draftOf(task: TaskView): Draft {
     guarantee: policy.guarantee,
     precision: policy.precision,
     priority: String(policy.priority),
-    tags: policy.tags.join(', '),
+    tags: policy.tags
+      .map(tag => (parseTags(tag)[0] === tag && !tag.includes('"') ? tag : JSON.stringify(tag)))
+      .join(', '),
     keep: length(keep?.ageMs),
   }
 }
 
-const TIME_FIELDS: readonly Field[] =
-  'when after at every from cron rrule awaited match per tz gap twice start end max jitter first except only otherwise'.split(
-    ' ',
-  ) as Field[]
-/** The task options that correspond to `TIME_FIELDS`. */
-const TIME_OPTION_NAMES =
-  'after at every from anchor cron rrule when tz dst start end max jitter first except only otherwise'.split(
-    ' ',
-  )
-const RETRY_FIELDS: readonly Field[] = ['attempts', 'retryKind', 'retryBase', 'retryMaxDelay']
-
-/**
- * Converts the form's fields to task options. Throws INVALID if the payload is not JSON. `validateDraft` checks
- * everything else.
- */
-export function optionsOf(draft: Draft, task?: TaskView): AnyTaskOptions {
-  const before = task === undefined ? DEFAULT_DRAFT : draftOf(task)
-  const isEdited = (...fields: readonly Field[]): boolean =>
-    fields.some(field => draft[field] !== before[field])
-  const changed = (field: Field, value: () => unknown): object =>
-    isEdited(field) ? { [field]: value() } : {}
-  const known = Object.entries(task === undefined ? {} : currentOptions(task))
-  const times = Object.fromEntries(
-    known.filter(([option]) => TIME_OPTION_NAMES.includes(option)),
-  ) as Partial<AnyTaskOptions>
-  const rest = Object.fromEntries(
-    known.filter(([option]) => !TIME_OPTION_NAMES.includes(option)),
-  ) as Partial<AnyTaskOptions>
-  const hasTimes = task !== undefined && !isEdited(...TIME_FIELDS)
-  const schedule: Partial<AnyTaskOptions> = hasTimes
-    ? times
-    : scheduleOptionsOf(draft, draft.every === before.every ? times.anchor : undefined)
+/** Converts the form's fields to the options of a new task. Throws INVALID if the payload is not JSON. */
+export function optionsOf(draft: Draft): AnyTaskOptions {
+  const isEdited = editedSince(DEFAULT_DRAFT, draft)
+  const schedule = scheduleOptionsOf(draft)
   return omitUndefined({
-    ...rest,
     id: trimmedOrUndefined(draft.id),
     name: draft.name.trim(),
     ...schedule,
-    ...(isEdited('doneBy', ...TIME_FIELDS) ? { doneBy: doneByOptionOf(draft, schedule.tz) } : {}),
-    ...changed('payload', () => parsePayload(draft.payload)),
-    ...(isEdited('guarantee', ...RETRY_FIELDS) ? { retry: retryOptionOf(draft) } : {}),
-    ...changed('timeout', () => trimmedOrUndefined(draft.timeout)),
-    ...changed('onFailure', () => trimmedOrUndefined(draft.onFailure)),
-    ...changed('misfire', () => draft.misfire),
-    ...changed('guarantee', () => draft.guarantee),
-    ...changed('precision', () => draft.precision),
-    ...changed('priority', () => parseNumberField(draft.priority) ?? 0),
-    ...changed('keep', () => trimmedOrUndefined(draft.keep)),
-    ...(isEdited('overlap', 'when') ? { overlap: draft.overlap } : {}),
-    ...(isRecurring(draft) || draft.when === 'when' ? {} : { overlap: undefined }),
-    ...(draft.when === 'when' ? { misfire: undefined } : {}),
-    tags: draft.tags.split(',').flatMap(tag => tag.trim() || []),
+    ...editedOptionsOf(draft, isEdited),
+    doneBy: doneByOptionOf(draft, schedule.tz !== undefined),
+    ...(isEdited('guarantee', 'attempts', 'retryKind', 'retryBase', 'retryMaxDelay') && {
+      retry: retryOptionOf(draft),
+    }),
+    ...(isEdited('guarantee') && { guarantee: draft.guarantee }),
+    tags: parseTags(draft.tags),
   }) as AnyTaskOptions
 }
 
-/** Returns the options that reschedule the task without changing it. */
-export function currentOptions(task: TaskView): AnyTaskOptions {
-  // Drop the exported fields that an update must not send. With `keyTtl`, the node would ignore the update as a
-  // duplicate of the idempotency key. The node preserves the occurrence count itself.
-  const { keyTtl: _, occurrences: _fired, paused: _paused, ...options } = toExportedTask(task)
-  return options
+/** Returns only what the user has edited. An emptied field becomes null, which restores the option's default. */
+export function changesOf(draft: Draft, task: TaskView): TaskChanges {
+  const before = draftOf(task)
+  const isEdited = editedSince(before, draft)
+  const [was, is] = [scheduleOptionsOf(before), scheduleOptionsOf(draft)]
+  const isLocalTime = (option: string): boolean =>
+    ['at', 'start', 'end'].includes(option) && is[option] !== undefined
+  const timing = Object.keys(is).filter(
+    option =>
+      JSON.stringify(is[option]) !== JSON.stringify(was[option]) || (isLocalTime(option) && isEdited('tz')),
+  )
+  // The node reads a local time in the zone of the same call.
+  if (timing.some(isLocalTime)) timing.push('tz')
+  const retry = Object.entries(retryFieldsOf(draft)).filter(([field]) =>
+    isEdited(FORM_FIELD_BY_OPTION[`retry.${field}`] as Field),
+  )
+  const changes = {
+    ...Object.fromEntries(timing.map(option => [option, is[option]])),
+    ...editedOptionsOf(draft, isEdited),
+    ...(isEdited('doneBy') && {
+      doneBy: doneByOptionOf(draft, draft.when === 'cron' || draft.when === 'rrule'),
+    }),
+    ...(retry.length > 0 && { retry: withNulls(retry) }),
+    ...(isEdited('keep') && { keep: { age: trimmedOrUndefined(draft.keep) ?? null } }),
+  }
+  return withNulls(Object.entries(changes))
+}
+
+function withNulls(entries: ReadonlyArray<readonly [string, unknown]>): object {
+  return Object.fromEntries(entries.map(([name, value]) => [name, value ?? null]))
+}
+
+type EditTest = (...fields: readonly Field[]) => boolean
+
+function editedSince(before: Draft, draft: Draft): EditTest {
+  return (...fields) => fields.some(field => draft[field] !== before[field])
+}
+
+/** Returns the edited options that correspond to a single field. */
+function editedOptionsOf(draft: Draft, isEdited: EditTest): object {
+  const options = {
+    payload: parsePayload(draft.payload),
+    timeout: trimmedOrUndefined(draft.timeout),
+    onFailure: trimmedOrUndefined(draft.onFailure),
+    precision: draft.precision,
+    priority: parseNumberField(draft.priority),
+    keep: trimmedOrUndefined(draft.keep),
+    tags: parseTags(draft.tags),
+    ...(draft.when !== 'when' && { misfire: draft.misfire }),
+    ...((isRecurring(draft) || draft.when === 'when') && { overlap: draft.overlap }),
+  }
+  return Object.fromEntries(Object.entries(options).filter(([field]) => isEdited(field as Field)))
+}
+
+/** Splits the text at commas. A tag in double quotes is a JSON string, and can contain commas. */
+function parseTags(text: string): string[] {
+  const tags = text.matchAll(/\s*("(?:[^"\\]|\\["\\/bfnrt]|\\u[\da-f]{4})*")\s*(?=,|$)|[^,]+/g)
+  return [...tags].flatMap(([plain, quoted]) =>
+    quoted === undefined ? plain.trim() || [] : JSON.parse(quoted),
+  )
 }
 
 export function isRecurring({ when }: Draft): boolean {
   return when === 'cron' || when === 'rrule' || when === 'every'
 }
 
-function scheduleOptionsOf(draft: Draft, anchor: AnyTaskOptions['anchor']): object {
+function scheduleOptionsOf(draft: Draft): Readonly<Record<string, unknown>> {
   const { when, after, at, every, cron, gap, twice, start, end, max, jitter } = draft
   const tz = trimmedOrUndefined(draft.tz)
   if (when === 'when') {
@@ -224,42 +243,46 @@ function scheduleOptionsOf(draft: Draft, anchor: AnyTaskOptions['anchor']): obje
     .filter(Boolean)
   const only = trimmedOrUndefined(draft.only)
   const hasCalendars = (except ?? only) !== undefined
-  const quietHours = hasCalendars ? { except, only, tz } : {}
+  const quietHours = { except, only, tz: hasCalendars ? tz : undefined }
   if (when === 'now') return quietHours
   if (when === 'after') return { after: after.trim(), ...quietHours }
-  if (when === 'at') return { at, tz, ...quietHours }
+  if (when === 'at') return { ...quietHours, at, tz }
   const limits = {
     start: trimmedOrUndefined(start),
     end: trimmedOrUndefined(end),
     max: parseNumberField(max),
     jitter: trimmedOrUndefined(jitter),
     first: trimmedOrUndefined(draft.first),
-    ...(hasCalendars && { except, only, otherwise: draft.otherwise }),
+    except,
+    only,
+    otherwise: hasCalendars ? draft.otherwise : undefined,
   }
   if (when === 'rrule') return { rrule: draft.rrule.trim(), tz, dst: { gap, overlap: twice }, ...limits }
   if (when === 'cron') return { cron: cron.trim(), tz, dst: { gap, overlap: twice }, ...limits }
   const hasLocal = start !== '' || end !== '' || hasCalendars
   const from = draft.from === 'phase' ? undefined : draft.from
-  return { every: every.trim(), from, anchor, tz: hasLocal ? tz : undefined, ...limits }
+  return { every: every.trim(), from, tz: hasLocal ? tz : undefined, ...limits }
 }
 
 /** Adds the form's time zone if the schedule has none, because the node would otherwise assume UTC. */
-function doneByOptionOf(draft: Draft, scheduleZone: string | undefined): string | undefined {
+function doneByOptionOf(draft: Draft, hasZone: boolean): string | undefined {
   const text = trimmedOrUndefined(draft.doneBy)
-  return scheduleZone === undefined && /^\d+:\d\d$/.test(text ?? '')
-    ? `${text} ${draft.tz.trim()}`.trim()
-    : text
+  return !hasZone && /^\d+:\d\d$/.test(text ?? '') ? `${text} ${draft.tz.trim()}`.trim() : text
 }
 
 /** Builds the `retry` option from the form's fields. At-most-once tasks accept only `retry: false`. */
-function retryOptionOf({ guarantee, attempts, retryKind, retryBase, retryMaxDelay }: Draft): unknown {
-  if (guarantee === 'at-most-once' || attempts.trim() === '1') return false
-  return omitUndefined({
+function retryOptionOf(draft: Draft): unknown {
+  const isOnce = draft.guarantee === 'at-most-once' || draft.attempts.trim() === '1'
+  return isOnce ? false : omitUndefined(retryFieldsOf(draft))
+}
+
+function retryFieldsOf({ attempts, retryKind, retryBase, retryMaxDelay }: Draft): object {
+  return {
     max: parseNumberField(attempts),
     kind: retryKind,
     base: trimmedOrUndefined(retryBase),
     maxDelay: trimmedOrUndefined(retryMaxDelay),
-  })
+  }
 }
 
 /** Parses a numeric form field. Non-numeric text is returned as a string, so that the validation error can quote it. */
@@ -286,12 +309,12 @@ export function parsePayload(text: string, field = 'payload'): unknown {
 }
 
 export interface DraftValidation {
-  readonly options?: AnyTaskOptions
-  readonly defined?: DefinitionInput
+  /** The schedule that the task would have, without its skips. */
+  readonly schedule?: Schedule
   readonly error?: CarillonError
 }
 
-/** Validates the draft as `node.schedule()` would. An empty handler name is tolerated unless `isComplete` is set. */
+/** Validates the draft as the node would. An empty handler name is tolerated unless `isComplete` is set. */
 export function validateDraft(
   draft: Draft,
   task: TaskView | undefined,
@@ -299,16 +322,18 @@ export function validateDraft(
   isComplete = false,
 ): DraftValidation {
   try {
-    const options = optionsOf(draft, task)
-    const defined = defineTask(isComplete || options.name !== '' ? options : { ...options, name: 'task' }, {
-      policy: DEFAULT_POLICY,
-      policyText: '',
-      mintId: () => '',
-      idOfKey: () => '',
-      now: () => now,
-    })
-    if (defined.schedule.kind !== 'at') checkCalendars(defined.schedule, calendars)
-    return { options, defined }
+    const { schedule } =
+      task === undefined
+        ? defineTask(optionsOf(isComplete || draft.name.trim() !== '' ? draft : { ...draft, name: 'task' }), {
+            policy: DEFAULT_POLICY,
+            policyText: '',
+            mintId: () => '',
+            idOfKey: () => '',
+            now: () => now,
+          })
+        : applyChanges(task, changesOf(draft, task), now)
+    if (schedule.kind !== 'at') checkCalendars(schedule, calendars)
+    return { schedule }
   } catch (error) {
     return { error: errorOf(error) }
   }
@@ -318,6 +343,7 @@ const FORM_FIELD_BY_OPTION: Readonly<Record<string, Field>> = {
   'retry.max': 'attempts',
   'retry.base': 'retryBase',
   'retry.maxDelay': 'retryMaxDelay',
+  'retry.kind': 'retryKind',
   retry: 'attempts',
   when: 'awaited',
 }

@@ -1,39 +1,41 @@
 /** The form that creates or edits a task, with a live preview of its schedule. */
 
 import type { ComponentChildren, JSX } from 'preact'
-import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
+import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { CarillonError } from '../../src/errors.ts'
+import type { HttpClient } from '../../src/http/client.ts'
 import { nearest } from '../../src/lib/nearest.ts'
-import { isDependencySchedule } from '../../src/model/task/schedule/when.ts'
+import type { AnyTaskOptions } from '../../src/model/task/options/options.ts'
+import { updateObstacleOf } from '../../src/model/task/update-obstacles.ts'
 import type { TaskView } from '../../src/model/task/views.ts'
-import { calendars, effectiveRecurrence, refreshCalendars } from '../data/calendars.ts'
+import { calendars, refreshCalendars } from '../data/calendars.ts'
 import { errorOf, LOAD_ONCE, useLoaded, useMesh } from '../data/mesh.ts'
 import { useHasRole } from '../data/role.tsx'
-import { MISFIRE_LABELS, OVERLAP_LABELS, scheduleInWords } from '../parts/format.ts'
+import { MISFIRE_LABELS, messageWithLabel, OVERLAP_LABELS } from '../parts/format.ts'
 import { ErrorBanner, useNotify, useNow } from '../parts/parts.tsx'
 import { hrefOf } from '../route.ts'
 import { goTo } from '../use-route.ts'
 import {
+  changesOf,
   type Draft,
-  type DraftValidation,
   draftOf,
   emptyDraft,
   type Field,
   formFieldOfError,
   isRecurring,
+  optionsOf,
   type ScheduleKind,
   validateDraft,
 } from './draft.ts'
 import { DefinedInCodeNote, isDefinedInCode } from './origin.tsx'
-import { UpcomingOccurrences } from './upcoming.tsx'
-
-const PREVIEW_COUNT = 8
+import { Preview } from './preview.tsx'
 
 /** Edits the task `id`, or creates a task if `id` is undefined. */
 export function TaskForm({ id }: { id: string | undefined }): JSX.Element {
   const mesh = useMesh()
+  const [loads, setLoads] = useState(0)
   const { value, error, again } = useLoaded(
-    `form ${id}`,
+    `form ${id} ${loads}`,
     async signal => {
       const [status, task] = await Promise.all([
         mesh.calls.status({ signal }),
@@ -53,8 +55,21 @@ export function TaskForm({ id }: { id: string | undefined }): JSX.Element {
       </main>
     )
   const { task, handlers } = value
+  const obstacle = task === null ? undefined : updateObstacleOf(task)
+  if (obstacle !== undefined)
+    return (
+      <main>
+        <h1>Cannot edit {id}</h1>
+        <p class="soft nothing">{obstacle}</p>
+        <a class="button" href={hrefOf('tasks', id)}>
+          Show the task
+        </a>
+      </main>
+    )
   const first = task === null ? emptyDraft() : draftOf(task)
-  return <Form task={task ?? undefined} first={first} handlers={handlers} />
+  return (
+    <Form task={task ?? undefined} first={first} handlers={handlers} reload={() => setLoads(loads + 1)} />
+  )
 }
 
 interface FormParts {
@@ -62,16 +77,20 @@ interface FormParts {
   readonly set: (field: Field, value: string) => void
   /** The current validation error, which is shown next to its field. */
   readonly problem: CarillonError | undefined
+  /** True if the field is invalid or was typed in. Such a field stays visible, even if the other choices do not need it. */
+  readonly mustShow: (field: Field) => boolean
 }
 
 function Form({
   task,
   first,
   handlers,
+  reload,
 }: {
   task: TaskView | undefined
   first: Draft
   handlers: readonly string[]
+  reload: () => void
 }): JSX.Element {
   const { calls } = useMesh()
   const notify = useNotify()
@@ -82,40 +101,45 @@ function Form({
   const form = useRef<HTMLFormElement>(null)
   const result = useMemo(() => validateDraft(draft, task, Date.now()), [draft, task])
   const problem = saveError ?? result.error
+  const isStale = task !== undefined && (saveError?.code === 'CONFLICT' || saveError?.code === 'NOT_FOUND')
   const canSchedule = useHasRole('worker')
-  const isFormError = problem !== undefined && formFieldOfError(problem) === undefined
+  const typedIn = useRef(new Set<Field>()).current
+  const [isFormError, setFormError] = useState(false)
   const parts: FormParts = {
     draft,
     problem,
+    mustShow: field => typedIn.has(field) || (problem !== undefined && formFieldOfError(problem) === field),
     set: (field, value) => {
+      typedIn.add(field)
       setDraft(before => ({ ...before, [field]: value }))
       setSaveError(undefined)
     },
   }
-  // Focus the invalid field after a failed save.
-  useEffect(() => {
-    if (saveError !== undefined) form.current?.querySelector<HTMLElement>('[aria-invalid=true]')?.focus()
-  }, [saveError])
+  // An error is never hidden: its section opens, or it appears above the buttons. Only the user closes a section.
+  useLayoutEffect(() => {
+    const field = form.current?.querySelector<HTMLElement>('[aria-invalid=true]')
+    field?.closest('details')?.setAttribute('open', '')
+    if (saveError !== undefined) field?.focus()
+    setFormError(field == null)
+  }, [problem])
   const save = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault()
-    const { options, error } = validateDraft(draft, task, Date.now(), true)
-    if (options === undefined) return setSaveError(error)
+    const { error } = validateDraft(draft, task, Date.now(), true)
+    if (error !== undefined) return setSaveError(error)
     if (isBusy) return
     setBusy(true)
     try {
-      if (task === undefined && options.id !== undefined && (await calls.task(options.id)) !== null)
-        throw new CarillonError(
-          'CONFLICT',
-          `Task ${options.id} already exists. Edit that task, or choose another ID.`,
-          {
-            field: 'id',
-          },
-        )
-      const [answer] = await calls.scheduleEach([options])
-      if (answer === undefined) throw new CarillonError('UNREACHABLE', 'The node did not respond.')
-      if ('error' in answer) throw new CarillonError('INVALID', answer.error.message, answer.error)
-      notify(task === undefined ? 'Task created' : 'Task saved')
-      goTo(hrefOf('tasks', answer.id))
+      if (task === undefined) {
+        const id = await createTask(calls, optionsOf(draft))
+        notify('Task created')
+        return goTo(hrefOf('tasks', id))
+      }
+      const changes = changesOf(draft, task)
+      const isChanged =
+        Object.keys(changes).length > 0 &&
+        (await calls.update(task.id, changes, { ifUnchanged: task.version })).changed
+      notify(isChanged ? 'Task saved' : 'Nothing has changed')
+      goTo(hrefOf('tasks', task.id))
     } catch (error) {
       setSaveError(errorOf(error))
     }
@@ -134,16 +158,29 @@ function Form({
       </header>
       <form ref={form} class="fields" noValidate onSubmit={event => void save(event)}>
         <TaskFields parts={parts} handlers={handlers} isNew={task === undefined} />
-        <ScheduleFields parts={parts} />
+        <ScheduleFields parts={parts} isNew={task === undefined} />
         <aside>
-          <Preview result={result} now={now} id={draft.id} />
+          <Preview valid={result.schedule} task={task} id={draft.id.trim()} now={now} />
         </aside>
         <RetryFields parts={parts} />
         <AdvancedFields parts={parts} isNew={task === undefined} />
-        {isFormError && (
-          <p class="bad" role="alert">
-            {problem.message}
-          </p>
+        {isStale ? (
+          <div class="trouble" role="alert">
+            <p>
+              <b>Nothing was saved.</b> The task has changed, finished or been cancelled since you opened this
+              form.
+            </p>
+            <button type="button" onClick={reload}>
+              Reload the form
+            </button>
+          </div>
+        ) : (
+          isFormError &&
+          problem !== undefined && (
+            <p class="bad" role="alert">
+              {problem.message}
+            </p>
+          )
         )}
         <div class="acts">
           {!canSchedule && <p class="soft">Your role is read-only and cannot schedule tasks.</p>}
@@ -159,6 +196,20 @@ function Form({
       </form>
     </main>
   )
+}
+
+/** Returns the task's ID. Never replaces an existing task. */
+async function createTask(calls: HttpClient, options: AnyTaskOptions): Promise<string> {
+  if (options.id !== undefined && (await calls.task(options.id)) !== null)
+    throw new CarillonError(
+      'CONFLICT',
+      `Task ${options.id} already exists. Edit that task, or choose another ID.`,
+      { field: 'id' },
+    )
+  const [answer] = await calls.scheduleEach([options])
+  if (answer === undefined) throw new CarillonError('UNREACHABLE', 'The node did not respond.')
+  if ('error' in answer) throw new CarillonError('INVALID', answer.error.message, answer.error)
+  return answer.id
 }
 
 function TaskFields({
@@ -177,7 +228,14 @@ function TaskFields({
     <fieldset>
       <legend>Task</legend>
       <div class="pair">
-        <TextField parts={parts} field="name" label="Handler" list="handlers" autoFocus={isNew}>
+        <TextField
+          parts={parts}
+          field="name"
+          label="Handler"
+          list="handlers"
+          autoFocus={isNew}
+          readOnly={!isNew}
+        >
           {isUnknown &&
             `This node does not have this handler. Runs wait unless another process has it.${near === undefined ? '' : ` Did you mean ${near}?`}`}
         </TextField>
@@ -215,20 +273,22 @@ const CRON_SUGGESTIONS = [
   ['0 6 1 * *', 'monthly on the 1st at 06:00'],
 ] as const
 
-function ScheduleFields({ parts }: { parts: FormParts }): JSX.Element {
-  const { draft, set } = parts
+function ScheduleFields({ parts, isNew }: { parts: FormParts; isNew: boolean }): JSX.Element {
+  const { draft, set, mustShow } = parts
+  const [hasExtras] = useState([draft.start, draft.end, draft.max, draft.jitter].some(Boolean))
   const { when } = draft
   const isLocal = when === 'cron' || when === 'rrule'
   const hasCalendars = draft.except !== '' || draft.only !== ''
   const hasZone =
     isLocal ||
+    mustShow('tz') ||
     when === 'at' ||
     (when === 'when' ? draft.per !== '' : draft.start + draft.end !== '' || hasCalendars)
   return (
     <fieldset>
       <legend>Schedule</legend>
       <div class="ways" role="radiogroup" aria-label="Schedule type">
-        {SCHEDULE_KINDS.map(way => (
+        {SCHEDULE_KINDS.filter(way => isNew || way.when !== 'now').map(way => (
           <label key={way.when}>
             <input
               type="radio"
@@ -303,7 +363,7 @@ function ScheduleFields({ parts }: { parts: FormParts }): JSX.Element {
         ))}
       </datalist>
       {isRecurring(draft) && (
-        <details open={[draft.start, draft.end, draft.max, draft.jitter, draft.first].some(Boolean)}>
+        <details open={hasExtras || undefined}>
           <summary>Start, end, jitter and daylight saving time</summary>
           <div class="pair">
             <TextField parts={parts} field="start" label="Start time" type="datetime-local" />
@@ -313,7 +373,7 @@ function ScheduleFields({ parts }: { parts: FormParts }): JSX.Element {
               Delays the task by a fixed offset within this duration, to spread load. Enter “auto” to pick the
               least busy minute of the hour when you save.
             </TextField>
-            <SelectField parts={parts} field="first" label="First run" values={FIRST_RUN_LABELS} />
+            {isNew && <SelectField parts={parts} field="first" label="First run" values={FIRST_RUN_LABELS} />}
             {isLocal && (
               <>
                 <SelectField
@@ -404,10 +464,10 @@ function RetryFields({ parts }: { parts: FormParts }): JSX.Element {
           {attempts.trim() !== '1' && (
             <>
               <SelectField parts={parts} field="retryKind" label="Backoff" values={BACKOFF_LABELS} />
-              {retryKind !== 'immediate' && (
+              {(retryKind !== 'immediate' || parts.mustShow('retryBase')) && (
                 <TextField parts={parts} field="retryBase" label="Initial delay" />
               )}
-              {retryKind === 'exponential' && (
+              {(retryKind === 'exponential' || parts.mustShow('retryMaxDelay')) && (
                 <TextField parts={parts} field="retryMaxDelay" label="Maximum delay" />
               )}
             </>
@@ -419,25 +479,17 @@ function RetryFields({ parts }: { parts: FormParts }): JSX.Element {
 }
 
 function AdvancedFields({ parts, isNew }: { parts: FormParts; isNew: boolean }): JSX.Element {
-  const { draft, problem } = parts
-  const at = problem === undefined ? undefined : formFieldOfError(problem)
-  const advancedFields = [
-    'timeout',
-    'onFailure',
-    'doneBy',
-    'misfire',
-    'overlap',
-    'guarantee',
-    'precision',
-    'priority',
-    'tags',
-    'keep',
-  ]
+  const { draft } = parts
   return (
-    <details open={at !== undefined && advancedFields.includes(at)}>
+    <details>
       <summary>Advanced: timeout, overlap, tags</summary>
       <div class="pair">
-        <TextField parts={parts} field="timeout" label="Timeout per attempt" placeholder="none" />
+        <TextField
+          parts={parts}
+          field="timeout"
+          label="Timeout per attempt"
+          placeholder="handler's default"
+        />
         <TextField parts={parts} field="doneBy" label="Done by" placeholder="no deadline">
           A time of day, such as 06:00, in {draft.tz.trim() || 'UTC'} unless you add a time zone. Alerts
           report runs that will miss this deadline.
@@ -457,7 +509,9 @@ function AdvancedFields({ parts, isNew }: { parts: FormParts; isNew: boolean }):
         {isNew && <SelectField parts={parts} field="guarantee" label="Guarantee" values={GUARANTEE_LABELS} />}
         <SelectField parts={parts} field="precision" label="Precision" values={PRECISION_LABELS} />
         <TextField parts={parts} field="priority" label="Priority (-100 to 100)" inputMode="numeric" />
-        <TextField parts={parts} field="tags" label="Tags (comma-separated)" />
+        <TextField parts={parts} field="tags" label="Tags (comma-separated)">
+          Put a tag that contains a comma in double quotes.
+        </TextField>
         <TextField parts={parts} field="keep" label="Run history retention" placeholder="node default" />
       </div>
     </details>
@@ -471,6 +525,7 @@ interface FieldAttributes {
   readonly inputMode?: 'numeric'
   readonly step?: number
   readonly autoFocus?: boolean
+  readonly readOnly?: boolean
 }
 
 /** A text field that shows either its hint or its validation error. */
@@ -516,7 +571,7 @@ function TextField({
         />
       )}
       <p id={`hint-${field}`} class={isWrong ? 'bad small' : 'soft small'}>
-        {isWrong ? problem.message : children}
+        {isWrong ? messageWithLabel(problem, label) : children}
       </p>
     </div>
   )
@@ -544,36 +599,5 @@ function SelectField({
         ))}
       </select>
     </label>
-  )
-}
-
-function Preview({ result, now, id }: { result: DraftValidation; now: number; id: string }): JSX.Element {
-  // Keep showing the last valid schedule while the user types.
-  const latest = useRef(result.defined)
-  latest.current = result.defined ?? latest.current
-  const schedule = latest.current?.schedule
-  const instants = useMemo(() => {
-    if (schedule === undefined || isDependencySchedule(schedule)) return []
-    if (schedule.kind === 'at') return [schedule.at]
-    const recurrence = effectiveRecurrence(schedule, id)
-    const found: number[] = []
-    for (let at = recurrence.next(Date.now()); at !== undefined; at = recurrence.next(at)) {
-      found.push(at)
-      if (found.length === Math.min(PREVIEW_COUNT, schedule.max ?? PREVIEW_COUNT)) break
-    }
-    return found
-  }, [schedule, id, Math.floor(now / 60_000)])
-  if (schedule === undefined) return <p class="soft">Enter a schedule to preview its upcoming runs.</p>
-  return (
-    <section aria-labelledby="preview">
-      {result.defined === undefined && (
-        <p class="soft small">The form has an error. This preview shows the last valid schedule.</p>
-      )}
-      <h2 id="preview">{schedule.kind === 'at' ? 'Scheduled time' : 'Upcoming runs'}</h2>
-      <p class="why">{scheduleInWords(schedule, now)}</p>
-      {!isDependencySchedule(schedule) && (
-        <UpcomingOccurrences schedule={schedule} instants={instants} now={now} />
-      )}
-    </section>
   )
 }

@@ -4,8 +4,11 @@ import type { JSX } from 'preact'
 import { useEffect, useMemo, useState } from 'preact/hooks'
 import { pacingText } from '../../src/cli/pacing-text.ts'
 import { placementText } from '../../src/model/task/hosts/fan-out.ts'
+import { isCleanUpId } from '../../src/model/task/ids/ids.ts'
 import { doneByText } from '../../src/model/task/policy/done-by.ts'
 import { awaitedIds, isDependencySchedule } from '../../src/model/task/schedule/when.ts'
+import type { FoundRun } from '../../src/model/task/search.ts'
+import { FINAL_TASK_STATES } from '../../src/model/task/states.ts'
 import type { RunView, TaskView } from '../../src/model/task/views.ts'
 import type { MeshEvent } from '../../src/model/wire/events.ts'
 import { refreshCalendars } from '../data/calendars.ts'
@@ -67,6 +70,13 @@ export function Task({
     const timer = setTimeout(again, PROGRESS_REFRESH_MS)
     return () => clearTimeout(timer)
   }, [value])
+  // The history keeps each outcome of a run that was retried manually, and the payload of a finished task.
+  const listed =
+    value?.runs.find(each => each.id === chosen || each.endedAt === Number(ended)) ?? value?.runs[0]
+  const past = usePastRun(
+    id,
+    ended === undefined ? (value?.task === null ? listed?.endedAt : undefined) : Number(ended),
+  )
   const audit = useHasRole('operator') && <TaskAudit id={id} loadedAt={knownAt} now={now} />
   if (value === undefined) {
     return (
@@ -80,10 +90,11 @@ export function Task({
   }
   const { task, runs } = value
   const chosenAt = at === undefined || !Number.isFinite(Number(at)) ? undefined : Number(at)
+  const earlier =
+    past !== undefined && hasHistory && runs.every(each => each.endedAt !== past.endedAt) ? past : undefined
   const run =
-    chosenAt === undefined
-      ? (runs.find(each => each.id === chosen || each.endedAt === Number(ended)) ?? runs[0])
-      : runs.find(({ scheduledAt }) => scheduledAt === chosenAt)
+    chosenAt === undefined ? (earlier ?? listed) : runs.find(({ scheduledAt }) => scheduledAt === chosenAt)
+  const isOutdated = run !== undefined && run === earlier && (task?.schedule.kind ?? 'at') === 'at'
   const activeRun = task?.open.find(open => open.id === run?.id) ?? task?.open[0]
   const next = task === null ? [] : nextOccurrences(task, Number.POSITIVE_INFINITY, UPCOMING_SHOWN)
   return (
@@ -108,7 +119,16 @@ export function Task({
         {hasHistory && runs.length === 0 && (
           <section class="card">
             <p class="soft">
-              {task === null ? 'No runs of this task are retained.' : 'This task has not run yet.'}
+              {task === null ? (
+                'No runs of this task are retained.'
+              ) : mayBackfill(task) ? (
+                <>
+                  This task has had no scheduled or manual run yet. Its backfills are listed under{' '}
+                  <a href={hrefOf('runs', undefined, { task: id, when: 'week' })}>Runs</a>.
+                </>
+              ) : (
+                'This task has not run yet.'
+              )}
             </p>
           </section>
         )}
@@ -122,7 +142,18 @@ export function Task({
         {run === undefined && chosenAt !== undefined && (
           <OccurrenceDetails key={chosenAt} id={id} at={chosenAt} task={task} now={now} />
         )}
-        {run !== undefined && <RunDetails key={run.id} run={run} task={task} now={now} again={again} />}
+        {isOutdated && (
+          <p class="note">
+            This is an earlier outcome. <a href={hrefOf('tasks', id)}>Show the latest run</a>
+          </p>
+        )}
+        {run !== undefined && <RunDetails key={run.id} {...{ run, task, isOutdated, now, again }} />}
+        {task === null && past?.payload !== undefined && (
+          <details>
+            <summary>Payload</summary>
+            <pre>{JSON.stringify(past.payload, null, 2)}</pre>
+          </details>
+        )}
         {audit}
       </div>
       {task !== null && (
@@ -180,6 +211,18 @@ function useTaskWithRuns(id: string): LoadState<TaskWithRuns> & { readonly hasHi
   }
 }
 
+/** Loads the history entry of the task's run that ended at this time. */
+function usePastRun(task: string, endedAt: number | null | undefined): FoundRun | undefined {
+  const { calls } = useMesh()
+  const load = async (signal: AbortSignal): Promise<FoundRun | undefined> => {
+    if (endedAt == null || !Number.isFinite(endedAt)) return undefined
+    const period = { since: new Date(endedAt - 1), until: new Date(endedAt + 2) }
+    const { runs } = await calls.searchRuns({ task, ...period, signal })
+    return runs.find(run => run.task === task && run.endedAt === endedAt)
+  }
+  return useLoaded(`past run ${task} ${endedAt}`, load, 60_000).value
+}
+
 function TaskNotFound({ id }: { id: string }): JSX.Element {
   return (
     <>
@@ -194,25 +237,29 @@ function TaskNotFound({ id }: { id: string }): JSX.Element {
 }
 
 function taskSummaryText(task: TaskView, now: number): string {
-  const { schedule, name, state, nextAt, lastRun } = task
+  const { schedule, name, state, nextAt, lastRun, open } = task
   const words = scheduleInWords(schedule, now)
-  const next =
-    state === 'paused'
-      ? 'The task is paused and does not run until you resume it.'
-      : state === 'dead'
-        ? 'The last run failed permanently and will not be retried automatically.'
-        : nextAt === null
-          ? ''
-          : `Next run ${relativeTimeText(nextAt, now)}.`
+  const continues = open.some(run => run.attempt > 0)
+    ? ' A run that has already started can continue, including its retries.'
+    : ''
+  const texts: Partial<Record<TaskView['state'], string>> = {
+    paused: `The task is paused, so no new run starts until you resume it.${continues}`,
+    dead: 'The last run failed permanently and will not be retried automatically.',
+    cancelled: 'The task was cancelled.',
+  }
+  const next = texts[state] ?? (nextAt === null ? '' : `Next run ${relativeTimeText(nextAt, now)}.`)
   const failures = isFailing(lastRun) ? (lastRun?.failures ?? 0) : 0
   const failed = failures > 1 ? ` Failed ${failureCountText(failures)} in a row.` : ''
   return `${toSentence(words)} Handler: ${name}. ${next}${failed}`
 }
 
 function missingTaskText([latest]: readonly RunView[]): string {
-  return latest === undefined
-    ? 'Task not found. The task never existed, or it finished and is no longer retained.'
-    : 'This task has finished. Its run history is shown below.'
+  if (latest === undefined)
+    return 'Task not found. The task never existed, or it finished and is no longer retained.'
+  if (isCleanUpId(latest.task)) return 'This task rolled back a cancelled or failed workflow.'
+  return latest.state === 'cancelled'
+    ? 'This task was cancelled. Its run history is shown below.'
+    : 'This task has finished or was cancelled. Its run history is shown below.'
 }
 
 function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.Element {
@@ -268,7 +315,7 @@ function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.El
           Backfill
         </button>
       )}
-      {mayWork && (
+      {mayWork && state !== 'dead' && !FINAL_TASK_STATES.includes(state) && (
         <a class="button" href={hrefOf('schedule', id)}>
           Edit
         </a>
@@ -408,8 +455,8 @@ function Dependencies({ task, all }: { task: TaskView; all: readonly string[] })
 }
 
 function Settings({ task, now }: { task: TaskView; now: number }): JSX.Element {
-  const { policy, schedule, name, payload, createdAt } = task
-  const { retry, timeoutMs, onFailure, guarantee, misfire, overlap, tags, precision } = {
+  const { policy, schedule, name, payload, createdAt, key, tenant } = task
+  const { retry, timeoutMs, onFailure, guarantee, misfire, overlap, tags, precision, priority } = {
     ...policy,
     ...task.handlerDefaults,
   }
@@ -428,6 +475,20 @@ function Settings({ task, now }: { task: TaskView; now: number }): JSX.Element {
         <dd>
           <a href={hrefOf('tasks', undefined, { name })}>{name}</a>
         </dd>
+        {key !== undefined && (
+          <>
+            <dt>key</dt>
+            <dd>{key}</dd>
+          </>
+        )}
+        {tenant !== undefined && (
+          <>
+            <dt>tenant</dt>
+            <dd>
+              <a href={hrefOf('tasks', undefined, { tenant })}>{tenant}</a>
+            </dd>
+          </>
+        )}
         <dt>schedule</dt>
         <dd>{scheduleText(schedule, now)}</dd>
         {placementText(policy) !== '' && (
@@ -460,6 +521,8 @@ function Settings({ task, now }: { task: TaskView; now: number }): JSX.Element {
             <dd>{doneByText(task)}</dd>
           </>
         )}
+        <dt>priority</dt>
+        <dd>{priority}</dd>
         <dt>guarantee</dt>
         <dd>{guarantee.replaceAll('-', ' ')}</dd>
         <dt>precision</dt>

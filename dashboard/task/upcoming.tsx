@@ -19,13 +19,13 @@ export function UpcomingOccurrences({
   instants: readonly number[]
   now: number
 }): JSX.Element {
-  const zone = schedule.kind === 'cron' ? schedule.tz : BROWSER_ZONE
+  const zone = ('tz' in schedule && schedule.tz) || BROWSER_ZONE
   return (
     <>
       <ul class="card list">
         {instants.map((at, i) => (
           <li key={at}>
-            <span class="at">{dateText(at, now)}</span>
+            <span class="at">{dateText(at, now, zone)}</span>
             {isAcrossChange(zone, instants[i - 1] ?? now, at) ? (
               <span class="late">after a clock change, {relativeTimeText(at, now)}</span>
             ) : (
@@ -34,6 +34,7 @@ export function UpcomingOccurrences({
           </li>
         ))}
       </ul>
+      <p class="soft small list-zone">Times in {zone}</p>
       {schedule.kind === 'cron' && <DstTransitions schedule={schedule} now={now} />}
     </>
   )

@@ -16,6 +16,8 @@ import { omitsDeadTasks } from './task-filter.ts'
 interface BulkProps {
   action: BulkAction
   filter: BulkFilter
+  /** An error of the filter's failure group. */
+  errorText?: string | undefined
   /** Asks for fields to change in each payload. */
   editsPayload?: boolean
   started?: (() => void) | undefined
@@ -37,6 +39,7 @@ export function BulkButton({ children, ...bulk }: BulkProps & { children: string
 function BulkDialog({
   action,
   filter,
+  errorText,
   editsPayload = false,
   started,
   closed,
@@ -77,7 +80,7 @@ function BulkDialog({
             ? `${pluralize(count, 'task')} will be ${done}.`
             : error === undefined && 'Counting the tasks…'}
         </b>{' '}
-        Filter: {filterText(filter)}.
+        Filter: {filterText(filter, errorText)}.
       </p>
       <ErrorBanner error={error} again={again} />
       {warning !== undefined && (

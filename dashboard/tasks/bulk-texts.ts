@@ -13,17 +13,16 @@ export const BULK_WORDS = {
 const FIELD_LABELS: Readonly<Record<string, string>> = {
   name: 'handler',
   queueState: 'state',
-  failure: 'failure group',
   text: 'containing',
 }
 
-/** For example, 'handler mail, state dead'. */
-export function filterText(filter: BulkFilter): string {
+/** For example, 'handler mail, state dead'. `errorText` describes the failure group, whose ID tells a user nothing. */
+export function filterText({ failure, ...filter }: BulkFilter, errorText?: string): string {
   const given = Object.entries(filter).filter(([, value]) => value !== undefined)
-  return (
-    given.map(([field, value]) => `${FIELD_LABELS[field] ?? field} ${shortJson(value)}`).join(', ') ||
-    'all tasks'
-  )
+  const parts = given.map(([field, value]) => `${FIELD_LABELS[field] ?? field} ${shortJson(value)}`)
+  if (failure !== undefined)
+    parts.push(errorText ? `errors like "${shortJson(errorText)}"` : 'one kind of error')
+  return parts.join(', ') || 'all tasks'
 }
 
 /** For example, '120 of 1,500 tasks retried, 2 skipped'. */

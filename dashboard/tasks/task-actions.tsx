@@ -12,28 +12,31 @@ import { useNotify } from '../parts/parts.tsx'
 import { BulkButton } from './bulk-dialog.tsx'
 import type { TaskRow } from './task-list.ts'
 
-export function FilterActions({ filter }: { filter: BulkFilter }): JSX.Element | null {
-  const { queueState } = filter
+export function FilterActions(bulk: {
+  filter: BulkFilter
+  errorText: string | undefined
+}): JSX.Element | null {
+  const { queueState } = bulk.filter
   if (!useHasRole('operator')) return null
   return (
     <div class="acts matching" role="toolbar" aria-label="Actions for all matching tasks">
       <span class="soft">All matching tasks:</span>
-      {(queueState ?? 'dead') === 'dead' && (
-        <BulkButton action="retry" filter={filter}>
+      {(queueState === undefined || queueState === 'dead' || queueState === 'retrying') && (
+        <BulkButton action="retry" {...bulk}>
           Retry
         </BulkButton>
       )}
       {queueState !== 'dead' && queueState !== 'paused' && (
-        <BulkButton action="pause" filter={filter}>
+        <BulkButton action="pause" {...bulk}>
           Pause
         </BulkButton>
       )}
       {(queueState ?? 'paused') === 'paused' && (
-        <BulkButton action="resume" filter={filter}>
+        <BulkButton action="resume" {...bulk}>
           Resume
         </BulkButton>
       )}
-      <BulkButton action="cancel" filter={filter}>
+      <BulkButton action="cancel" {...bulk}>
         Cancel
       </BulkButton>
     </div>

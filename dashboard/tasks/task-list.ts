@@ -11,6 +11,7 @@ import type { TaskView } from '../../src/model/task/views.ts'
 import type { Mesh, TasksFilter } from '../data/mesh.ts'
 import { isFailing } from '../overview/issues.ts'
 import { labelOf, payloadBeside } from '../parts/labels.ts'
+import { findMatch, type Match } from '../parts/match.tsx'
 import { queueStateOfView } from './task-filter.ts'
 
 export interface TaskRow {
@@ -26,6 +27,8 @@ export interface TaskRow {
   readonly hasQueuedRun: boolean
   /** The shortened payload, or '' if the label shows it. */
   readonly payload: string
+  /** Where the task contains the search text. */
+  readonly match: Match | undefined
   /** The latest error message, or ''. */
   readonly error: string
   /** The number of consecutive failed runs, up to and including the latest run. */
@@ -35,6 +38,18 @@ export interface TaskRow {
 const PAGE_SIZE = 500
 /** The page size when more than one normal page of rows is needed. */
 const LARGE_PAGE_SIZE = 1000
+
+/** A sorted list needs all its rows in the browser. */
+export const SORTED_ROWS_MAX = 50_000
+
+type Comparison = (a: TaskRow, b: TaskRow) => number
+const COLLATOR = new Intl.Collator('en', { numeric: true })
+export const TASK_ORDERS: Readonly<Record<string, Comparison>> = {
+  'next run': byNextRun,
+  task: (a, b) => COLLATOR.compare(a.label, b.label),
+  handler: (a, b) => COLLATOR.compare(a.name, b.name) || byNextRun(a, b),
+  state: (a, b) => COLLATOR.compare(a.queueState ?? a.state, b.queueState ?? b.state) || byNextRun(a, b),
+}
 
 export class TaskList {
   readonly #mesh: Pick<Mesh, 'tasks' | 'searchTasks'>
@@ -52,21 +67,28 @@ export class TaskList {
   /** True once the last page has been loaded. */
   isWhole = false
   error: unknown
+  /** The time from which a reload keeps the nodes busy for at most a tenth of the time. */
+  reloadableAt = 0
+  #loadingMs = 0
+  readonly #order: Comparison | undefined
 
   constructor(
     mesh: Pick<Mesh, 'tasks' | 'searchTasks'>,
     filter: TasksFilter,
     part: string,
     changed: () => void,
+    order?: Comparison,
   ) {
+    this.#order = order
     this.#mesh = mesh
     this.#filter = filter
     this.search = part.trim()
     this.#onChange = changed
   }
 
-  /** Loads pages until the list has `count` rows or no tasks remain. */
-  fill(count: number): Promise<void> {
+  /** Loads pages until the list has `wanted` rows or no tasks remain. A sorted list loads more. */
+  fill(wanted: number): Promise<void> {
+    const count = this.#order === undefined ? wanted : Math.max(wanted, SORTED_ROWS_MAX)
     if (this.#pageRequest !== undefined) return this.#pageRequest.then(() => this.fill(count))
     if (this.isWhole || this.rows.length >= count || this.#stopController.signal.aborted)
       return Promise.resolve()
@@ -83,13 +105,13 @@ export class TaskList {
     const at = this.rows.findIndex(row => row.id === id)
     // A late update of a stopped list would make the view show that list again.
     if (at < 0 || this.#stopController.signal.aborted) return
-    const row = task === null ? undefined : rowOf(task)
+    const row = task === null ? undefined : rowOf(task, this.search)
     const { state = row?.state, queueState = row?.queueState } = this.#filter
     const isCounted =
       row?.queueState === queueState || (queueState === 'queued' && row?.hasQueuedRun === true)
     if (row === undefined || row.state !== state || !isCounted) this.rows = this.rows.toSpliced(at, 1)
     else this.rows = this.rows.with(at, row)
-    this.#sortIfSmall()
+    this.#sort()
     this.#onChange()
   }
 
@@ -97,10 +119,11 @@ export class TaskList {
     this.#stopController.abort()
   }
 
-  /** Sorts a list that fits in one page by next run. Longer lists and search results keep the server's order. */
-  #sortIfSmall(): void {
+  /** Without a chosen order, only a list that fits in one page is sorted. Other lists keep the server's order. */
+  #sort(): void {
     const isNewestFirst = this.search !== ''
-    if (this.isWhole && this.seen <= PAGE_SIZE && !isNewestFirst) this.rows.sort(byNextRun)
+    if (this.#order !== undefined) this.rows.sort(this.#order)
+    else if (this.isWhole && this.seen <= PAGE_SIZE && !isNewestFirst) this.rows.sort(byNextRun)
   }
 
   async #fetchPage(limit: number, signal: AbortSignal): Promise<TaskSearchPage> {
@@ -113,15 +136,18 @@ export class TaskList {
 
   async #readPage(limit: number): Promise<void> {
     const { signal } = this.#stopController
+    const startedAt = Date.now()
     try {
       const { tasks, cursor, scanned, progress } = await this.#fetchPage(limit, signal)
-      this.rows = [...this.rows, ...tasks.map(rowOf)]
+      this.rows = [...this.rows, ...tasks.map(task => rowOf(task, this.search))]
+      this.#loadingMs += Date.now() - startedAt
+      this.reloadableAt = Date.now() + 9 * this.#loadingMs
       this.seen += scanned
       this.progress = progress
       this.#nextPageCursor = cursor ?? undefined
       this.isWhole = cursor === null
       this.error = undefined
-      this.#sortIfSmall()
+      this.#sort()
     } catch (error) {
       if (signal.aborted) return
       this.error = error
@@ -135,7 +161,7 @@ function byNextRun(a: TaskRow, b: TaskRow): number {
   return first === second ? a.id.localeCompare(b.id) : first - second
 }
 
-function rowOf(task: TaskView): TaskRow {
+function rowOf(task: TaskView, search: string): TaskRow {
   const { id, name, state, schedule, nextAt, lastAt, open, lastRun } = task
   const failures = isFailing(lastRun) ? (lastRun?.failures ?? 0) : 0
   const label = labelOf(task)
@@ -151,6 +177,7 @@ function rowOf(task: TaskView): TaskRow {
     nextAt,
     lastAt,
     failures,
+    match: findMatch({ key: task.key, payload: task.payload, meta: task.meta, error, id }, search),
     ...texts,
   }
 }

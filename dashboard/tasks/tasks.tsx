@@ -3,11 +3,11 @@
 import type { JSX, RefObject } from 'preact'
 import { useEffect, useReducer, useRef, useState } from 'preact/hooks'
 import { omitUndefined } from '../../src/lib/omit-undefined.ts'
-import type { BulkFilter } from '../../src/model/task/bulk.ts'
+import { type BulkFilter, isDeadLetterGroup } from '../../src/model/task/bulk.ts'
 import { QUEUE_STATES, type QueueState } from '../../src/model/task/controls/queues.ts'
 import type { TaskState } from '../../src/model/task/states.ts'
 import type { MeshEvent } from '../../src/model/wire/events.ts'
-import { errorOf, LOAD_ONCE, type Mesh, useDisconnectedSince, useLoaded, useMesh } from '../data/mesh.ts'
+import { errorOf, type Mesh, useDisconnectedSince, useLoaded, useMesh } from '../data/mesh.ts'
 import { useHasRole } from '../data/role.tsx'
 import { useQueues } from '../data/shared-data.ts'
 import { failureCountText } from '../overview/issues.ts'
@@ -15,16 +15,17 @@ import { type Column, TableHead } from '../parts/columns.tsx'
 import { Filters, SearchBox, setFilter, useSearchText } from '../parts/filters.tsx'
 import { numberText, pluralize, relativeTimeText, scheduleText } from '../parts/format.ts'
 import { OutcomeIcon } from '../parts/marks.tsx'
+import { MatchText } from '../parts/match.tsx'
 import type { Outcome } from '../parts/outcomes.ts'
 import { ErrorBanner, Loading, useNow } from '../parts/parts.tsx'
 import { hrefOf, type Route } from '../route.ts'
 import { FailureGroups } from '../runs/error-card.tsx'
-import { useFailures } from '../runs/error-groups.ts'
+import { type FailureScope, useFailures } from '../runs/error-groups.ts'
 import { callEach } from './bulk.ts'
 import { BulkOperations } from './bulk-operations.tsx'
 import { FilterActions, SelectionActions } from './task-actions.tsx'
 import { countInQueues, isCountedByQueues, omitsDeadTasks, taskFilterOf } from './task-filter.ts'
-import { TaskList, type TaskRow } from './task-list.ts'
+import { SORTED_ROWS_MAX, TASK_ORDERS, TaskList, type TaskRow } from './task-list.ts'
 
 const ROW_PX = 41
 /** The row height on small screens. */
@@ -32,6 +33,7 @@ const TALL_ROW_PX = 96
 /** The number of rows rendered outside the viewport, so that fast scrolling shows no gap. */
 const OVERSCAN_ROWS = 12
 const REFRESH_THROTTLE_MS = 1000
+const COUNT_REFRESH_MS = 15_000
 const RETRY_DELAY_MS = 3000
 
 const OUTCOME_BY_TASK_STATE: Readonly<Record<TaskState | QueueState, Outcome>> = {
@@ -65,7 +67,10 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
   const { name, tag, tenant, failure } = filter
   const q = useSearchText(place)
   const matching = { ...filter, text: q || undefined }
-  const key = JSON.stringify(matching)
+  const { sort = '' } = place.query
+  const order = Object.hasOwn(TASK_ORDERS, sort) ? TASK_ORDERS[sort] : undefined
+  const key = `${JSON.stringify(matching)}${sort}`
+  const shownKey = useRef(key)
   const [, redraw] = useReducer<number, void>(count => count + 1, 0)
   const [version, setVersion] = useState(0)
   const [error, setError] = useState<unknown>()
@@ -83,16 +88,26 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
   const [table, [first, behind], rowPx] = useVisibleRows(list.current?.rows.length ?? 0)
   useEffect(() => {
     let timer: ReturnType<typeof setTimeout> | undefined
-    const own = new TaskList(mesh, filter, q, () => {
-      setError(own.error)
-      clearTimeout(timer)
-      if (own.error === undefined) mesh.cache(`tasks ${key}`, own)
-      else timer = setTimeout(reload, RETRY_DELAY_MS)
-      // Replace the previous list only after the new one has loaded, to avoid flicker.
-      list.current = own
-      redraw()
-    })
-    void own.fill(100)
+    // A reload keeps the list's length, and therefore the scroll position.
+    const length = shownKey.current === key ? (list.current?.rows.length ?? 0) : 0
+    const own = new TaskList(
+      mesh,
+      filter,
+      q,
+      () => {
+        setError(own.error)
+        clearTimeout(timer)
+        if (own.error === undefined) mesh.cache(`tasks ${key}`, own)
+        else timer = setTimeout(reload, RETRY_DELAY_MS)
+        // Replace the previous list only after the new one has loaded, to avoid flicker.
+        if (own.rows.length < length && !own.isWhole && own.error === undefined) return
+        list.current = own
+        shownKey.current = key
+        redraw()
+      },
+      order,
+    )
+    void own.fill(Math.max(100, length))
     return () => {
       clearTimeout(timer)
       own.stop()
@@ -122,7 +137,7 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
     setPicked(new Set(own?.rows.map(({ id }) => id)))
   }
   const isFiltered = Object.values(matching).some(value => value !== undefined)
-  const hasErrors = rows.some(row => row.error !== '')
+  const hasErrors = rows.slice(first, behind).some(row => row.error !== '')
   const noun = isFiltered ? 'matching task' : 'task'
   return (
     <main class="task-list">
@@ -158,8 +173,19 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
               Tenant
               <input
                 value={tenant ?? ''}
-                onInput={event => setFilter(place, 'tenant', event.currentTarget.value.trim())}
+                onInput={event => setFilter(place, 'tenant', event.currentTarget.value)}
               />
+            </label>
+            <label>
+              Sort by
+              <select value={sort} onChange={event => setFilter(place, 'sort', event.currentTarget.value)}>
+                <option value="">default</option>
+                {Object.keys(TASK_ORDERS).map(each => (
+                  <option key={each} value={each}>
+                    {each}
+                  </option>
+                ))}
+              </select>
             </label>
             {failure !== undefined && (
               <a class="button" href={hrefOf('tasks', undefined, { ...place.query, failure: undefined })}>
@@ -182,13 +208,20 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
           <a href={hrefOf('runs', undefined, { q, name, tag })}>Search finished runs</a>
         </p>
       )}
+      {order !== undefined && !isWhole && rows.length > 0 && (
+        <p class="soft coverage" role="status">
+          Only {pluralize(rows.length, 'task')} are sorted
+          {rows.length < SORTED_ROWS_MAX ? ' so far…' : '. To sort the others, narrow the filters.'}
+        </p>
+      )}
       <ErrorBanner error={error === undefined ? undefined : errorOf(error)} at={known?.at} again={reload} />
       <BulkOperations now={now} ended={reload} />
-      {filter.queueState === 'dead' && (tenant ?? failure ?? matching.text) === undefined && (
-        <DeadTaskGroups {...{ name, tag, now }} />
-      )}
+      {(filter.queueState === 'dead' || filter.queueState === 'retrying') &&
+        (tenant ?? failure ?? matching.text) === undefined && (
+          <TaskGroups scope={{ name, tag, state: filter.queueState }} now={now} />
+        )}
       {isFiltered && picked.size === 0 && !(isWhole && rows.length === 0) && (
-        <FilterActions filter={matching} />
+        <FilterActions filter={matching} errorText={rows[0]?.error} />
       )}
       <SelectionActions
         filter={matching}
@@ -261,18 +294,17 @@ function ScannedCount({ filter }: { filter: BulkFilter }): string {
     return (
       dead +
       (await bulk.count(
-        filter.queueState === 'dead' || filter.failure !== undefined ? 'cancel' : 'pause',
+        filter.queueState === 'dead' || isDeadLetterGroup(filter) ? 'cancel' : 'pause',
         filter,
         { signal },
       ))
     )
   }
-  const { value } = useLoaded(`count ${JSON.stringify(filter)}`, count, LOAD_ONCE)
+  const { value } = useLoaded(`count ${JSON.stringify(filter)}`, count, COUNT_REFRESH_MS)
   return value === undefined ? 'Matching tasks' : pluralize(value, 'matching task')
 }
 
-function DeadTaskGroups({ name, tag, now }: Pick<BulkFilter, 'name' | 'tag'> & { now: number }): JSX.Element {
-  const scope = { name, tag, state: 'dead' } as const
+function TaskGroups({ scope, now }: { scope: FailureScope; now: number }): JSX.Element {
   const failures = useFailures(scope)
   return <FailureGroups failures={failures} scope={scope} now={now} />
 }
@@ -305,9 +337,13 @@ function Row({
         <a href={hrefOf('tasks', id)} title={id}>
           {label}
         </a>{' '}
-        <span class="soft" title={payload}>
-          {payload}
-        </span>
+        {row.match === undefined ? (
+          <span class="soft" title={payload}>
+            {payload}
+          </span>
+        ) : (
+          <MatchText {...row.match} />
+        )}
       </td>
       <td class="state">
         <TaskStateIcon row={row} isServed={isServed} />
@@ -317,7 +353,9 @@ function Row({
           {error}
         </td>
       )}
-      <td class="handler soft">{name}</td>
+      <td class="handler soft" title={name}>
+        {name}
+      </td>
       <td class="schedule soft" title={scheduleText(schedule, now)}>
         {scheduleText(schedule, now)}
       </td>
@@ -396,7 +434,7 @@ function useVisibleRows(
   return [table, [start, Math.min(behind, count)], rowPx]
 }
 
-/** Refreshes the visible rows on mesh events. A short list is reloaded entirely, so that new tasks appear. */
+/** Refreshes the visible rows on mesh events. A complete list is also reloaded, so that its count is right and new tasks appear. */
 function useLiveUpdates(
   mesh: Mesh,
   list: { readonly current: TaskList | undefined },
@@ -416,19 +454,24 @@ function useLiveUpdates(
       isNew = false
       if (own !== undefined) {
         const seen = own.rows.slice(latest.current.first, latest.current.behind)
-        if (hadNew && own.isWhole && own.seen <= 500) latest.current.again()
-        else
+        const needsReload = hadNew && own.isWhole
+        if (needsReload && Date.now() >= own.reloadableAt) {
+          own.reloadableAt = Number.POSITIVE_INFINITY
+          latest.current.again()
+        } else {
+          isNew ||= needsReload
           await callEach(
             seen.flatMap(({ id }) => (ids.has(id) ? [id] : [])),
             async id => own.put(id, await mesh.calls.task(id)),
           )
+        }
       }
       timer = changedIds.size > 0 || isNew ? setTimeout(() => void update(), REFRESH_THROTTLE_MS) : undefined
     }
     const onEvents = (events: readonly MeshEvent[]): void => {
       for (const event of events) {
         if ('task' in event) changedIds.add(event.task)
-        if (event.type === 'scheduled' || event.type === 'gap') isNew = true
+        if (['scheduled', 'run', 'gap'].includes(event.type)) isNew = true
       }
       timer ??= setTimeout(() => void update(), REFRESH_THROTTLE_MS)
     }

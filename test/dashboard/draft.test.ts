@@ -2,6 +2,8 @@
 
 import { expect, test } from 'vitest'
 import {
+  changesOf,
+  type Draft,
   draftOf,
   emptyDraft,
   formFieldOfError,
@@ -10,6 +12,7 @@ import {
   validateDraft,
 } from '../../dashboard/task/draft.ts'
 import { idOfKey } from '../../src/model/task/ids/derived-ids.ts'
+import { applyChanges } from '../../src/model/task/options/changes.ts'
 import { defineTask } from '../../src/model/task/options/validate.ts'
 import { doneByText } from '../../src/model/task/policy/done-by.ts'
 import { DEFAULT_POLICY } from '../../src/model/task/policy/policy.ts'
@@ -27,6 +30,12 @@ function viewOf(options: object): TaskView {
   return view as unknown as TaskView
 }
 
+function edited(task: TaskView, edit: Partial<Draft>): TaskView {
+  const changes = changesOf({ ...draftOf(task), ...edit }, task)
+  const { schedule, policy } = applyChanges(task, changes, NOW)
+  return { ...task, schedule, policy, payload: changes.payload }
+}
+
 test.each([
   { cron: '30 2 * * *', tz: 'Europe/Paris', dst: { gap: 'skip' }, max: 7, jitter: '5m' },
   { every: '90s', anchor: '2026-01-01T00:00:07Z', overlap: 'skip', start: '2027-01-01T00:00:00Z' },
@@ -35,16 +44,36 @@ test.each([
   { at: '2027-03-01T09:00:00Z', guarantee: 'at-most-once', tags: ['a', 'b c'], priority: 5 },
 ])('an untouched form leaves the task unchanged: %j', options => {
   const task = viewOf({ id: 'a', name: 'work', ...options })
-  expect(viewOf(optionsOf(draftOf(task), task))).toEqual(task)
+  expect(changesOf(draftOf(task), task)).toEqual({})
 })
 
 test('editing a field preserves the other options', () => {
   const task = viewOf({ id: 'a', name: 'work', every: '1h', retry: { max: 3, jitter: false }, tags: ['x'] })
-  const draft = { ...draftOf(task), every: '30m', payload: '{"to":"ann"}', tags: 'x, y' }
-  const { schedule, policy, payload } = viewOf(optionsOf(draft, task))
+  const { schedule, policy, payload } = edited(task, { every: '30m', payload: '{"to":"ann"}', tags: 'x, y' })
   expect(schedule).toMatchObject({ kind: 'every', everyMs: 1_800_000 })
   expect(policy).toMatchObject({ retry: { max: 3, jitter: false }, tags: ['x', 'y'] })
   expect(payload).toEqual({ to: 'ann' })
+})
+
+const UNTIL_MARCH = { cron: '0 9 * * *', tz: 'UTC', end: '2027-03-01T00:00:00.250Z' }
+
+test.each([
+  [UNTIL_MARCH, { cron: '0 8 * * *' }, { cron: '0 8 * * *' }],
+  [UNTIL_MARCH, { end: '' }, { end: null }],
+  [UNTIL_MARCH, { tz: 'Asia/Tokyo' }, { tz: 'Asia/Tokyo', end: '2027-03-01T00:00' }],
+  [UNTIL_MARCH, { attempts: '6' }, { retry: { max: 6 } }],
+  [{ ...UNTIL_MARCH, keep: { age: '1d', runs: 5 } }, { keep: '' }, { keep: { age: null } }],
+  [{ ...UNTIL_MARCH, payload: 1 }, { payload: '' }, { payload: null }],
+  [{ every: '1d', anchor: '2026-01-01T00:00:07Z' }, { every: '2d' }, { every: '2d' }],
+] as const)('the form of %j sends the edit %j as %j', (options, edit, changes) => {
+  const task = viewOf({ id: 'a', name: 'work', ...options })
+  expect(changesOf({ ...draftOf(task), ...edit }, task)).toEqual(changes)
+})
+
+test('adding a tag keeps the tags that contain commas or quotes', () => {
+  const tags = ['Acme, Inc.', '"x"', '5" disk', 'a\\b']
+  const task = viewOf({ id: 'a', name: 'work', every: '1h', tags })
+  expect(edited(task, { tags: `${draftOf(task).tags}, new` }).policy.tags).toEqual([...tags, 'new'])
 })
 
 test("empty fields of a new task are left to the node's defaults", () => {
@@ -118,5 +147,5 @@ test.each([
   [{ every: '1h' }, { doneBy: '07:00', tz: 'Asia/Tokyo' }, '07:00 Asia/Tokyo'],
 ] as const)('the deadline of %j after the edit %j is %j', (options, edit, expected) => {
   const task = viewOf({ id: 'a', name: 'work', doneBy: '06:00', ...options })
-  expect(doneByText(viewOf(optionsOf({ ...draftOf(task), ...edit }, task)))).toBe(expected)
+  expect(doneByText(edited(task, edit))).toBe(expected)
 })

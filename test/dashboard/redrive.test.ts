@@ -3,7 +3,6 @@
 import { expect, test } from 'vitest'
 import { runsOfGroup } from '../../dashboard/runs/error-groups.ts'
 import { redrive, redriveSummary } from '../../dashboard/runs/redrive.ts'
-import { applyMergePatch } from '../../src/lib/json.ts'
 import { DEFAULT_POLICY } from '../../src/model/task/policy/policy.ts'
 import type { Schedule } from '../../src/model/task/schedule/schedule.ts'
 import type { RunView, TaskView } from '../../src/model/task/views.ts'
@@ -46,8 +45,8 @@ function fakeCalls() {
       yield { done: ids.length - refused.length, refused }
     },
     runs: async (id: string) => [{ ...failedRun(id), ...(id === `ended@${NOW}` && { state: 'completed' }) }],
-    async retry(id: string, { payload }: { payload?: unknown } = {}) {
-      asked.push(['retry', id, payload])
+    async retry(id: string, change?: object) {
+      asked.push(['retry', id, change])
       return id
     },
     async task(id: string) {
@@ -55,10 +54,6 @@ function fakeCalls() {
       return known === undefined
         ? null
         : ({ id, name: 'mail', state: 'dead', policy, ...known } as unknown as TaskView)
-    },
-    async scheduleEach(list: readonly object[]) {
-      asked.push(['schedule', ...list])
-      return [{ id: 'x', name: 'mail', status: 'created', copies: 1 } as const]
     },
   }
   return { calls, asked }
@@ -74,21 +69,12 @@ test('a bulk retry counts retried, no longer failed and rejected runs', async ()
   )
 })
 
-test('a new payload retries a one-shot task and schedules a one-shot copy of a recurring task', async () => {
+test('a new payload retries the runs themselves, and creates no task', async () => {
   const { calls, asked } = fakeCalls()
-  const outcome = await redrive(calls, [failedRun('once'), failedRun('daily')], payload =>
-    applyMergePatch(payload, { to: 'carl', copy: null }),
-  )
-  expect(outcome.started).toHaveLength(2)
-  expect(asked).toContainEqual(['retry', 'once', { to: 'carl' }])
-  const [, standIn] = asked.find(each => Array.isArray(each) && each[0] === 'schedule') as [string, object]
-  expect(standIn).toMatchObject({
-    name: 'mail',
-    payload: { to: 'carl' },
-    priority: 5,
-    tags: ['finance', 'by-hand'],
-  })
-  for (const field of ['id', 'every', 'anchor', 'overlap']) expect(standIn).not.toHaveProperty(field)
+  const runs = [failedRun('once'), failedRun('daily')]
+  const change = { merge: { to: 'carl', copy: null } }
+  expect((await redrive(calls, runs, change)).started).toEqual(runs)
+  expect(asked).toEqual(runs.map(({ id }) => ['retry', id, change]))
 })
 
 test('a run that failed twice is listed once', () => {

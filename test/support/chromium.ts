@@ -27,7 +27,8 @@ export class Chromium {
   readonly #socket: WebSocket
   readonly #waiting = new Map<number, (reply: Reply) => void>()
   #session: string | undefined
-  readonly #tabs: string[] = []
+  /** The oldest tab comes first. */
+  readonly #tabs: { readonly targetId: string; readonly session: string }[] = []
   #loaded: (() => void) | undefined
   #next = 1
   /** Page errors, and requests to anything other than the page's own file or `origins`. */
@@ -66,13 +67,28 @@ export class Chromium {
     const { targetId } = await this.ask('Target.createTarget', { url: 'about:blank' })
     const { sessionId } = await this.ask('Target.attachToTarget', { targetId, flatten: true })
     this.#session = sessionId as string
-    this.#tabs.push(targetId as string)
+    this.#tabs.push({ targetId: targetId as string, session: this.#session })
     // Keep the previous tab open, because it may still share its token with the new tab.
-    if (this.#tabs.length > TABS_MAX) await this.ask('Target.closeTarget', { targetId: this.#tabs.shift() })
+    if (this.#tabs.length > TABS_MAX)
+      await this.ask('Target.closeTarget', { targetId: this.#tabs.shift()?.targetId })
     for (const domain of ['Page', 'Runtime', 'Network', 'Log']) await this.ask(`${domain}.enable`)
     const { promise, resolve } = Promise.withResolvers<void>()
     this.#loaded = resolve
     await this.ask('Page.navigate', { url })
+    await promise
+    await this.until('document.documentElement.dataset.ready !== undefined')
+  }
+
+  /** Continues in the other open tab. */
+  async switchTab(): Promise<void> {
+    this.#session = this.#tabs.reverse().at(-1)?.session
+    await this.ask('Page.bringToFront')
+  }
+
+  async reload(): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    this.#loaded = resolve
+    await this.ask('Page.reload')
     await promise
     await this.until('document.documentElement.dataset.ready !== undefined')
   }

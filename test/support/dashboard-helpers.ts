@@ -21,9 +21,45 @@ export async function signIn(page: Chromium, token: string): Promise<void> {
 }
 
 export async function click(page: Chromium, within: string, words: string): Promise<void> {
+  await page.evaluate(`${await findButton(page, within, words)}.click()`)
+}
+
+/** Waits for the button, and returns an expression for it. */
+async function findButton(page: Chromium, within: string, words: string): Promise<string> {
   const found = `[...document.querySelectorAll('${within} button')].find(each => each.textContent === '${words}')`
   await page.until(`${found} !== undefined`)
-  await page.evaluate(`${found}.click()`)
+  return found
+}
+
+/** Double-clicks with the mouse. The second click follows once the page shows `between`, as it does with a fast node. */
+export async function doubleClick(
+  page: Chromium,
+  within: string,
+  words: string,
+  between: string,
+): Promise<void> {
+  const [x, y] = (await page.evaluate(`{
+    const button = ${await findButton(page, within, words)}
+    button.scrollIntoView({ block: 'center' })
+    const { x, y, width, height } = button.getBoundingClientRect();
+    [x + width / 2, y + height / 2]
+  }`)) as [number, number]
+  for (const clickCount of [1, 2]) {
+    for (const type of ['mousePressed', 'mouseReleased'])
+      await page.mouse(type, x, y, { button: 'left', clickCount })
+    await holds(page, between)
+  }
+}
+
+/** Replaces a field's text key by key. The page renders between the keys. */
+export async function typeKeys(page: Chromium, field: string, text: string): Promise<void> {
+  const found = `document.querySelector(${JSON.stringify(field)})`
+  await page.until(`${found} !== null`)
+  await page.evaluate(`${found}.focus(); ${found}.select()`)
+  for (const key of text) {
+    await page.press(key)
+    await page.evaluate('new Promise(done => requestAnimationFrame(() => setTimeout(done)))')
+  }
 }
 
 export async function holds(page: Chromium, condition: string): Promise<void> {

@@ -20,7 +20,7 @@ import {
 } from './compatibility-codec.ts'
 import { intern, parseObject } from './definition-json.ts'
 import { PAYLOAD_BYTES_MAX } from './json-value.ts'
-import { DEFAULT_POLICY, type Policy, type StoredPolicy } from './policy/policy.ts'
+import type { Policy, StoredPolicy } from './policy/policy.ts'
 import {
   decodeEmbeddedFields,
   decodePolicy,
@@ -511,11 +511,6 @@ function readCallerId(source: Uint8Array, at: number): string {
 }
 
 const scheduleCache = new Map<string, Schedule>()
-
-/** Returns the policy of a task that has not been encoded yet. */
-export function policyOfInput({ policyText }: DefinitionInput): Policy {
-  return policyText === '' ? DEFAULT_POLICY : { ...DEFAULT_POLICY, ...parseObject(policyText) }
-}
 
 function scheduleOf(text: string): Schedule {
   return intern(scheduleCache, text, () => Object.freeze(parseObject(decodeScheduleText(text))) as Schedule)

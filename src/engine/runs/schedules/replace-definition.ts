@@ -16,11 +16,11 @@ import { type Definition, withSchedule } from '../../../model/task/definition.ts
 import { BEFORE_ALL_TIMES, NEVER } from '../../../model/task/record.ts'
 import { keepsAutoJitter } from '../../../model/task/schedule/auto-jitter.ts'
 import { Jitter } from '../../../model/task/schedule/jitter.ts'
+import { movedSkips, scheduleComparisonKey, type Timing } from '../../../model/task/schedule/moved-skips.ts'
 import { withExistingRhythm } from '../../../model/task/schedule/moving-start.ts'
 import { stableJitter } from '../../../model/task/schedule/recurrence.ts'
-import { type RecurringSchedule, type Schedule, zoneNameOf } from '../../../model/task/schedule/schedule.ts'
+import type { RecurringSchedule } from '../../../model/task/schedule/schedule.ts'
 import { dependencyIdsOf } from '../../../model/task/schedule/when.ts'
-import { instantOfLocal, localFields } from '../../../model/task/schedule/zone.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
 import { workflowStepsOf } from '../../../model/task/steps/steps.ts'
 import {
@@ -139,39 +139,17 @@ export function withSkipsOf(lifecycle: Lifecycle, record: LiveRecord, definition
   const since = schedule.skips === undefined ? BEFORE_ALL_TIMES : lastProcessedAt(record)
   const skips = (record.definition.schedule as RecurringSchedule).skips?.filter(({ to }) => to > since) ?? []
   if (skips.length === 0) return definition
-  const jitter = new Jitter(record.definition, lifecycle.exceptions.of(record.definition))
-  const byMs = new Jitter(definition).delayMs - jitter.delayMs
-  const isRetimed = scheduleComparisonKey(record.definition.schedule) !== scheduleComparisonKey(schedule)
-  const moved = skips.map(skip => {
-    const { from, to } = skip
-    if (from < to) return { ...skip, from: from + byMs, to: to + byMs }
-    const shifted = jitter.appliesTo(from) ? from + byMs : from
-    const isKept = !isRetimed || occurrenceAfter(lifecycle, definition, shifted - 1) === shifted
-    const at = isKept ? shifted : (successorOf(lifecycle, record.definition, definition, from) ?? shifted)
-    return { ...skip, from: at, to: at }
+  const timingOf = (of: Definition, jitter: Jitter): Timing => ({
+    schedule: of.schedule as RecurringSchedule,
+    jitter,
+    occurrenceAfter: at => occurrenceAfter(lifecycle, of, at),
   })
-  return withSchedule(definition, { ...schedule, skips: moved.sort((a, b) => a.from - b.from) })
-}
-
-/** Returns the new time of the occurrence at `at`. That time is known if both schedules run once on the occurrence's day. */
-function successorOf(
-  lifecycle: Lifecycle,
-  before: Definition,
-  after: Definition,
-  at: number,
-): number | undefined {
-  if ([before, after].some(({ schedule }) => isFromCompletion(schedule as RecurringSchedule)))
-    return undefined
-  const zoneOf = ({ schedule }: Definition): string => zoneNameOf(schedule as RecurringSchedule)
-  const { year, month, day } = localFields(zoneOf(before), at - new Jitter(before).delayMs)
-  const [was, is] = [before, after].map(definition => {
-    const startOf = (date: number): number =>
-      instantOfLocal(zoneOf(definition), year, month, date) + new Jitter(definition).delayMs
-    const first = occurrenceAfter(lifecycle, definition, startOf(day) - 1)
-    const end = startOf(day + 1)
-    return first < end && occurrenceAfter(lifecycle, definition, first) >= end ? first : undefined
-  })
-  return was === at ? is : undefined
+  const before = timingOf(
+    record.definition,
+    new Jitter(record.definition, lifecycle.exceptions.of(record.definition)),
+  )
+  const moved = movedSkips(skips, before, timingOf(definition, new Jitter(definition)))
+  return withSchedule(definition, { ...schedule, skips: moved })
 }
 
 /** Returns the first occurrence after `at`, even if it is skipped, or NEVER. */
@@ -255,11 +233,6 @@ function keepsOccurrences(record: LiveRecord, definition: Definition): boolean {
   // If the handler has already started, a different handler or payload needs its own run.
   const isInHandler = run.state === 'running' || (run.state === 'waiting' && !isCreatedEarly(run))
   return !(isInHandler || (isCoalesced(definition) && outlivesNewCall(run))) || isSameWork(before, definition)
-}
-
-/** Returns a comparison key for a schedule, ignoring its immediate first run, its skips and its end. */
-function scheduleComparisonKey(schedule: Schedule): string {
-  return JSON.stringify({ ...schedule, first: undefined, skips: undefined, max: undefined, end: undefined })
 }
 
 function isSameWork(a: Definition, b: Definition): boolean {

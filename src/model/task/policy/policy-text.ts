@@ -279,3 +279,8 @@ export function isQueueName(name: string, isName: (part: string) => boolean): bo
 export function queueNameOf(handler: string, label: string | undefined): string {
   return label === undefined ? handler : `${handler}@${label}`
 }
+
+/** Returns the policy of a task that has not been encoded yet. */
+export function policyOfInput({ policyText }: { readonly policyText: string }): Policy {
+  return policyText === '' ? DEFAULT_POLICY : { ...DEFAULT_POLICY, ...parseObject(policyText) }
+}

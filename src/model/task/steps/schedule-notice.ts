@@ -10,7 +10,6 @@ import { ByteReader, ByteWriter } from '../../../lib/bytes.ts'
 import {
   Definition,
   type DefinitionInput,
-  policyOfInput,
   withCommitTime,
   withTimes,
   writeDefinition,
@@ -18,6 +17,7 @@ import {
 import { callerIdOfRun, hashText } from '../ids/derived-ids.ts'
 import { findIdInSlot, hashSlotOfId } from '../ids/ids.ts'
 import { isStrict, policyText } from '../policy/policy.ts'
+import { policyOfInput } from '../policy/policy-text.ts'
 import { RESERVED_HANDLERS } from '../record-kind.ts'
 
 export function isScheduleNotice({ name }: Pick<Definition, 'name'>): boolean {
