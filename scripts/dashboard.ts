@@ -5,7 +5,7 @@
 
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { type OutputChunk, rolldown } from 'rolldown'
+import { type OutputChunk, type Plugin, rolldown } from 'rolldown'
 import { failOnWarning } from './package/layout.ts'
 
 const root = join(import.meta.dirname, '..')
@@ -25,6 +25,17 @@ const STYLES = [
 ]
 const read = (path: string): string => readFileSync(join(root, path), 'utf8')
 
+/** Carillon reads only the fields of a parsed cron pattern. The iterator of cron-parser would add all of Luxon. */
+const WITHOUT_CRON_ITERATOR: Plugin = {
+  name: 'without-cron-iterator',
+  load(id) {
+    if (/node_modules[\\/]luxon[\\/]/.test(id)) return 'module.exports = {}'
+    return /cron-parser[\\/]dist[\\/]CronExpression\.js$/.test(id)
+      ? 'exports.CronExpression = class { constructor(fields) { this.fields = fields } }'
+      : null
+  },
+}
+
 export async function buildPage(file?: string): Promise<string> {
   return writePage(await bundleScript(), file)
 }
@@ -35,6 +46,7 @@ export async function bundleScript(): Promise<OutputChunk> {
     platform: 'browser',
     // Lets the bundler drop the validator's Node.js-only code generation.
     transform: { define: { 'typeof process': '"undefined"' } },
+    plugins: [WITHOUT_CRON_ITERATOR],
     // An unresolved Node.js import would leave the dashboard blank.
     onLog: failOnWarning,
   })

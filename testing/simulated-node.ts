@@ -19,6 +19,7 @@ import { Engine } from '../src/engine/engine.ts'
 import { Mesh } from '../src/engine/mesh/mesh.ts'
 import { CarillonError } from '../src/errors.ts'
 import { labelsOfNamedProcess } from '../src/model/task/hosts/hosts.ts'
+import { applyChanges } from '../src/model/task/options/changes.ts'
 import type { Profile } from '../src/model/task/policy/policy.ts'
 import type { Clock } from '../src/ports/clock.ts'
 import type { Store } from '../src/ports/store.ts'
@@ -166,7 +167,7 @@ export class SimulatedNode {
       workTimers.track(process.clock.setTimer(ms, callback), ms),
     )
     const engine = new Engine(
-      { clock: engineClock, random: processRandom, store, network, Mesh },
+      { clock: engineClock, random: processRandom, store, network, Mesh, applyChanges },
       this.#engineOptions(expect),
     )
     // Skipping idle time causes `clock-jump` events, so they do not count as activity.

@@ -69,7 +69,7 @@ export function RunDetails({
       </h2>
       <div class="card">
         <p class="why">
-          <OutcomeIcon outcome={outcome} />{' '}
+          <OutcomeIcon outcome={outcome} {...(isCleanUpId(run.task) && { word: '' })} />{' '}
           {explanation !== undefined && isCurrent
             ? describeExplanation({ ...explanation, run }, task, now)
             : describeRun(run, task, now)}

@@ -2,11 +2,11 @@
 
 import type { JSX } from 'preact'
 import { useMemo, useRef } from 'preact/hooks'
-import { withoutSkips } from '../../src/model/task/options/changes.ts'
 import { keepsAutoJitter } from '../../src/model/task/schedule/auto-jitter.ts'
 import { Jitter } from '../../src/model/task/schedule/jitter.ts'
 import { movedSkips, type Timing } from '../../src/model/task/schedule/moved-skips.ts'
 import type { RecurringSchedule, Schedule } from '../../src/model/task/schedule/schedule.ts'
+import { withoutSkips } from '../../src/model/task/schedule/skip-spans.ts'
 import { isDependencySchedule } from '../../src/model/task/schedule/when.ts'
 import type { TaskView } from '../../src/model/task/views.ts'
 import { effectiveRecurrence } from '../data/calendars.ts'

@@ -4,6 +4,7 @@
  */
 
 import type { FreezeView } from '../model/task/controls/freeze.ts'
+import type { applyChanges } from '../model/task/options/changes.ts'
 import type { ZoneLookup } from '../model/task/schedule/zone.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { Inbox } from '../ports/inbox.ts'
@@ -195,6 +196,11 @@ export interface EnginePorts {
    * total.
    */
   readonly Mesh?: typeof Mesh | undefined
+  /**
+   * The validation of `update()`. By default, the first update loads it, because it needs the schema library. An engine in
+   * virtual time cannot wait for a module.
+   */
+  readonly applyChanges?: typeof applyChanges | undefined
   /** Set for a failover engine, which takes over the database slot of a stopped process. */
   readonly isStandIn?: true | undefined
   /** Creates a join token that admits one node and expires after `ttlMs`. */

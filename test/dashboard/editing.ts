@@ -301,7 +301,7 @@ async function signingOut(): Promise<void> {
   await click(page, '.frame', 'Sign out')
   await holds(page, isSignedOut)
   await page.switchTab()
-  const { token } = await node.keys.add({ name: 'ann', role: 'viewer' })
+  const { key: token } = await node.keys.add({ name: 'ann', role: 'viewer' })
   await signIn(page, token)
   await holds(page, `text('.frame').includes('Sign out')`)
   await page.switchTab()

@@ -382,8 +382,8 @@ test('the summary separates retried runs from unresolved failures', () => {
   const group = (key: string, count: number) => ({ key, count })
   const told = (groups: ReturnType<typeof group>[], isWhole = true) => outcomeSummary(counts, groups, isWhole)
   expect(told([group('a', 4), group('b', 2)])).toBe('96 runs finished. 6 failed with 2 different errors.')
-  expect(told([group('a', 2)])).toBe('96 runs finished. 2 failed, 4 more were retried.')
-  expect(told([])).toBe('96 runs finished. 6 failed and were retried.')
+  expect(told([group('a', 2)])).toBe('96 runs finished. 2 failed, 4 more were retried or cancelled.')
+  expect(told([])).toBe('96 runs finished. 6 failed and were retried or cancelled.')
   // If not all failures were loaded, the number of unresolved failures is unknown.
   expect(told([group('a', 2)], false)).toBe('96 runs finished. 6 failed.')
   expect(outcomeSummary([], [], true)).toBe('nothing ran.')

@@ -9,8 +9,7 @@ import { dashboardResponse } from '../../src/http/dashboard.ts'
 import { renderedText } from '../dashboard/minimal-browser.ts'
 import { ApiFixture } from './api-fixture.ts'
 
-/** Luxon takes about 23 KiB, because cron-parser imports it. */
-const PACKED_BYTES_MAX = 175 * 1024
+const PACKED_BYTES_MAX = 170 * 1024
 
 let folder: string
 let file: URL

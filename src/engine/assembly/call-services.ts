@@ -1,7 +1,9 @@
 /** Builds the services that answer calls. */
 
+import { toTaskId } from '../../model/task/ids/ids.ts'
 import { isBulkHandler } from '../../model/task/record-kind.ts'
 import { decodeRangeSet } from '../../model/wire/range-set.ts'
+import type { EnginePorts } from '../config.ts'
 import { CostQueries } from '../limits/cost-queries.ts'
 import { AttemptCalls } from '../requests/attempt-calls.ts'
 import { AuditLog } from '../requests/audit-log.ts'
@@ -11,7 +13,6 @@ import { BulkScan } from '../requests/bulk/scan.ts'
 import { Selector } from '../requests/bulk/selector.ts'
 import type { CallServices, CallsOptions, CallsParts } from '../requests/call-services.ts'
 import { assertOwner } from '../requests/calls.ts'
-import { toTaskId } from '../requests/change-tasks.ts'
 import { Commands } from '../requests/commands.ts'
 import { SettingRecords } from '../requests/controls/setting-owner.ts'
 import { Explainer } from '../requests/explain/explainer.ts'
@@ -30,7 +31,11 @@ import { ResultCalls } from '../requests/results.ts'
 import { searchRuns } from '../requests/search/runs.ts'
 import { TaskSearches } from '../requests/search/tasks.ts'
 
-export function createCallServices(options: CallsOptions, parts: CallsParts): CallServices {
+export function createCallServices(
+  options: CallsOptions,
+  parts: CallsParts,
+  applyChanges: EnginePorts['applyChanges'],
+): CallServices {
   const { store, lifecycle, events, wallNow } = parts
   const { exceptions, startRules } = lifecycle
   const history = new HistoryQueries(store)
@@ -81,7 +86,7 @@ export function createCallServices(options: CallsOptions, parts: CallsParts): Ca
     incidents,
     history,
     attemptHistory,
-    commands: new Commands(parts, history),
+    commands: new Commands(parts, history, applyChanges),
     status: new NodeStatus({ ...parts, hangingRuns, incidents }),
     queueCounter: new QueueCounter(parts),
     alertHistory: new AlertHistory(parts, queries),

@@ -94,7 +94,7 @@ export class Requests {
     const scheduleCalls = this.#createScheduleCalls(context, creator, upsert, pacer)
     this.inbox = this.#createInboxReader(context)
     const parts = { ...this.#callsParts(context), creator }
-    this.services = createCallServices(engine.options.calls, parts)
+    this.services = createCallServices(engine.options.calls, parts, engine.ports.applyChanges)
     this.calls = new Calls(parts, this.services)
     const { calls, subscribers } = this
     this.router = new RequestRouter({

@@ -8,7 +8,7 @@
  * rejected and retried.
  */
 
-import { parseRunId } from '../../model/task/ids/ids.ts'
+import { parseRunId, toTaskId } from '../../model/task/ids/ids.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import { fenceText } from '../../model/task/versions.ts'
 import type { RunView } from '../../model/task/views.ts'
@@ -19,7 +19,6 @@ import { encodeStepUpdate } from '../../model/wire/steps.ts'
 import type { LiveRecord } from '../runs/live-run.ts'
 import type { OwnedTask, Ownership } from '../runs/ownership.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { toTaskId } from './change-tasks.ts'
 import { notReplicatedYet } from './merge-responses.ts'
 
 interface AttemptCallsParts {

@@ -4,12 +4,12 @@
  */
 
 import { CarillonError } from '../../errors.ts'
+import { toTaskId } from '../../model/task/ids/ids.ts'
 import { type CallRequest, callDefinitionOf, isTaskRequest } from '../../model/wire/calls.ts'
 import { orderKeysOf } from './backup/restore.ts'
 import { type CallHandlers, callHandlers, type TableMethod } from './call-handlers.ts'
 import type { RetryRound } from './call-order.ts'
 import type { CallServices, CallsParts } from './call-services.ts'
-import { toTaskId } from './change-tasks.ts'
 import { isCommand } from './commands.ts'
 import type { Responder } from './results.ts'
 

@@ -4,11 +4,12 @@
  * same response.
  */
 
-import { parseRunId } from '../../model/task/ids/ids.ts'
+import { parseRunId, toTaskId } from '../../model/task/ids/ids.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { isRunEnd } from '../../model/task/states.ts'
-import type { CallRequest, MethodOf } from '../../model/wire/calls.ts'
+import type { CallRequest } from '../../model/wire/calls.ts'
 import type { LiveRecord } from '../runs/live-run.ts'
+import type { Command } from './actions/command-parts.ts'
 import { type CommandParts, finishedTaskError, journal } from './actions/command-parts.ts'
 import { pause, resume } from './actions/pause.ts'
 import type { ParentRole } from './actions/relatives.ts'
@@ -17,8 +18,6 @@ import { trigger } from './actions/trigger.ts'
 import { update } from './actions/update.ts'
 import { restoreNotices } from './backup/restore-notices.ts'
 import { skip } from './skip.ts'
-
-export type Command = Exclude<MethodOf<'change'>, 'change-setting' | 'backfill'>
 
 /** Applies a command and returns its response. `record` is undefined if the task does not exist. */
 export function applyCommand(
@@ -67,11 +66,6 @@ function send(
   journal(parts, record, lifecycle.writer.incomingUpdateOf(run), answer)
   lifecycle.settle(record)
   return answer
-}
-
-/** Returns the task ID, given a task ID or a run ID. */
-export function toTaskId(id: string): string {
-  return parseRunId(id)?.taskId ?? id
 }
 
 function cancel(parts: CommandParts, id: string, record: LiveRecord | undefined): object {

@@ -6,7 +6,7 @@
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { waitUntil } from '../../lib/time/try-again.ts'
 import type { RequestDedupEntry } from '../../model/task/change.ts'
-import { parseRunId, runIdOf } from '../../model/task/ids/ids.ts'
+import { parseRunId, runIdOf, toTaskId } from '../../model/task/ids/ids.ts'
 import { isStrict } from '../../model/task/policy/policy.ts'
 import { isBulkHandler } from '../../model/task/record-kind.ts'
 import { mismatchBeingRechecked, NOTE, noteOf } from '../../model/task/steps/notes.ts'
@@ -21,6 +21,7 @@ import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { OwnedTask, Ownership } from '../runs/ownership.ts'
 import type { TaskStore } from '../store/task-store.ts'
+import type { Command, CommandParts } from './actions/command-parts.ts'
 import { finishedTaskError } from './actions/command-parts.ts'
 import {
   askParent,
@@ -36,7 +37,7 @@ import { definitionOf, restore, retriedChildOf } from './backup/restore.ts'
 import { meetsPrecondition } from './bulk/precondition.ts'
 import { checkBulkRules, operationIdError } from './bulk/rejections.ts'
 import type { RetryRound } from './call-order.ts'
-import { applyCommand, type Command, toTaskId } from './change-tasks.ts'
+import { applyCommand } from './change-tasks.ts'
 import { hasCalendars } from './controls/calendars.ts'
 import { journalResponse } from './journal-response.ts'
 import { isOpenRemotely, notReplicatedYet } from './merge-responses.ts'
@@ -79,8 +80,10 @@ export class Commands {
   readonly #history: HistoryQueries
   /** What each pending retry or import has learned from its task's parent. */
   readonly #parentRoles = new WeakMap<CallRequest, ParentRole>()
+  #applyChanges: CommandParts['applyChanges']
 
-  constructor(parts: CommandsParts, history: HistoryQueries) {
+  constructor(parts: CommandsParts, history: HistoryQueries, applyChanges: CommandParts['applyChanges']) {
+    this.#applyChanges = applyChanges
     this.#parts = parts
     this.#history = history
   }
@@ -98,6 +101,7 @@ export class Commands {
     const isNew = request.method === 'restore'
     if (
       peeked !== undefined &&
+      (request.method !== 'update' || this.#applyChanges !== undefined) &&
       !needsCalendars(request, record) &&
       !mayRevokeRollback(request, record) &&
       (!isNew || retriedChildOf(request, record) === undefined) &&
@@ -172,6 +176,8 @@ export class Commands {
   /** Loads the record, and any calendars or failed run that the command needs. */
   async #loadForCommand(request: CallRequest<Command>): Promise<LiveRecord | undefined> {
     const { method, id } = request
+    if (method === 'update')
+      this.#applyChanges ??= (await import('../../model/task/options/changes.ts')).applyChanges
     const record = await this.#load(toTaskId(id))
     const child = request.method === 'restore' ? retriedChildOf(request, record) : undefined
     if (child !== undefined || needsCalendars(request, record) || mayRevokeRollback(request, record)) {
@@ -273,6 +279,7 @@ export class Commands {
       store,
       request: { caller, n },
       creator: this.#parts.creator,
+      applyChanges: this.#applyChanges,
     }
     try {
       if (record !== undefined) checkBulkRules(record)

@@ -9,13 +9,14 @@
 import type { CarillonError } from '../../errors.ts'
 import { Definition } from '../../model/task/definition.ts'
 import { hashText } from '../../model/task/ids/derived-ids.ts'
+import { toTaskId } from '../../model/task/ids/ids.ts'
 import { isStrict } from '../../model/task/policy/policy.ts'
 import type { CallRequest } from '../../model/wire/calls.ts'
 import { readError } from '../../model/wire/frame.ts'
 import type { EngineContext } from '../runs/context.ts'
 import type { KnownRequest } from '../store/requests/request-log.ts'
+import type { Command } from './actions/command-parts.ts'
 import { isPermanentRejection, isRetryableRejection, orderKeysOfTask, type RetryRound } from './call-order.ts'
-import { type Command, toTaskId } from './change-tasks.ts'
 import { numberOf, type WaitedCalls } from './schedule/waited-calls.ts'
 
 type Call = Definition | CallRequest<Command>

@@ -5,10 +5,11 @@ import { createdAtOf, Definition, withRequest, writeDefinition } from './definit
 import { requestedPayloadHashOf } from './failures/corrected-payload.ts'
 import { toStoredPolicy } from './hosts/fan-out.ts'
 import { callerIdOfRun, hashText } from './ids/derived-ids.ts'
-import { type ChangedOptions, withoutSkips } from './options/changes.ts'
+import type { ChangedOptions } from './options/changes.ts'
 import { ambientMaskOf, type MetaOptions, parseMeta, serializeMeta } from './policy/meta.ts'
 import { policyText } from './policy/policy.ts'
 import { decodeEmbeddedFields, withTenant } from './policy/policy-text.ts'
+import { withoutSkips } from './schedule/skip-spans.ts'
 import type { TaskView } from './views.ts'
 
 /**

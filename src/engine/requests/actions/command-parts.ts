@@ -2,6 +2,8 @@
 
 import { CarillonError } from '../../../errors.ts'
 import type { Update } from '../../../model/task/change.ts'
+import type { applyChanges } from '../../../model/task/options/changes.ts'
+import type { MethodOf } from '../../../model/wire/calls.ts'
 import type { Lifecycle } from '../../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import type { Ownership } from '../../runs/ownership.ts'
@@ -18,6 +20,8 @@ export interface CommandParts {
   /** The call's request ID, which is journaled with the change. */
   readonly request: { readonly caller: string; readonly n: number }
   readonly creator: TaskCreator
+  /** Set for an update. */
+  readonly applyChanges?: typeof applyChanges | undefined
   readonly rearm: (record: LiveRecord) => void
 }
 
@@ -37,3 +41,5 @@ export function finishedTaskError(verb: string, id: string): CarillonError {
     `Cannot ${verb} task "${id}": the task does not exist or has already finished.`,
   )
 }
+
+export type Command = Exclude<MethodOf<'change'>, 'change-setting' | 'backfill'>

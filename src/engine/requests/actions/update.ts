@@ -8,7 +8,7 @@
 
 import { CarillonError, invariant } from '../../../errors.ts'
 import type { Definition } from '../../../model/task/definition.ts'
-import { applyChanges, type TaskChanges } from '../../../model/task/options/changes.ts'
+import type { TaskChanges } from '../../../model/task/options/changes.ts'
 import { NEVER } from '../../../model/task/record.ts'
 import { delayedBy, limitJitterToMinute } from '../../../model/task/schedule/auto-jitter.ts'
 import type { Schedule } from '../../../model/task/schedule/schedule.ts'
@@ -26,7 +26,8 @@ import { sameDefinition } from '../schedule/upsert.ts'
 import { type CommandParts, finishedTaskError, journal } from './command-parts.ts'
 
 export function update(parts: CommandParts, request: CallRequest<'update'>, record: LiveRecord): object {
-  const { lifecycle } = parts
+  const { lifecycle, applyChanges } = parts
+  invariant(applyChanges !== undefined, 'an update ran before the validation code was loaded')
   const { id, definition: before } = record
   const task = withHandlerDefaults(lifecycle, taskView(record, undefined))
   const isInternal = before.kind !== 'task' || before.extras?.cleansUp !== undefined

@@ -1,6 +1,6 @@
 /** Estimates when the runs of this node's tasks start and end. All work is done on demand. */
 
-import { parseRunId } from '../../../model/task/ids/ids.ts'
+import { parseRunId, toTaskId } from '../../../model/task/ids/ids.ts'
 import { queueText, type RunForecast } from '../../../model/task/monitoring/run-forecast.ts'
 import { deadlineOf } from '../../../model/task/policy/done-by.ts'
 import { NEVER } from '../../../model/task/record.ts'
@@ -12,7 +12,6 @@ import { isCreatedEarly, type LiveRecord, type LiveRun } from '../../runs/live-r
 import type { TaskCalendarRules } from '../../runs/schedules/schedule-exceptions.ts'
 import type { StartRules } from '../../runs/start-rules/start-rules.ts'
 import type { TaskStore } from '../../store/task-store.ts'
-import { toTaskId } from '../change-tasks.ts'
 import { hasCalendars } from '../controls/calendars.ts'
 import type { Explainer } from '../explain/explainer.ts'
 import { type RunDurations, remainingMs } from '../queries/run-durations.ts'

@@ -9,7 +9,7 @@ import { RecentValues } from '../../../lib/collections/recent-values.ts'
 import { Definition, withRequest } from '../../../model/task/definition.ts'
 import type { CallRequest } from '../../../model/wire/calls.ts'
 import { isPlainTask } from '../../../model/wire/inbox-row.ts'
-import type { Command } from '../change-tasks.ts'
+import type { Command } from '../actions/command-parts.ts'
 
 type Call = Definition | CallRequest<'cancel'>
 type AnyCall = Definition | CallRequest<Command>

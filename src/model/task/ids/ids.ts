@@ -11,7 +11,7 @@ import { generatedAt } from '../../../lib/id-generator.ts'
 import type { Definition } from '../definition.ts'
 import { windowOf } from '../policy/policy.ts'
 
-export { parseRunId, runIdOf } from './run-ids.ts'
+export { parseRunId, runIdOf, toTaskId } from './run-ids.ts'
 
 /** Valid task ids and handler names. '.' and '..' are excluded, because they cannot be URL path segments. */
 export const NAME_PATTERN = /^(?!\.{1,2}$)[A-Za-z0-9_.:-]{1,200}$/

@@ -23,3 +23,8 @@ export function parseRunId(
   const life = Number(head.slice(tilde + 1))
   return Number.isSafeInteger(life) ? { taskId: head.slice(0, tilde) as TaskId, life, instant } : undefined
 }
+
+/** Returns the task ID, given a task ID or a run ID. */
+export function toTaskId(id: string): string {
+  return parseRunId(id)?.taskId ?? id
+}

@@ -15,6 +15,7 @@ import { policyOfInput } from '../policy/policy-text.ts'
 import { keepsAutoJitter } from '../schedule/auto-jitter.ts'
 import { recurrenceOf } from '../schedule/recurrence.ts'
 import { type Schedule, storedDstPolicy } from '../schedule/schedule.ts'
+import { withoutSkips } from '../schedule/skip-spans.ts'
 import { isDependencySchedule } from '../schedule/when.ts'
 import type { TaskView } from '../views.ts'
 import { toExportedTask } from './export.ts'
@@ -137,12 +138,6 @@ export function applyChanges(task: TaskView, changes: TaskChanges, now: number):
   const meta =
     changes.meta === undefined ? task.meta : (applyMergePatch(task.meta, changes.meta) ?? undefined)
   return { schedule, policy: Object.fromEntries(policy), meta: meta as MetaOptions | undefined }
-}
-
-export function withoutSkips(schedule: Schedule): Schedule {
-  if (schedule.kind === 'at') return schedule
-  const { skips: _, ...rest } = schedule
-  return rest
 }
 
 /** Returns the task's schedule options and the changed options, as `schedule()` would take them. */

@@ -59,3 +59,9 @@ export function mergeOldestSkips(
   }
   return merged
 }
+
+export function withoutSkips(schedule: Schedule): Schedule {
+  if (schedule.kind === 'at') return schedule
+  const { skips: _, ...rest } = schedule
+  return rest
+}
