@@ -21,6 +21,8 @@ const EXPLAINED_RUNS_MAX = 8
 const LISTED_RUNS = 8
 const HEIGHT = 150
 const BASELINE_Y = 116
+/** The room that a date needs beside the label "now". */
+const DATE_LABEL_PX = 130
 const MARGIN_LEFT = 44
 
 export function TaskOccurrences({
@@ -106,12 +108,12 @@ export function TaskOccurrences({
                   </a>
                 )
               })}
-              {oldest !== undefined && (
+              {oldest !== undefined && (upcoming.length === 0 || step * shown.length > DATE_LABEL_PX) && (
                 <text x={MARGIN_LEFT} y={HEIGHT - 4}>
                   {dateText(oldest.scheduledAt, now)}
                 </text>
               )}
-              {last !== undefined && width > 560 && (
+              {last !== undefined && step * upcoming.length > DATE_LABEL_PX && (
                 <text x={nowX + step * upcoming.length} y={HEIGHT - 4} text-anchor="end">
                   {dateText(last, now)}
                 </text>

@@ -49,6 +49,7 @@ try {
   await retryingTasks()
   await rollback()
   await longLists()
+  await longNames()
   await page.evaluate(`location.hash = '#/'`)
   await holds(page, `text('.needs').includes('The queue slow is not draining')`)
   // Chromium logs the requests for finished tasks.
@@ -144,4 +145,23 @@ async function longLists(): Promise<void> {
   await holds(page, 'scrollY === 25_000')
   await node.cancel('slow-5')
   await holds(page, `text('h1') === '699 matching tasks' && scrollY > 24_900`)
+}
+
+async function longNames(): Promise<void> {
+  const long = 'x'.repeat(100)
+  await node.schedule({ id: long, name: long, cron: '0 9 * * *', tags: [long.slice(40)] })
+  await node.setLimit(long, { concurrency: 3 })
+  for (const view of ['', `tasks?name=${long}`, `tasks/${long}`, `schedule/${long}`, 'forecast']) {
+    await page.evaluate(`location.hash = '#/mesh'`)
+    await holds(page, `text('h1') === 'Standalone node'`)
+    await page.evaluate(`location.hash = '#/${view}'`)
+    await holds(
+      page,
+      `text('main').includes('${long}') && (location.hash !== '#/' || text('#limits') !== '')`,
+    )
+    for (const width of [390, 1024]) {
+      await page.picture(width)
+      await holds(page, `document.documentElement.scrollWidth <= ${width}`)
+    }
+  }
 }
