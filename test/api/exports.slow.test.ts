@@ -5,6 +5,7 @@ import { expect, test } from 'vitest'
 import { NonRetryableError, type Run } from '../../src/index.ts'
 import { toExportedTask } from '../../src/model/task/options/export.ts'
 import type { TaskOptions } from '../../src/model/task/options/options.ts'
+import { versionOf } from '../../src/model/task/updated-definition.ts'
 import type { TaskView } from '../../src/model/task/views.ts'
 import { type TestMesh as AnyMesh, createTestMesh } from '../../testing/index.ts'
 
@@ -58,7 +59,8 @@ function plain({ lastRun: _, lastSuccess: _success, open, ...task }: TaskView): 
 async function answersOf({ node }: TestMesh): Promise<object> {
   const tasks: Record<string, object> = {}
   for await (const task of node.tasks()) {
-    const { fifoPosition, ...single } = await node.task(task.id)
+    const { fifoPosition, version, ...single } = await node.task(task.id)
+    expect(version).toBe(versionOf(task))
     expect([single, fifoPosition !== undefined]).toEqual([task, task.policy.inOrder === true])
     const isPast = task.nextAt === null && task.open.length === 0
     const { verdict, reasons } = isPast

@@ -102,10 +102,10 @@ async function tenantControls(): Promise<void> {
   await open('')
   await click(page, '.queues', 'Pause')
   await write(page, '[name=tenant]', 'acme')
-  await write(page, '[name=duration]', 'soon')
+  await write(page, '[name=for]', 'soon')
   await click(page, 'dialog', 'Pause queue')
   await holds(page, `text('dialog .bad').includes('soon')`)
-  await write(page, '[name=duration]', '1h')
+  await write(page, '[name=for]', '1h')
   await click(page, 'dialog', 'Pause queue')
   await holds(page, `text('.needs').includes('The queue mail is paused for tenant acme')`)
   for (const concurrency of ['3', '']) {
