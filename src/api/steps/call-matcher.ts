@@ -98,8 +98,8 @@ export class CallMatcher {
     const series = site.numbers.seriesOf(kind, name, label)
     const admit = (): Promise<T> => {
       if (this.isBlocking) return NEVER_SETTLES
-      // Sleeps have neither a result nor a side effect.
-      const isExempt = kind === 'sleep' || this.#parts.attempt.isStopping
+      // Outside of loops, rival-sleeps.ts tells sleeps apart.
+      const isExempt = (kind === 'sleep' && site === this.#site) || this.#parts.attempt.isAborted
       return isExempt || this.#sharedNames.admits(site, series) ? call() : NEVER_SETTLES
     }
     if (this.#guard === undefined || !(site.numbers.isAmbiguous(series) || isUnclear?.())) return admit()
@@ -109,12 +109,12 @@ export class CallMatcher {
     const resume = site.suspend()
     const isAnonymous = this.isCallAnonymous
     this.#parts.attempt.beginWork()
+    site.clock.pause()
     return new Promise<void>(resolve => this.#parts.host.setTimer(ms, resolve)).then(() => {
       this.#parts.host.defer(() => this.#parts.attempt.endWork())
       resume()
       this.isCallAnonymous = isAnonymous
-      // Reset the timer that measures the handler's work between calls. The delay is derived from that measurement, so
-      // it would otherwise grow with each replay.
+      site.clock.resume()
       this.#parts.waits.onResultDelivered()
       return this.#parts.attempt.hasEnded ? NEVER_SETTLES : admit()
     })
@@ -182,10 +182,9 @@ export class CallMatcher {
    */
   recordCallTiming(): void {
     this.#guard?.onCall()
-    const now = this.#parts.host.now()
-    if (now - this.#parts.waits.lastResultAt < NON_STEP_WORK_THRESHOLD_MS) return
+    if (this.#parts.host.now() - this.#parts.waits.lastResultAt < NON_STEP_WORK_THRESHOLD_MS) return
     const { steps } = this.#parts.log
-    const ms = Math.ceil(now - this.#invokedAt)
+    const ms = Math.ceil(this.#site.clock.ms)
     if (ms > 2 * (noteOf<number>(steps, NOTE.slow) ?? 0))
       this.#parts.log.append(noteEntry(steps, NOTE.slow, ms))
   }
@@ -221,12 +220,13 @@ export class CallMatcher {
       this.#site.numbers,
       new CallOrder(() => undefined),
       false,
+      this.#site.clock,
     )
     return this.#lazyLoopSite
   }
 
   get #sharedNames(): SharedNames {
-    this.#lazySharedNames ??= new SharedNames({ ...this.#parts, guard: this.#guard })
+    this.#lazySharedNames ??= new SharedNames({ ...this.#parts, guard: this.#guard, clock: this.#site.clock })
     return this.#lazySharedNames
   }
 }

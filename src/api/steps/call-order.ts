@@ -22,7 +22,7 @@ export interface TrackedCall {
  * that it directly follows. The calls of one origin have the same order in every invocation.
  */
 export interface CallOrigin {
-  /** True if the handler was awaiting this code, so that only the branches of a `Promise.all` or a race run beside it. */
+  /** True if the handler was awaiting this code, so that only the branches of a `Promise.all` run beside it. */
   readonly isAwaited: boolean
   /** The time since the previous origin, ms. */
   readonly gapMs: number

@@ -11,17 +11,25 @@ import {
 import { stepDisplayName } from '../../model/task/steps/keys.ts'
 import type { CallNumbers, SameNameCalls } from './call-numbers.ts'
 import type { CallOrder, CallOrigin } from './call-order.ts'
-import { functionSourcesOnStack, hasLiteral, readSleepSource, type SleepSource } from './handler-source.ts'
+import {
+  functionSourcesOnStack,
+  hasLiteral,
+  mayBeInRace,
+  readSleepSource,
+  type SleepSource,
+} from './handler-source.ts'
 import type { StepsHost } from './step-options.ts'
+import { WorkClock } from './work-clock.ts'
 
 const NO_STACK: CallStack = []
 
 export class CallSite {
   readonly numbers: CallNumbers
   readonly order: CallOrder
+  readonly clock: WorkClock
   /** True if the current call is the first one of an origin that follows work outside of steps. */
   followsOutsideWork = false
-  readonly #host: Pick<StepsHost, 'source' | 'now'>
+  readonly #host: Pick<StepsHost, 'source'>
   readonly #isReplay: boolean
   #stack: CallStack | undefined
   #firstCallStack = NO_STACK
@@ -33,12 +41,14 @@ export class CallSite {
     numbers: CallNumbers,
     order: CallOrder,
     isReplay: boolean,
+    clock = new WorkClock(host),
   ) {
     this.#host = host
     this.numbers = numbers
     this.order = order
     this.#isReplay = isReplay
-    this.#lastOriginAt = host.now()
+    this.clock = clock
+    this.#lastOriginAt = clock.ms
   }
 
   /** Registers the start of a call. Must be called synchronously from the handler's code. */
@@ -63,8 +73,8 @@ export class CallSite {
   }
 
   #beginOrigin(): void {
-    const isAwaited = isAwaitedByHandler(this.stack)
-    const now = this.#host.now()
+    const isAwaited = isAwaitedByHandler(this.stack) && !mayBeInRace(this.stack, this.#host.source)
+    const now = this.clock.ms
     this.#originCount++
     this.order.beginOrigin({
       isAwaited,
@@ -84,6 +94,11 @@ export class CallSite {
     return this.followsOutsideWork || this.#originCount > 1 || !this.origin.isAwaited
   }
 
+  /** True if the current call is in a parallel branch whose calls can have another order in a replay. */
+  get isInVaryingBranch(): boolean {
+    return !this.origin.isAwaited || (this.mayVary && this.numbers.branch !== '')
+  }
+
   /** Names the call or result that the current call directly follows. Empty after work outside of steps. */
   get predecessor(): string {
     const call = this.followsOutsideWork ? undefined : this.order.latestCall
@@ -99,9 +114,11 @@ export class CallSite {
   /** Returns a function that makes this call the current one again, after a delay that lets other branches replay. */
   suspend(): () => void {
     const { stack, origin, followsOutsideWork } = this
+    const { latestCall } = this.order
     return () => {
       this.order.recordCall()
       this.order.beginOrigin(origin)
+      this.order.latestCall = latestCall
       this.followsOutsideWork = followsOutsideWork
       this.#stack = stack
       this.#locateBranch(stack)

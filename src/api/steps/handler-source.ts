@@ -4,7 +4,7 @@
  */
 
 import type { CallStack } from '../../adapters/system/call-stack.ts'
-import { callersOf } from '../../adapters/system/function-sources.ts'
+import { callersOf, functionText } from '../../adapters/system/function-sources.ts'
 import { hashText } from '../../model/task/ids/derived-ids.ts'
 import type { StepKind } from '../../model/task/steps/entries.ts'
 
@@ -46,6 +46,9 @@ const CONSTANT_SLEEP = /^sleep\(\s*(?:(['"`])[^'"`$]{1,64}\1|(?:[A-Z\d_.*+/\s]|(
 const SLEEP_ARGUMENT = /^sleep(?:Until)?\((?:[^(),]|\([^()]{0,200}\)){0,200}/
 /** Matches the usual ways in which a worker takes its next item: `queue.shift()`, `items[next++]` and `i = next++`. */
 const QUEUE_PATTERN = /\.(?:shift|pop|next)\(\)|[[=]\s*[\w.]+\+\+/
+const RACE_PATTERN = /\brace\((\s*\[)?/g
+/** Matches a contender of a race that is a workflow call, or the empty text after a trailing comma. */
+const PLAIN_CONTENDER = /^\s*(?:(?:[\w.]+\.)?(?:step|sleep|sleepUntil|waitFor|all)\b|$)/
 const RUN_ALL_CALL_PATTERN = /(?<!Promise|steps)\.all\s*[(<]/
 
 export class FunctionSource {
@@ -138,6 +141,28 @@ export function startsChildren(source: string): boolean {
 
 export function takesFromQueue(sources: readonly string[]): boolean {
   return sources.some(source => QUEUE_PATTERN.test(source))
+}
+
+/** Returns true if the caller may be a branch of a `Promise.race`. Such a branch has the same stack as sequential code. */
+export function mayBeInRace(stack: CallStack, handler: string): boolean {
+  const hasRace = (frames: CallStack): boolean =>
+    callersOf(frames).some(({ source }) => racesBranches(source))
+  if (!racesBranches(handler) && !hasRace(stack.filter(frame => frame.isAsync()))) return false
+  // A function that is executing is not waiting for its race.
+  return !hasRace(stack.filter(frame => !frame.isAsync()))
+}
+
+/** Returns true if the source has a race whose contenders are not all workflow calls. */
+function racesBranches(source: string): boolean {
+  for (const { 0: start, 1: bracket, index } of source.matchAll(RACE_PATTERN)) {
+    if (bracket === undefined) return true
+    for (let rest = `,${source.slice(index + start.length)}`; rest.startsWith(','); ) {
+      const contender = functionText(rest.slice(1), -1, -1)
+      if (!PLAIN_CONTENDER.test(contender)) return true
+      rest = rest.slice(1 + contender.length)
+    }
+  }
+  return false
 }
 
 export function hasLiteral(sources: readonly string[], text: string): boolean {

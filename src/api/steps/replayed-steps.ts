@@ -65,6 +65,8 @@ export class StepHistory {
   readonly #deliveredEarly = new Set<string>()
   /** Requested results that are queued for delivery in their recorded order. */
   #queued: Heap<QueuedResult> | undefined
+  /** The keys of the steps that the handler has called again after it had continued past their failure. */
+  #retries: Set<string> | undefined
   #pauses: readonly Pause[] = NO_PAUSES
   /** True from the delivery of a result until the next microtask. */
   #hasJustDelivered = false
@@ -129,6 +131,20 @@ export class StepHistory {
   /** True while some recorded results have not been delivered, or are withheld. */
   get hasUndelivered(): boolean {
     return this.#nextResultIndex < this.#results.length || this.#pauses.length > 0
+  }
+
+  /** True until the steps whose errors an earlier attempt had caught and then thrown have finished again. */
+  get isRetrying(): boolean {
+    for (const key of this.#retries ?? NO_NAMES) {
+      if ((this.#recorded?.get('step', key)?.state ?? 'open') === 'open') return true
+      this.#retries?.delete(key)
+    }
+    return false
+  }
+
+  /** Returns true if an earlier attempt made this call after a failure that is now retried. */
+  followedFailure(entry: StepEntry | undefined): boolean {
+    return entry !== undefined && noteOf(this.#recorded, droppedStepNoteKey(entry)) !== undefined
   }
 
   isDelivered({ kind, key, order }: StepEntry): boolean {
@@ -202,7 +218,10 @@ export class StepHistory {
     }
     const { key, known } = lookup
     this.unreplayed.delete(kind, key)
-    if (known === undefined || (kind === 'step' && known.state === 'open')) this.markResumed()
+    if (known !== undefined && (kind !== 'step' || known.state !== 'open')) return lookup
+    this.markResumed()
+    if (kind === 'step' && !lookup.isNew && key !== originalKeyOf(key))
+      this.#retries = (this.#retries ?? new Set()).add(key)
     return lookup
   }
 

@@ -1,6 +1,6 @@
 /**
- * Keeps sleeps that share a name from swapping their wake-up times where nothing identifies their branches, as under a
- * concurrency limiter. Such sleeps can arrive in another order on replay.
+ * Keeps sleeps that share a name from swapping their wake-up times in parallel branches, as under a concurrency limiter
+ * or in a worker pool. Such sleeps can arrive in another order on replay.
  *
  * Invariant: a replayed sleep gets an entry that has its own duration and predecessor, and that began no earlier than the results which
  * led to the sleep. The replay therefore withholds each result until the sleeps that began before it have arrived.
@@ -83,7 +83,9 @@ export class RivalSleeps {
   match({ name, length }: WaitCall, { numbers, predecessor }: CallSite): number | 'next' | 'unclear' {
     if (this.#unreached.size === 0) return 'next'
     const next = numbers.peek(numbers.seriesOf('sleep', name))
-    if (!this.#unreached.has(stepDisplayName({ key: stepKeyOf('sleep', name, next) }))) return 'next'
+    const usual = this.#unreached.get(stepDisplayName({ key: stepKeyOf('sleep', name, next) }))
+    if (usual === undefined && numbers.branch === '') return 'next'
+    if (usual?.length === length && usual?.predecessor === predecessor) return 'next'
     let atSamePlace: number | undefined
     let count = 0
     for (const each of this.#unreached.values()) {
@@ -92,7 +94,7 @@ export class RivalSleeps {
       if (each.length === length) return each.number
       if (predecessor !== '') atSamePlace ??= each.number
     }
-    return atSamePlace ?? 'unclear'
+    return usual === undefined ? 'next' : (atSamePlace ?? 'unclear')
   }
 
   /** Called when a call has taken or skipped the sleep with this key. */

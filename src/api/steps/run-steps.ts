@@ -369,7 +369,7 @@ export class RunSteps {
       return (
         this.#callInLoop('sleep', call.name, call.was, start) ??
         this.#matcher.matchAndStartWait(call, lookup =>
-          this.#sleep(call, lookup, !this.#callSite.origin.isAwaited),
+          this.#sleep(call, lookup, this.#callSite.isInVaryingBranch),
         )
       )
     // This sleep is inside a step. A replay skips finished steps, so number the sleep within its step. Otherwise it
@@ -455,8 +455,11 @@ export class RunSteps {
     const plan = parseChildrenOptions(tasks, options)
     this.#matcher.enter()
     const call = stepKeyOf('all', plan.name, this.#history.count('all', plan.name))
-    const { mayVary, origin } = this.#callSite
-    const found = this.#children.groups.find(call, tasks, plan, mayVary && !origin.isAwaited)
+    const { origin, numbers } = this.#callSite
+    // Branches that repeat a call may be the workers of a pool, which can get other items in a replay.
+    const mayBeMisnumbered =
+      !origin.isAwaited || numbers.seriesOf('all', plan.name).stored?.hasRepeats === true
+    const found = this.#children.groups.find(call, tasks, plan, mayBeMisnumbered)
     const { requested, groups } = found
     this.#history.markGroupsReplayed(call, groups)
     for (const { key } of groups) this.#log.trackCall('all', key)

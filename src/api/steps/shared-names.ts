@@ -22,6 +22,7 @@ import type { StepHistory } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
 import type { StepsAttempt, StepsHost } from './step-options.ts'
 import type { Waits } from './waits.ts'
+import type { WorkClock } from './work-clock.ts'
 
 /** The note of a name whose calls may have rivals. */
 interface Evidence {
@@ -55,6 +56,7 @@ interface SharedNamesParts {
   readonly log: StepLog
   readonly history: StepHistory
   readonly waits: Waits
+  readonly clock: WorkClock
   /** Undefined unless the invocation is a replay. */
   readonly guard: ReplayGuard | undefined
 }
@@ -91,12 +93,15 @@ export class SharedNames {
   admits(site: CallSite, series: SameNameCalls): boolean {
     const { guard } = this.#parts
     if (guard !== undefined && series.kind === 'wait') this.#awaitLaterWait(guard, site, series)
-    if (!site.mayVary && series.stored === undefined && !site.numbers.hasSharedNames) return true
+    const isDisplaced = guard !== undefined && this.#isDisplacedByRetry(site, series)
+    if (!isDisplaced && !site.mayVary && series.stored === undefined && !site.numbers.hasSharedNames)
+      return true
     const evidence = this.#evidenceOf(series)
     if (evidence?.verdict === 'accepted') return true
     const hadRivals = evidence?.verdict === 'rivals' && !this.#latest.has(series)
     const isUnsafe =
       hadRivals ||
+      isDisplaced ||
       this.#mayGetOtherBranchResult(site, series) ||
       ((site.mayVary || evidence !== undefined) && this.#meetsRival(site, series, evidence))
     if (guard === undefined) return true
@@ -104,6 +109,18 @@ export class SharedNames {
     else if (guard.ignoresStepChanges) this.#record(series, { gapMs: 0, verdict: 'accepted' })
     else guard.holdAsShared(series.name)
     return !guard.isBlocking
+  }
+
+  /** A failed step has freed a limiter's slot, but its retry occupies that slot. The later calls then have another order. */
+  #isDisplacedByRetry(site: CallSite, series: SameNameCalls): boolean {
+    const { history } = this.#parts
+    const storedAt = (number: number): StepEntry | undefined => site.numbers.storedEntryOf(series, number)
+    return (
+      history.isRetrying &&
+      history.followedFailure(storedAt(series.next)) &&
+      storedAt(2) !== undefined &&
+      site.isAnonymous(series)
+    )
   }
 
   /** Stores what the call shows about rivals. Returns true if one of them is still waiting for a stored result. */
@@ -123,7 +140,8 @@ export class SharedNames {
       return isApart || (isIndependent && series.next >= (evidence?.apartAt ?? NEVER))
     latest.set(branch, call)
     if (before === undefined && (latest.size === 1 || lacksBranch) && (isLoose || evidence !== undefined)) {
-      if (this.#needsProbe(site, series, evidence)) this.#probe(site, series, call, evidence?.gapMs ?? 0)
+      const topic = this.#probeTopicOf(site, series, evidence)
+      if (topic !== undefined) this.#probe(site, series, call, evidence?.gapMs ?? 0, topic)
       else if (evidence === undefined && hasLiteral(origin.sources, series.name))
         this.#record(series, { gapMs: origin.gapMs })
     }
@@ -147,19 +165,32 @@ export class SharedNames {
     return { lineage, origin, madeAfter: origin.resultCount, isProbed: false }
   }
 
-  /** A name that only one call has used is probably unique. It is probed only if it is constant, and once per run. */
-  #needsProbe(site: CallSite, series: SameNameCalls, evidence: Evidence | undefined): boolean {
-    const { guard, log } = this.#parts
+  /**
+   * Returns undefined if the call needs no probe. A name that only one call has used is probably unique, so a run probes
+   * such names once per topic. A constant name that directly follows outside work is a topic of its own.
+   */
+  #probeTopicOf(site: CallSite, series: SameNameCalls, evidence: Evidence | undefined): string | undefined {
     const isStored = (number: number): boolean => site.numbers.storedEntryOf(series, number) !== undefined
-    if (guard === undefined || evidence?.verdict !== undefined) return false
-    if (evidence?.apartAt !== undefined || isStored(series.next + 1)) return true
-    if (noteOf(log.steps, NOTE.probed) === true) return false
-    return (
-      evidence !== undefined || (isStored(series.next) && hasLiteral(site.captureSources()(), series.name))
-    )
+    if (this.#parts.guard === undefined || evidence?.verdict !== undefined) return undefined
+    if (evidence?.apartAt !== undefined || isStored(Math.max(2, series.next)))
+      return sharedNameNoteKey(series)
+    if (evidence === undefined && !isStored(series.next)) return undefined
+    const isConstant = evidence !== undefined || hasLiteral(site.captureSources()(), series.name)
+    const topic = !isConstant ? 'computed' : site.followsOutsideWork ? sharedNameNoteKey(series) : 'constant'
+    return this.#probedTopics.includes(topic) ? undefined : topic
   }
 
-  #probe({ numbers, origin, order }: CallSite, series: SameNameCalls, call: Call, gapMs: number): void {
+  get #probedTopics(): readonly string[] {
+    return noteOf<string[]>(this.#parts.log.steps, NOTE.probed) ?? []
+  }
+
+  #probe(
+    { numbers, origin, order }: CallSite,
+    series: SameNameCalls,
+    call: Call,
+    gapMs: number,
+    topic: string,
+  ): void {
     const { attempt, log, history, guard, waits } = this.#parts
     call.isProbed = true
     const { callCount } = order
@@ -167,6 +198,8 @@ export class SharedNames {
     this.#wait(Math.min(PROBE_MS_MAX, PROBE_MS_MIN + 4 * Math.max(gapMs, origin.gapMs)), () => {
       call.isProbed = false
       this.hasInconclusiveProbe ||= log.hasHandlerFailed
+      // The results stay withheld, so a wait that has lost a race must not take a message.
+      if (this.hasInconclusiveProbe) waits.clear()
       if (
         !attempt.hasEnded &&
         !log.hasHandlerFailed &&
@@ -176,7 +209,7 @@ export class SharedNames {
         // Other unfinished calls may occupy the slots of a limiter, so that a rival can arrive only in a later replay.
         if (order.callCount === callCount && !waits.isWaiting)
           this.#record(series, { gapMs, verdict: 'ordered' })
-        log.append(noteEntry(log.steps, NOTE.probed, true))
+        log.append(noteEntry(log.steps, NOTE.probed, [...new Set([...this.#probedTopics, topic])]))
       }
       release()
     })
@@ -234,13 +267,15 @@ export class SharedNames {
 
   /** Keeps the attempt busy, and calls `done` after `ms`. The returned function ends the wait early. */
   #wait(ms: number, done: () => void): () => void {
-    const { host, attempt } = this.#parts
+    const { host, attempt, clock } = this.#parts
     const end = (): void => {
       timer.cancel()
+      clock.resume()
       done()
       attempt.endWork()
     }
     attempt.beginWork()
+    clock.pause()
     const timer = host.setTimer(ms, end)
     return end
   }

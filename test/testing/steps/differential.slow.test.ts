@@ -26,19 +26,32 @@ const FIXED_SEEDS = [
   254, // A wrapper that hides the branch of a later step.
 ]
 
+const RACING_SEEDS = [
+  134, // A failure during a probe, while a wait has lost its race.
+  254, // An indexed call that reaches the entry of a wrapped call.
+]
+
 const { CARILLON_SEED, SEEDS = '20' } = process.env
 const seeds =
   CARILLON_SEED === undefined
-    ? FIXED_SEEDS
-    : Array.from({ length: Number(SEEDS) }, (_, i) => Number(CARILLON_SEED) + i)
+    ? [...FIXED_SEEDS.map(seed => [seed, false]), ...RACING_SEEDS.map(seed => [seed, true])]
+    : Array.from({ length: Number(SEEDS) }, (_, i) => Number(CARILLON_SEED) + i).map(seed => [
+        seed,
+        seed % 2 === 1,
+      ])
 
-test.each(seeds)('no disturbance changes the workflow of seed %i', async seed => {
-  const program = generateProgram(seed)
-  const undisturbed = await new Trial(program).run()
-  expect(undisturbed.problems(undisturbed), JSON.stringify(program)).toEqual([])
-  for (let at = 1; at <= undisturbed.pointCount; at++)
-    for (const kind of DISTURBANCES) {
-      const trial = await new Trial(program, { kind, at }).run()
-      expect(trial.problems(undisturbed), `${kind} at await ${at} of ${JSON.stringify(program)}`).toEqual([])
-    }
-})
+test.each(seeds)(
+  'no disturbance changes the workflow of seed %i (seems to race: %s)',
+  async (seed, seemsToRace) => {
+    const program = generateProgram(seed, seemsToRace)
+    const undisturbed = await new Trial(program).run()
+    expect(undisturbed.problems(undisturbed), JSON.stringify(program)).toEqual([])
+    for (let at = 1; at <= undisturbed.pointCount; at++)
+      for (const kind of DISTURBANCES) {
+        const trial = await new Trial(program, { kind, at }).run()
+        expect(trial.problems(undisturbed), `${kind} at await ${at} of ${JSON.stringify(program)}`).toEqual(
+          [],
+        )
+      }
+  },
+)

@@ -1,4 +1,4 @@
-/** Unnamed sleeps under a limiter keep their own wake-up times, in whichever order a replay reaches them. */
+/** Unnamed sleeps in parallel branches keep their own wake-up times, in whichever order a replay reaches them. */
 
 import { expect, test } from 'vitest'
 import type { Run } from '../../../src/index.ts'
@@ -51,4 +51,56 @@ test.each<[string, Branch[], number[]]>([
   ['compute other durations in each replay', [withJitter, message, withJitter], [60, 50, 110]],
 ])('sleeps that %s', async (_, branches, minutes) => {
   expect(await minutesOf(branches)).toEqual(minutes)
+})
+
+test.each([
+  ['a race', work => Promise.race([work(60), work(120)])],
+  [
+    'a pool',
+    async work => {
+      const queue = [10, 20, 60, 120].values()
+      const worker = async () => {
+        for (const minutes of queue) await work(minutes)
+      }
+      await Promise.all([worker(), worker()])
+    },
+  ],
+])('each sleep in %s ends on time', async (_, start) => {
+  const mesh = await meshOf({ nodes: 1 })
+  const ends = new Map()
+  let invocations = 0
+  const handler = (run: Run) => {
+    const isReplay = ++invocations > 1
+    void run.step('busy', () => mesh.sleep('1s'))
+    return start(async minutes => {
+      await mesh.sleep(isReplay && [10, 60].includes(minutes) ? 300 : 10 + minutes / 10)
+      if (minutes >= 60) await run.sleep(minutes * MINUTE_MS)
+      if (minutes >= 60 && !ends.has(minutes))
+        ends.set(minutes, Math.round((mesh.now - run.scheduledAt) / MINUTE_MS))
+    })
+  }
+  // Carillon cannot read `start`, because Vitest has transformed it.
+  const source = `${handler}${start}`
+  handler.toString = () => source
+  mesh.node.handle('work', handler)
+  await mesh.node.schedule({ id: 'a', name: 'work' })
+  await mesh.until(mesh.node.result('a'), { within: '5h' })
+  expect(ends.get(60)).toBe(60)
+  expect([undefined, 120]).toContain(ends.get(120))
+})
+
+test('the wait for a rival does not grow with each replay', async () => {
+  const mesh = await meshOf({ nodes: 1 })
+  const replayMs = []
+  mesh.node.handle('work', async run => {
+    const invokedAt = mesh.now
+    await Promise.all([10, 20].map(ms => withJitter(run, () => mesh.sleep(ms))))
+    await mesh.sleep(30)
+    replayMs.push(mesh.now - invokedAt)
+    for (let day = 0; day < 6; day++) await run.sleep('1d')
+  })
+  await mesh.node.schedule({ id: 'a', name: 'work' })
+  await mesh.until(mesh.node.result('a'), { within: '8d' })
+  expect(replayMs.length).toBeGreaterThan(6)
+  expect(Math.max(...replayMs)).toBeLessThan(3000)
 })

@@ -5,6 +5,7 @@
 
 import { describe, expect, test } from 'vitest'
 import type { Run } from '../../../src/api/handlers/run.ts'
+import { NonRetryableError } from '../../../src/index.ts'
 import { meshOf } from '../meshes.ts'
 import { createLimiter } from './limiter.ts'
 
@@ -46,6 +47,9 @@ async function billed(bill: Bill, crashAt?: number) {
     await run.sleep('1m')
     await run.sleep('1m')
   }
+  // Carillon cannot read the other functions, because Vitest has transformed them.
+  const source = `${handler}${bill}`
+  handler.toString = () => source
   mesh.node.handle('bill', handler)
   await mesh.node.schedule({ id: 'a', name: 'bill' })
   if (crashAt !== undefined) {
@@ -183,6 +187,15 @@ const AMBIGUOUS: Record<string, Bill> = {
       await tools.run.sleep('10s')
     }
   },
+  'sleeps under a limiter in the item of a loop': async ({ run, lookUp }) => {
+    for await (const _ of run.each('pages', () => ({ items: [1] })))
+      await Promise.all([
+        run.step('busy', () => lookUp('eve')),
+        limited(customer =>
+          lookUp(customer).then(() => run.sleep(1000 * CUSTOMERS.indexOf(customer) + 10_000)),
+        ),
+      ])
+  },
   'branches that are awaited one by one': async tools => {
     for (const branch of CUSTOMERS.map(chargeOne(tools))) await branch
   },
@@ -265,4 +278,99 @@ test('a branch does not take the children of the branch that came first before t
     expect(results.flat()).toEqual(CUSTOMERS)
   })
   expect([await outcome(), mesh.ran('echo').length]).toEqual(['completed', CUSTOMERS.length])
+})
+
+test.each<[string, Bill]>([
+  ['a race', tools => Promise.race(CUSTOMERS.map(chargeOne(tools)))],
+  [
+    'a race with a deadline',
+    tools =>
+      Promise.race([
+        tools.run.step('deadline', () => tools.lookUp('joe')),
+        chargeOne(tools)('ann'),
+        chargeOne(tools)('bob'),
+      ]),
+  ],
+  ['a limiter with a computed name', tools => limited(chargeOne(tools, ['ch', 'arge it'].join('')))],
+])('%s is blocked although only one step had finished', async (_, bill) => {
+  expect(await (await billed(bill, 45)).outcome()).toBe('blocked')
+})
+
+test('a limiter is blocked although an earlier probe has found no rival', async () => {
+  const { outcome } = await billed(async tools => {
+    await wrapped(() => chargeOne(tools, 'first')('ann 0'))
+    await limited(chargeOne(tools))
+  }, 65)
+  expect(await outcome()).toBe('blocked')
+})
+
+test('a limiter is blocked if a retry delays the branches that had followed a caught failure', async () => {
+  const { outcome } = await billed(async ({ run, charge }) => {
+    const errors: unknown[] = []
+    await limited(async customer => {
+      try {
+        await run.step(`check ${customer}`, () => customer === 'ann' && run.attempt === 1 && fail())
+        await charge(`${customer} 1`, 'charge', customer === 'bob' ? 100 : 5)
+        await charge(`${customer} 2`)
+      } catch (error) {
+        errors.push(error)
+      }
+    })
+    if (errors.length > 0) throw errors[0]
+  })
+  expect(await outcome()).toBe('blocked')
+})
+
+test('a branch of a race does not take the children of its rival', async () => {
+  const { mesh } = await billed(async ({ run, lookUp }) => {
+    await Promise.race(
+      ['ann', 'joe'].map(async customer => {
+        await lookUp(customer)
+        const [echo] = await run.all([{ name: 'echo', payload: customer }])
+        await run.step(`check ${customer}`, () => void expect(echo).toBe(customer))
+      }),
+    )
+  })
+  const [run] = await mesh.node.runs('a')
+  expect(run).toMatchObject({ state: 'completed', attempt: 1 })
+})
+
+test('a rollback does not give an undo function the result of a rival', async () => {
+  const refunds: string[] = []
+  const { mesh } = await billed(({ run, lookUp }) =>
+    limited(async customer => {
+      await lookUp(customer)
+      await run.step('charge', () => customer, {
+        undo: receipt => void refunds.push(`${customer} ${receipt}`),
+      })
+    }),
+  )
+  await mesh.node.cancel('a')
+  await mesh.advance('5m')
+  const [{ task }] = (await mesh.node.status()).held
+  expect(refunds).toEqual([])
+  await mesh.node.retry(task, { ignoreStepChanges: true })
+  await mesh.advance('5m')
+  expect(refunds).toHaveLength(CUSTOMERS.length)
+})
+
+test('the worker of a pool does not take the children of the item that it had before', async () => {
+  let itemsByWorker = [['ann', 'eve'], ['bob']]
+  const { mesh } = await billed(async ({ run, lookUp }) => {
+    await Promise.all(
+      itemsByWorker.map(async customers => {
+        for (const customer of customers) {
+          await lookUp(customer === 'ann' ? 'joe' : customer)
+          const [echo] = await run.all([{ name: 'echo', payload: customer }])
+          if (echo !== customer) throw new NonRetryableError(`${customer} got the child of ${echo}`)
+        }
+      }),
+    )
+    itemsByWorker = [
+      ['ann', 'joe'],
+      ['bob', 'eve'],
+    ]
+  })
+  const [run] = await mesh.node.runs('a')
+  expect([run.error?.message, run.state]).toEqual([undefined, 'completed'])
 })

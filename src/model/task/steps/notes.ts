@@ -58,7 +58,7 @@ export const NOTE = {
   waited: '/waited',
   /** Entries from this `order` on may not be in the order of the handler's code (api/steps/wait-identity.ts). */
   reordered: '/reordered',
-  /** A replay has waited in vain for a rival of a call (api/steps/shared-names.ts). */
+  /** The topics for which a replay has waited in vain for a rival of a call (api/steps/shared-names.ts). */
   probed: '/probed',
   /** The payload that the task had before it was replaced, unless the `begin` entry stores that payload. */
   payload: '/payload',

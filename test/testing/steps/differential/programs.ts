@@ -28,6 +28,8 @@ export interface Program {
   readonly messages: ReadonlyArray<{ readonly name: string; readonly at: number }>
   /** True if calls with one name run in branches that nothing identifies. Only such a program may be blocked. */
   readonly isAmbiguous: boolean
+  /** True if the handler's source suggests a race between branches, so that Carillon distrusts the stack of every call. */
+  readonly seemsToRace: boolean
 }
 
 export const DEADLINE_MS = 40_000
@@ -44,7 +46,7 @@ interface Place {
   readonly isAnonymous: boolean
 }
 
-export function generateProgram(seed: number): Program {
+export function generateProgram(seed: number, seemsToRace = false): Program {
   const random = new SeededRandom(`workflow ${seed}`)
   const chance = (share: number): boolean => random.float() < share
   const pick = <T>(choices: readonly T[]): T => choices[Math.floor(random.float() * choices.length)] as T
@@ -100,5 +102,5 @@ export function generateProgram(seed: number): Program {
   const childOf = (failures: number): Child => ({ guarantee: pick(GUARANTEES), fails: chance(failures) })
   const body = [...bodyAt({ depth: 0, isInLoop: false, isParallel: false, isAnonymous: false }, [1, 2, 3])]
   if (chance(0.2)) body.push({ kind: 'children', children: [childOf(0.7)], isCaught: false })
-  return { body, rounds: chance(0.15) ? 2 : 1, messages, isAmbiguous }
+  return { body, rounds: chance(0.15) ? 2 : 1, messages, isAmbiguous, seemsToRace }
 }

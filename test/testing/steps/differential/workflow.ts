@@ -22,7 +22,7 @@ export interface World {
 export const OPTIONAL = 'optional '
 const REMINDERS_MAX = 20
 
-export function handlersOf({ body, rounds, messages }: Program, world: World) {
+export function handlersOf({ body, rounds, messages, seemsToRace }: Program, world: World) {
   async function child({ payload, idempotencyKey }: Run<Child & { label: string }>): Promise<string> {
     const result = await world.effect(payload.label, idempotencyKey, 20, payload.guarantee)
     if (!payload.fails) return result
@@ -142,5 +142,7 @@ export function handlersOf({ body, rounds, messages }: Program, world: World) {
     return round < rounds ? run.restart(round + 1) : results
   }
 
+  const source = `${workflow}${seemsToRace ? 'Promise.race(branches)' : ''}`
+  workflow.toString = () => source
   return { workflow, child }
 }
