@@ -93,7 +93,9 @@ export class CallMatcher {
     const followsFailure = this.#parts.log.mayFail || !site.origin.isAwaited
     this.isCallAnonymous =
       kind === 'step' && followsFailure && site.isAnonymous(site.numbers.seriesOf(kind, name))
-    if (this.isCallAnonymous && this.#parts.log.hasHandlerFailed) return NEVER_SETTLES
+    // A rollback needs the call, because it may have an `undo` function or be the rival of a call that has one.
+    if (this.isCallAnonymous && this.#parts.log.hasHandlerFailed && !this.#parts.log.steps.isCompensating)
+      return NEVER_SETTLES
     if (this.#guard === undefined && !site.mayVary) return call()
     const series = site.numbers.seriesOf(kind, name, label)
     const admit = (): Promise<T> => {
@@ -109,12 +111,12 @@ export class CallMatcher {
     const resume = site.suspend()
     const isAnonymous = this.isCallAnonymous
     this.#parts.attempt.beginWork()
-    site.clock.pause()
+    site.order.clock.pause()
     return new Promise<void>(resolve => this.#parts.host.setTimer(ms, resolve)).then(() => {
       this.#parts.host.defer(() => this.#parts.attempt.endWork())
       resume()
       this.isCallAnonymous = isAnonymous
-      site.clock.resume()
+      site.order.clock.resume()
       this.#parts.waits.onResultDelivered()
       return this.#parts.attempt.hasEnded ? NEVER_SETTLES : admit()
     })
@@ -184,7 +186,7 @@ export class CallMatcher {
     this.#guard?.onCall()
     if (this.#parts.host.now() - this.#parts.waits.lastResultAt < NON_STEP_WORK_THRESHOLD_MS) return
     const { steps } = this.#parts.log
-    const ms = Math.ceil(this.#site.clock.ms)
+    const ms = Math.ceil(this.#site.order.clock.ms)
     if (ms > 2 * (noteOf<number>(steps, NOTE.slow) ?? 0))
       this.#parts.log.append(noteEntry(steps, NOTE.slow, ms))
   }
@@ -218,15 +220,18 @@ export class CallMatcher {
     this.#lazyLoopSite ??= new CallSite(
       this.#parts.host,
       this.#site.numbers,
-      new CallOrder(() => undefined),
+      new CallOrder(this.#site.order.clock, () => undefined),
       false,
-      this.#site.clock,
     )
     return this.#lazyLoopSite
   }
 
   get #sharedNames(): SharedNames {
-    this.#lazySharedNames ??= new SharedNames({ ...this.#parts, guard: this.#guard, clock: this.#site.clock })
+    this.#lazySharedNames ??= new SharedNames({
+      ...this.#parts,
+      guard: this.#guard,
+      clock: this.#site.order.clock,
+    })
     return this.#lazySharedNames
   }
 }

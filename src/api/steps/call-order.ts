@@ -7,6 +7,7 @@
 
 import type { StepEntry, StepKind } from '../../model/task/steps/entries.ts'
 import { countRounds, currentRound } from './microtask-rounds.ts'
+import type { WorkClock } from './work-clock.ts'
 
 export interface TrackedCall {
   readonly kind: StepKind
@@ -24,7 +25,7 @@ export interface TrackedCall {
 export interface CallOrigin {
   /** True if the handler was awaiting this code, so that only the branches of a `Promise.all` run beside it. */
   readonly isAwaited: boolean
-  /** The time since the previous origin, ms. */
+  /** The time since the previous origin or result, ms. */
   readonly gapMs: number
   /** The sources of the functions that made the first call. Empty if `isAwaited`. */
   readonly sources: readonly string[]
@@ -69,9 +70,19 @@ export class CallOrder {
   /** A call from this microtask round on has a new origin. */
   #originUntil = 0
   readonly #onResult: (received: DeliveredResult) => void
+  readonly clock: WorkClock
+  /** The `clock` reading at the latest origin or result. */
+  #lastEventAt: number
 
-  constructor(onResult: (received: DeliveredResult) => void) {
+  constructor(clock: WorkClock, onResult: (received: DeliveredResult) => void) {
+    this.clock = clock
+    this.#lastEventAt = clock.ms
     this.#onResult = onResult
+  }
+
+  /** The `gapMs` of an origin that begins now. */
+  get gapMs(): number {
+    return Math.ceil(Math.max(0, this.clock.ms - this.#lastEventAt))
   }
 
   /** Registers the start of a call. Returns true if it directly follows no other call or result. */
@@ -86,6 +97,7 @@ export class CallOrder {
   }
 
   beginOrigin(origin: CallOrigin): void {
+    this.#lastEventAt = this.clock.ms
     this.origin = origin
     this.#originUntil = countRounds(MICROTASKS_AFTER_RESULT)
   }
@@ -107,6 +119,7 @@ export class CallOrder {
 
   #recordResult(received: DeliveredResult, origin: CallOrigin): void {
     origin.resultCount++
+    this.#lastEventAt = this.clock.ms
     this.origin = origin
     this.resultCount++
     this.last = received

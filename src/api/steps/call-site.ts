@@ -19,14 +19,12 @@ import {
   type SleepSource,
 } from './handler-source.ts'
 import type { StepsHost } from './step-options.ts'
-import { WorkClock } from './work-clock.ts'
 
 const NO_STACK: CallStack = []
 
 export class CallSite {
   readonly numbers: CallNumbers
   readonly order: CallOrder
-  readonly clock: WorkClock
   /** True if the current call is the first one of an origin that follows work outside of steps. */
   followsOutsideWork = false
   readonly #host: Pick<StepsHost, 'source'>
@@ -34,21 +32,12 @@ export class CallSite {
   #stack: CallStack | undefined
   #firstCallStack = NO_STACK
   #originCount = 0
-  #lastOriginAt: number
 
-  constructor(
-    host: Pick<StepsHost, 'source' | 'now'>,
-    numbers: CallNumbers,
-    order: CallOrder,
-    isReplay: boolean,
-    clock = new WorkClock(host),
-  ) {
+  constructor(host: Pick<StepsHost, 'source'>, numbers: CallNumbers, order: CallOrder, isReplay: boolean) {
     this.#host = host
     this.numbers = numbers
     this.order = order
     this.#isReplay = isReplay
-    this.clock = clock
-    this.#lastOriginAt = clock.ms
   }
 
   /** Registers the start of a call. Must be called synchronously from the handler's code. */
@@ -74,15 +63,13 @@ export class CallSite {
 
   #beginOrigin(): void {
     const isAwaited = isAwaitedByHandler(this.stack) && !mayBeInRace(this.stack, this.#host.source)
-    const now = this.clock.ms
     this.#originCount++
     this.order.beginOrigin({
       isAwaited,
-      gapMs: Math.ceil(Math.max(0, now - this.#lastOriginAt)),
+      gapMs: this.order.gapMs,
       sources: isAwaited ? [] : this.captureSources()(),
       resultCount: 0,
     })
-    this.#lastOriginAt = now
   }
 
   get origin(): CallOrigin {

@@ -13,6 +13,7 @@ import type { StepLog } from './step-log.ts'
 import { NEVER_SETTLES, type StepsHost } from './step-options.ts'
 import { decodeStepError } from './step-values.ts'
 import type { Waits } from './waits.ts'
+import type { WorkClock } from './work-clock.ts'
 
 interface CleanUpParts {
   readonly host: Pick<StepsHost, 'setTimer' | 'cancel'>
@@ -20,6 +21,7 @@ interface CleanUpParts {
   readonly log: StepLog
   readonly history: StepHistory
   readonly waits: Waits
+  readonly clock: WorkClock
   /** Starts compensation when the handler's grace period expires. */
   undo(): void
 }
@@ -64,15 +66,26 @@ export class CancellationCleanup {
    * begun.
    */
   begin(invoke: () => void): void {
-    const { host, attempt, undo } = this.#parts
+    const { host, attempt } = this.#parts
     attempt.beginWork()
     void attempt.commit().then(() => {
       if (!this.#delaysAbort) host.cancel(this.#reason)
-      const timer = host.setTimer(CLEANUP_TIMEOUT_MS, undo)
-      attempt.onEnd = () => timer.cancel()
+      this.#undoAfter(CLEANUP_TIMEOUT_MS)
       invoke()
       attempt.endWork()
     })
+  }
+
+  /** The time in which the replay waits for other branches does not count. */
+  #undoAfter(ms: number): void {
+    const { host, attempt, clock, undo } = this.#parts
+    const { pausedMs } = clock
+    const timer = host.setTimer(ms, () => {
+      const lostMs = Math.floor(clock.pausedMs - pausedMs)
+      if (lostMs > 0) this.#undoAfter(lostMs)
+      else undo()
+    })
+    attempt.onEnd = () => timer.cancel()
   }
 
   /** Called when the handler receives a recorded result. */

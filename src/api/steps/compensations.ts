@@ -19,6 +19,7 @@ import type { WireError } from '../../model/wire/frame.ts'
 import { errorText } from '../../model/wire/worker-protocol.ts'
 import { isRetryable } from '../handlers/run-errors.ts'
 import type { CancellationCleanup } from './clean-up.ts'
+import type { ReplayGuard } from './replay-guard.ts'
 import type { StepHistory } from './replayed-steps.ts'
 import type { StepCalls } from './step-calls.ts'
 import type { StepLog } from './step-log.ts'
@@ -43,6 +44,7 @@ interface CompensationsParts {
   readonly waits: Waits
   readonly calls: StepCalls
   readonly cleanUp: CancellationCleanup | undefined
+  readonly guard: ReplayGuard | undefined
 }
 
 const RETRY_MS = 1000
@@ -104,6 +106,8 @@ export class Compensations {
   /** Runs all compensations, then fails the run with the original error and any compensation errors. */
   async #compensateAll(error: string): Promise<void> {
     const { host, attempt, log, history, waits, cleanUp } = this.#parts
+    // An `undo` function may have been registered with the result of a rival.
+    if (this.#parts.guard?.isBlocking === true) return
     const { steps } = log
     if (!steps.isCompensating) {
       log.recordErrors()

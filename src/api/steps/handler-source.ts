@@ -46,9 +46,11 @@ const CONSTANT_SLEEP = /^sleep\(\s*(?:(['"`])[^'"`$]{1,64}\1|(?:[A-Z\d_.*+/\s]|(
 const SLEEP_ARGUMENT = /^sleep(?:Until)?\((?:[^(),]|\([^()]{0,200}\)){0,200}/
 /** Matches the usual ways in which a worker takes its next item: `queue.shift()`, `items[next++]` and `i = next++`. */
 const QUEUE_PATTERN = /\.(?:shift|pop|next)\(\)|[[=]\s*[\w.]+\+\+/
-const RACE_PATTERN = /\brace\((\s*\[)?/g
+const RACE_PATTERN = /\brace\s*(?:<[^()]{0,200}>\s*)?\((\s*\[)?/g
 /** Matches a contender of a race that is a workflow call, or the empty text after a trailing comma. */
-const PLAIN_CONTENDER = /^\s*(?:(?:[\w.]+\.)?(?:step|sleep|sleepUntil|waitFor|all)\b|$)/
+const PLAIN_CONTENDER = /^\s*(?!Promise\.)(?:(?:[\w.]+\.)?(?:step|sleep|sleepUntil|waitFor|all)\b|$)/
+/** Matches a `then` callback that may await something. */
+const CONTINUATION = /\.then\(\s*(?:async\b|[\w.]+\s*\))/
 const RUN_ALL_CALL_PATTERN = /(?<!Promise|steps)\.all\s*[(<]/
 
 export class FunctionSource {
@@ -145,24 +147,25 @@ export function takesFromQueue(sources: readonly string[]): boolean {
 
 /** Returns true if the caller may be a branch of a `Promise.race`. Such a branch has the same stack as sequential code. */
 export function mayBeInRace(stack: CallStack, handler: string): boolean {
-  const hasRace = (frames: CallStack): boolean =>
-    callersOf(frames).some(({ source }) => racesBranches(source))
-  if (!racesBranches(handler) && !hasRace(stack.filter(frame => frame.isAsync()))) return false
-  // A function that is executing is not waiting for its race.
-  return !hasRace(stack.filter(frame => !frame.isAsync()))
+  const racesIn = (isAsync: boolean): number[] =>
+    callersOf(stack.filter(frame => frame.isAsync() === isAsync)).map(({ source }) => countRaces(source))
+  if (racesIn(true).some(count => count > 0)) return true
+  // A handler that returns its race is not on the stack. A function that is executing is not waiting for its races.
+  const count = countRaces(handler)
+  return count > 0 && count > Math.max(0, ...racesIn(false))
 }
 
-/** Returns true if the source has a race whose contenders are not all workflow calls. */
-function racesBranches(source: string): boolean {
-  for (const { 0: start, 1: bracket, index } of source.matchAll(RACE_PATTERN)) {
+/** Counts the races whose contenders are not all workflow calls. */
+export function countRaces(source: string): number {
+  return [...source.matchAll(RACE_PATTERN)].filter(({ 0: start, 1: bracket, index }) => {
     if (bracket === undefined) return true
     for (let rest = `,${source.slice(index + start.length)}`; rest.startsWith(','); ) {
       const contender = functionText(rest.slice(1), -1, -1)
-      if (!PLAIN_CONTENDER.test(contender)) return true
+      if (!PLAIN_CONTENDER.test(contender) || CONTINUATION.test(contender)) return true
       rest = rest.slice(1 + contender.length)
     }
-  }
-  return false
+    return false
+  }).length
 }
 
 export function hasLiteral(sources: readonly string[], text: string): boolean {

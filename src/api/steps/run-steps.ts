@@ -59,6 +59,7 @@ import {
 import { resultOf } from './step-values.ts'
 import { deadlineOf, type ParsedWait, sleepCall, sleepUntilCall, waitCall } from './wait-calls.ts'
 import type { Waits } from './waits.ts'
+import { WorkClock } from './work-clock.ts'
 
 /** How many sleeps a replay check skips to find out whether recorded steps follow them. */
 const SKIPPED_SLEEPS_MAX = 100
@@ -91,7 +92,10 @@ export class RunSteps {
   constructor(host: StepsHost, known: Steps | undefined) {
     this.#host = host
     this.#log = new StepLog(host, known ?? new Steps(), known !== undefined)
-    const order = new CallOrder(received => known && this.#matcher.waitIdentity.onResultReceived(received))
+    const order = new CallOrder(
+      new WorkClock(host),
+      received => known && this.#matcher.waitIdentity.onResultReceived(received),
+    )
     this.#callSite = new CallSite(host, new CallNumbers(this.#log), order, this.#log.steps.size > 0)
     this.#history = new StepHistory(known, host.source, this.#callSite.numbers, callback =>
       host.defer(callback),
@@ -106,7 +110,8 @@ export class RunSteps {
     this.#replayGuard =
       known && new ReplayGuard({ ...parts, captureSources: () => this.#callSite.captureSources() })
     this.#matcher = new CallMatcher(parts, this.#callSite, this.#replayGuard)
-    if (isCleanUp(known)) this.#cleanUp = new CancellationCleanup({ ...parts, undo: () => this.undo() })
+    if (isCleanUp(known))
+      this.#cleanUp = new CancellationCleanup({ ...parts, clock: order.clock, undo: () => this.undo() })
   }
 
   /** Prepares a run with recorded steps, and then calls `invoke` unless the run is blocked. */
@@ -729,6 +734,7 @@ export class RunSteps {
       ...this.#parts,
       calls: this.#calls,
       cleanUp: this.#cleanUp,
+      guard: this.#replayGuard,
     })
     return this.#lazyCompensations
   }

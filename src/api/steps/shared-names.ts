@@ -197,7 +197,10 @@ export class SharedNames {
     const release = history.withhold(origin, numbers.storedEntryOf(series, numbers.peek(series)))
     this.#wait(Math.min(PROBE_MS_MAX, PROBE_MS_MIN + 4 * Math.max(gapMs, origin.gapMs)), () => {
       call.isProbed = false
-      this.hasInconclusiveProbe ||= log.hasHandlerFailed
+      if (!log.steps.isCompensating) this.hasInconclusiveProbe ||= log.hasHandlerFailed
+      // The probed branch must still register its `undo` functions.
+      else if (log.hasHandlerFailed && guard?.isBlocking === false)
+        this.#wait(guard.branchWaitMs, () => undefined)
       // The results stay withheld, so a wait that has lost a race must not take a message.
       if (this.hasInconclusiveProbe) waits.clear()
       if (

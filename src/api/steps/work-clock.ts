@@ -7,25 +7,32 @@ import type { StepsHost } from './step-options.ts'
 
 export class WorkClock {
   readonly #host: Pick<StepsHost, 'now'>
-  #workedMs = 0
-  #resumedAt: number
+  readonly #startedAt: number
+  /** The duration of the pauses that have ended. */
+  #endedPausesMs = 0
+  #pausedAt = 0
   #pauseCount = 0
 
   constructor(host: Pick<StepsHost, 'now'>) {
     this.#host = host
-    this.#resumedAt = host.now()
+    this.#startedAt = host.now()
   }
 
   get ms(): number {
-    return this.#workedMs + (this.#pauseCount > 0 ? 0 : this.#host.now() - this.#resumedAt)
+    return this.#host.now() - this.#startedAt - this.pausedMs
+  }
+
+  get pausedMs(): number {
+    return this.#endedPausesMs + (this.#pauseCount > 0 ? this.#host.now() - this.#pausedAt : 0)
   }
 
   pause(): void {
-    this.#workedMs = this.ms
-    this.#pauseCount++
+    if (this.#pauseCount++ === 0) this.#pausedAt = this.#host.now()
   }
 
   resume(): void {
-    if (--this.#pauseCount === 0) this.#resumedAt = this.#host.now()
+    this.#endedPausesMs = this.pausedMs
+    this.#pausedAt = this.#host.now()
+    this.#pauseCount--
   }
 }

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { FunctionSource } from '../../../src/api/steps/handler-source.ts'
+import { countRaces, FunctionSource } from '../../../src/api/steps/handler-source.ts'
 
 test.each([
   ["await get('https://a.example'); await run.step('charge', pay)", 1],
@@ -22,4 +22,18 @@ test('arbitrary text never names a step that it does not contain', () => {
     }),
     { numRuns: 2000 },
   )
+})
+
+test.each([
+  ["Promise.race([run.waitFor('a, b'), run.sleep('1d')])", 0],
+  ["Promise.race([\n  run.step('a', async () => { await f(1, 2) }),\n  run.all([a, b]),\n])", 0],
+  ["Promise.race([run.waitFor('a').then(() => true), run.sleep(1)])", 0],
+  ['trace(branches)', 0],
+  ['Promise.race(items.map(branch))', 1],
+  ['Promise.race<string>(branches), Promise.race        (branches)', 2],
+  ['Promise.race([run.sleep(1), branch(a), branch(b)])', 1],
+  ['Promise.race([Promise.all(branches), run.sleep(1)])', 1],
+  ["Promise.race([run.step('a', f).then(branch), run.sleep(1)])", 1],
+])('%j has %i races between branches', (source, count) => {
+  expect(countRaces(source)).toBe(count)
 })

@@ -75,7 +75,8 @@ function limited(branch: (customer: string) => Promise<unknown>) {
 }
 
 /** Hides the caller from the stack of `work`, as many wrappers for tracing or transactions do. */
-const wrapped = (work: () => Promise<unknown>) => new Promise(resolve => work().then(value => resolve(value)))
+const wrapped = (work: () => Promise<unknown>) =>
+  new Promise((resolve, reject) => work().then(value => resolve(value), reject))
 
 const chargeOne = (tools: Tools, name?: string, ms?: number) => async (customer: string) => {
   await tools.lookUp(customer)
@@ -373,4 +374,55 @@ test('the worker of a pool does not take the children of the item that it had be
   })
   const [run] = await mesh.node.runs('a')
   expect([run.error?.message, run.state]).toEqual([undefined, 'completed'])
+})
+
+test('a rollback undoes the steps behind a probe, although another branch has failed during the probe', async () => {
+  const mesh = await meshOf({ nodes: 1 })
+  const undone = []
+  const undo = name => mesh.sleep('10s').then(() => void undone.push(name))
+  const handler = async (run: Run) => {
+    await run.step('order', () => 'order', { undo })
+    await Promise.all([
+      wrapped(async () => {
+        await mesh.sleep(10)
+        await run.step('reserve', () => 'reserve')
+        await run.step('charge', () => 'charge', { undo })
+      }),
+      mesh.sleep(200).then(() => Promise.reject(new NonRetryableError('Sold out'))),
+    ])
+  }
+  mesh.node.handle('order', handler)
+  await mesh.node.schedule({ name: 'order' })
+  await mesh.advance('1s')
+  mesh.crash(0)
+  await mesh.advance('20s')
+  undone.length = 0
+  ;(await mesh.restart(0)).handle('order', handler)
+  await mesh.advance('5m')
+  expect(undone).toEqual(['charge', 'order'])
+})
+
+test('probes do not use up the time for the clean-up of a cancelled workflow', async () => {
+  const mesh = await meshOf({ nodes: 1 })
+  const cleanedAt = []
+  mesh.node.handle('order', (run: Run) =>
+    wrapped(async () => {
+      try {
+        for (const name of ['reserve', 'charge', 'pack']) {
+          await mesh.sleep('4s')
+          await run.step(name, () => mesh.sleep('20s'))
+        }
+        await run.waitFor('shipped')
+      } finally {
+        await run.step('release', () => void cleanedAt.push(mesh.now), { always: true })
+      }
+    }),
+  )
+  await mesh.node.schedule({ id: 'a', name: 'order' })
+  await mesh.advance('5m')
+  const cancelledAt = mesh.now
+  await mesh.node.cancel('a')
+  await mesh.advance('10m')
+  // Each step follows 4 s of outside work. Each step and the wait get a probe of 17 s.
+  expect(cleanedAt.map(at => Math.round((at - cancelledAt) / 1000))).toEqual([3 * 4 + 4 * 17])
 })

@@ -89,7 +89,8 @@ export class TaskCreator {
     // generation.
     if (previousGeneration !== undefined) store.removeResult(record)
     if (before !== undefined) lifecycle.disarm(before)
-    if (!isCommitted || definition !== given) lifecycle.creationGate.add(record)
+    // Another owner's clock can give a FIFO task another due time.
+    if (!isCommitted || given.policy.inOrder === true) lifecycle.creationGate.add(record)
     prepare?.(record)
     lifecycle.reporter.taskCreated(record)
     if (this.#unsettled === undefined) lifecycle.settle(record)
