@@ -104,9 +104,13 @@ export class CallMatcher {
       const isExempt = (kind === 'sleep' && site === this.#site) || this.#parts.attempt.isAborted
       return isExempt || this.#sharedNames.admits(site, series) ? call() : NEVER_SETTLES
     }
-    if (this.#guard === undefined || !(site.numbers.isAmbiguous(series) || isUnclear?.())) return admit()
+    if (this.#guard === undefined) return admit()
+    // A call after outside work would have recorded its index, so an entry without an index probably has another owner.
+    const mayBeEarly = site.followsOutsideWork && site.numbers.lacksBranch(series)
+    if (!(mayBeEarly || site.numbers.isAmbiguous(series) || isUnclear?.())) return admit()
     const { branchWaitMs: patienceMs } = this.#guard
-    const ms = Math.min(patienceMs, Math.ceil(this.#invokedAt + patienceMs - this.#parts.host.now()))
+    const deadline = this.#invokedAt + patienceMs + (this.#lazySharedNames?.probedMs ?? 0)
+    const ms = Math.min(patienceMs, Math.ceil(deadline - this.#parts.host.now()))
     if (ms <= 0) return admit()
     const resume = site.suspend()
     const isAnonymous = this.isCallAnonymous

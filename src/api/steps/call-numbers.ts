@@ -121,9 +121,10 @@ export class CallNumbers {
    * They were recorded by one branch with another index. That branch may simply be slower, or it may be this branch
    * after the array was reordered.
    */
-  isAmbiguous({ kind, stored, next }: SameNameCalls): boolean {
+  isAmbiguous(series: SameNameCalls): boolean {
+    const { kind, stored, next } = series
     // The children of a reordered branch are found by their definitions.
-    if (kind === 'all' || stored === undefined || stored.isConfirmed) return false
+    if (kind === 'all' || stored === undefined || stored.isConfirmed || this.lacksBranch(series)) return false
     if (this.branch === '' && !(this.mayHideBranch && stored.branchByNumber.has(next))) return false
     if (stored.numbersByBranch.size > 1 || stored.numbersByBranch.has(this.branch)) return false
     // If two branches use the name, it is not the unique name of a branch that has moved.
@@ -239,8 +240,9 @@ export class CallNumbers {
   }
 }
 
+/** The items of a loop share one note, because they run the same code. */
 export function sharedNameNoteKey({ kind, name, label }: SameNameCalls): string {
-  return SHARED_NAME_NOTE_PREFIX + hashOf(seriesIdOf(kind, name, label))
+  return SHARED_NAME_NOTE_PREFIX + hashOf(seriesIdOf(kind, name.replace(/\[(page )?\d+\]>/g, '[$1]>'), label))
 }
 
 function depthOf(branch: string): number {

@@ -8,7 +8,7 @@ import {
   isHandlerStarting,
   placeOf,
 } from '../../adapters/system/call-stack.ts'
-import { stepDisplayName } from '../../model/task/steps/keys.ts'
+import { stepDisplayName, withoutLoopScope } from '../../model/task/steps/keys.ts'
 import type { CallNumbers, SameNameCalls } from './call-numbers.ts'
 import type { CallOrder, CallOrigin } from './call-order.ts'
 import {
@@ -95,7 +95,7 @@ export class CallSite {
   /** Returns true if only call order identifies the current call. Slow. */
   isAnonymous({ name, next }: SameNameCalls): boolean {
     if (branchOf(this.stack) !== '' || isAwaitedByHandler(this.stack)) return false
-    return next > 1 || hasLiteral(this.captureSources()(), name)
+    return next > 1 || hasLiteral(this.captureSources()(), withoutLoopScope(name))
   }
 
   /** Returns a function that makes this call the current one again, after a delay that lets other branches replay. */

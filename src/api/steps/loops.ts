@@ -8,6 +8,7 @@
  */
 
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { captureStack, isAwaitedByHandler } from '../../adapters/system/call-stack.ts'
 import { jsonBody, type StepEntry } from '../../model/task/steps/entries.ts'
 import { loopScopeOf, originalKeyOf } from '../../model/task/steps/keys.ts'
 import { LOOP_NOTE_PREFIX, NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
@@ -88,6 +89,8 @@ export interface LoopScope {
   loop?: Loop | undefined
   /** The prefix of the step names in this scope. */
   key: string
+  /** True once the body has left the loop during this item. */
+  hasExited?: boolean
   followUps?: Uint8Array[] | undefined
   innerLoopCounts?: Map<string, number>
 }
@@ -122,8 +125,19 @@ export class Loops {
     let scope: LoopScope | undefined = stored
     while (scope !== undefined && scope.loop === undefined) scope = scope.parent
     // A parallel branch that starts right after a loop inherits the first item's context. Detach that branch.
-    if (scope !== stored) activeScope.enterWith(scope)
+    if (scope !== stored && stored.hasExited !== true) activeScope.enterWith(scope)
     return scope
+  }
+
+  /**
+   * Returns the scope of a step or sleep. A branch can outlive its item, if another branch has thrown. Its calls still
+   * belong to that item, because a retry repeats the item.
+   */
+  scopeOfCall(): LoopScope | undefined {
+    const stored = activeScope.getStore()
+    const isLeftBehind =
+      stored?.owner === this && stored.hasExited === true && !isAwaitedByHandler(captureStack())
+    return isLeftBehind ? stored : this.currentScope()
   }
 
   /** Returns the caller's position in each enclosing loop, innermost first. */
@@ -175,7 +189,10 @@ export class Loops {
         activeScope.enterWith(scope)
         return result
       },
-      return: () => items.return(),
+      return: () => {
+        activeScope.enterWith(parent)
+        return items.return()
+      },
     }
   }
 
@@ -218,7 +235,7 @@ export class Loops {
           isProcessed = true
         } finally {
           if (!isProcessed) {
-            checkpoint.hasExited = true
+            checkpoint.hasExited = scope.hasExited = true
             this.#save(loop)
             if (scope.followUps !== undefined) this.#exits.set(loop, scope)
           }

@@ -152,11 +152,9 @@ export class StepHistory {
     return next === undefined || order < next.order || this.#deliveredEarly.has(`${kind} ${key}`)
   }
 
-  /** Returns the results with this name that the handler must still request, latest first. */
-  unreplayedResultsOf({ kind, name }: SameNameCalls): StepEntry[] {
-    return this.missingCalls()
-      .filter(entry => entry.kind === kind && parseStepKey(entry.key)[0] === name)
-      .reverse()
+  /** Returns the stored results with this name, latest first. */
+  resultsOf({ kind, name }: SameNameCalls): StepEntry[] {
+    return this.#results.filter(entry => entry.kind === kind && parseStepKey(entry.key)[0] === name).reverse()
   }
 
   /**

@@ -235,7 +235,7 @@ export class RunSteps {
     was: readonly string[],
     start: (lookup: StepLookup) => Promise<T>,
   ): Promise<T> | undefined {
-    const scope = this.loopScope()
+    const scope = this.#loops?.scopeOfCall()
     if (scope === undefined || this.#loops === undefined) return undefined
     const name = this.#loops.enterCall(scope, ownName)
     return this.#matcher.callInLoop(

@@ -12,6 +12,7 @@
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 import type { StepEntry } from '../../model/task/steps/entries.ts'
+import { withoutLoopScope } from '../../model/task/steps/keys.ts'
 import { NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
 import { type SameNameCalls, sharedNameNoteKey } from './call-numbers.ts'
 import type { CallOrigin } from './call-order.ts'
@@ -82,6 +83,10 @@ export class SharedNames {
   #keepsOrder = true
   /** True if the handler has failed during a probe. The failed branch may be the rival, so no call may continue. */
   hasInconclusiveProbe = false
+  /** The total duration of this invocation's probes. */
+  probedMs = 0
+  /** An invocation probes a name once, even if each item of a loop uses it. */
+  readonly #probedNames = new Set<string>()
   readonly #id = Symbol()
   #callCount = 0
 
@@ -141,8 +146,9 @@ export class SharedNames {
     latest.set(branch, call)
     if (before === undefined && (latest.size === 1 || lacksBranch) && (isLoose || evidence !== undefined)) {
       const topic = this.#probeTopicOf(site, series, evidence)
-      if (topic !== undefined) this.#probe(site, series, call, evidence?.gapMs ?? 0, topic)
-      else if (evidence === undefined && hasLiteral(origin.sources, series.name))
+      if (topic !== undefined && !this.#probedNames.has(sharedNameNoteKey(series)))
+        this.#probe(site, series, call, evidence?.gapMs ?? 0, topic)
+      else if (evidence === undefined && hasLiteral(origin.sources, withoutLoopScope(series.name)))
         this.#record(series, { gapMs: origin.gapMs })
     }
     if (!isApart || evidence?.verdict === 'rivals') return false
@@ -175,7 +181,8 @@ export class SharedNames {
     if (evidence?.apartAt !== undefined || isStored(Math.max(2, series.next)))
       return sharedNameNoteKey(series)
     if (evidence === undefined && !isStored(series.next)) return undefined
-    const isConstant = evidence !== undefined || hasLiteral(site.captureSources()(), series.name)
+    const isConstant =
+      evidence !== undefined || hasLiteral(site.captureSources()(), withoutLoopScope(series.name))
     const topic = !isConstant ? 'computed' : site.followsOutsideWork ? sharedNameNoteKey(series) : 'constant'
     return this.#probedTopics.includes(topic) ? undefined : topic
   }
@@ -195,7 +202,10 @@ export class SharedNames {
     call.isProbed = true
     const { callCount } = order
     const release = history.withhold(origin, numbers.storedEntryOf(series, numbers.peek(series)))
-    this.#wait(Math.min(PROBE_MS_MAX, PROBE_MS_MIN + 4 * Math.max(gapMs, origin.gapMs)), () => {
+    const ms = Math.min(PROBE_MS_MAX, PROBE_MS_MIN + 4 * Math.max(gapMs, origin.gapMs))
+    this.probedMs += ms
+    this.#probedNames.add(sharedNameNoteKey(series))
+    this.#wait(ms, () => {
       call.isProbed = false
       if (!log.steps.isCompensating) this.hasInconclusiveProbe ||= log.hasHandlerFailed
       // The probed branch must still register its `undo` functions.
@@ -240,19 +250,25 @@ export class SharedNames {
     const { history } = this.#parts
     const branchCount = series.stored?.numbersByBranch.size ?? 0
     if (!this.#keepsOrder || branchCount < 2 || branchCount > POOL_WORKERS_MAX) return
-    const results = this.#undelivered.get(series) ?? history.unreplayedResultsOf(series)
+    const isFirst = !this.#undelivered.has(series)
+    const results = this.#undelivered.get(series) ?? history.resultsOf(series)
     this.#undelivered.set(series, results)
-    const own = numbers.storedEntryOf(series, numbers.peek(series))
-    const isDue = (): boolean => {
-      while (results.length > 0 && history.isDelivered(results.at(-1) as StepEntry)) results.pop()
-      return results.length === 0 || (results.at(-1) as StepEntry).order >= (own?.order || NEVER)
+    const awaitResultsBefore = (own: StepEntry | undefined): void => {
+      const isDue = (): boolean => {
+        while (results.length > 0 && history.isDelivered(results.at(-1) as StepEntry)) results.pop()
+        return results.length === 0 || (results.at(-1) as StepEntry).order >= (own?.order || NEVER)
+      }
+      if (isDue()) return
+      const end = this.#wait(guard.branchWaitMs, () => {
+        this.#keepsOrder &&= isDue()
+        release()
+      })
+      const release = history.withhold(origin, own, () => isDue() && end())
     }
-    if (isDue()) return
-    const end = this.#wait(guard.branchWaitMs, () => {
-      this.#keepsOrder &&= isDue()
-      release()
-    })
-    const release = history.withhold(origin, own, () => isDue() && end())
+    // A new result of any name could free a worker too early.
+    if (isFirst) awaitResultsBefore(undefined)
+    const own = numbers.storedEntryOf(series, numbers.peek(series))
+    if (own !== undefined && own.order > 0) awaitResultsBefore(own)
   }
 
   /** Keeps an unfinished wait from taking a message before the replay has reached the later wait that supersedes it. */

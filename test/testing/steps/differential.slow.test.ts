@@ -24,11 +24,16 @@ const FIXED_SEEDS = [
   232, // A shared name in Promise.all.
   247, // A loop whose step removes its item.
   254, // A wrapper that hides the branch of a later step.
+  9020, // A branch that outlives its loop item.
+  9028, // A message that frees the worker of a pool.
 ]
 
 const RACING_SEEDS = [
   134, // A failure during a probe, while a wait has lost its race.
   254, // An indexed call that reaches the entry of a wrapped call.
+  9029, // One branch records its index, and the other does not.
+  9031, // A limiter in a loop item.
+  9033, // A branch that arrives after a probe.
 ]
 
 const { CARILLON_SEED, SEEDS = '20' } = process.env

@@ -75,6 +75,11 @@ export function isInLoop({ key }: { readonly key: string }): boolean {
   return /\[(?:page )?\d+\]>/.test(key)
 }
 
+/** Removes the scopes of all loops from a name, so that `rows[17]>send` becomes `send`. */
+export function withoutLoopScope(name: string): string {
+  return name.replace(/^.*\[(?:page )?\d+\]>/s, '')
+}
+
 /** Returns the key of the `all` entry that a child belongs to, for example `all` for `all/3`. */
 export function groupOfChild(key: string): string {
   return key.slice(0, key.lastIndexOf('/'))
