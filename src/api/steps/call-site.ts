@@ -48,7 +48,9 @@ export class CallSite {
     const isFirst = order.callCount === 1
     if (isFirst && this.#isReplay) this.#firstCallStack = this.stack
     const isStarting = isHandlerStarting()
-    const mayVary = !isStarting && (isFirst || !order.followsResultDirectly || this.numbers.hasBranches)
+    const mayVary =
+      !isStarting &&
+      (isFirst || !order.followsResultDirectly || this.numbers.hasBranches || !this.origin.isAwaited)
     this.#locateBranch(mayVary ? this.stack : NO_STACK)
     this.followsOutsideWork = hasNoOrigin && !isStarting
     if (this.followsOutsideWork) this.#beginOrigin()

@@ -14,7 +14,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import type { StepEntry } from '../../model/task/steps/entries.ts'
 import { withoutLoopScope } from '../../model/task/steps/keys.ts'
 import { NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
-import { type SameNameCalls, sharedNameNoteKey } from './call-numbers.ts'
+import { type CallNumbers, type SameNameCalls, sharedNameNoteKey } from './call-numbers.ts'
 import type { CallOrigin } from './call-order.ts'
 import type { CallSite } from './call-site.ts'
 import { hasLiteral, takesFromQueue } from './handler-source.ts'
@@ -78,6 +78,7 @@ export class SharedNames {
   readonly #latest = new Map<SameNameCalls, Map<string, Call>>()
   /** The stored results of each name that branches share and that are still to be delivered, latest first. */
   readonly #undelivered = new Map<SameNameCalls, StepEntry[]>()
+  readonly #onNextCall = new Map<SameNameCalls, () => void>()
   readonly #onNextWait = new Map<SameNameCalls, () => void>()
   /** False once a branch has not arrived in time, as after a deploy. */
   #keepsOrder = true
@@ -250,25 +251,34 @@ export class SharedNames {
     const { history } = this.#parts
     const branchCount = series.stored?.numbersByBranch.size ?? 0
     if (!this.#keepsOrder || branchCount < 2 || branchCount > POOL_WORKERS_MAX) return
-    const isFirst = !this.#undelivered.has(series)
+    if (!this.#undelivered.has(series)) this.#awaitRecordedCalls(guard, numbers, series)
+    this.#onNextCall.get(series)?.()
     const results = this.#undelivered.get(series) ?? history.resultsOf(series)
     this.#undelivered.set(series, results)
-    const awaitResultsBefore = (own: StepEntry | undefined): void => {
-      const isDue = (): boolean => {
-        while (results.length > 0 && history.isDelivered(results.at(-1) as StepEntry)) results.pop()
-        return results.length === 0 || (results.at(-1) as StepEntry).order >= (own?.order || NEVER)
-      }
-      if (isDue()) return
-      const end = this.#wait(guard.branchWaitMs, () => {
-        this.#keepsOrder &&= isDue()
-        release()
-      })
-      const release = history.withhold(origin, own, () => isDue() && end())
-    }
-    // A new result of any name could free a worker too early.
-    if (isFirst) awaitResultsBefore(undefined)
     const own = numbers.storedEntryOf(series, numbers.peek(series))
-    if (own !== undefined && own.order > 0) awaitResultsBefore(own)
+    const isDue = (): boolean => {
+      while (results.length > 0 && history.isDelivered(results.at(-1) as StepEntry)) results.pop()
+      return results.length === 0 || (results.at(-1) as StepEntry).order >= (own?.order || NEVER)
+    }
+    if (isDue()) return
+    const end = this.#wait(guard.branchWaitMs, () => {
+      this.#keepsOrder &&= isDue()
+      release()
+    })
+    const release = history.withhold(origin, own, () => isDue() && end())
+  }
+
+  /** Withholds new results until the branches have repeated their calls. Such a result could free a worker too early. */
+  #awaitRecordedCalls(guard: ReplayGuard, numbers: CallNumbers, series: SameNameCalls): void {
+    const missing = new Set(series.stored?.branchByNumber.keys())
+    const release = this.#parts.history.withhold(undefined, undefined)
+    const end = this.#wait(guard.branchWaitMs, () => {
+      this.#onNextCall.delete(series)
+      release()
+    })
+    this.#onNextCall.set(series, () => {
+      if (missing.delete(numbers.peek(series)) && missing.size === 0) end()
+    })
   }
 
   /** Keeps an unfinished wait from taking a message before the replay has reached the later wait that supersedes it. */
