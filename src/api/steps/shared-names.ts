@@ -52,7 +52,7 @@ interface Call {
 }
 
 interface SharedNamesParts {
-  readonly host: Pick<StepsHost, 'now' | 'setTimer'>
+  readonly host: Pick<StepsHost, 'defer' | 'setTimer'>
   readonly attempt: StepsAttempt
   readonly log: StepLog
   readonly history: StepHistory
@@ -301,7 +301,8 @@ export class SharedNames {
       timer.cancel()
       clock.resume()
       done()
-      attempt.endWork()
+      // The call that ends a wait must begin before the run can be suspended.
+      host.defer(() => attempt.endWork())
     }
     attempt.beginWork()
     clock.pause()
