@@ -66,6 +66,8 @@ const NEVER = Number.POSITIVE_INFINITY
 /** Bounds on how long a probe waits for a rival. The run occupies a worker slot meanwhile. */
 const PROBE_MS_MIN = 1000
 const PROBE_MS_MAX = 60_000
+/** After this many probes, a run probes only the first call of each name. A long loop would otherwise take minutes to replay. */
+const PROBES_MAX = 20
 
 /** The stored order is not enforced for more branches, because the cost is quadratic and pools are small. */
 const POOL_WORKERS_MAX = 256
@@ -88,6 +90,8 @@ export class SharedNames {
   probedMs = 0
   /** An invocation probes a name once, even if each item of a loop uses it. */
   readonly #probedNames = new Set<string>()
+  /** The names whose calls have passed the stored ones. */
+  readonly #resumed = new Set<SameNameCalls>()
   readonly #id = Symbol()
   #callCount = 0
 
@@ -151,6 +155,10 @@ export class SharedNames {
         this.#probe(site, series, call, evidence?.gapMs ?? 0, topic)
       else if (evidence === undefined && hasLiteral(origin.sources, withoutLoopScope(series.name)))
         this.#record(series, { gapMs: origin.gapMs })
+    } else if (this.#needsLaterProbe(site, series, evidence, isApart && isLoose)) {
+      // Only a call without an index can be this call's rival.
+      latest.set('', call)
+      this.#probe(site, series, call, evidence?.gapMs ?? 0, `${sharedNameNoteKey(series)} ${series.next}`)
     }
     if (!isApart || evidence?.verdict === 'rivals') return false
     if (before.origin.resultCount === before.madeAfter) {
@@ -186,6 +194,24 @@ export class SharedNames {
       evidence !== undefined || hasLiteral(site.captureSources()(), withoutLoopScope(series.name))
     const topic = !isConstant ? 'computed' : site.followsOutsideWork ? sharedNameNoteKey(series) : 'constant'
     return this.#probedTopics.includes(topic) ? undefined : topic
+  }
+
+  /** A probe proves nothing if other calls were unfinished. A later call after outside work then gets its own probe. */
+  #needsLaterProbe(
+    { numbers, followsOutsideWork }: CallSite,
+    series: SameNameCalls,
+    evidence: Evidence | undefined,
+    isSuspect: boolean,
+  ): boolean {
+    if (this.#parts.guard === undefined || this.#resumed.has(series)) return false
+    const number = numbers.peek(series)
+    if (series.stored?.branchByNumber.has(number) === true) return false
+    // The first call without an entry may have begun before a crash, but the later ones are new.
+    if (numbers.storedEntryOf(series, number) === undefined) this.#resumed.add(series)
+    if (!followsOutsideWork || (evidence === undefined ? !isSuspect : evidence.verdict !== undefined))
+      return false
+    const topics = this.#probedTopics
+    return topics.length < PROBES_MAX && !topics.includes(`${sharedNameNoteKey(series)} ${series.next}`)
   }
 
   get #probedTopics(): readonly string[] {
