@@ -24,22 +24,28 @@ const FIXED_SEEDS = [
   232, // A shared name in Promise.all.
   247, // A loop whose step removes its item.
   254, // A wrapper that hides the branch of a later step.
-  9020, // A branch that outlives its loop item.
-  9028, // A message that frees the worker of a pool.
 ]
 
-const RACING_SEEDS = [
-  134, // A failure during a probe, while a wait has lost its race.
-  254, // An indexed call that reaches the entry of a wrapped call.
-  9029, // One branch records its index, and the other does not.
-  9031, // A limiter in a loop item.
-  9033, // A branch that arrives after a probe.
+/** Single disturbances that have found a bug. */
+const FINDINGS = [
+  ['a failure during a probe, while a wait has lost its race', 134, true, 'retry', 13],
+  ['an indexed call that reaches the entry of a wrapped call', 254, true, 'deploy', 1],
+  ['a branch that outlives its loop item', 9020, false, 'retry', 27],
+  ['a message that frees the worker of a pool', 9028, false, 'retry', 20],
+  ['a worker of a pool whose step was in flight', 9028, false, 'crash', 24],
+  ['a branch without a recorded index', 9029, true, 'deploy', 16],
+  ['a branch that a probe delays', 9029, true, 'crash', 16],
+  ['a limiter in a loop item', 9031, true, 'crash', 40],
+  ['a branch that arrives after a probe', 9033, true, 'deploy', 20],
+  ['rivals after a probe that proved nothing', 9049, true, 'retry', 4],
+  ['such rivals in a loop item', 9061, true, 'retry', 44],
+  ['an indexed call whose rival was in flight', 9069, true, 'crash', 28],
 ]
 
 const { CARILLON_SEED, SEEDS = '20' } = process.env
 const seeds =
   CARILLON_SEED === undefined
-    ? [...FIXED_SEEDS.map(seed => [seed, false]), ...RACING_SEEDS.map(seed => [seed, true])]
+    ? FIXED_SEEDS.map(seed => [seed, false])
     : Array.from({ length: Number(SEEDS) }, (_, i) => Number(CARILLON_SEED) + i).map(seed => [
         seed,
         seed % 2 === 1,
@@ -60,3 +66,9 @@ test.each(seeds)(
       }
   },
 )
+
+test.each(FINDINGS)('a workflow survives %s', async (_, seed, seemsToRace, kind, at) => {
+  const program = generateProgram(seed, seemsToRace)
+  const undisturbed = await new Trial(program).run()
+  expect((await new Trial(program, { kind, at }).run()).problems(undisturbed)).toEqual([])
+})
