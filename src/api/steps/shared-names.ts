@@ -14,16 +14,14 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import type { StepEntry } from '../../model/task/steps/entries.ts'
 import { withoutLoopScope } from '../../model/task/steps/keys.ts'
 import { NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
-import { type CallNumbers, type SameNameCalls, sharedNameNoteKey } from './call-numbers.ts'
+import { BranchOrder, type BranchOrderParts } from './branch-order.ts'
+import { type SameNameCalls, sharedNameNoteKey } from './call-numbers.ts'
 import type { CallOrigin } from './call-order.ts'
 import type { CallSite } from './call-site.ts'
 import { hasLiteral, takesFromQueue } from './handler-source.ts'
 import type { ReplayGuard } from './replay-guard.ts'
-import type { StepHistory } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
-import type { StepsAttempt, StepsHost } from './step-options.ts'
 import type { Waits } from './waits.ts'
-import type { WorkClock } from './work-clock.ts'
 
 /** The note of a name whose calls may have rivals. */
 interface Evidence {
@@ -51,13 +49,9 @@ interface Call {
   isProbed: boolean
 }
 
-interface SharedNamesParts {
-  readonly host: Pick<StepsHost, 'defer' | 'setTimer'>
-  readonly attempt: StepsAttempt
+interface SharedNamesParts extends BranchOrderParts {
   readonly log: StepLog
-  readonly history: StepHistory
   readonly waits: Waits
-  readonly clock: WorkClock
   /** Undefined unless the invocation is a replay. */
   readonly guard: ReplayGuard | undefined
 }
@@ -69,21 +63,13 @@ const PROBE_MS_MAX = 60_000
 /** After this many probes, a run probes only the first call of each name. A long loop would otherwise take minutes to replay. */
 const PROBES_MAX = 20
 
-/** The stored order is not enforced for more branches, because the cost is quadratic and pools are small. */
-const POOL_WORKERS_MAX = 256
-
 const currentLineage = new AsyncLocalStorage<Lineage>()
 
 export class SharedNames {
   readonly #parts: SharedNamesParts
+  readonly #order: BranchOrder
   /** The latest call of each name, by its index in a `Promise.all`. */
   readonly #latest = new Map<SameNameCalls, Map<string, Call>>()
-  /** The stored results of each name that branches share and that are still to be delivered, latest first. */
-  readonly #undelivered = new Map<SameNameCalls, StepEntry[]>()
-  readonly #onNextCall = new Map<SameNameCalls, () => void>()
-  readonly #onNextWait = new Map<SameNameCalls, () => void>()
-  /** False once a branch has not arrived in time, as after a deploy. */
-  #keepsOrder = true
   /** True if the handler has failed during a probe. The failed branch may be the rival, so no call may continue. */
   hasInconclusiveProbe = false
   /** The total duration of this invocation's probes. */
@@ -97,12 +83,13 @@ export class SharedNames {
 
   constructor(parts: SharedNamesParts) {
     this.#parts = parts
+    this.#order = new BranchOrder(parts)
   }
 
   /** Checks the current call before it gets its number. Returns false if the run is blocked instead. */
   admits(site: CallSite, series: SameNameCalls): boolean {
     const { guard } = this.#parts
-    if (guard !== undefined && series.kind === 'wait') this.#awaitLaterWait(guard, site, series)
+    if (guard !== undefined && series.kind === 'wait') this.#order.awaitLaterWait(guard, site, series)
     const isDisplaced = guard !== undefined && this.#isDisplacedByRetry(site, series)
     if (!isDisplaced && !site.mayVary && series.stored === undefined && !site.numbers.hasSharedNames)
       return true
@@ -115,7 +102,7 @@ export class SharedNames {
       this.#mayGetOtherBranchResult(site, series) ||
       ((site.mayVary || evidence !== undefined) && this.#meetsRival(site, series, evidence))
     if (guard === undefined) return true
-    if (!isUnsafe) this.#keepOrder(guard, site, series)
+    if (!isUnsafe) this.#order.keep(guard, site, series)
     else if (guard.ignoresStepChanges) this.#record(series, { gapMs: 0, verdict: 'accepted' })
     else guard.holdAsShared(series.name)
     return !guard.isBlocking
@@ -232,12 +219,12 @@ export class SharedNames {
     const ms = Math.min(PROBE_MS_MAX, PROBE_MS_MIN + 4 * Math.max(gapMs, origin.gapMs))
     this.probedMs += ms
     this.#probedNames.add(sharedNameNoteKey(series))
-    this.#wait(ms, () => {
+    this.#order.wait(ms, () => {
       call.isProbed = false
       if (!log.steps.isCompensating) this.hasInconclusiveProbe ||= log.hasHandlerFailed
       // The probed branch must still register its `undo` functions.
       else if (log.hasHandlerFailed && guard?.isBlocking === false)
-        this.#wait(guard.branchWaitMs, () => undefined)
+        this.#order.wait(guard.branchWaitMs, () => undefined)
       // The results stay withheld, so a wait that has lost a race must not take a message.
       if (this.hasInconclusiveProbe) waits.clear()
       if (
@@ -270,70 +257,6 @@ export class SharedNames {
     if (numbers.peek(series) === series.next) return false
     if (place !== undefined && stored.firstPlace?.startsWith(place) === true) return true
     return stored.hasRepeats && takesFromQueue(site.captureSources()())
-  }
-
-  /** Delivers the results of a name in their stored order, so that the workers of a pool get the same items again. */
-  #keepOrder(guard: ReplayGuard, { numbers, origin }: CallSite, series: SameNameCalls): void {
-    const { history } = this.#parts
-    const branchCount = series.stored?.numbersByBranch.size ?? 0
-    if (!this.#keepsOrder || branchCount < 2 || branchCount > POOL_WORKERS_MAX) return
-    if (!this.#undelivered.has(series)) this.#awaitRecordedCalls(guard, numbers, series)
-    this.#onNextCall.get(series)?.()
-    const results = this.#undelivered.get(series) ?? history.resultsOf(series)
-    this.#undelivered.set(series, results)
-    const own = numbers.storedEntryOf(series, numbers.peek(series))
-    const isDue = (): boolean => {
-      while (results.length > 0 && history.isDelivered(results.at(-1) as StepEntry)) results.pop()
-      return results.length === 0 || (results.at(-1) as StepEntry).order >= (own?.order || NEVER)
-    }
-    if (isDue()) return
-    const end = this.#wait(guard.branchWaitMs, () => {
-      this.#keepsOrder &&= isDue()
-      release()
-    })
-    const release = history.withhold(origin, own, () => isDue() && end())
-  }
-
-  /** Withholds new results until the branches have repeated their calls. Such a result could free a worker too early. */
-  #awaitRecordedCalls(guard: ReplayGuard, numbers: CallNumbers, series: SameNameCalls): void {
-    const missing = new Set(series.stored?.branchByNumber.keys())
-    const release = this.#parts.history.withhold(undefined, undefined)
-    const end = this.#wait(guard.branchWaitMs, () => {
-      this.#onNextCall.delete(series)
-      release()
-    })
-    this.#onNextCall.set(series, () => {
-      if (missing.delete(numbers.peek(series)) && missing.size === 0) end()
-    })
-  }
-
-  /** Keeps an unfinished wait from taking a message before the replay has reached the later wait that supersedes it. */
-  #awaitLaterWait(guard: ReplayGuard, { numbers, origin }: CallSite, series: SameNameCalls): void {
-    this.#onNextWait.get(series)?.()
-    const own = numbers.storedEntryOf(series, series.next)
-    if (own?.order !== 0 || numbers.storedEntryOf(series, series.next + 1) === undefined) return
-    const release = this.#parts.history.withhold(origin, undefined)
-    const end = this.#wait(guard.branchWaitMs, () => {
-      this.#onNextWait.delete(series)
-      release()
-    })
-    this.#onNextWait.set(series, end)
-  }
-
-  /** Keeps the attempt busy, and calls `done` after `ms`. The returned function ends the wait early. */
-  #wait(ms: number, done: () => void): () => void {
-    const { host, attempt, clock } = this.#parts
-    const end = (): void => {
-      timer.cancel()
-      clock.resume()
-      done()
-      // The call that ends a wait must begin before the run can be suspended.
-      host.defer(() => attempt.endWork())
-    }
-    attempt.beginWork()
-    clock.pause()
-    const timer = host.setTimer(ms, end)
-    return end
   }
 
   #evidenceOf(series: SameNameCalls): Evidence | undefined {
