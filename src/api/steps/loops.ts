@@ -8,7 +8,7 @@
  */
 
 import { AsyncLocalStorage } from 'node:async_hooks'
-import { captureStack, isAwaitedByHandler } from '../../adapters/system/call-stack.ts'
+import { branchOf, captureStack, isAwaitedByHandler } from '../../adapters/system/call-stack.ts'
 import { jsonBody, type StepEntry } from '../../model/task/steps/entries.ts'
 import { loopScopeOf, originalKeyOf } from '../../model/task/steps/keys.ts'
 import { LOOP_NOTE_PREFIX, NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
@@ -89,6 +89,8 @@ export interface LoopScope {
   loop?: Loop | undefined
   /** The prefix of the step names in this scope. */
   key: string
+  /** The index of the loop's branch in a `Promise.all`. Set only for the first item, whose context later branches inherit. */
+  branch?: string
   /** True once the body has left the loop during this item. */
   hasExited?: boolean
   followUps?: Uint8Array[] | undefined
@@ -123,7 +125,7 @@ export class Loops {
     const stored = activeScope.getStore()
     if (stored?.owner !== this) return undefined
     let scope: LoopScope | undefined = stored
-    while (scope !== undefined && scope.loop === undefined) scope = scope.parent
+    while (scope !== undefined && (scope.loop === undefined || isInOtherBranch(scope))) scope = scope.parent
     // A parallel branch that starts right after a loop inherits the first item's context. Detach that branch.
     if (scope !== stored && stored.hasExited !== true) activeScope.enterWith(scope)
     return scope
@@ -214,6 +216,7 @@ export class Loops {
     const startedAt = host.now()
     const cursors = new CursorCheck<Item>(call.name, checkpoint, text => host.warn(text))
     await this.#commit(loop)
+    nextScope().branch = branchOf(captureStack())
     while (!checkpoint.isFinished) {
       await this.#pauseIfNeeded(loop)
       const fetched = await this.#fetch(loop, call, parent, cursors)
@@ -436,4 +439,12 @@ export class Loops {
     this.#isStopped = true
     for (const loop of this.#busy) this.#release(loop)
   }
+}
+
+/** Returns true if the caller has only inherited the scope, because its own branch began right after the loop. */
+function isInOtherBranch({ branch = '' }: LoopScope): boolean {
+  if (branch === '') return false
+  const stack = captureStack()
+  // The outermost index is the last one.
+  return isAwaitedByHandler(stack) && branchOf(stack) !== '' && !`.${branchOf(stack)}`.endsWith(`.${branch}`)
 }

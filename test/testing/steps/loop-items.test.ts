@@ -76,3 +76,26 @@ test('an item that a step moves within its page repeats no step', async () => {
   await mesh.advance('2m')
   expect(calls).toEqual([1, 2, 3])
 })
+
+test('a step beside a loop does not belong to the first item', async () => {
+  const mesh = await meshOf({ nodes: 1 })
+  const executed = []
+  mesh.node.handle('work', async run => {
+    const step = name => run.step(name, () => void executed.push(name))
+    const loop = async () => {
+      for await (const { id } of run.each('rows', () => ({ items: [{ id: 1 }, { id: 2 }] }))) {
+        await Promise.all(['a', 'b'].map(part => mesh.sleep(100).then(() => step(`${part}${id}`))))
+        await step(`c${id}`)
+      }
+    }
+    const beside = async () => {
+      await mesh.sleep(50)
+      await step('beside')
+    }
+    await Promise.all([loop(), beside()])
+    await run.sleep('1m')
+  })
+  await mesh.node.schedule({ id: 'a', name: 'work' })
+  const { state } = await mesh.until(mesh.node.result('a'), { within: '5m' })
+  expect([state, ...executed]).toEqual(['completed', 'beside', 'a1', 'b1', 'c1', 'a2', 'b2', 'c2'])
+})
