@@ -20,7 +20,7 @@ import type { Schedule } from '../../model/task/schedule/schedule.ts'
 import { isDependencySchedule } from '../../model/task/schedule/when.ts'
 import { DAY_MS, zoneOf } from '../../model/task/schedule/zone.ts'
 import { commandOf } from '../../model/task/task-label.ts'
-import type { TaskView } from '../../model/task/views.ts'
+import { scheduledSinceOf, type TaskView } from '../../model/task/views.ts'
 import { pluralize } from '../arguments.ts'
 import { jsonRoundTrip, offlineTaskDefaults } from '../task-plans.ts'
 
@@ -243,7 +243,7 @@ export function tasksNewerThan(
   const changed = new Map(lines.filter(({ verdict }) => verdict === 'changed').map(line => [line.id, line]))
   const envOf = (payload: unknown): string => JSON.stringify((payload as { env?: unknown } | null)?.env ?? {})
   return existing.filter(task => {
-    if (task.createdAt <= writtenAt) return false
+    if (scheduledSinceOf(task) <= writtenAt) return false
     const line = changed.get(task.id)
     if (line === undefined) return goneIds.has(task.id)
     return (

@@ -279,3 +279,38 @@ test.each(['at-least-once', 'exactly-once'] as const)(
     expect(mesh.runs).toHaveLength(1)
   },
 )
+
+test('a task that may have started before a crash keeps its time', async () => {
+  const { mesh, node, schedule } = await start()
+  await node.pauseQueue('job')
+  await schedule({})
+  await mesh.advance('1s')
+  mesh.crash(0)
+  const restarted = await mesh.restart(0)
+  await mesh.advance('2m')
+  await expect(restarted.update('t', { after: '1h' })).rejects.toThrow('may have started before a crash')
+  expect(await restarted.update('t', { priority: 1 })).toMatchObject({ changed: true })
+})
+
+test.each([0, 30_000])(
+  'an update %i ms into a partition of two nodes revives no cancelled task',
+  async ms => {
+    const { mesh, schedule } = await start(2)
+    const ids = ['a', 'b', 'c', 'd', 'e', 'f']
+    for (const id of ids) await schedule({ id, after: '1h' })
+    await mesh.advance('1s')
+    mesh.partition([0], [1])
+    await mesh.advance(ms)
+    const cancellations = Promise.all(ids.map(id => mesh.nodes[0].cancel(id)))
+    await mesh.advance(100)
+    const updates = Promise.allSettled(ids.map(id => mesh.nodes[1].update(id, { priority: 1 })))
+    await mesh.advance('1m')
+    expect(await cancellations).toEqual(ids.map(() => true))
+    await updates
+    mesh.heal()
+    await mesh.advance('2h')
+    expect(mesh.runs).toEqual([])
+    await schedule({ after: '1h' })
+    expect(await mesh.nodes[1].update('t', { priority: 1 })).toMatchObject({ changed: true })
+  },
+)

@@ -9,6 +9,7 @@
 import { CarillonError, invariant } from '../../../errors.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import type { TaskChanges } from '../../../model/task/options/changes.ts'
+import { isStrict } from '../../../model/task/policy/policy.ts'
 import { NEVER } from '../../../model/task/record.ts'
 import { delayedBy, limitJitterToMinute } from '../../../model/task/schedule/auto-jitter.ts'
 import type { Schedule } from '../../../model/task/schedule/schedule.ts'
@@ -26,7 +27,7 @@ import { sameDefinition } from '../schedule/upsert.ts'
 import { type CommandParts, finishedTaskError, journal } from './command-parts.ts'
 
 export function update(parts: CommandParts, request: CallRequest<'update'>, record: LiveRecord): object {
-  const { lifecycle, applyChanges } = parts
+  const { lifecycle, ownership, applyChanges } = parts
   invariant(applyChanges !== undefined, 'an update ran before the validation code was loaded')
   const { id, definition: before } = record
   const task = withHandlerDefaults(lifecycle, taskView(record, undefined))
@@ -34,6 +35,11 @@ export function update(parts: CommandParts, request: CallRequest<'update'>, reco
   const obstacle = isInternal ? 'Carillon manages this task itself.' : updateObstacleOf(task)
   if (isTaskFinished(record) && task.state !== 'dead') throw finishedTaskError('update', id)
   if (obstacle !== undefined) throw conflict(id, obstacle)
+  if (ownership.mayBothSidesDecide && ownership.hasUnreachableMember)
+    throw conflict(
+      id,
+      'An unreachable node may have run or cancelled the task. Retry when that node has returned, or remove it with `carillon forget`.',
+    )
   const version = versionOf(task)
   if (request.version !== undefined && request.version !== version)
     throw conflict(id, 'The task has changed since it was read. Read it again, and repeat the change.')
@@ -47,7 +53,7 @@ export function update(parts: CommandParts, request: CallRequest<'update'>, reco
   const now = Math.floor(parts.now())
   const definition = updatedDefinition(before, { ...changed, schedule, payload, namedMeta }, now, request)
   if (sameDefinition(before, definition)) return { id, version, changed: false }
-  if (!before.recurring) checkRunsOnce(record, definition, isRescheduled)
+  if (!before.recurring) checkRunsOnce(parts, record, definition, isRescheduled)
   if (isRescheduled || namesCalendars(changes)) checkNewSchedule(lifecycle.exceptions, definition)
   if (isRescheduled) lifecycle.steps.checkMessagesAreMovable(id, runsEndedBy(record, definition))
   const hasNoRunLeft = !before.recurring && record.nextAt === NEVER && !isRescheduled
@@ -79,12 +85,24 @@ function withAutoDelay(schedule: Schedule, id: string, byMs: number | undefined,
 }
 
 /** Rejects the changes of a one-off task that would need another run. */
-function checkRunsOnce(record: LiveRecord, definition: Definition, isRescheduled: boolean): void {
+function checkRunsOnce(
+  { lifecycle }: CommandParts,
+  record: LiveRecord,
+  definition: Definition,
+  isRescheduled: boolean,
+): void {
   const { id, definition: before } = record
   const open = record.runs.filter(run => record.isOpen(run))
   const hasNewPayload = Buffer.compare(before.payload, definition.payload) !== 0
   if ((isRescheduled || hasNewPayload) && open.some(hasStarted))
     throw conflict(id, 'The task has started, so its time and its payload are fixed.')
+  // Only a strict run stores its start before the handler begins.
+  const dueAt = isStrict(before.policy)
+    ? NEVER
+    : Math.min(record.nextAt, ...open.map(({ instant }) => instant))
+  const { possibleStarts } = lifecycle.context.host.recovery
+  if ((isRescheduled || hasNewPayload) && possibleStarts.wasOwnerLostSince(record.range, dueAt))
+    throw conflict(id, 'The task may have started before a crash, so its time and its payload are fixed.')
   const isChild = before.extras?.parent !== undefined
   if (definition.recurring && (isChild || isCoalesced(before)))
     throw conflict(id, 'A child task and a debounced or throttled task cannot become recurring.')
