@@ -58,3 +58,17 @@ test('a task whose row cannot be deleted keeps its record in a full database, an
     await db.sleep(300_000)
     expect([db.ran, stored(db, ids)]).toEqual([[0, 1], [ids[0]]])
   }))
+
+test('a task in a row of deferred calls keeps its record too', () =>
+  onSharedDatabase(async db => {
+    const web = await db.client({ defers: true })
+    await db.sleep(100)
+    const tasks = [{ name: 'work', id: 'named' }, { name: 'work' }]
+    const [, { id }] = await web.call(api => api.schedule(tasks))
+    vi.spyOn(db.server.inbox, 'delete').mockReturnValue(false)
+    await db.node()
+    await db.sleep(10_000)
+    makeSpaceScarce()
+    await db.sleep(300_000)
+    expect([db.ran.length, stored(db, [id])]).toEqual([2, [id]])
+  }))

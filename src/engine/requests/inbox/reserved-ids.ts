@@ -10,11 +10,11 @@ import { isCarillonError } from '../../../errors.ts'
 import { generatedAt } from '../../../lib/id-generator.ts'
 import { NEVER } from '../../../model/task/record.ts'
 import { deadRunOf, INBOX_RETENTION_MS, isTaskFinished } from '../../../model/task/transitions.ts'
-import { decodeInboxRow } from '../../../model/wire/inbox-row.ts'
+import { DEFERRED_ROW_PREFIX, decodeDeferredRow, decodeInboxRow } from '../../../model/wire/inbox-row.ts'
 import type { EngineContext } from '../../runs/context.ts'
 import type { LiveRecord } from '../../runs/live-run.ts'
 import { dueOfDueKey, firstDueKey, taskIdOfDueKey } from '../../store/keys.ts'
-import { type RowRange, rowsNear } from './rows.ts'
+import { type RowRange, rowsNear, rowsOf } from './rows.ts'
 
 const PAUSE_MS = 60_000
 /** The most records that one sweep drops, which bounds its memory. */
@@ -115,6 +115,9 @@ export class ReservedIds {
       // An unreadable row may have any of the tasks.
       for (const id of decodeInboxRow(bytes)?.map(task => task.id) ?? ids) rest.delete(id)
     }
+    const deferred = { page: this.#rows.page, prefix: DEFERRED_ROW_PREFIX }
+    for await (const { bytes } of rowsOf(deferred, this.#parts.clock.now()))
+      for (const id of decodeDeferredRow(bytes)?.calls.map(call => call.id) ?? ids) rest.delete(id)
     return rest
   }
 }
