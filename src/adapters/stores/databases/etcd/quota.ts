@@ -13,6 +13,8 @@ import { UNLIMITED_SPACE } from '../database-store.ts'
 const MEASUREMENT_MS = 2000
 /** The metrics omit a write until etcd has committed it to its file, which it does every 100 ms by default. */
 const METRICS_LAG_MS = 250
+/** While the metrics are unavailable, a write counts for this long. A longer outage must not block all writes. */
+const UNMEASURED_MS_MAX = 60_000
 /** A write counts as large above the size of one page of etcd's file. */
 const SMALL_WRITE_BYTES_MAX = 4096
 /** The share of the reserve that no large write may use. It covers small writes, fragmentation and other processes. */
@@ -73,8 +75,10 @@ export class Quota {
     this.#measuredAt = now
     this.#bytesSinceMeasuring = 0
     this.#measuring = this.#metrics().then(text => {
-      this.#measured = parseSpace(text ?? '') ?? this.#measured
-      this.#recentWrites = this.#recentWrites.filter(({ endedAt }) => endedAt > now - METRICS_LAG_MS)
+      const space = parseSpace(text ?? '')
+      const since = now - (space === undefined ? UNMEASURED_MS_MAX : METRICS_LAG_MS)
+      this.#measured = space ?? this.#measured
+      this.#recentWrites = this.#recentWrites.filter(({ endedAt }) => endedAt > since)
     })
     return this.#measuring
   }
