@@ -6,7 +6,7 @@
  * (alerts/copied-alerts.ts). A file-level copy keeps the original's identity, so the operator must mark it.
  */
 
-import { randomUUID } from 'node:crypto'
+import { hash, randomUUID } from 'node:crypto'
 import { CarillonError } from '../../../errors.ts'
 import { sleep } from '../../../lib/time/try-again.ts'
 import {
@@ -34,8 +34,8 @@ interface StoredMesh {
   /** The generated secrets, and the name from which their keys are derived. */
   readonly secrets?: readonly string[]
   readonly mesh?: string
-  /** True between the two steps of a rotation that replaces `secrets`. */
-  readonly isRotating?: true | undefined
+  /** A checksum of the new secret, between the two steps of a rotation that replaces `secrets`. */
+  readonly rotatesTo?: string | undefined
   /** The database's identity. */
   readonly home?: string | undefined
   /** A random ID that copies retain (network/lease-check.ts). Absent until a node has used TCP. */
@@ -93,11 +93,13 @@ export class MeshRecord {
    * settings may still start. A random secret takes their place, so that no process redeems a spent join token.
    */
   async discardRotated(configured: readonly string[]): Promise<void> {
+    // The checksum detects a mistyped secret, and is too short to confirm a guess.
+    const checksum = hash('sha256', configured[0] ?? '').slice(0, 4)
     await this.#update(stored => {
-      const { secrets = [], isRotating } = stored
-      if (isRotatingFrom(secrets, configured)) return { ...stored, isRotating: true }
-      if (isRotating !== true || continuesRotation(secrets, configured)) return stored
-      return { ...stored, secrets: [generateSecret()], isRotating: undefined }
+      const { secrets = [], rotatesTo } = stored
+      if (isRotatingFrom(secrets, configured)) return { ...stored, rotatesTo: checksum }
+      if (rotatesTo !== checksum || continuesRotation(secrets, configured)) return stored
+      return { ...stored, secrets: [generateSecret()], rotatesTo: undefined }
     })
   }
 

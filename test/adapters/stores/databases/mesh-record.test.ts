@@ -79,10 +79,10 @@ test('only the second step of a rotation overwrites the stored secret', async ()
   const record = recordOf({ mesh: 'mail', secrets })
   const [old, next] = [secrets[0], 'b'.repeat(32)]
   const keepsOld: boolean[] = []
-  for (const configured of [[next], [old], [next, old], [old], [next]]) {
+  for (const configured of [[next], [old], [next, old], [old], [`${next}typo`], [next]]) {
     await record.discardRotated(configured)
     keepsOld.push((await record.access())?.secrets.includes(old) === true)
   }
-  expect(keepsOld).toEqual([true, true, true, true, false])
+  expect(keepsOld).toEqual([true, true, true, true, true, false])
   expect((await record.access())?.secrets).not.toContain(next)
 })
