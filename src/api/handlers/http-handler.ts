@@ -84,6 +84,7 @@ export class HttpHandler {
   async #post(run: HandlerRun): Promise<ServiceResponse> {
     const body = Buffer.from(run.payload === undefined ? '' : JSON.stringify(run.payload))
     const { isOnce = false, isLast = false } = run.message
+    requestObserverOf(run)?.connecting()
     const connectUntil = isOnce ? wallNow() + CONNECT_MS_MAX : undefined
     // The service may already have closed an idle connection, which a last attempt cannot risk.
     let mayReuse = !isLast

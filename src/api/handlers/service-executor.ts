@@ -12,11 +12,13 @@ import type { Executor, ExecutorHost, HandlerRun } from './run.ts'
 
 /** How long an at-most-once run keeps trying to connect. It gets no second attempt, and the service may be starting. */
 export const CONNECT_MS_MAX = 10_000
-/** A run that is still not connected after this time is stuck in its middleware, so its timeout must begin. */
-const START_DELAY_MS_MAX = CONNECT_MS_MAX + 1000
+/** A run that has not begun to connect after this time is stuck in its middleware, so its timeout must begin. */
+const START_DELAY_MS_MAX = 10_000
 
 /** Receives the progress of an at-most-once run's requests. */
 export interface RequestObserver {
+  /** Call this before the first try to connect. The caller then limits the time until the connection is open. */
+  connecting(): void
   /** Call this before a request is written to an open connection. */
   connected(): void
   /** Call this if the service has done no work for a request, and has asked for a later one. */
@@ -47,6 +49,7 @@ export class ServiceExecutor implements Executor {
     }
     const timer = setTimer(START_DELAY_MS_MAX, begin)
     observers.set(run, {
+      connecting: () => timer.cancel(),
       connected: () => {
         sentCount++
         begin()
