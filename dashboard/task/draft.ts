@@ -175,6 +175,8 @@ export function changesOf(draft: Draft, task: TaskView): TaskChanges {
   )
   // The node reads a local time in the zone of the same call.
   if (timing.some(isLocalTime)) timing.push('tz')
+  // A one-off task stores no zone, so the zone that its form shows is new.
+  else if (task.schedule.kind === 'at' && timing.length > 0 && is.tz !== undefined) timing.push('tz')
   const retry = Object.entries(retryFieldsOf(draft)).filter(([field]) =>
     isEdited(FORM_FIELD_BY_OPTION[`retry.${field}`] as Field),
   )

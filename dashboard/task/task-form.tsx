@@ -167,8 +167,7 @@ function Form({
         {isStale ? (
           <div class="trouble" role="alert">
             <p>
-              <b>Nothing was saved.</b> The task has changed, finished or been cancelled since you opened this
-              form.
+              <b>Nothing was saved.</b> {saveError?.message}
             </p>
             <button type="button" onClick={reload}>
               Reload the form

@@ -47,6 +47,28 @@ test.each([
   expect(changesOf(draftOf(task), task)).toEqual({})
 })
 
+test('the form shows the stored options', () => {
+  const options = {
+    cron: '30 2 * * *',
+    tz: 'Europe/Paris',
+    max: 7,
+    jitter: '5m',
+    timeout: '1m',
+    priority: 5,
+    payload: [1],
+  }
+  const task = viewOf({ id: 'a', name: 'work', ...options, retry: { max: 3 }, tags: ['a', 'b c'] })
+  expect(viewOf(optionsOf(draftOf(task)))).toEqual(task)
+})
+
+test.each([
+  [{ at: '2027-03-01T09:00:00Z' }, { when: 'cron', cron: '0 9 * * *' }],
+  [{ every: '1h' }, { when: 'cron', cron: '0 9 * * *' }],
+] as const)('the task %j gets the time zone that its form shows after the edit %j', (options, edit) => {
+  const task = viewOf({ id: 'a', name: 'work', ...options })
+  expect(changesOf({ ...draftOf(task), ...edit }, task)).toMatchObject({ tz: draftOf(task).tz })
+})
+
 test('editing a field preserves the other options', () => {
   const task = viewOf({ id: 'a', name: 'work', every: '1h', retry: { max: 3, jitter: false }, tags: ['x'] })
   const { schedule, policy, payload } = edited(task, { every: '30m', payload: '{"to":"ann"}', tags: 'x, y' })
