@@ -50,7 +50,7 @@ try {
   await runningEarly(browser, node)
   await showsPausedLimit(browser, node)
   // Chromium logs expected 404s for unused task ids and finished tasks.
-  const expected = /404 \(Not Found\).*\/v1\/tasks\/(?:night|payday|reminder|mail-\d)"/
+  const expected = /404 \(Not Found\).*\/v1\/tasks\/(?:night|payday|reminder|unwanted|mail-\d)"/
   assert.deepEqual(
     browser.complaints.filter(each => !expected.test(each)),
     [],
