@@ -149,6 +149,7 @@ async function longLists(): Promise<void> {
 
 async function longNames(): Promise<void> {
   const long = 'x'.repeat(100)
+  node.handle(long, () => {})
   await node.schedule({ id: long, name: long, cron: '0 9 * * *', tags: [long.slice(40)] })
   await node.setLimit(long, { concurrency: 3 })
   for (const view of ['', `tasks?name=${long}`, `tasks/${long}`, `schedule/${long}`, 'forecast']) {
