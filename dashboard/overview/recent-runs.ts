@@ -6,7 +6,7 @@
 
 import type { MeshEvent } from '../../src/model/wire/events.ts'
 import type { RunsPerMinute } from '../../src/model/wire/runs-per-minute.ts'
-import { type DisplayedRun, latenessOf } from '../parts/outcomes.ts'
+import { type DisplayedRun, latenessOf, startDelayOf } from '../parts/outcomes.ts'
 
 /** The state that an unfinished run has after each event type. */
 const STATE_AFTER_EVENT = { retry: 'retrying', wait: 'waiting', 'go-on': 'running' } as const
@@ -86,7 +86,7 @@ export class RecentRuns {
       const before = this.#runs.get(id)
       const first = before === undefined ? undefined : latenessOf(before)
       const latenessMs =
-        first ?? (event.type === 'start' && attempt === 1 ? Math.max(0, at - scheduledAt) : undefined)
+        first ?? (event.type === 'start' && attempt === 1 ? startDelayOf(id, scheduledAt, at) : undefined)
       const base = { id, task, name, scheduledAt, attempt, latenessMs }
       if (event.type === 'start') this.#storeRun({ ...base, state: 'running', startedAt: at, endedAt: null })
       else if (event.type !== 'run')

@@ -1,6 +1,6 @@
 /** Classifies runs into the outcomes that the dashboard displays. Each outcome has its own colour and shape. */
 
-import { backfillSourceOf } from '../../src/model/task/ids/ids.ts'
+import { backfillSourceOf, parseRunId } from '../../src/model/task/ids/ids.ts'
 import { PRECISION_MS, type Precision } from '../../src/model/task/policy/policy.ts'
 import type { RunView } from '../../src/model/task/views.ts'
 
@@ -63,7 +63,12 @@ export function latenessOf(run: DisplayedRun): number | undefined {
   if (backfillSourceOf(run.task) !== undefined) return undefined
   if (run.latenessMs !== undefined) return Math.max(0, run.latenessMs)
   if (run.startedAt === null || (run.attempt ?? 1) > 1) return undefined
-  return Math.max(0, run.startedAt - run.scheduledAt)
+  return startDelayOf(run.id, run.scheduledAt, run.startedAt)
+}
+
+/** A retry with a new payload keeps the scheduled time. Its run ID has the time of the retry as its generation. */
+export function startDelayOf(runId: string, scheduledAt: number, startedAt: number): number {
+  return Math.max(0, startedAt - Math.max(scheduledAt, parseRunId(runId)?.life ?? 0))
 }
 
 /** A run is `late` if it started later than its task's precision allows. */

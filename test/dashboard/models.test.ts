@@ -90,6 +90,16 @@ test('a run in both the history and an event is counted once', () => {
   expect(recent.minutes(NOW + 1000).at(-1)).toMatchObject({ at: NOW, ended: 2, failed: 1 })
 })
 
+test('a retry with a new payload is not late while it runs', () => {
+  const recent = new RecentRuns(NOW - 60 * MINUTE)
+  const scheduledAt = NOW - 30 * MINUTE
+  const run = `a~${NOW}@${scheduledAt}`
+  recent.applyEvents([
+    { type: 'start', run, task: 'a', name: 'work', scheduledAt, attempt: 1, node: '', at: NOW + 5 },
+  ])
+  expect([...recent.all()]).toMatchObject([{ latenessMs: 5 }])
+})
+
 test('a run is shown as waiting until it resumes', () => {
   const recent = new RecentRuns(NOW - 60 * MINUTE)
   const { id: run, scheduledAt } = runOf('a', NOW)

@@ -73,9 +73,10 @@ export class RunEvents {
     if (run.attempt !== 1 || run.manual || wasResumed || policy.backfill !== undefined) return
     if (isDelayedByDesign(run)) return
     const instant = this.#effectiveDueTime(run.record, run.instant, startedAt)
-    handler.lag.record(Math.max(0, startedAt - instant))
     // A task can be scheduled for a time in the past, so lateness counts from its creation at the earliest.
     const dueAt = Math.max(instant, madeAt)
+    // A retry with a new payload recreates the task with its old time.
+    handler.lag.record(Math.max(0, startedAt - (run.record.firstLife ? instant : dueAt)))
     if (!this.#rateLimited?.has(run)) lateness.record(Math.max(0, startedAt - dueAt))
   }
 

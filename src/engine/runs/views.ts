@@ -112,10 +112,11 @@ function payloadOf(record: LiveRecord): unknown {
 }
 
 /** Returns the task's payload, or the replacement payload if a one-off task's run was given one. */
-export function storedPayloadOf({ definition, runs }: TaskRecord): Uint8Array | undefined {
+export function storedPayloadOf({ definition, runs, nextAt }: TaskRecord): Uint8Array | undefined {
   const last = runs.at(-1)
-  // A run from an earlier definition stores that definition's payload, which is not the task's current one.
-  const later = definition.recurring || last?.version !== undefined ? undefined : last?.steps?.payload
+  // A run from an earlier definition stores that definition's payload, which the task's next run does not get.
+  const hasNextRun = definition.recurring || (last?.version !== undefined && nextAt !== NEVER)
+  const later = hasNextRun ? undefined : last?.steps?.payload
   return later ?? (definition.hasPayload ? definition.payload : undefined)
 }
 

@@ -1,7 +1,8 @@
 /** What the engine reports about corrected runs, rollbacks and failure groups. The CLI and the dashboard show it unchanged. */
 
-import { expect, onTestFinished, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import type { Run } from '../../../src/index.ts'
+import { Buckets } from '../../../src/lib/histogram.ts'
 import { failureGroupOf } from '../../../src/model/task/failures/failed-run.ts'
 import { failureText } from '../../../src/model/task/failures/failure-groups.ts'
 import { createTestMesh } from '../../../testing/index.ts'
@@ -39,6 +40,8 @@ test.each([1, 3])(
     await node.schedule({ id: 't', name: 'job', payload: 'bad', retry: false })
     await mesh.advance('1m')
     const [failed] = await node.runs('t')
+    const histograms = vi.spyOn(Buckets.prototype, 'record')
+    onTestFinished(() => histograms.mockRestore())
     const corrected = await node.retry('t', { payload: 'good' })
     await mesh.advance('1m')
     expect((await node.logs('t')).map(({ run, line }) => [run, line])).toEqual([
@@ -50,6 +53,7 @@ test.each([1, 3])(
     expect(attempts.map(({ end }) => end)).toEqual(['completed'])
     expect(run).toMatchObject({ scheduledAt: failed?.scheduledAt })
     expect(run?.latenessMs).toBeLessThan(1000)
+    expect(Math.max(...histograms.mock.calls.map(([ms]) => ms)) / 1000).toBeCloseTo(0, 0)
   },
 )
 

@@ -314,3 +314,12 @@ test.each([0, 30_000])(
     expect(await mesh.nodes[1].update('t', { priority: 1 })).toMatchObject({ changed: true })
   },
 )
+
+test('a workflow that has restarted with another payload shows that payload after an update', async () => {
+  const { mesh, node, schedule, task } = await start()
+  node.handle('round', (run: Run) => (run.payload === 1 ? run.restart(2) : run.sleep('1h')))
+  await schedule({ name: 'round', payload: 1 })
+  await mesh.advance('1m')
+  const { version } = await node.update('t', { priority: 1 })
+  expect(await task()).toMatchObject({ payload: 2, version })
+})
