@@ -216,7 +216,8 @@ export class Loops {
     const startedAt = host.now()
     const cursors = new CursorCheck<Item>(call.name, checkpoint, text => host.warn(text))
     await this.#commit(loop)
-    nextScope().branch = branchOf(captureStack())
+    const stack = captureStack()
+    if (isAwaitedByHandler(stack)) nextScope().branch = branchOf(stack)
     while (!checkpoint.isFinished) {
       await this.#pauseIfNeeded(loop)
       const fetched = await this.#fetch(loop, call, parent, cursors)
