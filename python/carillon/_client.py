@@ -98,7 +98,7 @@ class Client:
 
         Raises CONFLICT if the task's "version" is no longer `if_unchanged`.
         """
-        verbatim = {key: changes.pop(key) for key in ("payload", "meta") if key in changes}
+        verbatim: dict[str, object] = {key: changes.pop(key) for key in ("payload", "meta") if key in changes}
         if isinstance(meta := verbatim.get("meta"), Mapping):
             verbatim["meta"] = dict(meta)
         query = "" if if_unchanged is None else f"?ifUnchanged={quote(if_unchanged, safe='')}"
