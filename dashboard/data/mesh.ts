@@ -352,6 +352,7 @@ export function useLoaded<T>(
     let timer: ReturnType<typeof setTimeout> | undefined
     let isLoading = false
     let isReloadQueued = false
+    let isFinal = false
     let requestedAt = 0
     /** A slow request is followed by an equally long pause, so that events cannot keep a struggling node busy. */
     let restsUntil = 0
@@ -370,6 +371,7 @@ export function useLoaded<T>(
       let pauseMs = everyMs
       try {
         const value = await latest.current.load(ended.signal)
+        isFinal = everyMs === LOAD_ONCE
         restsUntil = Date.now() + Math.min(Date.now() - requestedAt, everyMs)
         if (!ended.signal.aborted) setAnswer({ key, known: mesh.cache(key, value) })
       } catch (error) {
@@ -378,13 +380,13 @@ export function useLoaded<T>(
           setAnswer(before => ({ ...(before.key === key ? before : { key }), error: errorOf(error) }))
       }
       isLoading = false
-      if (ended.signal.aborted) return
+      if (ended.signal.aborted || isFinal) return
       next(isReloadQueued ? 500 : pauseMs)
       isReloadQueued = false
     }
     again.current = () => void refresh()
     const seen = (): void => {
-      if (document.visibilityState === 'visible') void refresh()
+      if (document.visibilityState === 'visible' && !isFinal) void refresh()
       else clearTimeout(timer)
     }
     document.addEventListener('visibilitychange', seen)

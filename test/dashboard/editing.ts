@@ -186,6 +186,8 @@ async function staleForms(): Promise<void> {
   await save()
   const saved = await stored('shared')
   await page.switchTab()
+  // A form that reloaded its task in this time would save its old fields under the new version.
+  await page.evaluate('new Promise(done => setTimeout(done, 1000))')
   await click(page, 'form', 'Save')
   await holds(page, STALE)
   await expectAccessible(page, 'a stale form')
