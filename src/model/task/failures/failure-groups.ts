@@ -146,7 +146,7 @@ function textOf(field: unknown): string {
   return typeof field === 'string' ? field.slice(0, MESSAGE_LENGTH_MAX) : ''
 }
 
-/** Returns a text that is equal for the errors of one group. */
+/** Returns a string that is equal for the errors of one group. */
 export function errorKeyOf({ name, code, message, status, exitCode }: FailureGroup['error']): string {
   return [name, code, message, status, exitCode].join('\0')
 }
