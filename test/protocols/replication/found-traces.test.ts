@@ -473,3 +473,17 @@ test('a copy loses no record if a delayed request restarts its sender', () => {
   bed.pass(4000)
   expect(bed.holders('a0')).toHaveLength(3)
 })
+
+// Seed 114238 of `flow-storm`. The writer of the dependency has lost its disk during a copy, so only a copy can deliver
+// the dependent change. An owner that waits for that change holds the steps of its workflows.
+test.each(['owner', 'replica'])('a change of the %s spreads although its dependency is in no log', role => {
+  const bed = new ReplicationFixture()
+  bed.answered(bed.world.clients.call('create', 'task', bed.list()[0] as string, { at: bed.inMs(60_000) }))
+  const writer = replicaOf(bed, bed.list()[role === 'owner' ? 0 : 1] as string)
+  const lost = bed.world.actors.learn(Uint8Array.of(9, 9, 9, 9, 9, 9, 9, 9))
+  const { actor, nextN } = writer
+  writer.wrote(new Uint8Array(1), 0, 1, [{ actor: lost, n: 2 }])
+  writer.parts.endTurn()
+  bed.pass(1000)
+  expect(bed.list().filter(store => !replicaOf(bed, store).applied.covers(actor, nextN))).toEqual([])
+})

@@ -446,8 +446,10 @@ test("trace 38: a change to a copied record depends on that record's earlier cha
   const foreign = bed.world.actors.learn(Uint8Array.of(9, 9, 9, 9, 9, 9, 9, 9))
   const has = replica.applied
   replica.wrote(new Uint8Array(1), 0, 1, [{ actor: foreign, n: 4 }])
-  const [entry] = replica.log.missingBatches(replica.applied, has, 1000) ?? []
+  const hasRecord = has.withEntries([{ actor: foreign, n: 4 }])
+  const [entry] = replica.log.missingBatches(replica.applied, hasRecord, 1000) ?? []
   expect(entry?.after).toContainEqual({ actor: foreign, n: 4 })
+  expect(replica.log.missingBatches(replica.applied, has, 1000)).toBeUndefined()
 })
 
 // Trace 42. A new view reorders a replica set without changing its members. If a replica kept the old order, each could

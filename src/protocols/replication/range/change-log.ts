@@ -4,8 +4,10 @@
  * (range-copy.ts).
  *
  * Changes are stored in batches (change-batch.ts). Each batch lists its causal dependencies (`after`), which a receiver
- * must apply first. Otherwise, the end of a task could arrive before its creation by another actor, and be lost. The
- * log is in causal order, so sending it in order satisfies the dependencies.
+ * must apply first. Otherwise, the end of a task could arrive before its creation by another actor, and be lost.
+ *
+ * Invariant: a peer can apply every batch that the log returns for it. A dependency that arrived only in a copied
+ * record is in no log, so a peer that lacks it must copy the range too.
  */
 
 import type { Dot } from '../../../model/task/versions.ts'
@@ -174,7 +176,7 @@ export class ChangeLog {
   }
 
   /**
-   * Returns the batches that bring a peer from `has` towards `applied`, or undefined if the log no longer has them all.
+   * Returns the batches that bring a peer from `has` towards `applied`, or undefined if the peer needs a copy.
    * Stops at `bytesMax`, except to complete a group that must be sent together. Batches are never split.
    */
   missingBatches(applied: VersionVector, has: VersionVector, bytesMax: number): ChangeBatch[] | undefined {
@@ -190,11 +192,13 @@ export class ChangeLog {
       if (from !== undefined && batch.n <= from && from <= lastSequenceOf(batch)) left--
     }
     const batches: ChangeBatch[] = []
-    for (let bytes = 0; at < this.#batches.length; at++) {
+    for (let bytes = 0, reached = has; at < this.#batches.length; at++) {
       if (bytes >= bytesMax && batches.at(-1)?.isSentWithNext !== true) break
       const batch = this.#batches[at] as ChangeBatch
       const from = wanted.get(batch.actor)
       if (from === undefined || lastSequenceOf(batch) < from) continue
+      if (!reached.coversAll(batch.after)) return undefined
+      reached = reached.advance(batch.actor, reached.of(batch.actor) + 1, lastSequenceOf(batch))
       batches.push(batch)
       bytes += batch.bytes.length
     }

@@ -6,8 +6,6 @@ import type { PeerProgress } from './peer-progress.ts'
 import type { QuorumRound } from './quorum-round.ts'
 import type { Replica, ReplicaParts } from './replica.ts'
 
-/** After this many retransmissions of the same changes, a range copy is offered instead. */
-const RESENDS_MAX = 8
 /** The longest interval between unanswered queries, as a multiple of `resendMs`. */
 const QUERY_BACKOFF_MAX = 8
 
@@ -36,7 +34,7 @@ export class OutgoingMessages {
     this.sendTail(from, 'ask', 0)
   }
 
-  /** Sends the changes that a member lacks, or offers a range copy if the log no longer has them. */
+  /** Sends the changes that a member lacks, or offers a range copy if the log cannot deliver them. */
   sendChanges(to: string, now: number, isResend = false): void {
     const { host, options } = this.#parts
     const peer = this.#replica.peer(to)
@@ -273,11 +271,7 @@ export class OutgoingMessages {
         else this.#parts.pollPacer.request(store, this.#replica)
       } else if (this.#parts.resendBudget.allows(store, now)) {
         peer.resetSent()
-        // The peer may lack a dependency that now exists only in a record. Only a copy can deliver it.
-        if (!peer.needsCopy && ++peer.resends > RESENDS_MAX) {
-          peer.resends = 0
-          this.#parts.host.transport.send(store, { type: 'copy-offer', range: this.#replica.range })
-        } else this.sendChanges(store, now, true)
+        this.sendChanges(store, now, true)
       }
     }
   }

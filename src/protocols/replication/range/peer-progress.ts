@@ -43,8 +43,6 @@ export class PeerProgress {
   receivedState = 0
   /** True if the peer's last digest did not match the local version vector. */
   differs = false
-  /** Number of retransmissions without progress. */
-  resends = 0
   resendAt = Number.NEGATIVE_INFINITY
   /** The latest retransmission, until the next confirmation arrives. */
   lastResend: { readonly at: number; readonly bytes: number } | undefined
@@ -92,10 +90,7 @@ export class PeerProgress {
    * Otherwise, a slow peer would receive them again after every report.
    */
   onReport(vector: VersionVector, now: number): void {
-    if (this.confirmed?.contains(vector) !== true) {
-      this.resends = 0
-      this.needsCopy = false
-    }
+    if (this.confirmed?.contains(vector) !== true) this.needsCopy = false
     this.isNew &&= vector.isEmpty
     this.confirmed = vector
     this.reported = vector
@@ -128,7 +123,6 @@ export class PeerProgress {
       if (isPart) this.resendAt = Math.max(this.resendAt, now + this.confirmTimeoutMs(resendMs))
       return
     }
-    this.resends = 0
     if (!confirmed.contains(this.sent)) this.#trackInFlight(now, resendMs)
   }
 
