@@ -75,7 +75,7 @@ function findLateStart(
   for (const [runId, attempts] of runsOf(taskLog)) {
     const first = attempts[0] as Attempt
     const due = Math.max(
-      tasks.toMonotonic(first.instant) + ownerClockLagMs(history, tasks, taskLog, first),
+      dueOnOwnersClock(history, tasks, taskLog, first),
       runKnownSince(taskLog, first),
       quarantineEndBefore(history, tasks, taskLog, first),
     )
@@ -102,18 +102,25 @@ function findLateStart(
   return undefined
 }
 
-/** Returns how far an owner's clock was behind when the run started. A mesh corrects only an error of several seconds. */
-function ownerClockLagMs(
+/**
+ * Returns when the owner's clock first showed the run's time. A slow clock gets there late, or jumps past that time when
+ * it is set. A mesh corrects only an error of several seconds.
+ */
+function dueOnOwnersClock(
   history: MeshHistory,
   tasks: TaskHistory,
   { id }: MeshTaskLog,
-  { startedAt }: Attempt,
+  { instant, startedAt }: Attempt,
 ): number {
-  if (tasks.skews.length === 0) return 0
-  const lags = ownersOf(history, rangeOf(id, RANGES), startedAt, startedAt).map(
-    node => tasks.wallOffset + startedAt - tasks.wallClockOf(node, startedAt),
+  const due = tasks.toMonotonic(instant)
+  if (tasks.skews.length === 0) return due
+  const owners = ownersOf(history, rangeOf(id, RANGES), startedAt, startedAt)
+  const reached = tasks.skews.map(({ at, node, ms }, i) =>
+    at <= startedAt && owners.includes(node) && -ms < UNCORRECTED_SKEW_MS_MAX
+      ? Math.min(due - ms, tasks.skewEnd(i) ?? Number.POSITIVE_INFINITY)
+      : due,
   )
-  return Math.max(0, ...lags.filter(ms => ms < UNCORRECTED_SKEW_MS_MAX))
+  return Math.max(due, ...reached)
 }
 
 /**

@@ -1188,6 +1188,21 @@ describe('timeliness', () => {
     expect(judged(timelinessChecker)).toEqual([])
   })
 
+  // Seed 114229 of `flow-storm`.
+  test.each([
+    [{ node: 0, setAt: 20_500, startedAt: 22_000 }, 0],
+    [{ node: 0, setAt: 20_500, startedAt: 22_001 }, 1],
+    [{ node: 0, setAt: 19_000, startedAt: 21_501 }, 1],
+    [{ node: 0, setAt: 23_000, startedAt: 23_500 }, 0],
+    [{ node: 0, setAt: 23_000, startedAt: 23_501 }, 1],
+    [{ node: 1, setAt: 20_500, startedAt: 21_501 }, 1],
+  ])("a run is due when its owner's slow clock shows its time: %j", ({ node, setAt, startedAt }, count) => {
+    history.ownershipChanges.push({ at: 0, node: 0, range: rangeOf('a', RANGES), acts: true })
+    tasks.skews.push({ at: 10_000, node, ms: -2000 }, { at: setAt, node, ms: 0 })
+    ran(oneShot('a', 1000, 20_000), startedAt)
+    expect(judged(timelinessChecker)).toHaveLength(count)
+  })
+
   test('a fault excuses a late start only for a limited time after its end', () => {
     strike('crash', 90_000, 95_000)
     ran(oneShot('a', 1000, 92_000), 120_000)
