@@ -5,13 +5,13 @@ import type { BaseClientOptions, BaseClientParts } from '../src/api/base-client.
 import { LocalNode } from '../src/api/local-node.ts'
 import type { Engine } from '../src/engine/engine.ts'
 import type { Clock } from '../src/ports/clock.ts'
+import type { WorkerChannel } from '../src/ports/worker-channel.ts'
 import { channelPair } from './channel.ts'
 import type { SimulatedProcess } from './process.ts'
 import type { SeededRandom } from './seeded-random.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
-interface ApiNodeParts {
-  readonly engine: Engine
+interface ApplicationParts {
   readonly process: SimulatedProcess
   readonly random: SeededRandom
   readonly virtualClock: VirtualClock
@@ -21,14 +21,25 @@ interface ApiNodeParts {
   readonly died: Promise<never>
 }
 
-export function createApiNode(parts: ApiNodeParts, options: BaseClientOptions): LocalNode {
-  const { engine, process, random, virtualClock, clock, died } = parts
+export function createApiNode(
+  parts: ApplicationParts & { readonly engine: Engine },
+  options: BaseClientOptions,
+): LocalNode {
+  const { engine } = parts
+  return auditOwnCalls(
+    new LocalNode(connectApplication(engine, parts), options, { isAlone: engine.mesh === undefined }),
+  )
+}
+
+/** Attaches an application thread to the code of a background thread, such as an engine or a client's proxy. */
+export function connectApplication(
+  background: { attach(channel: WorkerChannel): unknown },
+  parts: ApplicationParts,
+): BaseClientParts {
+  const { process, random, virtualClock, clock, died } = parts
   const [theirs, ours] = channelPair({ clock: virtualClock, random, latencyMs: () => 0 }, process, process)
-  engine.attach(theirs)
+  background.attach(theirs)
   // There is no worker thread. `died` simulates its exit, and `close()` has nothing to wait for.
   const thread = { threadId: -1, once: () => undefined } as unknown as BaseClientParts['thread']
-  const node = new LocalNode({ channel: ours, random: random.fork('front'), clock, thread, died }, options, {
-    isAlone: engine.mesh === undefined,
-  })
-  return auditOwnCalls(node)
+  return { channel: ours, random: random.fork('front'), clock, thread, died }
 }

@@ -16,18 +16,21 @@ import { monotonicNow } from '../src/adapters/system/native-time.ts'
 import { CarillonError } from '../src/errors.ts'
 import { nextRealLoopTurn, realSleep, realTimer } from './real-time.ts'
 import type { RunLog } from './run-log.ts'
-import { CLOCK_POLL_MS, IDLE_AFTER_MS, LOOKAHEAD_MS, type SimulatedNode } from './simulated-node.ts'
+import { CLOCK_POLL_MS, IDLE_AFTER_MS, LOOKAHEAD_MS, nameOf, type TestProcess } from './test-process.ts'
 import { SETTLE_MS, type UserTimers, type WorkTimers } from './timers.ts'
 
 interface DriverOptions {
   /** How long a handler may take in real time. */
   readonly handlerMs: number
+  readonly isStandalone: boolean
 }
 
 interface DriverParts {
   readonly clock: VirtualClock
   readonly log: RunLog
-  readonly nodes: readonly SimulatedNode[]
+  readonly processes: readonly TestProcess[]
+  /** Returns how long the mesh must be without activity to count as idle, whatever its processes report. */
+  readonly quietMsMin: () => number
   readonly workTimers: WorkTimers
   readonly userTimers: UserTimers
 }
@@ -43,6 +46,9 @@ const IDLE_SKIP_MS_MIN = 500
 const IDLE_CHECK_MS = 200
 /** The most virtual time that a call may consume. The engine's own timeouts are much shorter. */
 const CALL_MS_MAX = 120_000
+/** The most virtual time that an operation may wait for one process, and the interval at which it checks. */
+const OPERATION_MS_MAX = 600_000
+const OPERATION_POLL_MS = 100
 /** After this much real time without progress, warn that the test may have forgotten to advance the clock. */
 const STALLED_CLOCK_WARNING_MS = 1000
 /** The number of event-loop turns to wait for a handler before falling back to 1 ms sleeps. */
@@ -106,7 +112,7 @@ export class Driver {
     this.#skippedMs = 0
     if (skippedMs === 0) return
     this.#parts.userTimers.rearm()
-    for (const node of this.#parts.nodes) node.timeSkipped(skippedMs)
+    for (const each of this.#parts.processes) each.timeSkipped(skippedMs)
   }
 
   /** Fails all current and future calls, for example because an engine stopped unexpectedly. */
@@ -125,6 +131,23 @@ export class Driver {
     } finally {
       this.#callsInFlight--
       this.recordActivity()
+    }
+  }
+
+  /** Lets virtual time pass as a call does, so the test may advance the clock concurrently. */
+  async pass(ms: number): Promise<void> {
+    for (let leftMs = ms; leftMs > 0; leftMs -= CALL_MS_MAX / 2)
+      await this.call(
+        new Promise<void>(resolve => this.#parts.clock.setTimer(Math.min(leftMs, CALL_MS_MAX / 2), resolve)),
+      )
+  }
+
+  /** Lets virtual time pass until `isDone` returns true. Rejects with STUCK if that takes too long. */
+  async passUntil(isDone: () => boolean, what: string, remedy: string, extraMs = 0): Promise<void> {
+    for (let waitedMs = 0; !isDone(); waitedMs += OPERATION_POLL_MS) {
+      if (waitedMs >= OPERATION_MS_MAX + extraMs)
+        throw new CarillonError('STUCK', `Waited ${waitedMs} ms of virtual time for ${what}. ${remedy}`)
+      await this.pass(OPERATION_POLL_MS)
     }
   }
 
@@ -206,7 +229,6 @@ export class Driver {
     let lastEventAt = 0
     for (;;) {
       const hasEventNow = (): boolean => (clock.nextAt ?? Number.POSITIVE_INFINITY) <= clock.monotonic()
-      const isBlocked = (): boolean => log.hasUnreportedOutcomes || log.blockingRun !== undefined
       let checks = 0
       const met = await clock.runUntilAt(
         () => {
@@ -217,7 +239,7 @@ export class Driver {
             if (this.#idleUntil !== undefined) this.recordActivity()
             return false
           }
-          if (isBlocked()) return true
+          if (log.isBlocked) return true
           if (isAfterEvent) this.#idleUntil ??= this.#endOfIdleTime()
           return this.#idleUntil !== undefined
         },
@@ -225,7 +247,7 @@ export class Driver {
       )
       if (this.#failure !== undefined) throw this.#failure.error
       if (met && isDone()) return true
-      if (!isBlocked() && !(met && this.#skipTowards(at))) {
+      if (!log.isBlocked && !(met && this.#skipTowards(at))) {
         // Engines read whole milliseconds, so the timer of a run that is due at `at` can fire a fraction later.
         lastEventAt = clock.nextAt ?? Number.POSITIVE_INFINITY
         if (met || Math.floor(lastEventAt + clock.wallOffset) > at) return isDone()
@@ -251,7 +273,7 @@ export class Driver {
       const { handler, task, node } = holder
       throw new CarillonError(
         'STUCK',
-        `Handler ${handler} (task ${task}, node ${node}) did not finish within ${this.#options.handlerMs} ms of real time. Virtual time is paused while a handler works. To wait in virtual time, await mesh.sleep() or mesh.meanwhile(). For slow real work, increase handlerMs.`,
+        `Handler ${handler} (task ${task}, ${nameOf(node)}) did not finish within ${this.#options.handlerMs} ms of real time. Virtual time is paused while a handler works. To wait in virtual time, await mesh.sleep() or mesh.meanwhile(). For slow real work, increase handlerMs.`,
       )
     }
   }
@@ -273,18 +295,19 @@ export class Driver {
    * Returns the epoch time up to which idle time can be skipped, or undefined if the mesh is not idle for long enough.
    */
   #endOfIdleTime(): number | undefined {
-    const { clock, log, nodes, workTimers, userTimers } = this.#parts
+    const { clock, log, processes, workTimers, userTimers, quietMsMin } = this.#parts
     const now = clock.monotonic()
     if (this.#callsInFlight > 0 || log.isRunning || now < this.#nextIdleCheckAt || now < this.#recoveredAt)
       return undefined
-    const isStandalone = nodes.length === 1
+    const { isStandalone } = this.#options
     const quietMs = now - this.#lastActivityAt
     if ((!isStandalone && quietMs < IDLE_AFTER_MS) || workTimers.isPending) return undefined
-    if (nodes.some(node => node.hasCrashSuspects)) return undefined
-    const due = nodes.reduce((first, node) => Math.min(first, node.nextDueAt), userTimers.nextAt)
+    if (processes.some(each => each.hasCrashSuspects)) return undefined
+    const due = processes.reduce((first, each) => Math.min(first, each.nextDueAt), userTimers.nextAt)
     const end = Math.floor(Math.min(due - IDLE_SKIP_MARGIN_MS, this.#exactWallTime + LOOKAHEAD_MS / 4))
     if (end - this.#exactWallTime < IDLE_SKIP_MS_MIN) return undefined
-    if (isStandalone || nodes.every(({ idleAfterMs: restMs }) => quietMs >= restMs)) return end
+    if (isStandalone || (quietMs >= quietMsMin() && processes.every(each => quietMs >= each.idleAfterMs)))
+      return end
     this.#nextIdleCheckAt = now + IDLE_CHECK_MS
     return undefined
   }

@@ -7,12 +7,20 @@ import '../src/check-node.ts'
 export type { CheckReport } from '../src/api/steps/replay-check.ts'
 export { createTestMesh } from './create-test-mesh.ts'
 export type {
+  AddOptions,
+  ChaosFault,
+  ChaosOptions,
+  ChaosReport,
   CrashOptions,
+  DeployOptions,
+  LinkOptions,
   RestartOptions,
   RunFilter,
   SleepOptions,
+  TestClientOptions,
   TestMesh,
   TestMeshOptions,
+  TestProcessId,
   TestRun,
   UntilOptions,
 } from './types.ts'

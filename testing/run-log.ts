@@ -28,6 +28,8 @@ interface Invocation {
 }
 
 export class RunLog {
+  /** Replaced at each start of a handler or a step. Retries are left out, so that `chaos()` does not hunt one run. */
+  latestStart: { readonly node: number } | undefined
   readonly #now: () => number
   readonly #entries: Entry[] = []
   /** The invocations whose outcome has not been reported, in invocation order. */
@@ -103,9 +105,10 @@ export class RunLog {
     return undefined
   }
 
-  /** True if a handler has settled and its outcome has not been reported. */
-  get hasUnreportedOutcomes(): boolean {
-    for (const { report } of this.#unreportedInvocations) if (report !== undefined) return true
+  /** True while a handler is working in real time, or has settled and its outcome has not been reported. */
+  get isBlocked(): boolean {
+    for (const { report, waiting } of this.#unreportedInvocations)
+      if (report !== undefined || waiting === 0) return true
     return false
   }
 
@@ -255,9 +258,14 @@ export class RunLog {
     }
   }
 
+  #noteStart({ node, attempt }: Entry): void {
+    if (attempt === 1) this.latestStart = { node }
+  }
+
   #recordStart(node: number, run: Run): Entry {
     const entry = this.#entryOf(node, run)
     this.#entries.push(entry)
+    this.#noteStart(entry)
     if (run.signal.aborted) this.#recordEnd(entry, 'aborted', run.signal.reason)
     run.signal.addEventListener('abort', () => this.#recordEnd(entry, 'aborted', run.signal.reason), {
       once: true,
@@ -283,6 +291,7 @@ export class RunLog {
       async (...args: Args): Promise<Result> => {
         const work: Invocation = { entries: invocation.entries, waiting: 0, report: undefined }
         works.add(work)
+        this.#noteStart(work.entries[0] as Entry)
         this.#unreportedInvocations.add(work)
         try {
           return await this.#currentInvocation.run(work, fn, ...args)

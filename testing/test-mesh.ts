@@ -1,138 +1,82 @@
-/** Implements the public `TestMesh` by combining simulated nodes, a simulated network and the virtual clock. */
+/** Implements the public `TestMesh`. It validates each call, and passes the call to the driver, the fleet or the network. */
 
 import type { SimulatedHost } from '../sim/network/host.ts'
-import { SimulatedSwitch } from '../sim/network/switch.ts'
 import { SeededRandom } from '../sim/seeded-random.ts'
 import { VirtualClock } from '../sim/virtual-clock.ts'
+import { parseGraceMs } from '../src/api/calls/call-options.ts'
+import { checkHandlers, checkHooks } from '../src/api/options/node-options.ts'
 import { type CheckReport, CheckTally, ReplayCheck, type StoredTask } from '../src/api/steps/replay-check.ts'
-import type { Duration, Handler, Handlers, Instant, Node } from '../src/api/types.ts'
-import { CarillonError, isCarillonError } from '../src/errors.ts'
+import type { Client, Duration, Handlers, Instant, Node } from '../src/api/types.ts'
+import { CarillonError } from '../src/errors.ts'
 import { invalid } from '../src/model/task/options/schema.ts'
 import { instantOf } from '../src/model/task/options/validate.ts'
-import type { Profile } from '../src/model/task/policy/policy.ts'
 import { parseDuration } from '../src/model/task/schedule/duration.ts'
-import { checkOptionNames } from './checks.ts'
-import { Driver } from './driver.ts'
+import { Chaos } from './chaos.ts'
+import { checkBoolean, checkInteger, checkOptionNames } from './checks.ts'
+import type { Driver } from './driver.ts'
+import { BOOTSTRAP_MS_MAX, Fleet } from './fleet.ts'
 import { nextRealLoopTurn, realTimer } from './real-time.ts'
 import { RunLog } from './run-log.ts'
-import { RANGES, SimulatedNode } from './simulated-node.ts'
-import { UserTimers, WorkTimers } from './timers.ts'
-import { trackedNode } from './tracked-node.ts'
+import { CONCURRENCY_MAX, type MeshSettings } from './settings.ts'
+import type { TestProcess } from './test-process.ts'
+import { UserTimers } from './timers.ts'
 import type {
+  AddOptions,
+  ChaosOptions,
+  ChaosReport,
   CrashOptions,
+  DeployOptions,
+  LinkOptions,
   RestartOptions,
   RunFilter,
   SleepOptions,
+  TestClientOptions,
   TestMesh,
-  TestMeshOptions,
+  TestProcessId,
   TestRun,
   UntilOptions,
 } from './types.ts'
 import { fakeDate } from './virtual-date.ts'
 
-/** The validated options, with defaults applied. */
-export interface MeshSettings extends Pick<TestMeshOptions, 'middleware' | 'meta'> {
-  readonly handlers: Handlers
-  readonly nodes: number
-  readonly seed: string
-  readonly startAt: number
-  readonly concurrency: number
-  readonly profile: Profile
-  readonly replicas: number
-  readonly partitions: 'majority' | 'available'
-  readonly handlerMs: number
-  readonly fakeDate: boolean
-}
-
-/** The virtual time allowed for bootstrapping, which is complete when every range has an owner. */
-const BOOTSTRAP_MS_MAX = 120_000
 const DAY_MS = 86_400_000
-/** Network links have no latency or loss, so that tasks run exactly at their scheduled times. */
-const IDEAL_LINK = {
-  latencyMs: 0,
-  jitterMs: 0,
-  loss: 0,
-  duplicate: 0,
-  late: 0,
-  bytesPerMs: Number.POSITIVE_INFINITY,
-}
 
 export class SimulatedTestMesh implements TestMesh {
   readonly #settings: MeshSettings
   readonly #clock: VirtualClock
-  readonly #switch: SimulatedSwitch
-  readonly #simulatedNodes: readonly SimulatedNode[]
-  readonly #apiNodes: Node[] = []
   readonly #runLog: RunLog
   readonly #userTimers: UserTimers
+  readonly #fleet: Fleet
   readonly #driver: Driver
+  readonly #chaos: Chaos
   #restoreDate: (() => void) | undefined
   #closing: Promise<void> | undefined
 
   constructor(settings: MeshSettings) {
-    this.#settings = settings
-    const { startAt, seed, nodes, concurrency, profile, replicas, partitions, handlerMs } = settings
+    const { startAt, seed } = settings
     // Start the clock early, so that bootstrapping finishes before `startAt`.
-    this.#clock = new VirtualClock({ wallMs: startAt - 2 * BOOTSTRAP_MS_MAX })
-    const clock = this.#clock
-    this.#userTimers = new UserTimers(() => clock.monotonic() + clock.wallOffset)
-    const timers = { workTimers: new WorkTimers(clock), userTimers: this.#userTimers }
+    const clock = new VirtualClock({ wallMs: startAt - 2 * BOOTSTRAP_MS_MAX })
     const random = new SeededRandom(`test mesh ${seed}`)
-    this.#runLog = new RunLog(() => clock.now())
-    this.#switch = new SimulatedSwitch({ clock, random: random.fork('switch') }, { conditions: IDEAL_LINK })
-    const hosts = Array.from({ length: nodes }, (_, i) =>
-      nodes === 1 ? undefined : this.#switch.host(`node-${i}`),
-    )
-    const join = hosts.flatMap(host => (host === undefined ? [] : [host.address]))
-    this.#simulatedNodes = hosts.map((host, i) => {
-      const handlers: Record<string, Handler> = {}
-      for (const [name, handler] of Object.entries(settings.handlers))
-        handlers[name] = this.#runLog.wrapHandler(i, handler)
-      const middleware = settings.middleware?.map(each => this.#runLog.wrapMiddleware(i, each))
-      return new SimulatedNode(
-        i,
-        { clock, random: random.fork(`node ${i}`), host, ...timers },
-        { handlers, concurrency, profile, replicas, partitions, join, middleware, meta: settings.meta },
-        {
-          reachable: () => this.#countReachableNodes(host),
-          onActivity: () => this.#driver.recordActivity(),
-          ended: error => {
-            this.#runLog.markNodeLost(i)
-            this.#driver.recordFault()
-            if (error !== undefined) this.#driver.fail(error)
-          },
-        },
-      )
-    })
-    this.#driver = new Driver(
-      { clock, log: this.#runLog, nodes: this.#simulatedNodes, ...timers },
-      { handlerMs },
-    )
+    const log = new RunLog(() => clock.now())
+    this.#settings = settings
+    this.#clock = clock
+    this.#runLog = log
+    this.#userTimers = new UserTimers(() => clock.monotonic() + clock.wallOffset)
+    this.#fleet = new Fleet({ clock, random, log, userTimers: this.#userTimers }, settings)
+    this.#driver = this.#fleet.driver
+    this.#chaos = new Chaos({ mesh: this, fleet: this.#fleet, log, random: random.fork('chaos'), seed })
   }
 
   /** Bootstraps the mesh and advances to `startAt`. Rejects with the engine's error if a node fails to start. */
   async begin(): Promise<void> {
-    const nodes = this.#simulatedNodes
-    const { startAt } = this.#settings
-    const starting = nodes.map(node => this.#start(node, nodes.length))
-    await this.#driver.call(Promise.all(starting))
-    const isBootstrapped = (): boolean =>
-      nodes.length === 1 || nodes.reduce((sum, node) => sum + node.ownedRanges(), 0) === RANGES
-    if (!(await this.#driver.until(isBootstrapped, this.#clock.now() + BOOTSTRAP_MS_MAX)))
-      throw new CarillonError('STUCK', 'The test mesh failed to start. This is a bug in Carillon.')
-    await this.#driver.advanceTo(startAt)
+    await this.#fleet.bootstrap()
+    await this.#driver.advanceTo(this.#settings.startAt)
     if (this.#settings.fakeDate) this.#restoreDate = fakeDate(() => this.now)
   }
 
   async check(handlers: Handlers): Promise<CheckReport> {
     if (typeof handlers !== 'object' || handlers === null)
       throw invalid('handlers', handlers, 'an object of handlers by name')
-    const node = this.#apiNodes[
-      Math.max(
-        0,
-        this.#simulatedNodes.findIndex(({ isUp }) => isUp),
-      )
-    ] as Node
+    const [node = this.node] = this.#apisOf(this.#fleet.nodes.filter(({ isUp }) => isUp))
     const stored: StoredTask[] = []
     for await (const { record = '', pieces: ids = [] } of node.tasks({ whole: true })) {
       const pieces: Record<string, string> = {}
@@ -155,11 +99,15 @@ export class SimulatedTestMesh implements TestMesh {
   }
 
   get node(): Node {
-    return this.#apiNodes[0] as Node
+    return this.nodes[0] as Node
   }
 
   get nodes(): readonly Node[] {
-    return [...this.#apiNodes]
+    return this.#fleet.nodes.map(node => this.#fleet.apiOf(node) as Node)
+  }
+
+  get clients(): readonly Client[] {
+    return this.#apisOf(this.#fleet.clients) as unknown as Client[]
   }
 
   get now(): number {
@@ -244,68 +192,95 @@ export class SimulatedTestMesh implements TestMesh {
     return this.#runLog.awaitMesh(Promise.resolve(promise))
   }
 
-  partition(...groups: ReadonlyArray<readonly number[]>): () => void {
-    for (const group of groups)
-      if (!Array.isArray(group))
-        throw invalid('partition', group, 'groups of nodes, as in partition([0], [1, 2])')
-    const named = groups.flat().map(number => this.#nodeAt(number, 'partition'))
-    if (new Set(named).size < named.length)
-      throw invalid('partition', groups, 'groups that have no node in common')
-    const rest = this.#simulatedNodes.filter(node => !named.includes(node))
-    const sides = [...groups.map(group => group.map(number => this.#nodeAt(number, 'partition'))), rest]
-    const hosts = sides.map(side => side.flatMap(({ host }) => host ?? []))
-    const heals = hosts.flatMap((one, i) =>
-      hosts.slice(i + 1).map(other => this.#switch.partition(one, other)),
+  async add(options: AddOptions = {}): Promise<Node> {
+    checkOptionNames('options', options, ['handlers'])
+    checkHandlers(options.handlers)
+    return this.#fleet.add(options.handlers)
+  }
+
+  async drain(node: TestProcessId): Promise<void> {
+    await this.#fleet.drain(this.#fleet.find(node, 'node'))
+  }
+
+  async deploy(handlers?: Handlers, options: DeployOptions = {}): Promise<void> {
+    checkHandlers(handlers)
+    checkOptionNames('options', options, ['graceMs', 'pause'])
+    const { graceMs, pause = '1s' } = options
+    await this.#fleet.deploy(handlers, parseGraceMs({ graceMs }), parseDuration(pause, 'pause'))
+  }
+
+  async client(options: TestClientOptions<Handlers> = {}): Promise<never> {
+    checkOptionNames('options', options, ['handlers', 'concurrency', 'middleware', 'meta'])
+    checkHandlers(options.handlers)
+    checkHooks(options)
+    const { handlers = {}, middleware, meta } = options
+    const concurrency = checkInteger(
+      'concurrency',
+      options.concurrency ?? this.#settings.concurrency,
+      1,
+      CONCURRENCY_MAX,
     )
-    this.#driver.recordFault()
-    return () => {
-      for (const heal of heals) heal()
-      this.#driver.recordFault()
-    }
+    return this.#fleet.addClient({ handlers, concurrency, middleware, meta }) as Promise<never>
+  }
+
+  partition(...groups: ReadonlyArray<readonly TestProcessId[]>): () => void {
+    const sides = groups.map(group => this.#groupOf(group, 'partition', 'partition([0], [1, 2])'))
+    const named = sides.flat()
+    if (new Set(named).size < named.length)
+      throw invalid(
+        'partition',
+        sides.map(side => side.map(({ number }) => number)),
+        'groups that have no node in common',
+      )
+    const hosts = [...sides, this.#fleet.processes.filter(each => !named.includes(each))].map(hostsOf)
+    return this.#fault(
+      hosts.flatMap((one, i) => hosts.slice(i + 1).map(other => this.#fleet.switch.partition(one, other))),
+    )
+  }
+
+  link(from: readonly TestProcessId[], to: readonly TestProcessId[], options: LinkOptions): () => void {
+    const example = "link([0], [1, 2], { latency: '40ms' })"
+    const [senders, receivers] = [this.#groupOf(from, 'from', example), this.#groupOf(to, 'to', example)]
+    checkOptionNames('options', options, ['latency', 'loss', 'cut'])
+    const { latency = 0, loss = 0, cut = false } = options
+    if (typeof loss !== 'number' || !(loss >= 0 && loss <= 1))
+      throw invalid('loss', loss, 'a probability from 0 to 1, such as 0.02 for 2%')
+    const fault = { delayMs: parseDuration(latency, 'latency'), loss, cut: checkBoolean('cut', cut) }
+    this.#fleet.requireMesh('change a link')
+    return this.#fault([this.#fleet.switch.disturb(hostsOf(senders), hostsOf(receivers), fault)])
   }
 
   heal(): void {
-    this.#switch.heal()
+    this.#fleet.switch.heal()
     this.#driver.recordFault()
   }
 
-  crash(number: number, options: CrashOptions = {}): void {
+  crash(node: TestProcessId, options: CrashOptions = {}): void {
     checkOptionNames('options', options, ['powerCut'])
-    const { powerCut = false } = options
-    const node = this.#nodeAt(number, 'node')
-    if (!node.isUp)
-      throw new CarillonError('CONFLICT', `Cannot crash node ${number}, because it is already down.`)
-    this.#driver.recordFault()
-    node.kill(powerCut)
+    this.#fleet.crash(this.#fleet.find(node, 'node'), options.powerCut ?? false)
   }
 
-  async restart(number: number, options: RestartOptions = {}): Promise<Node> {
-    checkOptionNames('options', options, ['wipe'])
-    const { wipe = false } = options
-    const node = this.#nodeAt(number, 'node')
-    if (node.isUp && node.exiting !== undefined) await this.#driver.call(node.exiting)
-    if (node.isUp)
-      throw new CarillonError(
-        'CONFLICT',
-        `Cannot restart node ${number}, because it is still running. Crash or close the node first.`,
-      )
-    if (this.#closing !== undefined) throw new CarillonError('CLOSED', 'The test mesh was closed.')
-    this.#driver.recordFault()
-    if (wipe) node.wipe()
-    await this.#driver.call(this.#start(node, undefined))
-    return this.#apiNodes[number] as Node
+  async restart(node: TestProcessId, options: RestartOptions = {}): Promise<never> {
+    checkOptionNames('options', options, ['wipe', 'handlers'])
+    const { wipe = false, handlers } = options
+    checkHandlers(handlers)
+    return this.#fleet.restart(this.#fleet.find(node, 'node'), { wipe, handlers }) as Promise<never>
   }
 
-  skew(number: number, by: Duration): void {
-    const node = this.#nodeAt(number, 'node')
+  skew(node: TestProcessId, by: Duration): void {
+    const process = this.#fleet.find(node, 'node')
     const isBack = typeof by === 'number' ? by < 0 : /^\s*-/.test(by)
     const size = typeof by === 'number' ? Math.abs(by) : by.replace(/^\s*[-+]/, '')
     this.#driver.recordFault()
-    node.skewMs = parseDuration(size, 'by') * (isBack ? -1 : 1)
+    process.skewMs = parseDuration(size, 'by') * (isBack ? -1 : 1)
+  }
+
+  chaos(options: ChaosOptions = {}): Promise<ChaosReport> {
+    return this.#chaos.run(options)
   }
 
   close(): Promise<void> {
-    this.#closing ??= this.#close()
+    this.#closing ??= this.#fleet.close().finally(() => this.#restoreDate?.())
     return this.#closing
   }
 
@@ -313,44 +288,25 @@ export class SimulatedTestMesh implements TestMesh {
     return this.close()
   }
 
-  async #close(): Promise<void> {
-    try {
-      this.#runLog.releaseAll()
-      const up = this.#apiNodes.filter((_, i) => this.#simulatedNodes[i]?.isUp === true)
-      await Promise.all(up.map(apiNode => apiNode.close({ graceMs: 0 })))
-    } catch (error) {
-      // A stuck handler has already been reported to the call that was waiting for it.
-      if (!isCarillonError(error, 'STUCK')) throw error
-    } finally {
-      for (const node of this.#simulatedNodes) node.kill(false)
-      this.#restoreDate?.()
+  #apisOf(processes: readonly TestProcess[]): Node[] {
+    return processes.flatMap(each => this.#fleet.apiOf(each) ?? [])
+  }
+
+  #groupOf(group: readonly TestProcessId[], field: string, example: string): TestProcess[] {
+    if (!Array.isArray(group)) throw invalid(field, group, `groups of nodes, as in ${example}`)
+    return group.map(each => this.#fleet.find(each, field))
+  }
+
+  /** Records the start of a fault, and returns the function that ends the fault. */
+  #fault(ends: ReadonlyArray<() => void>): () => void {
+    this.#driver.recordFault()
+    return () => {
+      for (const end of ends) end()
+      this.#driver.recordFault()
     }
   }
+}
 
-  async #start(node: SimulatedNode, expect: number | undefined): Promise<void> {
-    const apiNode = await node.start(expect)
-    this.#apiNodes[node.number] = trackedNode(apiNode, {
-      call: promise => this.#runLog.awaitMesh(this.#driver.call(promise)),
-      wait: (promise, what) => this.#runLog.awaitMesh(this.#driver.wait(promise, what)),
-      wrapHandler: (handler, takesBatches) => this.#runLog.wrapHandler(node.number, handler, takesBatches),
-      wrapMiddleware: middleware => this.#runLog.wrapMiddleware(node.number, middleware),
-      skewMs: () => node.skewMs,
-    })
-  }
-
-  #countReachableNodes(from: SimulatedHost | undefined): number {
-    const up = this.#simulatedNodes.filter(({ isUp }) => isUp)
-    return up.filter(
-      ({ host }) =>
-        host === from ||
-        (host !== undefined && from !== undefined && !this.#switch.link(from, host).isBlocked),
-    ).length
-  }
-
-  #nodeAt(number: number, field: string): SimulatedNode {
-    const node = this.#simulatedNodes[number]
-    if (node === undefined)
-      throw invalid(field, number, `a node index from 0 to ${this.#simulatedNodes.length - 1}`)
-    return node
-  }
+function hostsOf(processes: readonly TestProcess[]): SimulatedHost[] {
+  return processes.flatMap(({ host }) => host ?? [])
 }

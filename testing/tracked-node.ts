@@ -12,6 +12,9 @@ import type { RunHistory, RunsFilter } from '../src/model/task/options/run-filte
 import { readCalendar } from '../src/model/task/schedule/calendars/read.ts'
 import type { EngineEvent } from '../src/model/wire/engine-event.ts'
 
+/** A call that an application repeats at each start. */
+export type Registration = readonly [method: 'handle' | 'use' | 'on' | 'off', args: readonly unknown[]]
+
 interface CallTracker {
   /** Tracks a call, advancing virtual time until it settles. */
   call<T>(promise: Promise<T>): Promise<T>
@@ -19,6 +22,7 @@ interface CallTracker {
   wait<T>(promise: Promise<T>, what: string): Promise<T>
   wrapHandler(handler: Handler, takesBatches: boolean): Handler
   wrapMiddleware(middleware: Middleware): Middleware
+  registered(registration: Registration): void
   /** Returns how far the node's clock is ahead of the virtual time. */
   skewMs(): number
 }
@@ -47,7 +51,7 @@ export function trackedNode(node: Node, tracker: CallTracker): Node {
     return filtered
   }
 
-  const overrides: Readonly<Record<string, (...args: never[]) => unknown>> = {
+  const overrides: Record<string, (...args: never[]) => unknown> = {
     handle(name: string, handler: Handler, options?: HandlerOptions) {
       const isOwn = typeof handler === 'function'
       if (isOwn) checkHandlerParameters(handler, 'handler')
@@ -79,6 +83,15 @@ export function trackedNode(node: Node, tracker: CallTracker): Node {
         counts: () => tracker.call(history.counts()),
       } satisfies RunHistory
     },
+  }
+
+  for (const method of ['handle', 'use', 'on', 'off'] as const) {
+    const register = overrides[method]
+    overrides[method] = (...args) => {
+      const result = register?.(...args)
+      tracker.registered([method, args])
+      return result
+    }
   }
 
   async function* trackedEach<T>(all: AsyncIterable<T>): AsyncGenerator<T> {

@@ -6,7 +6,7 @@
 
 import type { Middleware } from '../src/api/handlers/handler-types.ts'
 import type { CheckReport } from '../src/api/steps/replay-check.ts'
-import type { Duration, Handlers, Instant, Node, NoHandlers } from '../src/api/types.ts'
+import type { Client, Duration, Handlers, Instant, Node, NoHandlers } from '../src/api/types.ts'
 import type { Meta, MetaOptions } from '../src/model/task/policy/meta.ts'
 import type { Profile } from '../src/model/task/policy/policy.ts'
 
@@ -24,7 +24,8 @@ export interface TestMeshOptions<H = NoHandlers> {
    */
   readonly nodes?: number | undefined
   /**
-   * The random seed. The same test with the same seed produces the same runs in the same order.
+   * The random seed. The same test with the same seed produces the same runs in the same order. The environment
+   * variable `CARILLON_TEST_SEED` overrides this option, to replay a failure of `chaos()`.
    * @default 1
    */
   readonly seed?: number | string | undefined
@@ -74,7 +75,10 @@ export interface TestRun {
   readonly task: string
   /** The handler's name. */
   readonly handler: string
-  /** The index of the node that ran the handler, starting at 0. */
+  /**
+   * The index of the node that ran the handler, starting at 0. Clients have negative indexes: the first client
+   * is -1, and the second client is -2.
+   */
   readonly node: number
   /** The run's id and idempotency key, which is the same for every attempt. */
   readonly id: string
@@ -125,10 +129,112 @@ export interface RunFilter {
   readonly handler?: string | undefined
   /** The task id to match. */
   readonly task?: string | undefined
-  /** The node index to match, starting at 0. */
+  /** The index of the node or client to match, as in `TestRun.node`. */
   readonly node?: number | undefined
   /** The outcome to match, such as `'failed'`. */
   readonly outcome?: TestRun['outcome'] | undefined
+}
+
+/**
+ * Identifies a node or a client of a test mesh, by its index or by its object. An object from before a restart
+ * still identifies the same node or client.
+ */
+export type TestProcessId = number | Pick<Client, 'close' | 'closed'>
+
+/** Options for {@link TestMesh.add}. */
+export interface AddOptions {
+  /**
+   * The handlers of the new node.
+   * @default The handlers of the latest `deploy()`, or else those of `createTestMesh()`.
+   */
+  readonly handlers?: Handlers | undefined
+}
+
+/** Options for {@link TestMesh.deploy}. */
+export interface DeployOptions {
+  /**
+   * How long each node waits for running handlers before aborting them, in milliseconds of virtual time.
+   * @default 8000
+   */
+  readonly graceMs?: number | undefined
+  /**
+   * The virtual time between one node's readiness and the next node's shutdown. Old and new code run together
+   * during this time.
+   * @default '1s'
+   */
+  readonly pause?: Duration | undefined
+}
+
+/** Options for {@link TestMesh.client}. */
+export interface TestClientOptions<H = NoHandlers> extends Pick<TestMeshOptions, 'middleware' | 'meta'> {
+  /** The handlers that the client runs, also after a restart. Without handlers, the client only makes calls. */
+  readonly handlers?: (H & Handlers) | undefined
+  /**
+   * The maximum number of concurrent runs per handler on the client.
+   * @default The `concurrency` of the test mesh.
+   */
+  readonly concurrency?: number | undefined
+}
+
+/** Options for {@link TestMesh.link}. */
+export interface LinkOptions {
+  /**
+   * The delay that is added to each packet.
+   * @default 0
+   */
+  readonly latency?: Duration | undefined
+  /**
+   * The probability that a packet is lost, from 0 to 1. As with TCP, a lost packet is sent again after 200 ms or
+   * more.
+   * @default 0
+   */
+  readonly loss?: number | undefined
+  /**
+   * Drops all packets.
+   * @default false
+   */
+  readonly cut?: boolean | undefined
+}
+
+/**
+ * A kind of fault that `chaos()` injects. A standalone node has only the first three kinds.
+ * - `'crash'`: a node or a client with handlers is killed or loses power, and restarts later.
+ * - `'deploy'`: all nodes restart one at a time, with the same handlers.
+ * - `'skew'`: a clock is wrong by up to 10 seconds.
+ * - `'partition'`: a node or a client with handlers is isolated.
+ * - `'link'`: packets in one direction are delayed, partly lost or all dropped.
+ * - `'scale'`: a new node joins, and drains later.
+ */
+export type ChaosFault = 'crash' | 'deploy' | 'skew' | 'partition' | 'link' | 'scale'
+
+/** Options for {@link TestMesh.chaos}. */
+export interface ChaosOptions {
+  /**
+   * How long to inject faults, in virtual time. One more minute then passes without faults, so that interrupted
+   * runs can finish.
+   * @default '5m'
+   */
+  readonly for?: Duration | undefined
+  /**
+   * The kinds of faults to inject.
+   * @default All kinds that the test mesh can have.
+   */
+  readonly faults?: readonly ChaosFault[] | undefined
+  /**
+   * Your assertions, which run after the mesh has recovered. If the function throws or rejects, `chaos()` rejects
+   * with the error's message, the seed and the faults. The function may call the nodes and advance the clock.
+   */
+  readonly check?: (() => unknown) | undefined
+}
+
+/** The result of {@link TestMesh.chaos}. */
+export interface ChaosReport {
+  /** The seed of the test mesh. */
+  readonly seed: string
+  /** One line for each start and end of a fault, oldest first. Includes earlier `chaos()` calls on this test mesh. */
+  readonly faults: readonly string[]
+  /** The replay instruction and the faults, for use as the message of a later assertion. */
+  readonly text: string
 }
 
 /** Options for {@link TestMesh.crash}. */
@@ -148,6 +254,11 @@ export interface RestartOptions {
    * @default false
    */
   readonly wipe?: boolean | undefined
+  /**
+   * Replaces the handlers of this node or client, also for later restarts.
+   * @default The previous handlers.
+   */
+  readonly handlers?: Handlers | undefined
 }
 
 /** Options for {@link TestMesh.sleep}. */
@@ -176,10 +287,12 @@ export interface TestMesh<H = NoHandlers> {
   /** The first node, equal to `nodes[0]`. Pass it to the code under test. */
   readonly node: Node<H>
   /**
-   * All nodes of the test mesh. `restart()` replaces a node's object, and the old object rejects further
-   * calls.
+   * All nodes of the test mesh by index, including stopped and drained nodes. `restart()`, `deploy()` and
+   * `chaos()` replace a node's object, and the old object rejects further calls.
    */
   readonly nodes: ReadonlyArray<Node<H>>
+  /** All clients of the test mesh, oldest first. A restart replaces a client's object. */
+  readonly clients: ReadonlyArray<Client<H>>
   /** The current virtual time, in epoch milliseconds. */
   readonly now: number
 
@@ -264,7 +377,65 @@ export interface TestMesh<H = NoHandlers> {
   meanwhile<T>(promise: PromiseLike<T>): Promise<T>
 
   /**
-   * Creates a network partition between groups of node indexes. Any unlisted nodes form one more group.
+   * Starts a new node with the next index, and returns the node when it is ready.
+   * @throws `CONFLICT` if the test mesh is a standalone node.
+   * @throws `STUCK` if the node is not ready after 10 virtual minutes.
+   * @example
+   * ```ts
+   * const node = await mesh.add()
+   * ```
+   */
+  add(options?: AddOptions): Promise<Node<H>>
+  /**
+   * Removes a node permanently with `node.drain()`, and waits until the node has closed. The other nodes keep
+   * their indexes.
+   * @throws `CONFLICT` if the node is down, or if no other node is live.
+   * @throws `STUCK` if the node has not closed after 10 virtual minutes.
+   * @example
+   * ```ts
+   * await mesh.drain(2)
+   * ```
+   */
+  drain(node: TestProcessId): Promise<void>
+  /**
+   * Simulates a rolling deploy. Each running node closes gracefully, restarts and becomes ready before the next
+   * node closes. A node that is down gets the new handlers when it restarts. Clients keep running.
+   * @param handlers - Replaces all handlers of the nodes. If omitted, each node keeps its handlers, middleware and
+   * listeners.
+   * @throws `STUCK` if a node is not ready after 10 virtual minutes.
+   * @example
+   * ```ts
+   * await mesh.deploy({ order: newOrderHandler })
+   * ```
+   */
+  deploy(handlers?: Handlers, options?: DeployOptions): Promise<void>
+  /**
+   * Connects a client, like `createClient()`. The client runs in its own simulated process.
+   * @throws `CONFLICT` if the test mesh is a standalone node.
+   * @throws `NOT_CONNECTED` if no node responds.
+   * @example
+   * ```ts
+   * const client = await mesh.client()
+   * await client.schedule({ name: 'report' })
+   * ```
+   */
+  client<const C extends Handlers = NoHandlers>(options?: TestClientOptions<C>): Promise<Client<H & C>>
+
+  /**
+   * Injects a series of random faults that depends only on the seed, and then runs your `check`. A fault usually
+   * hits a process that has just started a handler or a step. Every fault has ended when the call resolves.
+   *
+   * Any error gets the seed and the list of faults. Set `CARILLON_TEST_SEED` to that seed to replay the failure.
+   * @example
+   * ```ts
+   * await mesh.chaos({ for: '10m', check: () => assert.equal(charges.length, 100) })
+   * ```
+   */
+  chaos(options?: ChaosOptions): Promise<ChaosReport>
+
+  /**
+   * Creates a network partition between groups of nodes and clients. The unlisted ones form one more group.
+   * A node or client that is added later can reach all groups.
    * Several partitions can be active together.
    * @returns A function that ends this partition.
    * @throws `INVALID` if an index is unknown or appears twice.
@@ -275,9 +446,20 @@ export interface TestMesh<H = NoHandlers> {
    * reconnect()
    * ```
    */
-  partition(...groups: ReadonlyArray<readonly number[]>): () => void
+  partition(...groups: ReadonlyArray<readonly TestProcessId[]>): () => void
   /**
-   * Ends all network partitions.
+   * Degrades the network in one direction, from each node or client in `from` to each one in `to`. The effects
+   * of several calls add up.
+   * @returns A function that ends this fault.
+   * @throws `CONFLICT` if the test mesh is a standalone node.
+   * @example
+   * ```ts
+   * const repair = mesh.link([0], [1, 2], { latency: '40ms', loss: 0.02 })
+   * ```
+   */
+  link(from: readonly TestProcessId[], to: readonly TestProcessId[], options: LinkOptions): () => void
+  /**
+   * Ends all network partitions and link faults.
    * @example
    * ```ts
    * mesh.heal()
@@ -285,7 +467,7 @@ export interface TestMesh<H = NoHandlers> {
    */
   heal(): void
   /**
-   * Kills the node with this index. Calls to the node reject with `ENGINE_STOPPED`, and its running attempts
+   * Kills a node or a client. Calls to it reject with `ENGINE_STOPPED`, and its running attempts
    * end as `'lost'`. The node's disk is preserved.
    * @throws `CONFLICT` if the node is already down.
    * @example
@@ -293,7 +475,7 @@ export interface TestMesh<H = NoHandlers> {
    * mesh.crash(0, { powerCut: true })
    * ```
    */
-  crash(node: number, options?: CrashOptions): void
+  crash(node: TestProcessId, options?: CrashOptions): void
   /**
    * Restarts a crashed or closed node and returns the new node object.
    * @throws `CONFLICT` if the node is still running.
@@ -304,18 +486,20 @@ export interface TestMesh<H = NoHandlers> {
    * ```
    */
   restart(node: number, options?: RestartOptions): Promise<Node<H>>
+  /** Restarts the crashed or closed node or client with this object, and returns its new object. */
+  restart<P extends Exclude<TestProcessId, number>>(process: P, options?: RestartOptions): Promise<P>
   /**
-   * Offsets one node's clock from the virtual time. A negative duration puts the clock behind, and 0 removes
+   * Offsets the clock of a node or a client from the virtual time. A negative duration puts the clock behind, and 0 removes
    * the offset.
    * @example
    * ```ts
    * mesh.skew(1, '-90s')
    * ```
    */
-  skew(node: number, by: Duration): void
+  skew(node: TestProcessId, by: Duration): void
 
   /**
-   * Closes all nodes without waiting for handlers, and restores the real `Date`. Calling `close()` twice is
+   * Closes all nodes and clients without waiting for handlers, and restores the real `Date`. Calling `close()` twice is
    * safe.
    * @example
    * ```ts

@@ -47,6 +47,8 @@ export interface LinkFault {
   readonly late?: number
   /** Multiplier for latency and jitter. */
   readonly slower?: number
+  /** Additional latency. */
+  readonly delayMs?: number
   readonly bytesPerMs?: number
 }
 
@@ -62,7 +64,7 @@ export function applyLinkFaults(base: LinkConditions, disturbances: readonly Lin
   const isCut = disturbances.some(each => each.cut === true)
   const isClogged = disturbances.some(each => each.clog === true)
   return {
-    latencyMs: base.latencyMs * slower,
+    latencyMs: disturbances.reduce((ms, each) => ms + (each.delayMs ?? 0), base.latencyMs * slower),
     jitterMs: base.jitterMs * slower,
     loss: combinedProbability(base.loss, disturbances, 'loss'),
     duplicate: combinedProbability(base.duplicate, disturbances, 'duplicate'),

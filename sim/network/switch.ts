@@ -55,6 +55,11 @@ export class SimulatedSwitch implements Switch {
     return [...this.#hosts.values()]
   }
 
+  /** Whether a fault adds latency or loss to a link. */
+  get delaysFrames(): boolean {
+    return [...this.#rules].some(({ disturbance: { delayMs = 0, loss = 0 } }) => delayMs > 0 || loss > 0)
+  }
+
   /** Connects a new host. */
   host(name: string): SimulatedHost {
     const host = new SimulatedHost(this, name)
