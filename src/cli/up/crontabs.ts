@@ -8,11 +8,9 @@ import { closeSync, openSync } from 'node:fs'
 import { basename } from 'node:path'
 import { whyCannotRunAs } from '../../adapters/shell/account.ts'
 import { DEFAULT_DATA_DIR } from '../../adapters/stores/slots.ts'
-import { REAL_TIME } from '../../adapters/system/real-time.ts'
 import { addToAllowlist } from '../../api/handlers/announced-commands.ts'
 import { redact } from '../../lib/redact.ts'
 import { printable } from '../../lib/text.ts'
-import { sleep } from '../../lib/time/try-again.ts'
 import type { AllowedCommand } from '../../model/task/allowed-commands.ts'
 import { commandOf } from '../../model/task/task-label.ts'
 import type { TaskView } from '../../model/task/views.ts'
@@ -37,12 +35,16 @@ import {
 import { formatDuration, relativeText, wallClockText } from '../texts.ts'
 import { jobsOfLines, jobsOfTasks } from './crontab-jobs.ts'
 import type { TaskCalls } from './daemon.ts'
-import { findDuplicateCommands, findNewerChange, findOtherHosts } from './shared-crontab.ts'
+import type { OwnLines } from './own-lines.ts'
+import {
+  findDuplicateCommands,
+  findNewerChange,
+  findOtherHosts,
+  waitForWithdrawal,
+} from './shared-crontab.ts'
 import type { UpReport } from './up-report.ts'
 
 const UPCOMING_RUNS_SHOWN_MAX = 20
-/** The time in which the mesh learns that a host has withdrawn a line. */
-const WITHDRAWAL_MS = 2000
 
 export interface CrontabSettings {
   readonly report: UpReport
@@ -57,6 +59,7 @@ export interface CrontabSettings {
   readonly dataDir: string | undefined
   /** True if other hosts may load the same crontabs and run their commands. */
   readonly isInMesh: boolean
+  readonly ownLines: OwnLines
 }
 
 /** A crontab as read at startup. */
@@ -196,10 +199,9 @@ async function applyCrontab(
   const { failed } = await executeImport(target, plan, { prune: false })
   // A mesh routes commands by allowlist.
   if (settings.isInMesh) addToAllowlist(allowed, jobs, name)
+  if (isShared) settings.ownLines.set(file, plan.lines)
   if (isEdited && otherHosts.size > 0) {
-    // Hosts that reload together would otherwise all leave a deleted line to each other.
-    await sleep(REAL_TIME, WITHDRAWAL_MS)
-    otherHosts = await findOtherHosts(node, whole.gone, host)
+    otherHosts = await waitForWithdrawal(node, whole.gone, host)
     plan = { ...whole, gone: whole.gone.filter(isOwn) }
   }
   const { removed } = await executeImport(target, { ...plan, lines: [] }, { prune: true })

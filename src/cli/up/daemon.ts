@@ -4,7 +4,7 @@ import type { ClientCalls } from '../../api/client-calls.ts'
 import type { Node } from '../../api/types.ts'
 
 /** The calls that schedule the tasks of crontabs and handlers files. */
-export type TaskCalls = Pick<Node, 'tasks' | 'task' | 'runs' | 'schedule' | 'cancel'> &
+export type TaskCalls = Pick<Node, 'tasks' | 'task' | 'runs' | 'audit' | 'schedule' | 'cancel'> &
   Pick<ClientCalls, 'crontabHosts'>
 
 export interface Daemon extends Pick<Node, 'closed' | 'close'> {

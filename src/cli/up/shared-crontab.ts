@@ -17,6 +17,9 @@ const COMPARED_TASKS_MAX = 1000
 
 const CONNECTING_POLL_MS = 250
 const CONNECTING_POLLS_MAX = 20
+const WITHDRAWAL_POLL_MS = 100
+/** A host that has not withdrawn a line after this time keeps the line. */
+const WITHDRAWAL_MS_MAX = 2000
 
 /** Returns, by task ID, the name of another host whose crontab may have the task's line. */
 export async function findOtherHosts(
@@ -32,6 +35,22 @@ export async function findOtherHosts(
     await sleep(REAL_TIME, CONNECTING_POLL_MS)
   }
   return new Map(tasks.map(({ id }) => [id, 'a host that is still connecting']))
+}
+
+/**
+ * Repeats `findOtherHosts` until no other host has one of the lines, for a limited time. Hosts that reload together would
+ * otherwise all leave a deleted line to each other.
+ */
+export async function waitForWithdrawal(
+  node: TaskCalls,
+  tasks: ImportPlan['gone'],
+  ownHost: string,
+): Promise<ReadonlyMap<string, string>> {
+  for (const until = performance.now() + WITHDRAWAL_MS_MAX; ; await sleep(REAL_TIME, WITHDRAWAL_POLL_MS)) {
+    const isLast = performance.now() >= until
+    const hosts = await findOtherHosts(node, tasks, ownHost)
+    if (hosts.size === 0 || isLast) return hosts
+  }
 }
 
 /** Describes a change after `writtenAt` that the plan would undo, if there is one. */

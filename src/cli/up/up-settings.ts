@@ -25,6 +25,7 @@ import { jobsOfLines } from './crontab-jobs.ts'
 import { type CrontabSettings, readCrontabsAtStart } from './crontabs.ts'
 import { loadHandlers } from './handlers-file.ts'
 import { isLocalOnly, meshOptions } from './mesh-options.ts'
+import { OwnLines } from './own-lines.ts'
 import type { UpLog } from './up-log.ts'
 import { UpReport } from './up-report.ts'
 import { checkWorkerFlags } from './worker-flags.ts'
@@ -147,6 +148,7 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
   for (const { lines, reboots } of read) report.name([...lines, ...reboots])
   return {
     node,
+    ownLines: new OwnLines(),
     workerDir: isWorker ? dataDirOf(context, DEFAULT_WORKER_DIR) : undefined,
     dataDir,
     store,

@@ -87,7 +87,7 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
     report.printUnlessQuiet('\n  fired                late     what')
     report.flush()
     notifyReady?.()
-    await daemon.closed
+    await daemon.closed.finally(settings.ownLines.watch(node, report))
   } catch (error) {
     await daemon.close({ graceMs: 0 }).catch(() => undefined)
     // CLOSED is not a failure. It means that the node was stopped, or `--for` expired, during startup.

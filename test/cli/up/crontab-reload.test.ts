@@ -9,6 +9,7 @@ import { followAllowlist, withAnnouncedCommands } from '../../../src/api/handler
 import { changeTimeOf } from '../../../src/cli/crontab/change-time.ts'
 import { readCrontab } from '../../../src/cli/crontab/read-crontab.ts'
 import { installSighupHandler } from '../../../src/cli/up/crontabs.ts'
+import { OwnLines } from '../../../src/cli/up/own-lines.ts'
 import { RebootLines } from '../../../src/cli/up/reboot-lines.ts'
 import { FakeNode, NOW } from '../fake-node.ts'
 
@@ -35,6 +36,7 @@ function createHost(name: string, fake = new FakeNode(), hostsOfLines = (): stri
     allowed: ['extra'],
     host: 'web',
     isInMesh: true,
+    ownLines: new OwnLines(),
   }
   const node = {
     // The node's clock is far ahead of the file's clock.
@@ -81,14 +83,40 @@ test('only a complete reload withdraws commands', async () => {
 })
 
 test.each([
-  ['continue', [['db'], ['db']], 4],
-  ['are cancelled if that host reloads too', [['db'], []], 1],
+  ['continue', [['db']], 4],
+  ['are cancelled if that host reloads too', [['db'], ['db'], []], 1],
 ])('the lines that only another host has %s', async (_, answers, count) => {
   const node = new FakeNode()
-  const { reload } = createHost('crontab', node, () => answers.shift() ?? [])
+  const { reload } = createHost(
+    'crontab',
+    node,
+    () => (answers.length > 1 ? answers.shift() : answers[0]) ?? [],
+  )
   await reload('a', 'b', 'c')
   await reload('own')
   expect(node.tasksById.size).toBe(count)
+})
+
+test.each([
+  ['another daemon', 'app:db', 1],
+  ['an operator', 'ann', 0],
+])('after a cancellation by %s (%s), a line has %i tasks', async (_, by, count) => {
+  const fake = new FakeNode()
+  const { settings, reload } = createHost('crontab', fake)
+  await reload('a', 'deleted')
+  await reload('a')
+  fake.tasksById.clear()
+  const node = {
+    task: async (id: string) => fake.tasksById.get(id) ?? null,
+    audit: async () => ({ entries: [{ by }] }),
+    schedule: async (task: never) => fake.schedule([task]),
+  }
+  vi.useFakeTimers()
+  const stop = settings.ownLines.watch(node as never, settings.report)
+  await vi.advanceTimersByTimeAsync(60_000)
+  stop()
+  vi.useRealTimers()
+  expect(fake.tasksById.size).toBe(count)
 })
 
 test('an edit counts as new, whatever the clocks say', async () => {

@@ -48,7 +48,8 @@ class Host {
       CARILLON_SECRET: 'the-secret-of-three-hosts',
       PATH: `${this.#folder}:${process.env.PATH}`,
     }
-    const args = [MAIN, 'up', '--http', 'off', '--node-name', this.name, ...this.#flags]
+    const http = this.#flags.includes('--worker') ? [] : ['--http', 'off']
+    const args = [MAIN, 'up', ...http, '--node-name', this.name, ...this.#flags]
     this.#child = spawn(process.execPath, args, { cwd: this.#folder, env })
     this.#exited = once(this.#child, 'exit')
     for (const stream of [this.#child.stdout, this.#child.stderr])
@@ -58,8 +59,12 @@ class Host {
     return this.prints(awaited)
   }
 
+  signal(signal: NodeJS.Signals): void {
+    this.#child?.kill(signal)
+  }
+
   reload(): Promise<void> {
-    this.#child?.kill('SIGHUP')
+    this.signal('SIGHUP')
     return this.prints('crontabs reloaded')
   }
 
@@ -188,6 +193,28 @@ test.concurrent('a crontab with the same name cancels no job of a host that is d
   await db.start()
   expect(db.output).toMatch(/Cancelled \S+ for all hosts, because crontab has no line for `mark db`/)
   expect(web.marks('db')).toEqual([])
+}, 300_000)
+
+test.concurrent("a worker's job survives the restart of its node", async ({ onTestFinished }) => {
+  const root = mkdtempSync(join(tmpdir(), 'carillon-hosts-'))
+  const address = `127.0.0.1:${await freePort()}`
+  const web = new Host(root, 'web', ['--crontab', 'crontab', '--listen', address])
+  const db = new Host(root, 'db', ['--crontab', 'crontab', '--worker', '--join', address])
+  onTestFinished(async () => {
+    await Promise.all([web.stop('SIGKILL'), db.stop('SIGKILL')])
+    rmSync(root, { recursive: true, force: true, maxRetries: 10 })
+  })
+  for (const host of [web, db]) host.write('crontab', [everySecond('shared'), everySecond(host.name)])
+  await web.start()
+  await db.start()
+  await db.keepsRunning(['db'])
+  // The node applies its crontab before the worker has reconnected.
+  db.signal('SIGSTOP')
+  await web.stop('SIGKILL')
+  await web.start()
+  db.signal('SIGCONT')
+  await db.keepsRunning(['db'])
+  expect(db.output).toMatch(/Restored \S+ from crontab:2/)
 }, 300_000)
 
 test.concurrent("a host's own jobs run while the other hosts are down, even after a reboot", async context => {
