@@ -76,7 +76,7 @@ export function checkWorkload(status: StatusView, deadInMesh = 0): Finding[] {
         ? failure(
             'work',
             `no process allows the shell commands of ${pluralize(waiting, 'waiting run')}`,
-            'Allow the commands with --commands or --crontab, or cancel the tasks.',
+            'Allow the commands and their variables with --commands or --crontab, or cancel the tasks.',
           )
         : failure(
             'work',

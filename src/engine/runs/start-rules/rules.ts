@@ -172,7 +172,7 @@ function missingWorker({ host }: RunContext): StartRule {
       if (!host.dispatcher.isForbidden(run)) return undefined
       return {
         code: 'no-worker',
-        text: 'No connected process allows this shell command. Start or reload a host whose crontab has the command, or add the command to `commands` (`carillon up --commands`).',
+        text: 'No connected process allows this shell command. Start or reload a host whose crontab has the command, or add the command to `commands` (`carillon up --commands`). The entry must also name the shell and the variables of the payload, as in "SHELL=/bin/bash TARGET=* backup".',
       }
     },
     cause(run) {
