@@ -28,6 +28,8 @@ interface Options {
   readonly settings?: Readonly<Record<string, unknown>>
   /** Enables more JIT compilation, which slows startup but is faster under load. */
   readonly isMeasured?: boolean
+  /** The folder in which the cluster's directory is created. Defaults to the system's temporary folder. */
+  readonly parent?: string
 }
 
 const OPENED = ['java.io', 'java.lang', 'java.lang.reflect', 'java.nio', 'java.util', 'java.util.concurrent']
@@ -64,7 +66,7 @@ export class CassandraServer {
   readonly #gossipPort: number
   readonly #options: Options
   readonly #members: readonly number[]
-  readonly #directory = mkdtempSync(join(tmpdir(), 'carillon-cassandra-'))
+  readonly #directory: string
   readonly #processes = new Map<number, ChildProcess>()
   #keyspaces = 0
 
@@ -72,6 +74,7 @@ export class CassandraServer {
     this.port = port
     this.#gossipPort = gossipPort
     this.#options = options
+    this.#directory = mkdtempSync(join(options.parent ?? tmpdir(), 'carillon-cassandra-'))
     this.#members = Array.from({ length: options.members ?? 1 }, (_, member) => member)
   }
 
