@@ -16,6 +16,7 @@ export interface ReplicaCount {
 /** The part of the driver's client that this file uses. Only server.ts imports the driver. */
 interface Client {
   on(event: 'error', listener: (error: unknown) => void): unknown
+  duplicate(options: object): Client
   connect(): Promise<unknown>
   sendCommand(args: string[]): Promise<unknown>
   destroy(): void
@@ -33,13 +34,17 @@ const CONTACT_SILENCE_MS = 2500
 
 export class ReplicaCounter {
   readonly #url: SentinelUrl
-  readonly #createClient: (options: object) => Client
+  /**
+   * Never connects. The driver needs 0.1 s of CPU time for a new client, which would count against the timeouts of the
+   * other sentinels. A duplicate is cheap.
+   */
+  readonly #template: Client
   /** The other sentinels that the latest response has listed. The URL need not list all of them. */
   #discovered: readonly Endpoint[] = []
 
   constructor(url: SentinelUrl, createClient: (options: object) => Client) {
     this.#url = url
-    this.#createClient = createClient
+    this.#template = createClient({})
   }
 
   /** Resolves to undefined if no sentinel names this primary. Never rejects. */
@@ -70,7 +75,7 @@ export class ReplicaCounter {
   async #read(sentinel: Endpoint): Promise<[master: Report, replicas: Report[], sentinels: Report[]]> {
     const { masterName, usesTls, sentinelLogin } = this.#url
     const { username, password } = sentinelLogin
-    const client = this.#createClient({
+    const client = this.#template.duplicate({
       ...(username && { username }),
       ...(password && { password }),
       socket: {
