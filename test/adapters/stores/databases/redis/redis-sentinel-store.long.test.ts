@@ -100,7 +100,9 @@ describe.runIf(hasSentinel)('by default', () => {
   test('no write, claim, inbox change or mesh record is acknowledged before all replicas have it', async context => {
     const { set, store } = await withTwoReplicas(context)
     const connect = () => connectDuring(context, set.url)
-    const [{ inbox }, deleter, claimer, founder] = await Promise.all(Array.from({ length: 4 }, connect))
+    // Concurrent connections would spend each other's timeouts on the CPU time that the driver needs for a client.
+    const { inbox } = await connect()
+    const [deleter, claimer, founder] = [await connect(), await connect(), await connect()]
     await inbox.insert({ id: 'old', bytes: Buffer.from('row') })
     set.pauseReplica(set.replicas[0])
     // Each wait blocks its connection for a second, so each change has its own connection.
