@@ -10,7 +10,7 @@ import { isShortRun } from '../support/matrix.ts'
 
 export interface SmallStore {
   readonly location: { readonly store: string } | { readonly dataDir: string }
-  /** Undefined for Cassandra, which reveals no size. Such a store gets a fixed amount, and never rejects a task. */
+  /** Undefined if the store reports no size. Such a store gets a fixed amount, and never rejects a task. */
   readonly capacityBytes?: number
 }
 

@@ -1,4 +1,4 @@
-/** On a disk this small, Carillon may have no reserve yet. test/conformance/postgres-full-disk.long.test.ts tests the reserve. */
+/** On a disk this small, Carillon may have no reserve yet. test/node/databases/postgres-full-disk.long.test.ts tests the reserve. */
 
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'

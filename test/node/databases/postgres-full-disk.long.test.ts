@@ -1,10 +1,10 @@
 import { randomBytes } from 'node:crypto'
 import { chownSync } from 'node:fs'
 import { describe, expect, onTestFinished, test } from 'vitest'
-import { type Client, createClient, createNode } from '../../src/index.ts'
-import { hasPostgres, PostgresServer, serverUser } from '../support/postgres-server.ts'
-import { canMount, mountSmallDisk, resizeDisk } from '../support/small-disk.ts'
-import { fullStoreConformance } from './full-store.ts'
+import { type Client, createClient, createNode } from '../../../src/index.ts'
+import { fullStoreConformance } from '../../conformance/full-store.ts'
+import { hasPostgres, PostgresServer, serverUser } from '../../support/postgres-server.ts'
+import { canMount, mountSmallDisk, resizeDisk } from '../../support/small-disk.ts'
 
 const MIB = 2 ** 20
 const PATIENCE = { timeout: 120_000, interval: 100 }
