@@ -57,13 +57,11 @@ export class FlowHistory {
   }
 
   /**
-   * IDs of the unfinished tasks of the rate-limited handlers. Their replicas may differ, because only the owner's record
-   * shows that a run is due while it waits for a permit.
+   * IDs of the tasks of the rate-limited handlers. Only the owner's record shows that such a run is due while it waits for
+   * a permit. That includes a task whose handler has returned, because a run waits again if its completion is lost.
    */
   get waiting(): ReadonlySet<string> {
-    const done = new Set(this.entries.filter(({ isCompleted }) => isCompleted).map(({ taskId }) => taskId))
-    const ids = this.tasks.filter(({ handler }) => handler !== 'sequence').map(({ story }) => story.id)
-    return new Set(ids.filter(id => !done.has(id)))
+    return new Set(this.tasks.filter(({ handler }) => handler !== 'sequence').map(({ story }) => story.id))
   }
 
   /** Marks a node's running invocations as lost, because its worker disconnected. */
