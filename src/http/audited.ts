@@ -9,7 +9,7 @@ import { callAndRecord, RULES } from '../api/audit/audit-rules.ts'
 import { printable } from '../lib/text.ts'
 import type { NodeCalls } from './route.ts'
 
-type Recorder = Pick<NodeCalls, 'recordChanges' | 'warn'>
+export type Recorder = Pick<NodeCalls, 'recordChanges' | 'warn'>
 
 export function audited<T extends Recorder>(node: T, caller: string): T {
   const by = caller.slice(0, TEXT_LENGTH_MAX)

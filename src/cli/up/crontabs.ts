@@ -9,6 +9,7 @@ import { basename } from 'node:path'
 import { whyCannotRunAs } from '../../adapters/shell/account.ts'
 import { DEFAULT_DATA_DIR } from '../../adapters/stores/slots.ts'
 import { addToAllowlist } from '../../api/handlers/announced-commands.ts'
+import { audited } from '../../http/audited.ts'
 import { redact } from '../../lib/redact.ts'
 import { printable } from '../../lib/text.ts'
 import type { AllowedCommand } from '../../model/task/allowed-commands.ts'
@@ -35,7 +36,7 @@ import {
 import { formatDuration, relativeText, wallClockText } from '../texts.ts'
 import { jobsOfLines, jobsOfTasks } from './crontab-jobs.ts'
 import type { TaskCalls } from './daemon.ts'
-import type { OwnLines } from './own-lines.ts'
+import { CRONTAB_CALLER_PREFIX, type OwnLines } from './own-lines.ts'
 import {
   findDuplicateCommands,
   findNewerChange,
@@ -204,7 +205,8 @@ async function applyCrontab(
     otherHosts = await waitForWithdrawal(node, whole.gone, host)
     plan = { ...whole, gone: whole.gone.filter(isOwn) }
   }
-  const { removed } = await executeImport(target, { ...plan, lines: [] }, { prune: true })
+  const pruner = localImportTarget(audited(node, CRONTAB_CALLER_PREFIX + host))
+  const { removed } = await executeImport(pruner, { ...plan, lines: [] }, { prune: true })
   const done = { failed, removed }
   for (const [id, other] of otherHosts)
     report.printUnlessQuiet(`  ${file} has no line for ${id}, which continues on ${printable(other)}.`)

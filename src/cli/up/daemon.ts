@@ -2,10 +2,12 @@
 
 import type { ClientCalls } from '../../api/client-calls.ts'
 import type { Node } from '../../api/types.ts'
+import type { Recorder } from '../../http/audited.ts'
 
 /** The calls that schedule the tasks of crontabs and handlers files. */
 export type TaskCalls = Pick<Node, 'tasks' | 'task' | 'runs' | 'audit' | 'schedule' | 'cancel'> &
-  Pick<ClientCalls, 'crontabHosts'>
+  Pick<ClientCalls, 'crontabHosts'> &
+  Recorder
 
 export interface Daemon extends Pick<Node, 'closed' | 'close'> {
   /** Reports the start and waits for the mesh. Resolves with undefined if the daemon closes first. */

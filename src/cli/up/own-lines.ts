@@ -10,6 +10,8 @@ import type { TaskCalls } from './daemon.ts'
 import type { UpReport } from './up-report.ts'
 
 const CHECK_MS = 30_000
+/** In the audit log, this text and a host's name identify the cancellation of a line that the host's crontab lacks. */
+export const CRONTAB_CALLER_PREFIX = `${APP_PREFIX}crontab@`
 
 export class OwnLines {
   readonly #linesByFile = new Map<string, ImportPlan['lines']>()
@@ -37,9 +39,9 @@ export class OwnLines {
     for (const [file, lines] of this.#linesByFile)
       for (const { id, line, options } of lines) {
         if ((await node.task(id)) !== null) continue
-        // An operator's cancellation lasts until the next start or reload.
+        // A cancellation by an operator or an application lasts until the next start or reload.
         const [last] = (await node.audit({ task: id, call: 'cancel', limit: 1 })).entries
-        if (last?.by.startsWith(APP_PREFIX) !== true) continue
+        if (last?.by.startsWith(CRONTAB_CALLER_PREFIX) !== true) continue
         // A reload may have deleted the line in the meantime.
         if (this.#linesByFile.get(file) !== lines) break
         const outcome = await node.schedule(options).then(

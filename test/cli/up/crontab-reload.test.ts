@@ -50,7 +50,8 @@ function createHost(name: string, fake = new FakeNode(), hostsOfLines = (): stri
       return { isComplete: true, crontabHosts: ids.flatMap(id => hosts.map(host => [id, host])) }
     },
     schedule: (task: never) => fake.schedule([task]),
-    cancel: (id: string) => fake.tasksById.delete(id),
+    cancel: async (id: string) => fake.tasksById.delete(id),
+    recordChanges: async () => undefined,
   }
   onTestFinished(
     installSighupHandler(context, Promise.resolve(node as never), settings as never, () => {}).stop,
@@ -98,7 +99,8 @@ test.each([
 })
 
 test.each([
-  ['another daemon', 'app:db', 1],
+  ['another crontab', 'app:crontab@db', 1],
+  ['an application', 'app:db/27-a4b8df', 0],
   ['an operator', 'ann', 0],
 ])('after a cancellation by %s (%s), a line has %i tasks', async (_, by, count) => {
   const fake = new FakeNode()
