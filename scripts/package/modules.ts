@@ -23,7 +23,7 @@ import {
   THREADS,
   writeToDist,
 } from './layout.ts'
-import { crossRealmChecks, importAsRequire, optionalImports, ownPlaces } from './plugins.ts'
+import { crossRealmChecks, importAsRequire, optionalImports, ownPlaces, replaceModule } from './plugins.ts'
 
 /** The startup paths that must load quickly, by name. See `filesOfStarts`. */
 const STARTS = {
@@ -40,6 +40,9 @@ const PAIRS = ['user-worker', 'engine-client']
 /** A chunk with a smaller share of Carillon's own code gets shorter local names, which keeps the installation small. */
 const OWN_SHARE_MAX = 0.1
 
+/** The test kit includes the database adapters, which import these large modules only for a real network. */
+const REAL_NETWORK = /[\\/]adapters[\\/]\w+[\\/](?:libp2p-network|standby-listener|lan|multicast)\.ts$/
+
 export function writeEsModules(): Promise<OutputChunk[]> {
   const plugins = [...ownPlaces('esm'), optionalImports(Object.keys(peerDependencies))]
   return writeModules([...ENTRIES, ...THREADS, ...COMMANDS], plugins, {
@@ -54,13 +57,19 @@ export function writeEsModules(): Promise<OutputChunk[]> {
 export function writeCommonJs(): Promise<OutputChunk[]> {
   return writeModules(
     ENTRIES,
-    [...ownPlaces('cjs'), importAsRequire(['@opentelemetry/api']), crossRealmChecks()],
+    [
+      ...ownPlaces('cjs'),
+      importAsRequire(['@opentelemetry/api']),
+      crossRealmChecks(),
+      replaceModule(REAL_NETWORK, 'export {}'),
+    ],
     {
       format: 'cjs',
       strict: true,
       exports: 'named',
       esModule: true,
-      minify: SHORT_LOCAL_NAMES,
+      // Top-level variables are local too in CommonJS. Functions and classes keep their names.
+      minify: { ...SHORT_LOCAL_NAMES, mangle: { toplevel: true, keepNames: true } },
       entryFileNames: '[name].cjs',
       chunkFileNames: 'parts/[name]-[hash].cjs',
     },
@@ -94,7 +103,7 @@ async function writeModules(
   for (const chunk of chunks) {
     const isShortened = options.format === 'esm' && isThirdParty(chunk)
     const code = withoutIndentation(chunk.fileName, isShortened ? withShortLocalNames(chunk) : chunk.code)
-    writeToDist(chunk.fileName, inLatin1(withRuntimeImports(code)))
+    writeToDist(chunk.fileName, inLatin1(withRuntimeImports(chunk.isEntry ? code : withShortExports(code))))
   }
   return chunks
 }
@@ -157,6 +166,15 @@ function withoutIndentation(fileName: string, code: string): string {
     minifySync(fileName, text, { compress: false, mangle: false }).code
   // A line of a template literal could begin with a tab.
   return tokensOf(flat) === tokensOf(code) ? flat : code
+}
+
+/** Keeps the installation small. A CommonJS entry point needs the long form, from which Node.js detects its exports. */
+function withShortExports(code: string): string {
+  const getter =
+    /^Object\.defineProperty\(exports, ("\w+"), \{\s+enumerable: true,\s+get: function\(\) \{\s+return ([\w$]+);\s+\}\s+\}\);$/gm
+  const short = code.replace(getter, '__export($1, () => $2);')
+  if (short === code) return code
+  return `${short}\nfunction __export(name, get) {\nObject.defineProperty(exports, name, { enumerable: true, get });\n}\n`
 }
 
 /** Stops Turbopack and webpack from looking for a handler's file in the bundle. Rolldown would strip the comment. */
