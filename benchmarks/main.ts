@@ -48,6 +48,7 @@ const NAMES = [
   'strict',
   'idle-mesh',
   'events',
+  'test-kit',
 ] as const
 
 const { values, positionals } = parseArgs({

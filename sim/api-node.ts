@@ -13,6 +13,8 @@ import type { VirtualClock } from './virtual-clock.ts'
 
 interface ApplicationParts {
   readonly process: SimulatedProcess
+  /** The process that receives the background thread's events, if that is not `process`. */
+  readonly backgroundProcess?: SimulatedProcess
   readonly random: SeededRandom
   readonly virtualClock: VirtualClock
   /** The clock of the application thread. */
@@ -36,8 +38,12 @@ export function connectApplication(
   background: { attach(channel: WorkerChannel): unknown },
   parts: ApplicationParts,
 ): BaseClientParts {
-  const { process, random, virtualClock, clock, died } = parts
-  const [theirs, ours] = channelPair({ clock: virtualClock, random, latencyMs: () => 0 }, process, process)
+  const { process, backgroundProcess = process, random, virtualClock, clock, died } = parts
+  const [theirs, ours] = channelPair(
+    { clock: virtualClock, random, latencyMs: () => 0 },
+    backgroundProcess,
+    process,
+  )
   background.attach(theirs)
   // There is no worker thread. `died` simulates its exit, and `close()` has nothing to wait for.
   const thread = { threadId: -1, once: () => undefined } as unknown as BaseClientParts['thread']

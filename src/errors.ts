@@ -210,8 +210,9 @@ export type ErrorCode =
   | 'LEASE_LOST'
   // Testing errors
   /**
-   * In `carillon/testing`, a handler is blocked in real time, or the condition passed to `until()` was never met. Use
-   * `mesh.sleep()` or `mesh.meanwhile()`, or increase `handlerMs`.
+   * In `carillon/testing`, a handler is blocked in real time, the condition passed to `until()` was never met, or an
+   * operation such as `deploy()` did not finish. For a blocked handler, use `mesh.sleep()` or `mesh.meanwhile()`, or
+   * increase `handlerMs`.
    */
   | 'STUCK'
 

@@ -17,9 +17,11 @@ import { NODES_MAX } from './settings.ts'
 import type { TestProcess } from './test-process.ts'
 import type { ChaosFault, ChaosOptions, ChaosReport, TestMesh } from './types.ts'
 
-const FAULTS: readonly ChaosFault[] = ['crash', 'deploy', 'skew', 'partition', 'link', 'scale']
+const STANDALONE_FAULTS: readonly ChaosFault[] = ['crash', 'deploy', 'skew']
+const MESH_FAULTS: readonly ChaosFault[] = [...STANDALONE_FAULTS, 'partition', 'link', 'scale']
+const DATABASE_FAULTS: readonly ChaosFault[] = [...STANDALONE_FAULTS, 'outage', 'scale']
 /** A fault waits this long for a handler or a step to start. */
-const AIM_MS_MAX = 20_000
+const AIM_MS_MAX = 15_000
 /** The time after the last fault, in which the mesh repeats the interrupted runs. */
 const RECOVERY_MS = 60_000
 
@@ -44,7 +46,8 @@ export class Chaos {
   async run(options: ChaosOptions): Promise<ChaosReport> {
     checkOptionNames('options', options, ['for', 'faults', 'check'])
     const { mesh, fleet } = this.#parts
-    const possible = FAULTS.slice(0, fleet.isStandalone ? 3 : undefined)
+    const possible =
+      fleet.database !== undefined ? DATABASE_FAULTS : fleet.isStandalone ? STANDALONE_FAULTS : MESH_FAULTS
     const { for: duration = '5m', faults = possible, check } = options
     const endAt = mesh.now + parseDuration(duration, 'for')
     if (!Array.isArray(faults) || faults.length === 0 || faults.some(fault => !possible.includes(fault)))
@@ -91,24 +94,33 @@ export class Chaos {
     while (mesh.now < endAt) {
       if (round.length === 0) round.push(...faults)
       const [fault] = round.splice(below(random, round.length), 1)
-      await this.#faults[fault as ChaosFault](await this.#aim(endAt), endAt)
-      await this.#advance(1000 + below(random, 9000), endAt)
+      const target = await this.#aim(endAt)
+      if (mesh.now >= endAt) return
+      await this.#faults[fault as ChaosFault](target, endAt)
+      await this.#advance(1000 + below(random, 4000), endAt)
     }
   }
 
   /** Advances to the moment of the next fault, and returns the process that the fault should hit. */
   async #aim(endAt: number): Promise<TestProcess> {
     const { mesh, fleet, log, random } = this.#parts
-    const { latestStart } = log
-    // Real work must end first. Otherwise, its real duration would decide the order of events.
-    const hasStarted = (): boolean => log.latestStart !== latestStart && !log.isBlocked
-    const isAimed = await fleet.driver.until(hasStarted, Math.min(endAt, mesh.now + AIM_MS_MAX))
-    const busy = isAimed ? log.latestStart?.node : undefined
+    const deadline = mesh.now + Math.min(Math.ceil((endAt - mesh.now) / 2), AIM_MS_MAX)
+    let startedOn: number | undefined
+    // Some starts pass first, so that the later steps of a workflow are hit too.
+    for (let starts = 1 + below(random, 3); starts > 0; starts--) {
+      const { latestStart } = log
+      // Real work must end first. Otherwise, its real duration would decide the order of events.
+      const hasStarted = (): boolean => log.latestStart !== latestStart && !log.isBlocked
+      if (!(await fleet.driver.until(hasStarted, deadline))) break
+      startedOn = log.latestStart?.node
+    }
     if (random.float() < 0.5) await this.#advance(below(random, 2000), endAt)
     // The test keeps using a client without handlers, so that client must stay up.
     const targets = fleet.processes.filter(each => each.isUp && (each.number >= 0 || fleet.isWorker(each)))
-    const other = pickOf(random, targets)
-    return (random.float() < 0.8 && targets.find(({ number }) => number === busy)) || other
+    const starter = targets.find(({ number }) => number === startedOn)
+    if (starter !== undefined && random.float() < 0.7) return starter
+    const working = targets.filter(({ number }) => mesh.ran({ node: number, outcome: 'running' }).length > 0)
+    return pickOf(random, working.length > 0 && random.float() < 0.6 ? working : targets)
   }
 
   readonly #faults: Readonly<Record<ChaosFault, (target: TestProcess, endAt: number) => Promise<void>>> = {
@@ -149,6 +161,13 @@ export class Chaos {
       const end = isOutgoing ? mesh.link([number], others, options) : mesh.link(others, [number], options)
       return this.#endLater(`packets ${isOutgoing ? 'from' : 'to'} ${name} ${effect}`, end, endAt)
     },
+    outage: ({ number, name }, endAt) => {
+      const { mesh, random } = this.#parts
+      const [silent, isTotal] = [random.float() < 0.5, random.float() < 0.5]
+      const end = mesh.outage({ silent, nodes: isTotal ? undefined : [number] })
+      const text = `the database ${silent ? 'stops responding to' : 'refuses'} ${isTotal ? 'all processes' : name}`
+      return this.#endLater(text, end, endAt)
+    },
     // Only the new node leaves, so the nodes that the test knows remain.
     scale: async (_, endAt) => {
       const { mesh, fleet } = this.#parts
@@ -176,7 +195,7 @@ export class Chaos {
   #hold(endAt: number): Promise<void> {
     const { random } = this.#parts
     return this.#advance(
-      random.float() < 0.3 ? 500 + below(random, 4500) : 10_000 + below(random, 30_000),
+      random.float() < 0.5 ? 500 + below(random, 4500) : 10_000 + below(random, 20_000),
       endAt,
     )
   }

@@ -12,7 +12,9 @@ import { Driver } from './driver.ts'
 import type { RunLog } from './run-log.ts'
 import { type MeshSettings, NODES_MAX } from './settings.ts'
 import { SimulatedClient } from './simulated-client.ts'
+import { SimulatedInstance } from './simulated-instance.ts'
 import { SimulatedNode } from './simulated-node.ts'
+import { TestDatabase } from './test-database.ts'
 import { type Application, hostNameOf, type ProcessPorts, RANGES, type TestProcess } from './test-process.ts'
 import { SETTLE_MS, type UserTimers, WorkTimers } from './timers.ts'
 import { type Registration, trackedNode } from './tracked-node.ts'
@@ -48,6 +50,8 @@ interface Deployment {
 export class Fleet {
   readonly driver: Driver
   readonly switch: SimulatedSwitch
+  /** Set if the nodes share a database. They then communicate through the database, and not through the switch. */
+  readonly database: TestDatabase | undefined
   /** Every node and client, oldest first. */
   readonly processes: TestProcess[] = []
   readonly #ports: FleetPorts
@@ -77,10 +81,11 @@ export class Fleet {
       },
       { handlerMs: settings.handlerMs, isStandalone: this.isStandalone },
     )
+    this.database = settings.store && new TestDatabase(clock, random.fork('database'), this.driver)
   }
 
   get isStandalone(): boolean {
-    return this.#settings.nodes === 1
+    return this.#settings.nodes === 1 && this.#settings.store === undefined
   }
 
   get nodes(): TestProcess[] {
@@ -109,11 +114,14 @@ export class Fleet {
 
   /** Rejects with the engine's error if a node fails to start. */
   async bootstrap(): Promise<void> {
+    await this.database?.open()
     const nodes = Array.from({ length: this.#settings.nodes }, () => this.#createNode(this.#handlers))
     await this.driver.call(Promise.all(nodes.map(node => this.#start(node))))
     const ownedRanges = ({ engine }: TestProcess): number => engine?.mesh?.ranges.status().acting ?? 0
     const isBootstrapped = (): boolean =>
-      this.isStandalone || nodes.reduce((sum, node) => sum + ownedRanges(node), 0) === RANGES
+      this.database !== undefined
+        ? nodes.every(({ isReady }) => isReady)
+        : this.isStandalone || nodes.reduce((sum, node) => sum + ownedRanges(node), 0) === RANGES
     if (!(await this.driver.until(isBootstrapped, this.#ports.clock.now() + BOOTSTRAP_MS_MAX)))
       throw new CarillonError('STUCK', 'The test mesh failed to start. This is a bug in Carillon.')
     this.#state = 'open'
@@ -135,7 +143,9 @@ export class Fleet {
   async addClient(application: Partial<Application>): Promise<Node> {
     this.requireMesh('connect a client')
     const number = -1 - this.clients.length
-    const client = new SimulatedClient(number, this.#portsOf(number), () => this.#addresses)
+    const client =
+      this.#createInstance(number) ??
+      new SimulatedClient(number, this.#portsOf(number), () => this.#addresses)
     const { profile, concurrency } = this.#settings
     this.#register(client, { profile, concurrency, handlers: {}, ...application })
     return this.#startLater(client)
@@ -210,7 +220,7 @@ export class Fleet {
     return this.driver.passUntil(
       () => !process.isUp || process.isReady,
       `${process.name} to become ready`,
-      'Check that it can reach a majority of the nodes.',
+      `Check that it can reach ${this.database === undefined ? 'a majority of the nodes' : 'the database'}.`,
     )
   }
 
@@ -226,7 +236,7 @@ export class Fleet {
     if (this.isStandalone)
       throw new CarillonError(
         'CONFLICT',
-        `Cannot ${action}, because a single node is standalone. Create the test mesh with two or more nodes.`,
+        `Cannot ${action}, because a single node is standalone. Create the test mesh with two or more nodes, or with store: 'database'.`,
       )
   }
 
@@ -253,15 +263,21 @@ export class Fleet {
   #createNode(handlers: Handlers): TestProcess {
     const { nodes, replicas, partitions, profile, concurrency, middleware, meta } = this.#settings
     const number = this.nodes.length
-    const node: TestProcess = new SimulatedNode(number, this.#portsOf(number), {
-      options: () => {
-        const expect = this.#state === 'bootstrapping' ? nodes : undefined
-        return { join: this.#addresses, expect, replicas, partitions }
-      },
-      reachable: () => this.#countReachableNodes(node),
-    })
+    const node: TestProcess =
+      this.#createInstance(number) ??
+      new SimulatedNode(number, this.#portsOf(number), {
+        options: () => {
+          const expect = this.#state === 'bootstrapping' ? nodes : undefined
+          return { join: this.#addresses, expect, replicas, partitions }
+        },
+        reachable: () => this.#countReachableNodes(node),
+      })
     this.#register(node, { handlers, profile, concurrency, middleware, meta })
     return node
+  }
+
+  #createInstance(number: number): TestProcess | undefined {
+    return this.database && new SimulatedInstance(number, this.#portsOf(number), this.database)
   }
 
   #portsOf(number: number): ProcessPorts {
@@ -271,7 +287,8 @@ export class Fleet {
       userTimers,
       workTimers: this.#workTimers,
       random: random.fork(`node ${number}`),
-      host: this.isStandalone ? undefined : this.switch.host(hostNameOf(number)),
+      host:
+        this.isStandalone || this.database !== undefined ? undefined : this.switch.host(hostNameOf(number)),
       onActivity: () => this.driver.recordActivity(),
       onEnded: error => {
         log.markNodeLost(number)

@@ -14,6 +14,7 @@ export type {
   CrashOptions,
   DeployOptions,
   LinkOptions,
+  OutageOptions,
   RestartOptions,
   RunFilter,
   SleepOptions,

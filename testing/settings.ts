@@ -2,6 +2,7 @@
 
 import { checkHandlers, checkHooks } from '../src/api/options/node-options.ts'
 import type { Handlers } from '../src/api/types.ts'
+import { CarillonError } from '../src/errors.ts'
 import { invalid } from '../src/model/task/options/schema.ts'
 import { instantOf } from '../src/model/task/options/validate.ts'
 import { PROFILES, type Profile } from '../src/model/task/policy/policy.ts'
@@ -9,7 +10,7 @@ import { checkBoolean, checkInteger, checkOptionNames } from './checks.ts'
 import { seedFromEnvironment } from './seed.ts'
 import type { TestMeshOptions } from './types.ts'
 
-export interface MeshSettings extends Pick<TestMeshOptions, 'middleware' | 'meta'> {
+export interface MeshSettings extends Pick<TestMeshOptions, 'middleware' | 'meta' | 'store'> {
   readonly handlers: Handlers
   readonly nodes: number
   readonly seed: string
@@ -25,6 +26,7 @@ export interface MeshSettings extends Pick<TestMeshOptions, 'middleware' | 'meta
 const KNOWN_OPTION_NAMES: readonly (keyof TestMeshOptions)[] = [
   'handlers',
   'nodes',
+  'store',
   'seed',
   'startAt',
   'concurrency',
@@ -52,7 +54,18 @@ export function settingsOf(options: TestMeshOptions<Handlers>): MeshSettings {
   const { partitions = 'majority' } = options
   if (partitions !== 'majority' && partitions !== 'available')
     throw invalid('partitions', partitions, 'one of majority, available')
+  const { store } = options
+  if (store !== undefined && store !== 'database')
+    throw invalid('store', store, "'database', which simulates a shared database")
+  for (const field of ['replicas', 'partitions'] as const)
+    if (store !== undefined && options[field] !== undefined)
+      throw new CarillonError(
+        'INVALID',
+        `${field} does not apply to a shared database. Remove ${field} or store.`,
+        { field },
+      )
   return {
+    store,
     partitions,
     handlers: options.handlers ?? {},
     middleware: options.middleware,

@@ -5,12 +5,10 @@ import type { SimulatedHost } from '../sim/network/host.ts'
 import { SimulatedNetwork } from '../sim/network.ts'
 import { auditOwnCalls } from '../src/api/audit/audit-own-calls.ts'
 import type { BaseClient } from '../src/api/base-client.ts'
-import { LocalClient } from '../src/api/local-client.ts'
+import { CONNECT_TIMEOUT_MS, LocalClient } from '../src/api/local-client.ts'
 import { ClientProxy } from '../src/engine/client/proxy.ts'
 import { DEFAULT_CLIENT_OPTIONS } from '../src/engine/config.ts'
 import { type Incarnation, type ProcessPorts, TestProcess } from './test-process.ts'
-
-const CONNECT_TIMEOUT_MS = 10_000
 
 export class SimulatedClient extends TestProcess {
   readonly engine = undefined

@@ -82,7 +82,8 @@ export class SimulatedNode extends TestProcess {
       { clock: this.backgroundClockOf(process), random, store, network, Mesh, applyChanges },
       { ...defaults, mesh: { ...defaults.mesh, ...this.#mesh.options() } },
     )
-    this.observe(engine)
+    // Skipping idle time causes `clock-jump` events, so they do not count as activity.
+    engine.events.subscribe({ read: ({ type }) => type === 'clock-jump' || this.ports.onActivity() })
     this.#engine = engine
     engine.stopped.then(
       () => this.exit(process),

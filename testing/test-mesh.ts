@@ -2,7 +2,7 @@
 
 import type { SimulatedHost } from '../sim/network/host.ts'
 import { SeededRandom } from '../sim/seeded-random.ts'
-import { VirtualClock } from '../sim/virtual-clock.ts'
+import { EVENTS_PER_YIELD, VirtualClock } from '../sim/virtual-clock.ts'
 import { parseGraceMs } from '../src/api/calls/call-options.ts'
 import { checkHandlers, checkHooks } from '../src/api/options/node-options.ts'
 import { type CheckReport, CheckTally, ReplayCheck, type StoredTask } from '../src/api/steps/replay-check.ts'
@@ -27,6 +27,7 @@ import type {
   CrashOptions,
   DeployOptions,
   LinkOptions,
+  OutageOptions,
   RestartOptions,
   RunFilter,
   SleepOptions,
@@ -54,7 +55,7 @@ export class SimulatedTestMesh implements TestMesh {
   constructor(settings: MeshSettings) {
     const { startAt, seed } = settings
     // Start the clock early, so that bootstrapping finishes before `startAt`.
-    const clock = new VirtualClock({ wallMs: startAt - 2 * BOOTSTRAP_MS_MAX })
+    const clock = new VirtualClock({ wallMs: startAt - 2 * BOOTSTRAP_MS_MAX, loopEvery: EVENTS_PER_YIELD })
     const random = new SeededRandom(`test mesh ${seed}`)
     const log = new RunLog(() => clock.now())
     this.#settings = settings
@@ -68,9 +69,14 @@ export class SimulatedTestMesh implements TestMesh {
 
   /** Bootstraps the mesh and advances to `startAt`. Rejects with the engine's error if a node fails to start. */
   async begin(): Promise<void> {
-    await this.#fleet.bootstrap()
-    await this.#driver.advanceTo(this.#settings.startAt)
-    if (this.#settings.fakeDate) this.#restoreDate = fakeDate(() => this.now)
+    try {
+      await this.#fleet.bootstrap()
+      await this.#driver.advanceTo(this.#settings.startAt)
+      if (this.#settings.fakeDate) this.#restoreDate = fakeDate(() => this.now)
+    } catch (error) {
+      this.#restoreGlobals()
+      throw error
+    }
   }
 
   async check(handlers: Handlers): Promise<CheckReport> {
@@ -108,6 +114,11 @@ export class SimulatedTestMesh implements TestMesh {
 
   get clients(): readonly Client[] {
     return this.#apisOf(this.#fleet.clients) as unknown as Client[]
+  }
+
+  get scheduler(): number | undefined {
+    const { database, nodes } = this.#fleet
+    return nodes.find(node => node.isUp && database?.holdsLease(node))?.number
   }
 
   get now(): number {
@@ -210,20 +221,27 @@ export class SimulatedTestMesh implements TestMesh {
   }
 
   async client(options: TestClientOptions<Handlers> = {}): Promise<never> {
-    checkOptionNames('options', options, ['handlers', 'concurrency', 'middleware', 'meta'])
+    checkOptionNames('options', options, ['handlers', 'concurrency', 'middleware', 'meta', 'defer'])
     checkHandlers(options.handlers)
     checkHooks(options)
-    const { handlers = {}, middleware, meta } = options
+    const { handlers = {}, middleware, meta, defer = false } = options
+    if (checkBoolean('defer', defer) && this.#fleet.database === undefined)
+      throw new CarillonError(
+        'INVALID',
+        "defer stores calls in a database. Create the test mesh with store: 'database', or remove defer.",
+        { field: 'defer' },
+      )
     const concurrency = checkInteger(
       'concurrency',
       options.concurrency ?? this.#settings.concurrency,
       1,
       CONCURRENCY_MAX,
     )
-    return this.#fleet.addClient({ handlers, concurrency, middleware, meta }) as Promise<never>
+    return this.#fleet.addClient({ handlers, concurrency, middleware, meta, defers: defer }) as Promise<never>
   }
 
   partition(...groups: ReadonlyArray<readonly TestProcessId[]>): () => void {
+    this.#requireNetwork('partition')
     const sides = groups.map(group => this.#groupOf(group, 'partition', 'partition([0], [1, 2])'))
     const named = sides.flat()
     if (new Set(named).size < named.length)
@@ -239,6 +257,7 @@ export class SimulatedTestMesh implements TestMesh {
   }
 
   link(from: readonly TestProcessId[], to: readonly TestProcessId[], options: LinkOptions): () => void {
+    this.#requireNetwork('link')
     const example = "link([0], [1, 2], { latency: '40ms' })"
     const [senders, receivers] = [this.#groupOf(from, 'from', example), this.#groupOf(to, 'to', example)]
     checkOptionNames('options', options, ['latency', 'loss', 'cut'])
@@ -250,7 +269,22 @@ export class SimulatedTestMesh implements TestMesh {
     return this.#fault([this.#fleet.switch.disturb(hostsOf(senders), hostsOf(receivers), fault)])
   }
 
+  outage(options: OutageOptions = {}): () => void {
+    checkOptionNames('options', options, ['nodes', 'silent'])
+    const { nodes, silent = false } = options
+    const { database } = this.#fleet
+    if (database === undefined)
+      throw new CarillonError(
+        'CONFLICT',
+        "Cannot start an outage, because this test mesh has no database. Create the test mesh with store: 'database'.",
+      )
+    const victims = nodes === undefined ? undefined : this.#groupOf(nodes, 'nodes', 'outage({ nodes: [0] })')
+    const how = checkBoolean('silent', silent) ? 'silent' : 'refused'
+    return this.#fault([database.interrupt({ how, victims })])
+  }
+
   heal(): void {
+    this.#fleet.database?.heal()
     this.#fleet.switch.heal()
     this.#driver.recordFault()
   }
@@ -280,12 +314,25 @@ export class SimulatedTestMesh implements TestMesh {
   }
 
   close(): Promise<void> {
-    this.#closing ??= this.#fleet.close().finally(() => this.#restoreDate?.())
+    this.#closing ??= this.#fleet.close().finally(() => this.#restoreGlobals())
     return this.#closing
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close()
+  }
+
+  #restoreGlobals(): void {
+    this.#restoreDate?.()
+    this.#fleet.database?.close()
+  }
+
+  #requireNetwork(method: string): void {
+    if (this.#fleet.database !== undefined)
+      throw new CarillonError(
+        'CONFLICT',
+        `Cannot use ${method}(), because these nodes communicate only through the database. Use outage({ nodes }) to disconnect a node.`,
+      )
   }
 
   #apisOf(processes: readonly TestProcess[]): Node[] {

@@ -96,7 +96,7 @@ export abstract class TestProcess {
   set skewMs(ms: number) {
     const byMs = ms - this.#skewMs
     this.#skewMs = ms
-    if (this.isUp) this.engine?.mesh?.clockSkews.wasSet(byMs)
+    if (this.isUp) this.inBackground(() => this.engine?.mesh?.clockSkews.wasSet(byMs))
   }
 
   get isUp(): boolean {
@@ -105,9 +105,9 @@ export abstract class TestProcess {
 
   /** The virtual time, without skew, at which the engine's next task is due. Infinity if there is none. */
   get nextDueAt(): number {
-    return this.isUp && this.engine !== undefined
-      ? this.engine.nextDueAt - this.skewMs
-      : Number.POSITIVE_INFINITY
+    const { engine } = this
+    if (!this.isUp || engine === undefined) return Number.POSITIVE_INFINITY
+    return this.inBackground(() => engine.nextDueAt) - this.skewMs
   }
 
   /** True while crash recovery waits for timers, which do not advance when idle time is skipped. */
@@ -121,7 +121,7 @@ export abstract class TestProcess {
   }
 
   timeSkipped(ms: number): void {
-    if (this.isUp) this.engine?.timeSkipped(ms)
+    if (this.isUp) this.inBackground(() => this.engine?.timeSkipped(ms))
   }
 
   /** Starts a new process. Rejects if the process fails to start, or if the test crashes it first. */
@@ -163,6 +163,11 @@ export abstract class TestProcess {
     this.ports.onEnded(undefined)
   }
 
+  /** Calls into the code of the background thread. */
+  protected inBackground<T>(act: () => T): T {
+    return act()
+  }
+
   /** Ends a process whose code has stopped by itself. */
   protected exit(process: SimulatedProcess, error?: unknown): void {
     if (process.isDead) return
@@ -175,11 +180,6 @@ export abstract class TestProcess {
     return this.#clockOf(process, (ms, callback) =>
       this.ports.workTimers.track(process.clock.setTimer(ms, callback), ms),
     )
-  }
-
-  protected observe(engine: Engine): void {
-    // Skipping idle time causes `clock-jump` events, so they do not count as activity.
-    engine.events.subscribe({ read: ({ type }) => type === 'clock-jump' || this.ports.onActivity() })
   }
 
   /** Both threads see the same skew. */

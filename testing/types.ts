@@ -6,7 +6,7 @@
 
 import type { Middleware } from '../src/api/handlers/handler-types.ts'
 import type { CheckReport } from '../src/api/steps/replay-check.ts'
-import type { Client, Duration, Handlers, Instant, Node, NoHandlers } from '../src/api/types.ts'
+import type { Client, DeferredIf, Duration, Handlers, Instant, Node, NoHandlers } from '../src/api/types.ts'
 import type { Meta, MetaOptions } from '../src/model/task/policy/meta.ts'
 import type { Profile } from '../src/model/task/policy/policy.ts'
 
@@ -19,10 +19,17 @@ export interface TestMeshOptions<H = NoHandlers> {
   /** Returns the default `meta` for tasks, as in `createNode()`. */
   readonly meta?: (() => MetaOptions | undefined) | undefined
   /**
-   * The number of nodes, from 1 to 20. A single node is standalone.
+   * The number of nodes, from 1 to 20. A single node is standalone, unless `store` is set.
    * @default 1
    */
   readonly nodes?: number | undefined
+  /**
+   * Set to `'database'` to let the nodes share a simulated database, as with `createNode({ store, listen: 'database' })`.
+   * One node is then the scheduler, and the other nodes are standbys. Only one such test mesh can be open at a
+   * time in a process.
+   * @default Each node has its own simulated disk.
+   */
+  readonly store?: 'database' | undefined
   /**
    * The random seed. The same test with the same seed produces the same runs in the same order. The environment
    * variable `CARILLON_TEST_SEED` overrides this option, to replay a failure of `chaos()`.
@@ -174,6 +181,26 @@ export interface TestClientOptions<H = NoHandlers> extends Pick<TestMeshOptions,
    * @default The `concurrency` of the test mesh.
    */
   readonly concurrency?: number | undefined
+  /**
+   * Stores `schedule()` and `cancel()` calls in the database if no scheduler answers, as in `createClient()`.
+   * Requires `store: 'database'`.
+   * @default false
+   */
+  readonly defer?: boolean | undefined
+}
+
+/** Options for {@link TestMesh.outage}. */
+export interface OutageOptions {
+  /**
+   * The nodes and clients that cannot reach the database.
+   * @default The database itself is down.
+   */
+  readonly nodes?: readonly TestProcessId[] | undefined
+  /**
+   * Drops the packets, so that statements time out. Otherwise, the database refuses connections.
+   * @default false
+   */
+  readonly silent?: boolean | undefined
 }
 
 /** Options for {@link TestMesh.link}. */
@@ -197,15 +224,17 @@ export interface LinkOptions {
 }
 
 /**
- * A kind of fault that `chaos()` injects. A standalone node has only the first three kinds.
+ * A kind of fault that `chaos()` injects. A standalone node has only the first three kinds. A shared database has
+ * `'outage'` instead of `'partition'` and `'link'`.
  * - `'crash'`: a node or a client with handlers is killed or loses power, and restarts later.
  * - `'deploy'`: all nodes restart one at a time, with the same handlers.
  * - `'skew'`: a clock is wrong by up to 10 seconds.
  * - `'partition'`: a node or a client with handlers is isolated.
  * - `'link'`: packets in one direction are delayed, partly lost or all dropped.
+ * - `'outage'`: the database is down, or one node or client with handlers cannot reach it.
  * - `'scale'`: a new node joins, and drains later.
  */
-export type ChaosFault = 'crash' | 'deploy' | 'skew' | 'partition' | 'link' | 'scale'
+export type ChaosFault = 'crash' | 'deploy' | 'skew' | 'partition' | 'link' | 'outage' | 'scale'
 
 /** Options for {@link TestMesh.chaos}. */
 export interface ChaosOptions {
@@ -250,7 +279,7 @@ export interface CrashOptions {
 /** Options for {@link TestMesh.restart}. */
 export interface RestartOptions {
   /**
-   * Restarts the node with an empty disk.
+   * Restarts the node with an empty disk. Has no effect on a client or a shared database.
    * @default false
    */
   readonly wipe?: boolean | undefined
@@ -293,6 +322,11 @@ export interface TestMesh<H = NoHandlers> {
   readonly nodes: ReadonlyArray<Node<H>>
   /** All clients of the test mesh, oldest first. A restart replaces a client's object. */
   readonly clients: ReadonlyArray<Client<H>>
+  /**
+   * The index of the running node that holds the shared database's lease. `undefined` if there is no such node,
+   * or no shared database.
+   */
+  readonly scheduler: number | undefined
   /** The current virtual time, in epoch milliseconds. */
   readonly now: number
 
@@ -419,7 +453,9 @@ export interface TestMesh<H = NoHandlers> {
    * await client.schedule({ name: 'report' })
    * ```
    */
-  client<const C extends Handlers = NoHandlers>(options?: TestClientOptions<C>): Promise<Client<H & C>>
+  client<const C extends Handlers = NoHandlers, Defer extends boolean | undefined = undefined>(
+    options?: TestClientOptions<C> & { readonly defer?: Defer },
+  ): Promise<Client<H & C, DeferredIf<Defer>>>
 
   /**
    * Injects a series of random faults that depends only on the seed, and then runs your `check`. A fault usually
@@ -439,6 +475,7 @@ export interface TestMesh<H = NoHandlers> {
    * Several partitions can be active together.
    * @returns A function that ends this partition.
    * @throws `INVALID` if an index is unknown or appears twice.
+   * @throws `CONFLICT` on a shared database.
    * @example
    * ```ts
    * const reconnect = mesh.partition([0], [1, 2])
@@ -451,7 +488,7 @@ export interface TestMesh<H = NoHandlers> {
    * Degrades the network in one direction, from each node or client in `from` to each one in `to`. The effects
    * of several calls add up.
    * @returns A function that ends this fault.
-   * @throws `CONFLICT` if the test mesh is a standalone node.
+   * @throws `CONFLICT` on a standalone node or a shared database.
    * @example
    * ```ts
    * const repair = mesh.link([0], [1, 2], { latency: '40ms', loss: 0.02 })
@@ -459,7 +496,19 @@ export interface TestMesh<H = NoHandlers> {
    */
   link(from: readonly TestProcessId[], to: readonly TestProcessId[], options: LinkOptions): () => void
   /**
-   * Ends all network partitions and link faults.
+   * Makes the shared database unreachable. The database keeps all committed data.
+   * @returns A function that ends this outage.
+   * @throws `CONFLICT` if the test mesh has no shared database.
+   * @example
+   * ```ts
+   * const restore = mesh.outage()
+   * await mesh.advance('30s')
+   * restore()
+   * ```
+   */
+  outage(options?: OutageOptions): () => void
+  /**
+   * Ends all network partitions, link faults and outages.
    * @example
    * ```ts
    * mesh.heal()

@@ -41,6 +41,7 @@ export async function openEntries(
         for (const [key, value] of step.statement.changes()) server.write(entries, key, value, sync)
         server.write(server.values, `mark ${slot}`, step.mark, sync)
       }
+      server.ports.onEntriesWritten?.()
       return true
     })
   }

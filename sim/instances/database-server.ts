@@ -5,7 +5,9 @@ import { DatabaseTimeoutError } from '../../src/adapters/stores/databases/databa
 import type { SlotHolder } from '../../src/adapters/system/process-identity.ts'
 import { CarillonError } from '../../src/errors.ts'
 import { OrderedMap } from '../../src/lib/collections/ordered-map.ts'
-import type { InstancesPorts } from './history.ts'
+import type { Random } from '../../src/ports/random.ts'
+import type { Trace } from '../trace.ts'
+import type { VirtualClock } from '../virtual-clock.ts'
 import type { ProcessWithGlobals } from './virtual-globals.ts'
 
 export interface SlotRow {
@@ -15,6 +17,14 @@ export interface SlotRow {
   readonly connection: Connection
   readonly renewedAt: number
   readonly addresses: readonly string[] | undefined
+}
+
+interface ServerPorts {
+  readonly history: { readonly clock: VirtualClock; fail(checker: string, text: string): void }
+  readonly random: Random
+  readonly trace: Trace
+  /** Called when a process has written to its slot's entries. */
+  readonly onEntriesWritten?: () => void
 }
 
 export interface ServerOptions {
@@ -34,9 +44,11 @@ interface Table<Key, Value> {
 export type Interruption = 'refused' | 'silent'
 
 const STATEMENT_TIMEOUT_MS = 4000
+/** A crash loses no synced write that is older than this. */
+const LAG_MS_MAX = 10_000
 
 export class DatabaseServer {
-  readonly ports: InstancesPorts
+  readonly ports: ServerPorts
   readonly options: ServerOptions
   readonly slots = new Map<number, SlotRow>()
   readonly values = new Map<string, string>()
@@ -50,16 +62,16 @@ export class DatabaseServer {
   moveCount = 0
   messageLossRate = 0
   readonly #entries = new Map<number, OrderedMap<Uint8Array>>()
-  readonly #undoLog: Array<{ readonly at: number; readonly undo: () => void }> = []
+  #undoLog: Array<{ readonly at: number; readonly undo: () => void }> = []
   #syncedAt = 0
 
-  constructor(ports: InstancesPorts, options: ServerOptions) {
+  constructor(ports: ServerPorts, options: ServerOptions) {
     this.ports = ports
     this.options = options
   }
 
   get now(): number {
-    return this.ports.history.now
+    return this.ports.history.clock.monotonic()
   }
 
   entriesOf(slot: number): OrderedMap<Uint8Array> {
@@ -75,7 +87,10 @@ export class DatabaseServer {
     const before = table.get(key)
     this.#undoLog.push({ at: this.now, undo: () => put(before) })
     put(value)
-    if (sync) this.#syncedAt = this.now
+    if (!sync) return
+    this.#syncedAt = this.now
+    if ((this.#undoLog[0]?.at ?? 0) < this.now - 2 * LAG_MS_MAX)
+      this.#undoLog = this.#undoLog.filter(({ at }) => at >= this.now - LAG_MS_MAX)
   }
 
   /** Loses all messages, the unsynced writes, and the writes of the last `lagMs`. */

@@ -1,18 +1,16 @@
 /** One process on the simulated database. It runs the real instance with its adapters, and the public API. */
 
 import { setMaxListeners } from 'node:events'
-import { type InstanceData, openInstance } from '../../src/adapters/instance/open-instance.ts'
 import { BUDGET_BYTES_MIN } from '../../src/adapters/system/memory-budget.ts'
 import type { BaseClient, BaseClientOptions, BaseClientParts } from '../../src/api/base-client.ts'
 import { LocalClient } from '../../src/api/local-client.ts'
 import { LocalNode } from '../../src/api/local-node.ts'
-import { meshSettings } from '../../src/api/options/mesh-options.ts'
 import type { Instance } from '../../src/engine/instance/instance.ts'
 import { isCarillonError } from '../../src/errors.ts'
 import { sleep } from '../../src/lib/time/try-again.ts'
 import { channelPair } from '../channel.ts'
 import { pickOf } from '../seeded-random.ts'
-import { SCHEME } from './backend.ts'
+import { openSimulatedInstance } from './backend.ts'
 import { Connection, type DatabaseServer } from './database-server.ts'
 import type { Fault, InstancesPorts, Period } from './history.ts'
 import type { InstancesPlan } from './plan.ts'
@@ -64,19 +62,11 @@ export class InstanceProcess {
     const { clock, random } = process
     setMaxListeners(0, this.closing.signal)
     const { history, trace } = this.#ports
-    const store = `${SCHEME}://${name}`
-    const mesh = { ...meshSettings({ store, listen: 'database' }), schedulers }
-    const data = {
-      nodeName: name,
-      store,
-      mesh,
-      durability: 'sync',
-      repair: false,
-      past: {},
+    const { instance, launcher } = await openSimulatedInstance(this.connection, {
+      schedulers,
       defers: options.defers,
-      maxMemory: hasBacklog === true ? BUDGET_BYTES_MIN : 2 ** 30,
-    }
-    const { instance, launcher } = await openInstance(data as InstanceData, async () => undefined)
+      ...(hasBacklog === true && { maxMemory: BUDGET_BYTES_MIN }),
+    })
     if (launcher !== undefined) {
       const prepare = launcher.prepare.bind(launcher)
       const loadMs = pickOf(random, [10, 200, 1500])

@@ -6,8 +6,9 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import crypto from 'node:crypto'
 import { syncBuiltinESMExports } from 'node:module'
+import { parentPort } from 'node:worker_threads'
 import { SystemClock } from '../../src/adapters/system/system-clock.ts'
-import type { Timer } from '../../src/ports/clock.ts'
+import type { Clock, Timer } from '../../src/ports/clock.ts'
 import { SimulatedProcess } from '../process.ts'
 import type { SeededRandom } from '../seeded-random.ts'
 import type { Trace } from '../trace.ts'
@@ -18,6 +19,8 @@ const current = new AsyncLocalStorage<ProcessWithGlobals>()
 
 export class ProcessWithGlobals extends SimulatedProcess {
   readonly random: SeededRandom
+  /** The clock to which the globals lead. */
+  globalClock: Clock = this.clock
 
   constructor(clock: VirtualClock, trace: Trace, random: SeededRandom) {
     super(clock, trace)
@@ -25,7 +28,12 @@ export class ProcessWithGlobals extends SimulatedProcess {
   }
 
   override deliverNow(callback: () => void): void {
-    current.run(this, () => super.deliverNow(callback))
+    this.enter(() => super.deliverNow(callback))
+  }
+
+  /** Runs `act` immediately, with the globals of this process. */
+  enter<T>(act: () => T): T {
+    return current.run(this, act)
   }
 
   /** Runs `act` as an event of this process. The promise never settles if the process dies first. */
@@ -37,7 +45,7 @@ export class ProcessWithGlobals extends SimulatedProcess {
 class VirtualTimeout {
   timer: Timer
 
-  constructor({ clock }: SimulatedProcess, callback: () => void, ms: number, repeats: boolean) {
+  constructor(clock: Clock, callback: () => void, ms: number, repeats: boolean) {
     const delayMs = Math.max(1, ms)
     const fire = (): void => {
       if (repeats) this.timer = clock.setTimer(delayMs, fire)
@@ -63,30 +71,30 @@ export function installVirtualGlobals(replacements: Replacements): void {
       return process === undefined ? real.apply(this, args) : virtual(process, ...args)
     })
   }
-  for (const kind of ['Timeout', 'Interval'] as const) {
-    const clear = globalThis[`clear${kind}`]
-    divert(
-      globalThis,
-      `set${kind}`,
-      (process, callback: () => void, ms: number = 0) =>
-        new VirtualTimeout(process, callback, ms, kind === 'Interval'),
-    )
-    replacements.set(globalThis, `clear${kind}`, (timeout: VirtualTimeout | NodeJS.Timeout | undefined) =>
-      timeout instanceof VirtualTimeout ? timeout.timer.cancel() : clear(timeout),
-    )
-  }
-  divert(globalThis, 'setImmediate', ({ clock }, callback: () => void) => clock.defer(callback))
-  divert(performance, 'now', ({ clock }) => clock.monotonic())
-  divert(Date, 'now', ({ clock }) => clock.now())
-  replacements.set(
-    globalThis,
-    'Date',
-    new Proxy(Date, {
-      construct: (target, args) => Reflect.construct(target, args.length === 0 ? [Date.now()] : args),
+  const clock = (): Clock => (current.getStore() as ProcessWithGlobals).globalClock
+  const clear = (timeout: VirtualTimeout | undefined): void => timeout?.timer.cancel()
+  const globals = {
+    setTimeout: (callback: () => void, ms = 0) => new VirtualTimeout(clock(), callback, ms, false),
+    setInterval: (callback: () => void, ms = 0) => new VirtualTimeout(clock(), callback, ms, true),
+    clearTimeout: clear,
+    clearInterval: clear,
+    setImmediate: (callback: () => void) => clock().defer(callback),
+    performance: { now: () => clock().monotonic(), timeOrigin: 0 },
+    Date: new Proxy(Date, {
+      construct: (target, args) => Reflect.construct(target, args.length === 0 ? [clock().now()] : args),
+      get: (target, name) => (name === 'now' ? () => clock().now() : Reflect.get(target, name)),
     }),
-  )
+    // An alert must not reach a real webhook.
+    fetch: () => Promise.reject(new Error('A simulated process cannot make HTTP requests.')),
+  }
+  for (const [name, value] of Object.entries(globals))
+    replacements.setGlobal(name, value, () => current.getStore() !== undefined)
   for (const name of ['now', 'monotonic', 'setTimer', 'defer'] as const)
-    divert(SystemClock.prototype, name, ({ clock }, ...args) => Reflect.apply(clock[name], clock, args))
+    divert(SystemClock.prototype, name, ({ globalClock }, ...args) =>
+      Reflect.apply(globalClock[name], globalClock, args),
+    )
+  // The adapters send their log to the parent thread, which could be a test runner.
+  if (parentPort !== null) divert(parentPort, 'postMessage', () => undefined)
   divert(crypto, 'randomUUID', ({ random }) => Buffer.from(random.bytes(18)).toString('hex'))
   divert(crypto, 'randomBytes', ({ random }, length: number) => Buffer.from(random.bytes(length)))
   divert(crypto, 'randomFillSync', ({ random }, bytes: Uint8Array) => {

@@ -45,7 +45,7 @@ export interface DaemonClientSettings {
   readonly warn?: ((line: string) => void) | undefined
 }
 
-const CONNECT_TIMEOUT_MS = 10_000
+export const CONNECT_TIMEOUT_MS = 10_000
 
 /** Implements `createClient()`, but returns the concrete class, so that callers can use its internal methods. */
 export async function openClient<C extends LocalClient>(

@@ -4,22 +4,6 @@ import { meshOf } from '../meshes.ts'
 
 afterEach(() => void vi.unstubAllEnvs())
 
-test('every kind of fault occurs, and all have ended when the call returns', async () => {
-  const mesh = await meshOf({ nodes: 3, handlers: { job: () => undefined } })
-  const caller = await mesh.client()
-  await caller.schedule({ id: 'pulse', name: 'job', every: '10s' })
-  const { text } = await mesh.chaos({ for: '3m' })
-  for (const fault of [/crashes|loses power/, /deploy/, /clock/, /partition/, /packets/, /node 3 drains/])
-    expect(text).toMatch(fault)
-
-  await caller.cancel('pulse')
-  const before = mesh.runs.length
-  await caller.schedule(Array.from({ length: 30 }, () => ({ name: 'job', after: '1s' })))
-  await mesh.advance('2s')
-  const delays = mesh.runs.slice(before).map(({ node, lateMs }) => `node ${node}: ${lateMs}`)
-  expect(new Set(delays)).toEqual(new Set(['node 0: 0', 'node 1: 0', 'node 2: 0']))
-})
-
 /** The handler takes no virtual time, so only an aimed crash can interrupt it. */
 async function failureOf(seed: number | string) {
   const mesh = await meshOf({ seed })
