@@ -26,7 +26,7 @@ export const GROUPS: readonly Group[] = [
   {
     name: 'toolchains',
     short: ['test/pack/{install,prepare}.*'],
-    rest: ['test/pack/{jest,next,runtimes,toolchains,vitest}.*'],
+    rest: ['test/pack/{jest,next,runtimes,simulator,toolchains,vitest}.*', 'test/testing/simulator/*'],
   },
   { name: 'windows', short: [], rest: ['windows:*'] },
   { name: 'frameworks', short: ['test/integrations/frameworks/**'], rest: [] },

@@ -11,10 +11,10 @@ import { ENTRIES, EXCERPT, isGuide, NEEDS_PROCESS, namedProgramsOf, programsOf }
 import { textOf } from './pages.ts'
 
 /**
- * Matches examples that need features the test kit lacks: a shell, a database, a real network or handler files. Other
+ * Matches examples that need features that this file lacks: a shell, a database, a real network or further files. Other
  * tests cover them.
  */
-const ELSEWHERE = /commands:|createClient|handlerAt|listen:|relayOutbox/
+const ELSEWHERE = /commands:|createClient|handlerAt|listen:|relayOutbox|^\/\/ shop\.js/
 const blocks = TESTED_PAGES.filter(({ path }) => !isGuide(path)).flatMap(({ page, text }) =>
   blocksOf(text).map(block => ({ page, block })),
 )
@@ -26,7 +26,7 @@ const virtual = [...here, ...guides.filter(({ block }) => !NEEDS_PROCESS.test(bl
 
 test('most programs in the docs are executed by this file', () => {
   const others = CURRENT_PAGES.filter(({ path }) => !isGuide(path)).flatMap(({ text }) => blocksOf(text))
-  expect(others.filter(({ code }) => ELSEWHERE.test(code))).toHaveLength(2)
+  expect(others.filter(({ code }) => ELSEWHERE.test(code))).toHaveLength(3)
   expect(virtual.length).toBeGreaterThanOrEqual(50)
   expect(here.map(({ page }) => page)).toContain('README.md')
 })
