@@ -2,7 +2,7 @@
 
 import type { SimulatedHost } from '../sim/network/host.ts'
 import { SeededRandom } from '../sim/seeded-random.ts'
-import { EVENTS_PER_YIELD, VirtualClock } from '../sim/virtual-clock.ts'
+import { VirtualClock } from '../sim/virtual-clock.ts'
 import { parseGraceMs } from '../src/api/calls/call-options.ts'
 import { checkHandlers, checkHooks } from '../src/api/options/node-options.ts'
 import { type CheckReport, CheckTally, ReplayCheck, type StoredTask } from '../src/api/steps/replay-check.ts'
@@ -55,7 +55,7 @@ export class SimulatedTestMesh implements TestMesh {
   constructor(settings: MeshSettings) {
     const { startAt, seed } = settings
     // Start the clock early, so that bootstrapping finishes before `startAt`.
-    const clock = new VirtualClock({ wallMs: startAt - 2 * BOOTSTRAP_MS_MAX, loopEvery: EVENTS_PER_YIELD })
+    const clock = new VirtualClock({ wallMs: startAt - 2 * BOOTSTRAP_MS_MAX })
     const random = new SeededRandom(`test mesh ${seed}`)
     const log = new RunLog(() => clock.now())
     this.#settings = settings
