@@ -1,4 +1,4 @@
-/** On a disk this small, Carillon may have no reserve yet. test/node/databases/postgres-full-disk.long.test.ts tests the reserve. */
+/** PostgreSQL reports no free space, so a node keeps no reserve there and learns of a full disk from a failed write. */
 
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
