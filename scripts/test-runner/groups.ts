@@ -60,7 +60,7 @@ export const GROUPS: readonly Group[] = [
     short: ['test/model/task/schedule/recurrence-zones.*'],
     rest: ['test/model/task/schedule/**/*.long.test.ts', 'test/testing/schedules/calendars-faults.*'],
   },
-  { name: 'browser', short: ['browser:{nodes,queues}'], rest: ['browser:*'] },
+  { name: 'browser', short: ['browser:nodes'], rest: ['browser:*'] },
   {
     name: 'older-releases',
     short: ['released:core'],
