@@ -167,7 +167,7 @@ export class Fleet {
       readonly registersAgain?: boolean
     },
   ): Promise<Node> {
-    if (process.isUp && process.isClosed) await this.#untilDown(process, 'close')
+    if (process.isUp && process.isClosed) await this.driver.call(process.ended)
     if (process.isUp)
       throw new CarillonError(
         'CONFLICT',

@@ -62,6 +62,7 @@ export abstract class TestProcess {
   readonly host: SimulatedHost | undefined
   /** True from the end of `close()` until the next start. The process ends slightly after `close()`. */
   isClosed = false
+  #end = Promise.withResolvers<void>()
   protected readonly ports: ProcessPorts
   #incarnationCount = 0
   #process: SimulatedProcess | undefined
@@ -129,6 +130,7 @@ export abstract class TestProcess {
     const { random, userTimers } = this.ports
     this.#incarnationCount++
     this.isClosed = false
+    this.#end = Promise.withResolvers()
     this.#process = process
     const { promise: died, reject } = Promise.withResolvers<never>()
     this.#reportDeath = reject
@@ -155,12 +157,18 @@ export abstract class TestProcess {
     return api
   }
 
+  /** Resolves when the latest process ends, which is slightly later than its `close()`. */
+  get ended(): Promise<void> {
+    return this.#end.promise
+  }
+
   kill(powerCut: boolean): void {
     if (!this.isUp) return
     this.#process?.die(powerCut)
     const name = this.name.replace(/^./, letter => letter.toUpperCase())
     this.#reportDeath?.(new CarillonError('ENGINE_STOPPED', `${name} was crashed by the test.`))
     this.ports.onEnded(undefined)
+    this.#end.resolve()
   }
 
   /** Calls into the code of the background thread. */
@@ -173,6 +181,7 @@ export abstract class TestProcess {
     if (process.isDead) return
     process.die()
     this.ports.onEnded(error)
+    this.#end.resolve()
   }
 
   /** The clock of Carillon's background thread. */

@@ -146,7 +146,7 @@ export interface RunFilter {
  * Identifies a node or a client of a test mesh, by its index or by its object. An object from before a restart
  * still identifies the same node or client.
  */
-export type TestProcessId = number | Pick<Client, 'close' | 'closed'>
+export type TestProcessId = number | Partial<Pick<Client, 'close' | 'closed'>>
 
 /** Options for {@link TestMesh.add}. */
 export interface AddOptions {
@@ -535,8 +535,8 @@ export interface TestMesh<H = NoHandlers> {
    * ```
    */
   restart(node: number, options?: RestartOptions): Promise<Node<H>>
-  /** Restarts the crashed or closed node or client with this object, and returns its new object. */
-  restart<P extends Exclude<TestProcessId, number>>(process: P, options?: RestartOptions): Promise<P>
+  /** Restarts the crashed or closed node or client with this object. `nodes` or `clients` then has the new object. */
+  restart(process: TestProcessId, options?: RestartOptions): Promise<unknown>
   /**
    * Offsets the clock of a node or a client from the virtual time. A negative duration puts the clock behind, and 0 removes
    * the offset.

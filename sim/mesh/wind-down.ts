@@ -168,7 +168,7 @@ export class WindDown {
     let apart = new Map<number, string>()
     for (;;) {
       tasks.inspections = await this.#inspectRanges()
-      const now = findUnconvergedRanges(tasks.inspections, false, tasks.flow?.waiting)
+      const now = findUnconvergedRanges(tasks.inspections, false, tasks.flow?.waitingIn(tasks.inspections))
       for (let range = 0; range < RANGES; range++) if (!now.has(range)) converged.add(range)
       apart = new Map([...now].filter(([range]) => !converged.has(range)))
       const tookMs = clock.monotonic() - from

@@ -18,7 +18,11 @@ export const convergenceChecker: MeshChecker = {
       fail(`no convergence in time under load, although the views agreed: ${why}`, 'liveness')
     // Recurring tasks keep running, so a change may be in flight during the final inspection.
     const inTheEnd = findUnconvergedRanges(tasks.inspections, true)
-    const stillDiverged = findUnconvergedRanges(tasks.inspections, false, tasks.flow?.waiting)
+    const stillDiverged = findUnconvergedRanges(
+      tasks.inspections,
+      false,
+      tasks.flow?.waitingIn(tasks.inspections),
+    )
     for (const [range, why] of tasks.unconvergedRanges) {
       const later = stillDiverged.has(range) ? 'still diverged' : 'converged later'
       fail(

@@ -115,11 +115,12 @@ function dueOnOwnersClock(
   const due = tasks.toMonotonic(instant)
   if (tasks.skews.length === 0) return due
   const owners = ownersOf(history, rangeOf(id, RANGES), startedAt, startedAt)
-  const reached = tasks.skews.map(({ at, node, ms }, i) =>
-    at <= startedAt && owners.includes(node) && -ms < UNCORRECTED_SKEW_MS_MAX
-      ? Math.min(due - ms, tasks.skewEnd(i) ?? Number.POSITIVE_INFINITY)
-      : due,
-  )
+  const reached = tasks.skews.map(({ at, node, ms }, i) => {
+    const end = tasks.skewEnd(i) ?? Number.POSITIVE_INFINITY
+    // An error that began and ended while the run was already late excuses nothing.
+    const applies = at <= (end > startedAt ? startedAt : due)
+    return applies && owners.includes(node) && -ms < UNCORRECTED_SKEW_MS_MAX ? Math.min(due - ms, end) : due
+  })
   return Math.max(due, ...reached)
 }
 

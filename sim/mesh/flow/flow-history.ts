@@ -1,5 +1,6 @@
 /** Records the handler invocations of the flow-control workload for its checker. */
 
+import type { RangeInspection } from '../../../src/engine/mesh/ranges/range-inspection.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 
 /** The handlers that use the shared limit. */
@@ -57,11 +58,13 @@ export class FlowHistory {
   }
 
   /**
-   * IDs of the tasks of the rate-limited handlers. Only the owner's record shows that such a run is due while it waits for
-   * a permit. That includes a task whose handler has returned, because a run waits again if its completion is lost.
+   * IDs of the unfinished tasks of the rate-limited handlers. Their replicas may differ, because only the owner's record
+   * shows that a run is due while it waits for a permit. A run whose completion was lost is queued on its owner again.
    */
-  get waiting(): ReadonlySet<string> {
-    return new Set(this.tasks.filter(({ handler }) => handler !== 'sequence').map(({ story }) => story.id))
+  waitingIn(replicas: readonly Pick<RangeInspection, 'queued'>[]): ReadonlySet<string> {
+    const done = new Set(this.entries.filter(({ isCompleted }) => isCompleted).map(({ taskId }) => taskId))
+    const ids = this.tasks.filter(({ handler }) => handler !== 'sequence').map(({ story }) => story.id)
+    return new Set(ids.filter(id => !done.has(id) || replicas.some(({ queued }) => queued.has(id))))
   }
 
   /** Marks a node's running invocations as lost, because its worker disconnected. */

@@ -174,6 +174,7 @@ function looked(node: number, range: number, changes: Partial<Inspection> = {}):
     dots: new Map(),
     vector: new Map(),
     waiting: new Set(),
+    queued: new Set(),
     ...changes,
   }
 }
@@ -1201,6 +1202,13 @@ describe('timeliness', () => {
     tasks.skews.push({ at: 10_000, node, ms: -2000 }, { at: setAt, node, ms: 0 })
     ran(oneShot('a', 1000, 20_000), startedAt)
     expect(judged(timelinessChecker)).toHaveLength(count)
+  })
+
+  test('a clock that is slow only after the due time excuses nothing', () => {
+    history.ownershipChanges.push({ at: 0, node: 0, range: rangeOf('a', RANGES), acts: true })
+    tasks.skews.push({ at: 22_000, node: 0, ms: -4900 }, { at: 24_000, node: 0, ms: 0 })
+    ran(oneShot('a', 1000, 20_000), 25_400)
+    expect(judged(timelinessChecker)).toHaveLength(1)
   })
 
   test('a fault excuses a late start only for a limited time after its end', () => {

@@ -111,3 +111,11 @@ test('bad input is rejected', async () => {
   await mesh.close()
   await expect(mesh.add()).rejects.toMatchObject({ code: 'CLOSED' })
 })
+
+test('a restart after close() takes no virtual time', async () => {
+  await using mesh = await createTestMesh()
+  const { now } = mesh
+  await mesh.node.close()
+  await mesh.restart(0)
+  expect(mesh.now).toBe(now)
+})

@@ -25,6 +25,8 @@ export interface RangeInspection {
    * the run starts.
    */
   readonly waiting: ReadonlySet<string>
+  /** Tasks with a queued run, if this replica is the owner. */
+  readonly queued: ReadonlySet<string>
 }
 
 const INSPECTION_PAGE_SIZE = 500
@@ -42,6 +44,7 @@ export async function inspectRange(
     new Map(list.map(({ actor, n }) => [store.actors.nameOf(actor), n]))
   const isListed = replica?.list.includes(store.identity.meta.store) === true
   const waiting = new Set<string>()
+  const queued = new Set<string>()
   for (let after: string | undefined, more = true; more; ) {
     const { heads, isLast } = await store.mesh.pageOf(range, after, INSPECTION_PAGE_SIZE)
     for (const { id, ended } of heads) {
@@ -57,12 +60,13 @@ export async function inspectRange(
       const definition = Buffer.from(source.subarray(start, end)).toString('base64')
       versions.set(id, JSON.stringify([record.life, record.rev, record.paused, changes, definition]))
       if (owns && record.runs.some(isRequeued)) waiting.add(id)
+      if (owns && record.runs.some(({ state }) => state === 'queued')) queued.add(id)
     }
     more = !isLast
   }
   const applied = replica?.applied
   const vector = named(applied?.actors.map(actor => ({ actor, n: applied.contiguousOf(actor) })) ?? [])
-  return { owns, isListed, records, versions, dots, vector, waiting }
+  return { owns, isListed, records, versions, dots, vector, waiting, queued }
 }
 
 /**
