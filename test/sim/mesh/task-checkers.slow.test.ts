@@ -1626,8 +1626,10 @@ describe('convergence', () => {
 
   test('replicas of a task may differ while it waits for a permit', () => {
     const flow = new FlowHistory(() => 0)
-    const isApart = (): boolean =>
-      findUnconvergedRanges([looked(0, 3, { records: equal }), looked(1, 3)], false, flow.waiting).size > 0
+    const isApart = (queued: string[] = []): boolean => {
+      const replicas = [looked(0, 3, { records: equal, queued: new Set(queued) }), looked(1, 3)]
+      return findUnconvergedRanges(replicas, false, flow.waitingIn(replicas)).size > 0
+    }
     expect(isApart()).toBe(true)
     flow.tasks.push({ story: tasks.taskLog('a'), handler: 'paced', tenant: 'acme' })
     expect(isApart()).toBe(false)
@@ -1635,6 +1637,8 @@ describe('convergence', () => {
     expect(isApart()).toBe(false)
     flow.recordEnd(entry, true)
     expect(isApart()).toBe(true)
+    // Seed 114321 of `flow-storm`: the completion was lost, so the run is queued again.
+    expect(isApart(['a'])).toBe(false)
   })
 
   test('replicas may differ while the owner reports that the retry of a lost attempt is waiting', () => {

@@ -2,6 +2,7 @@
 
 import { describe, expect, test } from 'vitest'
 import type { Run } from '../../../src/index.ts'
+import { createTestMesh } from '../../../testing/index.ts'
 import { meshOf } from '../meshes.ts'
 
 const handlers = { job: () => 'v1' }
