@@ -55,6 +55,8 @@ export class DueScans implements SequenceScans {
   readonly #parts: DueScansParts
   readonly #host: DueLoaderHost<LiveRun>
   #recent: RecentLoader<LiveRun> | undefined
+  /** The scan in flight of the recent loader, or of one that it has replaced. */
+  #recentScan: Promise<void> | undefined
   /** When the latest catch-up began, in epoch ms. */
   #beganAt = NEVER
   /** Resolves when the earlier recent loaders and cursors have stopped. */
@@ -206,7 +208,24 @@ export class DueScans implements SequenceScans {
     if (this.#recent === undefined) return
     this.#updateCursors()
     if (this.cursors === undefined && this.main.readUntil > now) this.#stopRecent()
-    else this.#recent.advance(now)?.then(requestTurnEnd, failed)
+    else this.#advanceRecent(now)
+  }
+
+  /**
+   * Invariant: at most one recent scan is in flight. A scan opens a cursor in every range, and a takeover can replace the
+   * loader once for each range. Concurrent scans would then stall the node until it loses those ranges again.
+   */
+  #advanceRecent(now: number): void {
+    if (this.#recentScan !== undefined) return
+    const { recordTimers, requestTurnEnd, failed } = this.#parts
+    const loader = this.#recent
+    this.#recentScan = loader
+      ?.advance(now)
+      ?.finally(() => {
+        this.#recentScan = undefined
+        if (loader !== this.#recent) this.#advanceRecent(recordTimers.wall.now())
+      })
+      .then(requestTurnEnd, failed)
   }
 
   /** Returns true if memory is too full for a record that is due later. A loader then reads it again in time. */
@@ -258,7 +277,7 @@ export class DueScans implements SequenceScans {
   /** Starts the recent loader and the cursors, or starts them over. */
   #catchUp(): void {
     if (this.#isStopped) return
-    const { store, recordTimers, ownership, lifecycle, backlog, weigh, hasQueue, requestTurnEnd, failed } =
+    const { store, recordTimers, ownership, lifecycle, backlog, weigh, hasQueue, requestTurnEnd } =
       this.#parts
     const replaced = this.cursors
     this.#stopRecent()
@@ -267,7 +286,7 @@ export class DueScans implements SequenceScans {
     this.#beganAt = now
     const span = { ranges: store.identity.meta.ranges, from: now }
     this.#recent = new RecentLoader(this.#parts, this.#options, this.#host, span)
-    this.#recent.advance(now)?.then(requestTurnEnd, failed)
+    this.#advanceRecent(now)
     const cursorParts: LaneCursorsParts = {
       ...this.#parts,
       owns: range => ownership().owns(range),
