@@ -487,3 +487,29 @@ test.each(['owner', 'replica'])('a change of the %s spreads although its depende
   bed.pass(1000)
   expect(bed.list().filter(store => !replicaOf(bed, store).applied.covers(actor, nextN))).toEqual([])
 })
+
+test('a dependency that is in no log causes one copy, until another record of its writer arrives', () => {
+  const bed = new ReplicationFixture()
+  const [a, b] = [...bed.list()] as [string, string]
+  bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) }))
+  const { network, actors } = bed.world
+  const send = network.send.bind(network)
+  const copies = new Set<number>()
+  network.send = (from, to, message: ReplicationMessage) => {
+    if (from === b && message.type === 'copy-want') copies.add(message.copy)
+    send(from, to, message)
+  }
+  const writer = replicaOf(bed, a)
+  const lost = actors.learn(Uint8Array.of(9, 9, 9, 9, 9, 9, 9, 9))
+  const wrote = writer.wrote.bind(writer)
+  const copiesAfterWrite = (n: number): number => {
+    writer.wrote = (source, start, end) => wrote(source, start, end, [{ actor: lost, n }])
+    bed.world.clients.call('create', `t${writer.nextN}`, a, { at: bed.inMs(60_000) })
+    bed.pass(2000)
+    expect(replicaOf(bed, b).applied.covers(writer.actor, writer.nextN - 1)).toBe(true)
+    return copies.size
+  }
+  expect([3, 3, 2].map(copiesAfterWrite)).toEqual([1, 1, 1])
+  writer.orphans.adopted([{ actor: lost, n: 1 }])
+  expect([1, 1].map(copiesAfterWrite)).toEqual([2, 2])
+})

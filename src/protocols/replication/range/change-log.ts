@@ -6,8 +6,8 @@
  * Changes are stored in batches (change-batch.ts). Each batch lists its causal dependencies (`after`), which a receiver
  * must apply first. Otherwise, the end of a task could arrive before its creation by another actor, and be lost.
  *
- * Invariant: a peer can apply every batch that the log returns for it. A dependency that arrived only in a copied
- * record is in no log, so a peer that lacks it must copy the range too.
+ * Invariant: the log returns a batch only if the peer has its dependencies, or receives them first. A dependency
+ * that arrived only in a copied record is in no log, so a peer that lacks it must copy the range too.
  */
 
 import type { Dot } from '../../../model/task/versions.ts'

@@ -47,6 +47,8 @@ export class OrphanedChanges {
   #lostChanges: Dot[] = []
   /** The applied markers, by orphan. */
   readonly #markers = new Map<string, Dot>()
+  /** For each actor, the latest orphan on which a local change depends. Another copied record of the actor resets it. */
+  readonly #listed = new Map<number, number>()
   #isSearching = false
 
   constructor(replica: Replica) {
@@ -79,10 +81,22 @@ export class OrphanedChanges {
       this.#awaitedChanges.set(key, { actor, n, since: parts.host.clock.monotonic() })
   }
 
+  /**
+   * Returns true if the next local change must list this orphan as a dependency. A replica that has applied an earlier
+   * listing holds the record already. It may have copied the record without covering the orphan, so a second listing
+   * would only make it copy the range again.
+   */
+  needsListing({ actor, n }: Dot): boolean {
+    if (n <= (this.#listed.get(actor) ?? 0)) return false
+    this.#listed.set(actor, n)
+    return true
+  }
+
   /** Remembers the IDs of the changes that a copied record includes, in case the copy never completes. */
   adopted(dots: readonly Dot[]): void {
     for (const dot of dots) {
       const missing = dot.n - this.#replica.applied.of(dot.actor)
+      if (missing > 0) this.#listed.delete(dot.actor)
       if (
         missing > 0 &&
         missing <= MISSING_PREDECESSORS_MAX &&
@@ -175,6 +189,7 @@ export class OrphanedChanges {
 
   clear(): void {
     this.#markers.clear()
+    this.#listed.clear()
     this.#lostChanges = []
     this.#copiedChanges = []
     this.#awaitedChanges.clear()

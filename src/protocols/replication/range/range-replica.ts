@@ -338,8 +338,10 @@ export class RangeReplica implements Replica {
 
   /** Makes the next local change depend on those changes that arrived only in a copied record, because receivers need them too. */
   dependOn(dots: readonly Dot[]): void {
-    for (const { actor, n } of dots)
-      if (actor !== this.actor && this.#appliedVector.of(actor) < n) this.#writer.addDependency(actor, n)
+    for (const dot of dots) {
+      const isOrphan = dot.actor !== this.actor && this.#appliedVector.of(dot.actor) < dot.n
+      if (isOrphan && this.orphans.needsListing(dot)) this.#writer.addDependency(dot.actor, dot.n)
+    }
   }
 
   /**
