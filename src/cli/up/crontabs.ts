@@ -200,7 +200,7 @@ async function applyCrontab(
   const { failed } = await executeImport(target, plan, { prune: false })
   // A mesh routes commands by allowlist.
   if (settings.isInMesh) addToAllowlist(allowed, jobs, name)
-  if (isShared) settings.ownLines.set(file, plan.lines)
+  if (isShared) settings.ownLines.set(file, plan.lines, held)
   if (isEdited && otherHosts.size > 0) {
     otherHosts = await waitForWithdrawal(node, whole.gone, host)
     plan = { ...whole, gone: whole.gone.filter(isOwn) }

@@ -98,19 +98,12 @@ test.each([
   expect(node.tasksById.size).toBe(count)
 })
 
-test.each([
-  ['another crontab', 'app:crontab@db', 1],
-  ['an application', 'app:db/27-a4b8df', 0],
-  ['an operator', 'ann', 0],
-])('after a cancellation by %s (%s), a line has %i tasks', async (_, by, count) => {
-  const fake = new FakeNode()
-  const { settings, reload } = createHost('crontab', fake)
-  await reload('a', 'deleted')
-  await reload('a')
+/** Cancels all tasks, and lets the daemon check its lines. The audit log's last cancellation is always the same. */
+async function cancelAndWatch(fake: FakeNode, { settings }: ReturnType<typeof createHost>, by: string) {
   fake.tasksById.clear()
   const node = {
     task: async (id: string) => fake.tasksById.get(id) ?? null,
-    audit: async () => ({ entries: [{ by }] }),
+    audit: async () => ({ entries: [{ by, at: NOW }] }),
     schedule: async (task: never) => fake.schedule([task]),
   }
   vi.useFakeTimers()
@@ -118,7 +111,32 @@ test.each([
   await vi.advanceTimersByTimeAsync(60_000)
   stop()
   vi.useRealTimers()
+}
+
+test.each([
+  ['another crontab', 'app:crontab@db', 1],
+  ['an application', 'app:db/27-a4b8df', 0],
+  ['an operator', 'ann', 0],
+])('after a cancellation by %s (%s), a line has %i tasks', async (_, by, count) => {
+  const fake = new FakeNode()
+  const host = createHost('crontab', fake)
+  await host.reload('a', 'deleted')
+  await host.reload('a')
+  await cancelAndWatch(fake, host, by)
   expect(fake.tasksById.size).toBe(count)
+})
+
+test('the task of an invalid line is restored, and each cancellation is undone only once', async () => {
+  const fake = new FakeNode()
+  const host = createHost('crontab', fake)
+  await host.reload('a', 'b')
+  const tasks = () => [...fake.tasksById.values()].map(({ id, payload, schedule }) => [id, payload, schedule])
+  const before = tasks()
+  await host.reload('a\n0 25 * * * b')
+  await cancelAndWatch(fake, host, 'app:crontab@db')
+  expect(tasks()).toEqual(before)
+  await cancelAndWatch(fake, host, 'app:crontab@db')
+  expect(tasks()).toEqual([])
 })
 
 test('an edit counts as new, whatever the clocks say', async () => {
