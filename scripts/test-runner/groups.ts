@@ -34,7 +34,7 @@ export const GROUPS: readonly Group[] = [
   {
     name: 'shared-databases',
     short: ['test/node/*/{database-mesh,failover}.*'],
-    rest: ['test/soak/deploy.*'],
+    rest: ['test/soak/deploy.*', 'test/node/databases/postgres-full-disk.*'],
   },
   {
     name: 'cli',

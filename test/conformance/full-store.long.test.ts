@@ -1,13 +1,11 @@
 /** The stores that need no extra tools. The conformance files of the other databases run the same test. */
 
-import { execFileSync } from 'node:child_process'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, onTestFinished } from 'vitest'
 import { isShortRun } from '../support/matrix.ts'
 import { hasPostgres, PostgresServer } from '../support/postgres-server.ts'
 import { hasRedis, RedisServer } from '../support/redis-server.ts'
+import { canMount, mountSmallDisk } from '../support/small-disk.ts'
 import { fullStoreConformance } from './full-store.ts'
 
 const MIB = 2 ** 20
@@ -20,6 +18,7 @@ describe.runIf(hasRedis)('Redis', () =>
   }),
 )
 
+// The group `shared-databases` also fills a small disk, which takes too long for CI.
 describe.runIf(hasPostgres)('PostgreSQL', () =>
   fullStoreConformance(async () => {
     const server = await PostgresServer.start()
@@ -28,17 +27,10 @@ describe.runIf(hasPostgres)('PostgreSQL', () =>
   }),
 )
 
-// Only root can mount a file system. The space returns only after paced compactions, which takes too long for CI.
-describe.runIf(!isShortRun && process.platform === 'linux' && process.getuid?.() === 0)(
-  'a data directory',
-  () =>
-    fullStoreConformance(async () => {
-      const mountPoint = mkdtempSync(join(tmpdir(), 'carillon-full-'))
-      execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64m', 'carillon-test', mountPoint])
-      onTestFinished(() => {
-        execFileSync('umount', ['--lazy', mountPoint])
-        rmSync(mountPoint, { recursive: true })
-      })
-      return { location: { dataDir: join(mountPoint, 'data') }, capacityBytes: 64 * MIB }
-    }),
+// The space returns only after paced compactions, which takes too long for CI.
+describe.runIf(!isShortRun && canMount)('a data directory', () =>
+  fullStoreConformance(async () => ({
+    location: { dataDir: join(mountSmallDisk(64 * MIB), 'data') },
+    capacityBytes: 64 * MIB,
+  })),
 )

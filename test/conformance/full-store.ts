@@ -58,7 +58,12 @@ export function fullStoreConformance(start: () => Promise<SmallStore>): void {
     }
 
     async function expectRecovery(node: Scheduler): Promise<void> {
-      await expect.poll(() => unfinished.difference(finished).size, PATIENCE).toBe(0)
+      // A larger store needs longer to drain, so the patience applies to each further task.
+      const left = (): number => unfinished.difference(finished).size
+      while (left() > 0) {
+        const before = left()
+        await expect.poll(left, PATIENCE).toBeLessThan(before)
+      }
       await expect.poll(() => offer(node, 'history'), PATIENCE).toBe(true)
     }
 

@@ -11,6 +11,7 @@ import type { StoreOp } from '../../src/ports/store.ts'
 import { eventually } from '../support/loopback-nodes.ts'
 import { isShortRun } from '../support/matrix.ts'
 import { hasMongo, MongoServer } from '../support/mongo-server.ts'
+import { canMount, mountSmallDisk } from '../support/small-disk.ts'
 import { TcpProxy } from '../support/tcp-proxy.ts'
 import { NEVER_MS, put, textAt } from './database.ts'
 import { fullStoreConformance } from './full-store.ts'
@@ -225,6 +226,7 @@ describe.runIf(hasMongo)('on a dedicated server', () => {
     await late
     expect(await textAt(next, 'a')).toBe('first')
     expect(await next.shared.isCopy()).toBe(false)
+    expect((await next.space()).totalBytes).toBeLessThan(Number.POSITIVE_INFINITY)
   })
 
   test('rejects a standalone server and explains how to enable a replica set', async () => {
@@ -237,10 +239,11 @@ describe.runIf(hasMongo)('on a dedicated server', () => {
   })
 })
 
-describe.runIf(hasMongo)('on a server of its own', () => {
+describe.runIf(hasMongo && canMount)('on a small disk', () => {
   fullStoreConformance(async () => {
-    const server = await MongoServer.start()
+    const server = await MongoServer.start({ smallDisk: mountSmallDisk(768 * 2 ** 20) })
     onTestFinished(() => server.stop())
-    return { location: { store: await server.database() } }
+    // Half of the disk is the margin. The journal and the oplog need their share of the rest.
+    return { location: { store: await server.database() }, capacityBytes: 300 * 2 ** 20 }
   })
 })

@@ -22,6 +22,12 @@ export const hasMongo = isInstalled || process.env.CI === 'true'
 
 const SET = 'tests'
 const WAIT_MS = 120_000
+/** The defaults are journal files of 100 MB, a checkpoint every minute, and five minutes each for old versions and cleanup. */
+const SMALL_DISK_FLAGS = [
+  ...['--wiredTigerEngineConfigString', 'log=(file_max=2MB)', '--syncdelay', '1'],
+  ...['--setParameter', 'minSnapshotHistoryWindowInSeconds=1'],
+  ...['--setParameter', 'wiredTigerCheckpointCleanupPeriodSeconds=1'],
+]
 
 interface MongoOptions {
   /** Default: 1. */
@@ -30,12 +36,14 @@ interface MongoOptions {
   readonly standsAlone?: boolean
   /** Requires authentication. Create the first user with `command`. */
   readonly hasUsers?: boolean
+  /** A small file system for the data. The server's own files and delays are then scaled down as well. */
+  readonly smallDisk?: string
 }
 
 export class MongoServer {
   readonly ports: readonly number[]
   readonly #options: MongoOptions
-  readonly #directory = mkdtempSync(join(tmpdir(), 'carillon-mongo-'))
+  readonly #directory: string
   readonly #processes = new Map<number, ChildProcess>()
   readonly #kill = (): void => {
     for (const child of this.#processes.values()) child.kill('SIGKILL')
@@ -46,6 +54,7 @@ export class MongoServer {
   private constructor(ports: readonly number[], options: MongoOptions) {
     this.ports = ports
     this.#options = options
+    this.#directory = mkdtempSync(join(options.smallDisk ?? tmpdir(), 'carillon-mongo-'))
     writeFileSync(join(this.#directory, 'key'), 'ofthemembers', { mode: 0o600 })
     process.once('exit', this.#kill)
   }
@@ -88,7 +97,7 @@ export class MongoServer {
 
   /** Starts or restarts a member. */
   async up(member = 0): Promise<void> {
-    const { standsAlone = false, hasUsers = false } = this.#options
+    const { standsAlone = false, hasUsers = false, smallDisk } = this.#options
     const path = join(this.#directory, String(member))
     mkdirSync(path, { recursive: true })
     const child = spawn(
@@ -105,7 +114,8 @@ export class MongoServer {
           '--quiet',
         ],
         ...['--wiredTigerCacheSizeGB', '0.5', '--setParameter', 'diagnosticDataCollectionEnabled=false'],
-        ...(standsAlone ? [] : ['--replSet', SET, '--oplogSize', '1000']),
+        ...(standsAlone ? [] : ['--replSet', SET, '--oplogSize', smallDisk ? '8' : '1000']),
+        ...(smallDisk ? SMALL_DISK_FLAGS : []),
         ...(hasUsers ? ['--keyFile', join(this.#directory, 'key')] : []),
       ],
       { stdio: ['ignore', 'pipe', 'inherit'] },

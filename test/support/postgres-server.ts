@@ -37,6 +37,8 @@ export interface ServerOptions {
   readonly fsync?: boolean
   /** Keeps asynchronous commits in memory for seconds, so that a crash loses them. Defaults to false. */
   readonly syncsLate?: boolean
+  /** The folder in which the server's directory is created. Defaults to the system's temporary folder. */
+  readonly parent?: string
   /** Further settings of the server. */
   readonly settings?: Readonly<Record<string, string | number>>
 }
@@ -73,7 +75,7 @@ export class PostgresServer {
   static async #made(options: ServerOptions, by: string, args: readonly string[]): Promise<PostgresServer> {
     const bin = binaries()
     if (bin === undefined) throw new Error('PostgreSQL is not installed: apt-get install postgresql')
-    const directory = mkdtempSync(join(tmpdir(), 'carillon-postgres-'))
+    const directory = mkdtempSync(join(options.parent ?? tmpdir(), 'carillon-postgres-'))
     const server = new PostgresServer(bin, directory, await freePort(), options)
     const { uid, gid } = server.#user
     if (uid !== undefined) chownSync(directory, uid, gid)
@@ -121,6 +123,10 @@ export class PostgresServer {
     })
     child.once('exit', () => reject(new Error(`PostgreSQL did not start:\n${said.join('\n')}`)))
     await promise
+  }
+
+  get hasExited(): boolean {
+    return this.#process?.exitCode !== null
   }
 
   /** Stops the server immediately. The next start recovers from the write-ahead log. */

@@ -15,7 +15,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { CarillonError } from '../../../../errors.ts'
-import type { CursorOptions } from '../../../../ports/store.ts'
+import type { CursorOptions, Space } from '../../../../ports/store.ts'
 import type { PasswordSource } from '../password.ts'
 import type {
   Entry,
@@ -27,6 +27,7 @@ import type {
 } from '../records/driver.ts'
 import { bytesOf } from '../records/entry-ops.ts'
 import { type ClientSession, type MongoHandles, Server, type StoredDocument } from './server.ts'
+import { spaceMeter } from './space.ts'
 
 const MAJORITY = { w: 'majority', j: true } as const
 const PRIMARY_ONLY = { w: 1 } as const
@@ -77,12 +78,14 @@ class MongoDriver implements RecordDriver {
    * cache.
    */
   readonly clearsRanges = false
+  readonly space: () => Promise<Space>
   readonly #server: Server
   /** The MongoDB session for each slot's transactions, cached between writes, by client and slot number. */
   readonly #sessions = new WeakMap<MongoHandles, Map<number, ClientSession>>()
 
   constructor(server: Server) {
     this.#server = server
+    this.space = spaceMeter(server)
   }
 
   get name(): string {

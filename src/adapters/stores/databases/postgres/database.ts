@@ -7,14 +7,14 @@
  * A process uses three connections for all of its slots: one for writes, one for reads and one for control. The control
  * connection carries short, repeatable statements that never wait for the disk: leases, messages and liveness probes.
  * Heavy storage work therefore cannot make the node look dead. The `sql` option adds a background connection, so that
- * a lock on its tables cannot delay the engine.
+ * a lock on its tables cannot delay the engine. A full disk adds a maintenance connection (space.ts).
  *
  * A statement without a response may or may not have been applied. It is abandoned if the server is unresponsive or the
  * connection was dropped (adapters/stores/databases/database-server.ts), or after a timeout that grows with its size.
  */
 
 import type pg from 'pg'
-import { CarillonError, type ErrorCode } from '../../../../errors.ts'
+import { CarillonError, type ErrorCode, isCarillonError } from '../../../../errors.ts'
 import { redact } from '../../../../lib/redact.ts'
 import {
   DatabaseConfigError,
@@ -69,6 +69,13 @@ interface RunningStatement {
   readonly since: number
 }
 
+/** A `write` settles only after these calls have ended. They never reject. */
+interface SpaceGuard {
+  afterWrite(): Promise<void> | undefined
+  /** Called when the server rejects the write for lack of disk space. */
+  onFull(): Promise<void>
+}
+
 export class Database {
   /** The database name for error messages, without secrets. */
   readonly name: string
@@ -79,11 +86,15 @@ export class Database {
   readonly #reader: Connection<pg.Client>
   readonly #controlConnection: Connection<pg.Client>
   readonly #backgroundConnection: Connection<pg.Client>
+  readonly #maintenanceConnection: Connection<pg.Client>
   readonly #stallDetector: StallDetector<RunningStatement>
   readonly #controlTimeout = new GrowingTimeout(CONTROL_TIMEOUT_MS)
   readonly #channels = new Map<string, ChannelListener>()
   /** Whether LISTEN notifications are known to arrive. A listener resets this when it misses one. */
   isNotifying = false
+  /** The total size of the parameters of all successful calls to `write`. */
+  writtenBytes = 0
+  spaceGuard: SpaceGuard | undefined
   /** Connections with no response since this time may have been dropped. */
   #suspectedDropAt = Number.NEGATIVE_INFINITY
   #hasWritten = false
@@ -124,6 +135,7 @@ export class Database {
         await configureTransactions(client, CONTROL_LOCK_TIMEOUT_MS)
       },
     })
+    this.#maintenanceConnection = new Connection({ newClient, prepare: async () => undefined })
     this.#controlConnection = new Connection({
       newClient,
       prepare: async client => {
@@ -214,8 +226,16 @@ export class Database {
   }
 
   /** Runs a statement on the write connection. */
-  write(sql: Sql, values: QueryParameters): Promise<Row[]> {
-    return this.#execute(this.#writer, sql, values)
+  async write(sql: Sql, values: QueryParameters): Promise<Row[]> {
+    try {
+      const rows = await this.#execute(this.#writer, sql, values)
+      this.writtenBytes += bytesOf(values)
+      await this.spaceGuard?.afterWrite()
+      return rows
+    } catch (error) {
+      if (isCarillonError(error, 'STORE_FULL')) await this.spaceGuard?.onFull()
+      throw error
+    }
   }
 
   /** Runs a statement on the read connection, concurrently with writes. */
@@ -257,12 +277,38 @@ export class Database {
     }
   }
 
-  /** Waits for in-flight statements, except background statements, and disconnects. Safe to call twice. */
+  /** Runs a script that may take long, on a connection that closes afterwards. Returns the rows of a single statement. */
+  async maintain(text: string): Promise<Row[]> {
+    const connection = this.#maintenanceConnection
+    this.#checkOpen()
+    const config = { text: this.#inSchema(text), rowMode: 'array' } as const
+    let session: RunningStatement | undefined
+    const { answer, giveUp } = connection.use(client => {
+      session = { client, text: config.text, since: performance.now() }
+      return client.query<unknown[]>(config)
+    })
+    try {
+      return (await this.#stallDetector.track(answer, { connection: () => session, bytes: 0 })).rows
+    } catch (error) {
+      giveUp()
+      throw this.#errorOf(error)
+    } finally {
+      if (!connection.isBusy) connection.drop()
+    }
+  }
+
+  /** Waits for in-flight statements, except background and maintenance statements, and disconnects. Safe to call twice. */
   close(): Promise<void> {
-    this.#backgroundConnection.abandon()
-    const all = [this.#writer, this.#reader, this.#controlConnection, this.#backgroundConnection]
+    const abandoned = [this.#backgroundConnection, this.#maintenanceConnection]
+    for (const each of abandoned) each.abandon()
+    const all = [this.#writer, this.#reader, this.#controlConnection, ...abandoned]
     this.#closed ??= Promise.all(all.map(each => each.close())).then(() => this.#stallDetector.stop())
     return this.#closed
+  }
+
+  #checkOpen(): void {
+    if (this.#closed !== undefined)
+      throw new CarillonError('CLOSED', `The connection to ${this.name} is closed.`)
   }
 
   async #execute(
@@ -271,8 +317,7 @@ export class Database {
     values: QueryParameters,
     isUrgent = false,
   ): Promise<Row[]> {
-    if (this.#closed !== undefined)
-      throw new CarillonError('CLOSED', `The connection to ${this.name} is closed.`)
+    this.#checkOpen()
     // Replace an idle connection that may have been dropped together with another one.
     if (!connection.isBusy && connection.lastResponseAt < this.#suspectedDropAt) connection.drop()
     let session: RunningStatement | undefined

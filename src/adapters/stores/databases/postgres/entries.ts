@@ -29,6 +29,7 @@ import { postgresInbox } from './inbox.ts'
 import { prepared, type Sql } from './prepared-statements.ts'
 import { prepareSchema } from './schema.ts'
 import { PostgresSlots } from './slots.ts'
+import { PostgresSpace } from './space.ts'
 import { ADOPT_WRITE_ID_SQL, lastWriteIdSql, writeIdKey, writeIdRowSql } from './write-id.ts'
 
 /** Maximum values, or keys without values, per batched read. Larger batches would delay other reads. */
@@ -132,6 +133,7 @@ export function postgresDatabase(url: string, password?: PasswordSource): Connec
         },
       },
       inbox: postgresInbox(database),
+      space: new PostgresSpace(database),
       entries: async context => {
         const row = await adoptWriteId(database, context.lease)
         if (row === undefined) throw await context.lease.markLost()

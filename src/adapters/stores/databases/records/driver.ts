@@ -111,7 +111,7 @@ export interface RecordDriver extends Records {
    */
   page(slot: number, area: SlotArea, range: Required<CursorOptions>, max: number): Promise<Entry[]>
 
-  /** Returns the free space, for databases with a quota. */
+  /** Returns the free space, if the database reveals it. */
   space?(): Promise<Space>
   /** Disconnects. In-flight calls may reject. */
   close(): Promise<void>

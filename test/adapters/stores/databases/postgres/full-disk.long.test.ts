@@ -1,4 +1,4 @@
-/** PostgreSQL reports no free space, so a node keeps no reserve there and learns of a full disk from a failed write. */
+/** On a disk this small, Carillon may have no reserve yet. test/node/databases/postgres-full-disk.long.test.ts tests the reserve. */
 
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
