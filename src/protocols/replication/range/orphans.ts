@@ -37,6 +37,8 @@ const COPIED_CHANGES_MAX = 1024
 const LOST_CHANGES_MAX = 1024
 /** Maximum markers that are remembered. Older ones are derived again after a delay. */
 const MARKERS_MAX = 1024
+/** Maximum listed dependencies that are remembered. Older ones are listed again. */
+const LISTED_CHANGES_MAX = 1024
 const PAGE_SIZE = 256
 
 export class OrphanedChanges {
@@ -47,8 +49,8 @@ export class OrphanedChanges {
   #lostChanges: Dot[] = []
   /** The applied markers, by orphan. */
   readonly #markers = new Map<string, Dot>()
-  /** For each actor, the latest orphan on which a local change depends. Another copied record of the actor resets it. */
-  readonly #listed = new Map<number, number>()
+  /** The orphans on which a local change depends. */
+  readonly #listed = new Set<string>()
   #isSearching = false
 
   constructor(replica: Replica) {
@@ -87,8 +89,10 @@ export class OrphanedChanges {
    * would only make it copy the range again.
    */
   needsListing({ actor, n }: Dot): boolean {
-    if (n <= (this.#listed.get(actor) ?? 0)) return false
-    this.#listed.set(actor, n)
+    const key = `${actor} ${n}`
+    if (this.#listed.has(key)) return false
+    if (this.#listed.size >= LISTED_CHANGES_MAX) this.#listed.clear()
+    this.#listed.add(key)
     return true
   }
 
@@ -96,7 +100,6 @@ export class OrphanedChanges {
   adopted(dots: readonly Dot[]): void {
     for (const dot of dots) {
       const missing = dot.n - this.#replica.applied.of(dot.actor)
-      if (missing > 0) this.#listed.delete(dot.actor)
       if (
         missing > 0 &&
         missing <= MISSING_PREDECESSORS_MAX &&

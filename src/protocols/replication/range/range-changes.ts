@@ -158,6 +158,11 @@ export class RangeWriter {
     this.#causalDependencies.set(actor, n)
   }
 
+  /** Like `addDependency`, for changes that may come in any order. */
+  raiseDependency({ actor, n }: Dot): void {
+    if (n > (this.#causalDependencies.get(actor) ?? 0)) this.#causalDependencies.set(actor, n)
+  }
+
   /**
    * Makes the next local change depend on the actor's changes only up to `n`, because the following one was unreadable.
    */

@@ -340,7 +340,7 @@ export class RangeReplica implements Replica {
   dependOn(dots: readonly Dot[]): void {
     for (const dot of dots) {
       const isOrphan = dot.actor !== this.actor && this.#appliedVector.of(dot.actor) < dot.n
-      if (isOrphan && this.orphans.needsListing(dot)) this.#writer.addDependency(dot.actor, dot.n)
+      if (isOrphan && this.orphans.needsListing(dot)) this.#writer.raiseDependency(dot)
     }
   }
 
