@@ -17,12 +17,12 @@ async function fill(to: Pick<Client, 'schedule'>, acknowledged: string[]): Promi
 }
 
 /** Returns the URL of a database on a small disk, for a role without special rights. The write-ahead log is elsewhere. */
-async function databaseOn(disk: string, { isPooled = false } = {}): Promise<string> {
+async function databaseOn(disk: string, { isPooled = false, connectionsMax = -1 } = {}): Promise<string> {
   const server = await PostgresServer.start()
   onTestFinished(() => server.stop())
   const { uid = 0, gid = 0 } = serverUser()
   chownSync(disk, uid, gid)
-  server.sql('create role app login')
+  server.sql(`create role app login connection limit ${connectionsMax}`)
   server.sql(`create tablespace small location '${disk}'`)
   server.sql('create database app owner app tablespace small')
   if (!isPooled) return server.url('app', 'app')
@@ -58,6 +58,17 @@ describe.runIf(hasPostgres && canMount)('PostgreSQL on a small disk', () => {
     await using node = await createNode({ ...options, listen: 'database' })
     node.handle('large', ({ taskId }) => void ran.add(taskId))
     await expect.poll(() => acknowledged.filter(id => !ran.has(id)), PATIENCE).toEqual([])
+  }, 300_000)
+
+  test('a node at its connection limit runs the tasks that have filled the disk', async () => {
+    const store = await databaseOn(mountSmallDisk(200 * MIB), { connectionsMax: 3 })
+    await using node = await createNode({ store, listen: 'database', log: false })
+    const acknowledged: string[] = []
+    await expect(fill(node, acknowledged)).rejects.toMatchObject({ code: 'STORE_FULL' })
+    const ran = new Set<string>()
+    node.handle('large', ({ taskId }) => void ran.add(taskId))
+    await expect.poll(() => acknowledged.filter(id => !ran.has(id)), PATIENCE).toEqual([])
+    await expect.poll(async () => (await node.status()).freeBytes, PATIENCE).toBeGreaterThan(100 * MIB)
   }, 300_000)
 
   test('a node accepts tasks again when the full disk has grown', async () => {

@@ -19,13 +19,13 @@ export function spaceMeter(server: Server): () => Promise<Space> {
   let expiresAt = 0
   return async () => {
     if (performance.now() < expiresAt) return measured
-    measured = await server.run(measure)
+    measured = (await server.run(measure)) ?? measured
     expiresAt = performance.now() + Math.min(MEASUREMENT_MS_MAX, measured.freeBytes / FILL_BYTES_PER_MS)
     return measured
   }
 }
 
-async function measure({ db, collection }: MongoHandles): Promise<Space> {
+async function measure({ db, collection }: MongoHandles): Promise<Space | undefined> {
   try {
     const { fsTotalSize, fsUsedSize } = await db.command({ dbStats: 1 })
     if (!(fsTotalSize > 0)) return UNLIMITED_SPACE
@@ -37,10 +37,11 @@ async function measure({ db, collection }: MongoHandles): Promise<Space> {
     const deletedBytes = Math.max(0, storageSize - freeStorageSize - size)
     const reusableBytes = freeStorageSize + Math.floor(Math.min(deletedBytes, marginBytes / 2))
     const totalBytes = fsTotalSize - marginBytes
-    return { freeBytes: Math.max(0, totalBytes - fsUsedSize + reusableBytes), totalBytes }
+    // A store with no free bytes stays closed after an outage, but stored tasks may use the margin.
+    return { freeBytes: Math.max(1, totalBytes - fsUsedSize + reusableBytes), totalBytes }
   } catch (error) {
-    // A hosted server or a custom role may deny the statistics.
-    if ((error as Error).name === 'MongoServerError') return UNLIMITED_SPACE
+    // A hosted server or a custom role may deny the statistics, and an election interrupts them.
+    if ((error as Error).name === 'MongoServerError') return undefined
     throw error
   }
 }

@@ -253,7 +253,7 @@ export class Database {
     } catch (error) {
       // Reconnecting can hit the server's connection limit. Fall back to the read connection, so that the lease
       // survives.
-      if (reasonOf((error as Error).cause ?? error).code !== TOO_MANY_CONNECTIONS) throw error
+      if (!isConnectionLimit(error)) throw error
       return this.query(sql, values)
     }
   }
@@ -277,21 +277,19 @@ export class Database {
     }
   }
 
+  /** Runs a short script between the writes. Unlike `runScript`, it is abandoned if the server does not respond. */
+  betweenWrites(text: string): Promise<Row[]> {
+    return this.#executeScript(this.#writer, text)
+  }
+
   /** Runs a script that may take long, on a connection that closes afterwards. Returns the rows of a single statement. */
   async maintain(text: string): Promise<Row[]> {
     const connection = this.#maintenanceConnection
-    this.#checkOpen()
-    const config = { text: this.#inSchema(text), rowMode: 'array' } as const
-    let session: RunningStatement | undefined
-    const { answer, giveUp } = connection.use(client => {
-      session = { client, text: config.text, since: performance.now() }
-      return client.query<unknown[]>(config)
-    })
     try {
-      return (await this.#stallDetector.track(answer, { connection: () => session, bytes: 0 })).rows
+      return await this.#executeScript(connection, text)
     } catch (error) {
-      giveUp()
-      throw this.#errorOf(error)
+      if (!isConnectionLimit(error)) throw error
+      return await this.#executeScript(this.#reader, text)
     } finally {
       if (!connection.isBusy) connection.drop()
     }
@@ -306,29 +304,45 @@ export class Database {
     return this.#closed
   }
 
-  #checkOpen(): void {
-    if (this.#closed !== undefined)
-      throw new CarillonError('CLOSED', `The connection to ${this.name} is closed.`)
-  }
-
-  async #execute(
+  #execute(
     connection: Connection<pg.Client>,
     sql: Sql,
     values: QueryParameters,
     isUrgent = false,
   ): Promise<Row[]> {
-    this.#checkOpen()
+    const bytes = bytesOf(values)
+    const query_timeout = QUERY_TIMEOUT_MS + Math.ceil(bytes / MIN_THROUGHPUT_BYTES_PER_MS)
+    return this.#send(connection, { bytes, isUrgent }, client => {
+      const { name, text: template } = statementFor(client, sql)
+      const text = this.#inSchema(template)
+      const config = { name, text, values: [...values], rowMode: 'array', query_timeout }
+      return { text, rows: queryWithSettings(client, config) }
+    })
+  }
+
+  #executeScript(connection: Connection<pg.Client>, script: string): Promise<Row[]> {
+    const text = this.#inSchema(script)
+    return this.#send(connection, { bytes: 0, isUrgent: false }, client => ({
+      text,
+      rows: client.query<unknown[]>({ text, rowMode: 'array' }).then(({ rows }) => rows),
+    }))
+  }
+
+  async #send(
+    connection: Connection<pg.Client>,
+    { bytes, isUrgent }: { readonly bytes: number; readonly isUrgent: boolean },
+    start: (client: pg.Client) => { readonly text: string; readonly rows: Promise<Row[]> },
+  ): Promise<Row[]> {
+    if (this.#closed !== undefined)
+      throw new CarillonError('CLOSED', `The connection to ${this.name} is closed.`)
     // Replace an idle connection that may have been dropped together with another one.
     if (!connection.isBusy && connection.lastResponseAt < this.#suspectedDropAt) connection.drop()
     let session: RunningStatement | undefined
-    const bytes = bytesOf(values)
-    const query_timeout = QUERY_TIMEOUT_MS + Math.ceil(bytes / MIN_THROUGHPUT_BYTES_PER_MS)
     const { answer, giveUp } = connection.use(client => {
-      const { name, text: template } = statementFor(client, sql)
-      const text = this.#inSchema(template)
-      session = { client, text, since: performance.now() }
-      const config = { name, text, values: [...values], rowMode: 'array', query_timeout }
-      return queryWithSettings(client, config)
+      const since = performance.now()
+      const { text, rows } = start(client)
+      session = { client, text, since }
+      return rows
     }, isUrgent)
     try {
       return await this.#stallDetector.track(answer, { connection: () => session, bytes })
@@ -430,6 +444,10 @@ function isStatementRunning({ client, text, since }: RunningStatement, rows: rea
       query === text.slice(0, QUERY_PREFIX_LENGTH) &&
       Number(workedMs) > ms - START_TOLERANCE_MS,
   )
+}
+
+function isConnectionLimit(error: unknown): boolean {
+  return reasonOf((error as Error).cause ?? error).code === TOO_MANY_CONNECTIONS
 }
 
 function bytesOf(values: QueryParameters): number {

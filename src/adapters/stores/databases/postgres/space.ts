@@ -25,11 +25,16 @@ const GROWTH_STEP_BYTES = 2 ** 20
 const UNVACUUMED_SHARE_MAX = 1 / 4
 /** On a full disk, a measurement scans the table. The pause after it is this multiple of its duration. */
 const PAUSE_FACTOR = 10
-/** How often a process checks whether a full disk has space again. The check briefly occupies that space. */
-const PROBE_MS = 30_000
+/** Writes may have freed space, so they end that pause after this long. */
+const PAUSE_AFTER_WRITES_MS_MAX = 5000
+/** The interval between checks of whether a full disk has space again. It doubles, because a failed check fills the disk. */
+const PROBE_MS_MIN = 30_000
+const PROBE_MS_MAX = 600_000
 
 const STATE_SQL = `select pg_total_relation_size('carillon.entries'), pg_relation_size(to_regclass('carillon.reserve')),
-  substring(obj_description('carillon.version'::regclass, 'pg_class') from '^The disk is full at (\\d+) bytes')`
+  substring(obj_description('carillon.version'::regclass, 'pg_class') from '^The disk is full at (\\d+) bytes'),
+  (select pg_has_role(relowner, 'usage') and has_schema_privilege(relnamespace, 'create')
+    from pg_class where oid = 'carillon.version'::regclass)`
 /** The constants estimate the unused parts of pages, a row's header and its index entry. */
 const LIVE_BYTES_SQL =
   'select sum(1.05 * (2 * octet_length(key) + octet_length(value)) + 64) from carillon.entries'
@@ -46,6 +51,15 @@ const growSql = (table: 'reserve' | 'probe', bytes: number): string => `${LOCK_T
     end loop;
   end $$;`
 
+interface State {
+  readonly tableBytes: number
+  readonly reserveBytes: number
+  /** 0 unless the disk is full. */
+  readonly capacityBytes: number
+  /** False for a role that may only read and write rows. It respects a recorded capacity, but keeps no reserve. */
+  readonly isOwner: boolean
+}
+
 export class PostgresSpace {
   readonly full = 'no disk space left'
   readonly #database: Database
@@ -55,8 +69,10 @@ export class PostgresSpace {
   #refreshing: Promise<void> | undefined
   #releasing: Promise<void> | undefined
   /** These times are in monotonic ms. */
+  #measuredAt = 0
   #refreshAt = 0
-  #probeAt = 0
+  /** Undefined unless the disk is full. */
+  #probe: { readonly at: number; readonly pauseMs: number } | undefined
 
   constructor(database: Database) {
     this.#database = database
@@ -65,14 +81,19 @@ export class PostgresSpace {
 
   /** Only the first call waits for the server. */
   async ask(): Promise<Space> {
-    const isUnmeasured = this.#unmeasuredBytes >= UNMEASURED_BYTES_MAX && this.#measured === UNLIMITED_SPACE
-    if (isUnmeasured || performance.now() >= this.#refreshAt) {
+    const now = performance.now()
+    const isOutdated =
+      this.#measured === UNLIMITED_SPACE
+        ? this.#unmeasuredBytes >= UNMEASURED_BYTES_MAX
+        : this.#unmeasuredBytes > 0 && now >= this.#measuredAt + PAUSE_AFTER_WRITES_MS_MAX
+    if (isOutdated || now >= this.#refreshAt) {
       const refreshing = this.#refreshOnce()
       if (this.#measured === undefined) await refreshing
       else refreshing.catch(() => undefined)
     }
     const { freeBytes, totalBytes } = this.#measured ?? UNLIMITED_SPACE
-    return { freeBytes: Math.max(0, freeBytes - this.#unmeasuredBytes), totalBytes }
+    // A store with no free bytes stays closed after an outage, but this figure is only an estimate.
+    return { freeBytes: Math.max(1, freeBytes - this.#unmeasuredBytes), totalBytes }
   }
 
   #awaitVacuum(): Promise<void> | undefined {
@@ -96,23 +117,26 @@ export class PostgresSpace {
     const database = this.#database
     await this.#releasing
     const [startedAt, writtenBytes] = [performance.now(), database.writtenBytes]
-    const { tableBytes, reserveBytes, capacityBytes } = await this.#readState()
+    const { tableBytes, reserveBytes, capacityBytes, isOwner } = await this.#readState()
     // The state is about to change.
     if (this.#releasing !== undefined) return this.#refresh()
     if (capacityBytes === 0) {
       this.#remember(UNLIMITED_SPACE, writtenBytes, Number.POSITIVE_INFINITY)
-      if (tableBytes >= RESERVED_FROM_BYTES && reserveBytes < reserveFor(tableBytes))
+      this.#probe = undefined
+      if (isOwner && tableBytes >= RESERVED_FROM_BYTES && reserveBytes < reserveFor(tableBytes))
         await this.#grow(reserveBytes, reserveFor(2 * tableBytes))
       return
     }
     if (this.#unmeasuredBytes > 0) await database.maintain(VACUUM_SQL).catch(() => undefined)
-    const [[liveBytes] = []] = await database.maintain(LIVE_BYTES_SQL)
+    const [[liveBytes] = []] = await database.maintain(LIVE_BYTES_SQL).catch(() => [[tableBytes]])
     const freeBytes = capacityBytes - Math.min(tableBytes, Math.ceil(Number(liveBytes)))
     const now = performance.now()
     const refreshAt = now + PAUSE_FACTOR * (now - startedAt)
     this.#remember({ freeBytes, totalBytes: capacityBytes }, writtenBytes, refreshAt)
-    if (now < this.#probeAt) return
-    this.#probeAt = now + PROBE_MS
+    this.#probe ??= { at: now + PROBE_MS_MIN, pauseMs: PROBE_MS_MIN }
+    if (!isOwner || now < this.#probe.at) return
+    const pauseMs = Math.min(PROBE_MS_MAX, 2 * this.#probe.pauseMs)
+    this.#probe = { at: now + pauseMs, pauseMs }
     // The disk must hold the largest reserve, and have room beside it.
     const probe = growSql('probe', reserveFor(2 * tableBytes) + reserveFor(tableBytes))
     await database
@@ -126,10 +150,10 @@ export class PostgresSpace {
       for (let bytes = fromBytes; bytes < toBytes; ) {
         if (this.#releasing !== undefined || this.#measured !== UNLIMITED_SPACE) return
         bytes = Math.min(toBytes, bytes + GROWTH_STEP_BYTES)
-        await this.#database.runScript(growSql('reserve', bytes))
+        await this.#database.betweenWrites(growSql('reserve', bytes))
       }
     } catch (error) {
-      // A role without the privilege works without a reserve. After any other error, the next measurement tries again.
+      // After any other error, the next measurement tries again.
       if (isCarillonError(error, 'STORE_FULL')) await this.#release()
     }
   }
@@ -137,6 +161,7 @@ export class PostgresSpace {
   #remember(space: Space, writtenBytes: number, refreshAt: number): void {
     this.#measured = space
     this.#measuredAtBytes = writtenBytes
+    this.#measuredAt = performance.now()
     this.#refreshAt = refreshAt
   }
 
@@ -152,24 +177,29 @@ export class PostgresSpace {
 
   async #dropReserve(): Promise<void> {
     const database = this.#database
-    const { tableBytes, reserveBytes, capacityBytes } = await this.#readState()
-    if (tableBytes < RESERVED_FROM_BYTES) return
+    const { tableBytes, reserveBytes, capacityBytes, isOwner } = await this.#readState()
+    if (!isOwner || tableBytes + reserveBytes < RESERVED_FROM_BYTES) return
     // The comment needs disk space, which the drop frees only when it commits.
-    await database.runScript(`${LOCK_TIMEOUT_SQL} drop table if exists carillon.reserve`)
+    await database.betweenWrites(`${LOCK_TIMEOUT_SQL} drop table if exists carillon.reserve`)
     this.#refreshAt = 0
     if (capacityBytes > 0) return void (await database.maintain(VACUUM_SQL))
     // Another process may have dropped the reserve just now.
     const freeBytes = Math.max(reserveBytes, Math.ceil(reserveOf(tableBytes, SPACE_DEFAULTS)))
     const totalBytes = tableBytes + freeBytes
-    await database.runScript(`comment on table carillon.version is 'The disk is full at ${totalBytes} bytes'`)
+    await database.betweenWrites(
+      `comment on table carillon.version is 'The disk is full at ${totalBytes} bytes'`,
+    )
     this.#remember({ freeBytes, totalBytes }, database.writtenBytes, 0)
-    this.#probeAt = performance.now() + PROBE_MS
   }
 
-  /** `capacityBytes` is 0 unless the disk is full. */
-  async #readState(): Promise<{ tableBytes: number; reserveBytes: number; capacityBytes: number }> {
-    const [[table, reserve, capacity] = []] = await this.#database.query(STATE_SQL, [])
-    return { tableBytes: Number(table), reserveBytes: Number(reserve), capacityBytes: Number(capacity) }
+  async #readState(): Promise<State> {
+    const [[table, reserve, capacity, isOwner] = []] = await this.#database.query(STATE_SQL, [])
+    return {
+      tableBytes: Number(table),
+      reserveBytes: Number(reserve),
+      capacityBytes: Number(capacity),
+      isOwner: isOwner === true,
+    }
   }
 }
 
