@@ -18,6 +18,8 @@ const TASK_BYTES = 50_000
 const TASKS_PER_ROUND = 10
 const UNLIMITED_STORE_BYTES = 2 ** 20
 const PATIENCE = { timeout: 120_000, interval: 100 }
+/** The record of an ended task from the inbox is dropped after two sweeps, which are a minute apart. */
+const RECLAIM_PATIENCE = { ...PATIENCE, timeout: PATIENCE.timeout + 120_000 }
 
 type Scheduler = Pick<Client, 'schedule'>
 
@@ -53,7 +55,7 @@ export function fullStoreConformance(start: () => Promise<SmallStore>): void {
         while (accepted < countMax && (await offer(to, name))) accepted++
         return accepted
       }
-      await expect.poll(fillOnce, PATIENCE).toBeGreaterThan(countMax * shareMin)
+      await expect.poll(fillOnce, RECLAIM_PATIENCE).toBeGreaterThan(countMax * shareMin)
       expect(accepted < countMax, name).toBe(capacityBytes !== undefined)
     }
 
@@ -99,7 +101,7 @@ export function fullStoreConformance(start: () => Promise<SmallStore>): void {
       await expectRecovery(node)
       await expectFreedSpace(node)
     }
-    // The records of these tasks have their results, and yield only after a minute.
+    // The records of these tasks have their results, and yield only after up to two minutes.
     if (isShortRun) return
     await fillInbox()
     await using node = await createNode({ ...options, handlers: { history: work, inbox: work } })
