@@ -13,15 +13,25 @@ export const testKit: Benchmark = {
       name: 'job',
       every: '1m',
     }))
-    const busy = (mesh: TestMesh): Promise<void> => mesh.node.schedule(tasks).then(() => mesh.advance('2m'))
+    const spread = tasks.map(task => ({ ...task, jitter: '1m' }))
+    const busy =
+      (list: typeof tasks) =>
+      (mesh: TestMesh): Promise<void> =>
+        mesh.node.schedule(list).then(() => mesh.advance('2m'))
     return [
       await measure('3 idle nodes, 1 day', { nodes: 3 }, mesh => mesh.advance('1d')),
       await measure('3 nodes, an hourly task, 1 day', { nodes: 3 }, async mesh => {
         await mesh.node.schedule({ name: 'job', every: '1h' })
         await mesh.advance('1d')
       }),
-      await measure(`1 node, ${tasks.length} tasks, 2 minutes`, {}, busy),
-      await measure(`3 nodes, ${tasks.length} tasks, 2 minutes`, { nodes: 3 }, busy),
+      await measure(`1 node, ${tasks.length} tasks, 2 minutes`, {}, busy(tasks)),
+      await measure(`3 nodes, ${tasks.length} tasks, 2 minutes`, { nodes: 3 }, busy(tasks)),
+      await measure(`1 node, ${tasks.length} tasks at different times, 2 minutes`, {}, busy(spread)),
+      await measure(
+        `3 nodes, ${tasks.length} tasks at different times, 2 minutes`,
+        { nodes: 3 },
+        busy(spread),
+      ),
       await measure('3 nodes, 1 minute of chaos', { nodes: 3 }, mesh => mesh.chaos({ for: '1m' })),
     ]
   },
