@@ -36,6 +36,8 @@ const SMALL_STORE_BYTES = 2 ** 30
 const SMALL_STORE_HISTORY_SHARE = 1 / 8
 /** The share of a nearly full store that the run history keeps. A smaller history is not what has filled the store. */
 const SCARCE_HISTORY_SHARE = 1 / 64
+/** The rest of the reserve is for the open segment, and for the flush, which writes before it deletes. */
+const JOURNAL_RESERVE_SHARE = 1 / 8
 
 /** Returns the free bytes below which a store of this size accepts no new tasks. */
 export function reserveOf(totalBytes: number, { freeBytesMin, freeShareMax }: SpaceOptions): number {
@@ -84,6 +86,11 @@ export class DiskSpaceMonitor {
   /** True if new tasks are rejected for lack of space, or are about to be. */
   get isScarce(): boolean {
     return this.#space.freeBytes < HYSTERESIS_FACTOR * reserveOf(this.#space.totalBytes, this.#options)
+  }
+
+  /** While space is scarce, runs wait if more than this much of the journal awaits its flush. */
+  get journalBytesMax(): number {
+    return JOURNAL_RESERVE_SHARE * reserveOf(this.#space.totalBytes, this.#options)
   }
 
   /** The space that the run history may take from tasks. The recent results get as much again. */

@@ -56,7 +56,11 @@ import type { EngineBase } from './base.ts'
 
 interface ExecutionHost extends EngineBase {
   readonly state: string
-  readonly storage: { housekeep(now: number): void; readonly isLeasedAndReachable: boolean }
+  readonly storage: {
+    housekeep(now: number): void
+    readonly isLeasedAndReachable: boolean
+    readonly isFlushOverdue: boolean
+  }
   /**
    * The request-handling components. They are created after `Execution`, so do not use them before the engine starts.
    */
@@ -405,7 +409,8 @@ export class Execution implements LifecycleHost {
       limits,
       mayStart: (lease ?? inbox) && mayStart,
       mayHaveRunOn: (node, run) => !run.isForwarded && ownership().awaitsChangesOf(node, run.record.range),
-      isHeldBack: queue => this.followUpBackpressure.holds(queue) || lifecycle.majority.holds(queue),
+      isHeldBack: queue =>
+        storage.isFlushOverdue || this.followUpBackpressure.holds(queue) || lifecycle.majority.holds(queue),
       weigh: this.#weigh,
       recoveryHost: {
         nameOf: (run: LiveRun) => this.takeover.attemptNameOf(run),

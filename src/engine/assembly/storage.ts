@@ -53,6 +53,19 @@ export class Storage {
     return isLeased && this.store.writesBlockedBy?.code !== 'STORE_UNREACHABLE'
   }
 
+  /**
+   * True while runs must wait for a flush. Their outcomes take space at once, but their tasks free space only in a flush.
+   * Runs that outpace the flush would use up the reserve, and no flush could end then.
+   */
+  get isFlushOverdue(): boolean {
+    const { space, store } = this
+    return (
+      space.isScarce &&
+      store.writesBlockedBy === undefined &&
+      store.journal.bytesWaiting > space.journalBytesMax
+    )
+  }
+
   /** Removes expired history and checks the disk space, at most once per `housekeepingMs`. */
   housekeep(now: number): void {
     if (now >= this.#housekeepingAt && now - this.#housekeepingAt < this.#engine.options.housekeepingMs)

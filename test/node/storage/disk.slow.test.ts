@@ -35,6 +35,25 @@ describe('with low disk space', () => {
     expect(await bed.done(task.result())).toBe(1)
   })
 
+  test('runs wait while their outcomes outpace the flush, and then continue', async () => {
+    const { journal } = bed.engine.storage.store
+    let bytesMax = 0
+    bed.node.handle('large', async () => {
+      bytesMax = Math.max(bytesMax, journal.bytesWaiting)
+      await bed.sleep(500)
+      return 'x'.repeat(50_000)
+    })
+    const tasks = Array.from({ length: 1500 }, () => ({ name: 'large', after: '5s' }))
+    await bed.done(bed.node.schedule(tasks))
+    // The reserve is 32 MiB.
+    bed.disk.totalBytes = 100 * 2 ** 20
+    bed.disk.freeBytes = 30 * 2 ** 20
+    Object.assign(bed.disk, { latencyMs: (call: string) => (call === 'write' ? 100 : 0.2) })
+    await bed.until(120_000)
+    expect(await bed.done(listed(bed.node.tasks()))).toEqual([])
+    expect(bytesMax).toBeLessThanOrEqual(4 * 2 ** 20)
+  })
+
   test('tasks can still be cancelled in bulk', async () => {
     await bed.done(bed.node.schedule({ name: 'quick', after: '1m' }))
     bed.disk.totalBytes = 100 * GIB

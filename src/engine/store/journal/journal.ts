@@ -213,6 +213,11 @@ export class Journal {
     return this.#closedSegments.length
   }
 
+  /** The size of the closed segments. */
+  get bytesWaiting(): number {
+    return this.#closedSegments.reduce((sum, { bytes }) => sum + bytes, 0)
+  }
+
   /** The oldest closed segment, or undefined if it is not yet due to be flushed. */
   get oldestFlushable(): JournalSegment | undefined {
     const [oldest, next] = this.#closedSegments
