@@ -116,6 +116,10 @@ const COMPACTABLE_STORE_BYTES_MAX = 512 * MIB
 const SLICE_FREE_BYTES_MIN = 64 * MIB
 /** After a compaction, the next one waits for this multiple of its duration. */
 const COMPACTION_PAUSE_FACTOR = 10
+/** That wait ends early if only this share of the compaction's free space is left, because a compaction needs room itself. */
+const UNCOMPACTED_FREE_SHARE_MIN = 2 / 3
+/** The space is checked after writes of this share of the free space. Fast writes could fill a small disk between periodic checks. */
+const UNCHECKED_SHARE_MAX = 1 / 16
 
 export class LevelStore implements Store {
   readonly durable = true
@@ -136,6 +140,9 @@ export class LevelStore implements Store {
   )
   /** The free disk space as of the latest check. */
   #freeBytes = 0
+  #freeBytesAfterCompaction = 0
+  #uncheckedBytes = 0
+  #spaceCheck: Promise<Space> | undefined
   #largestWriteBytes = 0
   /** Whether there have been writes since the last compaction. */
   #needsCompaction = true
@@ -206,6 +213,8 @@ export class LevelStore implements Store {
     const { sync } = options
     const valueBytes = bytesOf(ops)
     this.#largestWriteBytes = Math.max(this.#largestWriteBytes, valueBytes)
+    this.#uncheckedBytes += valueBytes
+    if (this.#uncheckedBytes > UNCHECKED_SHARE_MAX * this.#freeBytes) this.space().catch(() => undefined)
     const [op] = ops
     // Avoid the value log on a nearly full disk, because `close` needs room to copy it into LevelDB.
     const log = sync && ops.length === 1 && this.#freeBytes >= LOW_SPACE_BYTES ? this.#valueLog : undefined
@@ -358,12 +367,23 @@ export class LevelStore implements Store {
   }
 
   /** Returns the disk space. Call this periodically, because it also reclaims the space of deleted values. */
-  async space(): Promise<Space> {
+  space(): Promise<Space> {
+    this.#spaceCheck ??= this.#checkSpace().finally(() => {
+      this.#spaceCheck = undefined
+    })
+    return this.#spaceCheck
+  }
+
+  async #checkSpace(): Promise<Space> {
+    this.#uncheckedBytes = 0
     const space = await this.#spaceOf(this.#path)
     const { freeBytes, totalBytes } = space
     await this.#onSpaceChecked(space)
     const isLow = freeBytes < Math.min(LOW_SPACE_BYTES, totalBytes * LOW_SPACE_FRACTION)
-    if (isLow && this.#needsCompaction && performance.now() >= this.#nextCompactionAt) this.#compactAll()
+    const isDue =
+      performance.now() >= this.#nextCompactionAt ||
+      freeBytes < UNCOMPACTED_FREE_SHARE_MIN * this.#freeBytesAfterCompaction
+    if (isLow && this.#needsCompaction && isDue) this.#compactAll()
     // A disk error also fails the next write, which reports it.
     if (freeBytes >= SLICE_FREE_BYTES_MIN) this.reclaimer.reclaim(performance.now()).catch(() => undefined)
     if (this.#valueLog?.hasPostponedDeletion === true)
@@ -396,6 +416,7 @@ export class LevelStore implements Store {
   #compactAll(): void {
     if (this.#level === undefined || this.#failure !== undefined) return
     this.#nextCompactionAt = Number.POSITIVE_INFINITY
+    this.#freeBytesAfterCompaction = 0
     const compaction = this.#enqueue(false, async level => {
       const from = performance.now()
       if ((await level.approximateSize(firstKey, lastKey)) <= COMPACTABLE_STORE_BYTES_MAX)
@@ -403,6 +424,7 @@ export class LevelStore implements Store {
       const now = performance.now()
       this.#needsCompaction = false
       this.#nextCompactionAt = now + COMPACTION_PAUSE_FACTOR * (now - from)
+      this.#freeBytesAfterCompaction = (await this.#spaceOf(this.#path)).freeBytes
     })
     compaction.catch(() => {
       this.#nextCompactionAt = 0
