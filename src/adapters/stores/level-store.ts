@@ -116,7 +116,10 @@ const COMPACTABLE_STORE_BYTES_MAX = 512 * MIB
 const SLICE_FREE_BYTES_MIN = 64 * MIB
 /** After a compaction, the next one waits for this multiple of its duration. */
 const COMPACTION_PAUSE_FACTOR = 10
-/** That wait ends early if only this share of the compaction's free space is left, because a compaction needs room itself. */
+/**
+ * On a nearly full disk, that wait ends once only this share of the free space is left, because a compaction needs room
+ * itself.
+ */
 const UNCOMPACTED_FREE_SHARE_MIN = 2 / 3
 /** The space is checked after writes of this share of the free space. Fast writes could fill a small disk between periodic checks. */
 const UNCHECKED_SHARE_MAX = 1 / 16
@@ -382,7 +385,7 @@ export class LevelStore implements Store {
     const isLow = freeBytes < Math.min(LOW_SPACE_BYTES, totalBytes * LOW_SPACE_FRACTION)
     const isDue =
       performance.now() >= this.#nextCompactionAt ||
-      freeBytes < UNCOMPACTED_FREE_SHARE_MIN * this.#freeBytesAfterCompaction
+      freeBytes < Math.min(LOW_SPACE_BYTES / 2, UNCOMPACTED_FREE_SHARE_MIN * this.#freeBytesAfterCompaction)
     if (isLow && this.#needsCompaction && isDue) this.#compactAll()
     // A disk error also fails the next write, which reports it.
     if (freeBytes >= SLICE_FREE_BYTES_MIN) this.reclaimer.reclaim(performance.now()).catch(() => undefined)

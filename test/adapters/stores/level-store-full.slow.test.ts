@@ -7,7 +7,7 @@ import { execFileSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, test } from 'vitest'
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
 import { openDataDir } from '../../../src/adapters/stores/data-dir.ts'
 import { LevelStore, type LevelStoreOptions } from '../../../src/adapters/stores/level-store.ts'
 import { SystemClock } from '../../../src/adapters/system/system-clock.ts'
@@ -49,6 +49,8 @@ describe('LevelStore on a full disk', () => {
       writeFileSync(ballast, new Uint8Array(ballastBytes))
       let store = new LevelStore(path, options)
       await store.open()
+      // A check of the space would start a compaction, which flushes the log.
+      vi.spyOn(store, 'space').mockResolvedValue({ freeBytes: 0, totalBytes: 0 })
 
       const acknowledged = await writeUntilFull(store)
       expect(acknowledged).toBeGreaterThan(5)

@@ -295,7 +295,7 @@ export class Database {
     }
   }
 
-  /** Waits for in-flight statements, except background and maintenance statements, and disconnects. Safe to call twice. */
+  /** Waits for in-flight statements, except on the background and maintenance connections, and disconnects. Safe to call twice. */
   close(): Promise<void> {
     const abandoned = [this.#backgroundConnection, this.#maintenanceConnection]
     for (const each of abandoned) each.abandon()

@@ -25,8 +25,8 @@ const GROWTH_STEP_BYTES = 2 ** 20
 const UNVACUUMED_SHARE_MAX = 1 / 4
 /** On a full disk, a measurement scans the table. The pause after it is this multiple of its duration. */
 const PAUSE_FACTOR = 10
-/** Writes may have freed space, so they end that pause after this long. */
-const PAUSE_AFTER_WRITES_MS_MAX = 5000
+/** Writes may have freed space, so they end that pause after this long, or after the measurement's duration. */
+const PAUSE_AFTER_WRITES_MS = 5000
 /** The interval between checks of whether a full disk has space again. It doubles, because a failed check fills the disk. */
 const PROBE_MS_MIN = 30_000
 const PROBE_MS_MAX = 600_000
@@ -66,10 +66,11 @@ export class PostgresSpace {
   #measured: Space | undefined
   /** The database's `writtenBytes` when `#measured` was taken. */
   #measuredAtBytes = 0
+  #liveBytes = Number.POSITIVE_INFINITY
   #refreshing: Promise<void> | undefined
   #releasing: Promise<void> | undefined
   /** These times are in monotonic ms. */
-  #measuredAt = 0
+  #refreshAfterWritesAt = 0
   #refreshAt = 0
   /** Undefined unless the disk is full. */
   #probe: { readonly at: number; readonly pauseMs: number } | undefined
@@ -85,7 +86,7 @@ export class PostgresSpace {
     const isOutdated =
       this.#measured === UNLIMITED_SPACE
         ? this.#unmeasuredBytes >= UNMEASURED_BYTES_MAX
-        : this.#unmeasuredBytes > 0 && now >= this.#measuredAt + PAUSE_AFTER_WRITES_MS_MAX
+        : this.#unmeasuredBytes > 0 && now >= this.#refreshAfterWritesAt
     if (isOutdated || now >= this.#refreshAt) {
       const refreshing = this.#refreshOnce()
       if (this.#measured === undefined) await refreshing
@@ -123,16 +124,20 @@ export class PostgresSpace {
     if (capacityBytes === 0) {
       this.#remember(UNLIMITED_SPACE, writtenBytes, Number.POSITIVE_INFINITY)
       this.#probe = undefined
+      this.#liveBytes = Number.POSITIVE_INFINITY
       if (isOwner && tableBytes >= RESERVED_FROM_BYTES && reserveBytes < reserveFor(tableBytes))
         await this.#grow(reserveBytes, reserveFor(2 * tableBytes))
       return
     }
     if (this.#unmeasuredBytes > 0) await database.maintain(VACUUM_SQL).catch(() => undefined)
-    const [[liveBytes] = []] = await database.maintain(LIVE_BYTES_SQL).catch(() => [[tableBytes]])
-    const freeBytes = capacityBytes - Math.min(tableBytes, Math.ceil(Number(liveBytes)))
+    const rows = await database.maintain(LIVE_BYTES_SQL).catch(() => undefined)
+    // After a failed scan, the previous size is the best estimate.
+    if (rows !== undefined) this.#liveBytes = Math.ceil(Number(rows[0]?.[0]))
+    const freeBytes = capacityBytes - Math.min(tableBytes, this.#liveBytes)
     const now = performance.now()
     const refreshAt = now + PAUSE_FACTOR * (now - startedAt)
     this.#remember({ freeBytes, totalBytes: capacityBytes }, writtenBytes, refreshAt)
+    this.#refreshAfterWritesAt = now + Math.max(PAUSE_AFTER_WRITES_MS, now - startedAt)
     this.#probe ??= { at: now + PROBE_MS_MIN, pauseMs: PROBE_MS_MIN }
     if (!isOwner || now < this.#probe.at) return
     const pauseMs = Math.min(PROBE_MS_MAX, 2 * this.#probe.pauseMs)
@@ -161,7 +166,6 @@ export class PostgresSpace {
   #remember(space: Space, writtenBytes: number, refreshAt: number): void {
     this.#measured = space
     this.#measuredAtBytes = writtenBytes
-    this.#measuredAt = performance.now()
     this.#refreshAt = refreshAt
   }
 
@@ -187,7 +191,7 @@ export class PostgresSpace {
     const freeBytes = Math.max(reserveBytes, Math.ceil(reserveOf(tableBytes, SPACE_DEFAULTS)))
     const totalBytes = tableBytes + freeBytes
     await database.betweenWrites(
-      `comment on table carillon.version is 'The disk is full at ${totalBytes} bytes'`,
+      `${LOCK_TIMEOUT_SQL} comment on table carillon.version is 'The disk is full at ${totalBytes} bytes'`,
     )
     this.#remember({ freeBytes, totalBytes }, database.writtenBytes, 0)
   }
