@@ -49,8 +49,6 @@ describe('LevelStore on a full disk', () => {
       writeFileSync(ballast, new Uint8Array(ballastBytes))
       let store = new LevelStore(path, options)
       await store.open()
-      // A check of the space would start a compaction, which flushes the log.
-      vi.spyOn(store, 'space').mockResolvedValue({ freeBytes: 0, totalBytes: 0 })
 
       const acknowledged = await writeUntilFull(store)
       expect(acknowledged).toBeGreaterThan(5)
@@ -118,6 +116,9 @@ const everything = { gte: Uint8Array.of(0), lt: Uint8Array.of(255) }
 
 /** Writes blobs of 100 KB, synced, until there is no space; returns how many were acknowledged. */
 async function writeUntilFull(store: LevelStore): Promise<number> {
+  // A check of the space would start a compaction, which flushes the log.
+  using space = vi.spyOn(store, 'space')
+  space.mockResolvedValue({ freeBytes: 0, totalBytes: 0 })
   for (let at = 0; ; at++) {
     try {
       await store.write([put(at, 100 * KB)], { sync: true })
