@@ -1,6 +1,6 @@
 /**
  * The test groups, whose complete matrices take too long for CI. CI runs the short tests of every group, and every test
- * that is in no group. A pattern is a glob that matches the path of a `*.long.test.ts` file, or the name of a step.
+ * that is in no group. A pattern is a glob that matches the path of a slow or long test file, or the name of a step.
  */
 
 export interface Group {
@@ -33,13 +33,35 @@ export const GROUPS: readonly Group[] = [
   { name: 'containers', short: ['test/cli/deploy/deploy.*'], rest: ['test/containers/**'] },
   {
     name: 'shared-databases',
-    short: ['test/node/*/{database-mesh,failover}.*'],
-    rest: ['test/soak/deploy.*', 'test/node/databases/postgres-full-disk.*'],
+    short: ['test/node/*/failover.*'],
+    rest: [
+      'test/node/databases/{database,database-environments,database-mesh,instances,postgres-full-disk,standbys}.long.*',
+      'test/api/database-client.long.*',
+      'test/conformance/database-network.*',
+      'test/soak/deploy.*',
+    ],
+  },
+  {
+    name: 'real-nodes',
+    short: ['test/node/mesh/{ready,three-nodes}.long.*'],
+    rest: [
+      'test/node/{local,handlers/context,queries/run-history,runs/poison,storage/slots}.long.*',
+      'test/node/mesh/{clients,joining,mesh-operations}.long.*',
+      'test/{adapters/stores/encrypted-store,http/members}.long.*',
+    ],
+  },
+  {
+    name: 'large-workloads',
+    short: ['test/node/backlog/backlog-{misfire,order}.slow.*'],
+    rest: [
+      'test/node/backlog/{backlog-startup,backlog-tenants,in-order-paging}.slow.*',
+      'test/testing/{missing-data,one-side-decides,steps/differential,steps/steps-fan-out}.slow.*',
+    ],
   },
   {
     name: 'cli',
-    short: ['test/cli/{process,remote}.*'],
-    rest: ['test/cli/{check,join}.*', 'test/cli/up/three-hosts.*'],
+    short: ['test/cli/remote.*'],
+    rest: ['test/cli/{check,join,process}.*', 'test/cli/up/{three-hosts,worker}.long.*'],
   },
   {
     name: 'workers',
@@ -49,12 +71,16 @@ export const GROUPS: readonly Group[] = [
   { name: 'discovery', short: ['test/node/*/two-meshes.*'], rest: ['test/node/*/{lan,wrong-secret}.*'] },
   {
     name: 'backups',
-    short: ['test/cli/backup/{backup,scheduler-change}.long.*'],
-    rest: ['test/cli/backup/consistent-cut.*', 'test/node/*/database-copy.*'],
+    short: ['test/cli/backup/scheduler-change.long.*'],
+    rest: ['test/cli/backup/{backup.long,consistent-cut}.*', 'test/node/*/database-copy.*'],
   },
   { name: 'imports', short: ['test/cli/imports/databases.*'], rest: ['test/cli/imports/key-mappings.*'] },
   { name: 'python', short: ['test/pack/python.*'], rest: ['test/python/**'] },
-  { name: 'manual', short: ['terminal', 'test/readme/cluster.*'], rest: ['test/readme/**'] },
+  {
+    name: 'manual',
+    short: ['terminal', 'test/readme/cluster.*'],
+    rest: ['test/readme/**', 'test/start/start.long.*'],
+  },
   {
     name: 'calendars',
     short: ['test/model/task/schedule/recurrence-zones.*'],
@@ -71,5 +97,5 @@ export const GROUPS: readonly Group[] = [
     short: ['test/testing/steps/steps-deploys.*'],
     rest: ['test/testing/steps/steps-capacity.*'],
   },
-  { name: 'combinations', short: ['test/testing/{combinations,operator-actions}.*'], rest: [] },
+  { name: 'combinations', short: ['test/testing/combinations.*'], rest: ['test/testing/operator-actions.*'] },
 ]
