@@ -54,7 +54,7 @@ export class Storage {
   }
 
   /**
-   * True while runs must wait for a flush. Their outcomes take space at once, but their tasks free space only in a flush.
+   * True while runs must wait for a flush. An outcome takes space immediately, but its task frees space only in a flush.
    * Runs that outpace the flush would use up the reserve, and no flush could end then.
    */
   get isFlushOverdue(): boolean {
