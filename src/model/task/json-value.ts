@@ -26,17 +26,21 @@ const PATH_LENGTH_MAX = 200
  * `bytesMax`. `field` names the value in the error.
  */
 export function serializeJson(value: unknown, field: string, bytesMax = Number.POSITIVE_INFINITY): string {
-  return serialize(value, field, bytesMax, { holders: [], isReturned: false })
+  return serialize(value, field, bytesMax, { holder: undefined, outer: undefined, depth: 0, isReturned: false })
 }
 
 /** Like `serializeJson`, for the return value of a handler or a step. */
 export function serializeReturned(value: unknown, bytesMax: number): string {
-  return serialize(value, 'result', bytesMax, { holders: [], isReturned: true })
+  return serialize(value, 'result', bytesMax, { holder: undefined, outer: undefined, depth: 0, isReturned: true })
 }
 
+/** A position in a value. A linked list allocates far less than an array for the usual, shallow value. */
 interface Walk {
-  /** The objects that contain the current part, outermost first. */
-  readonly holders: object[]
+  /** The object that contains the current part. */
+  readonly holder: object | undefined
+  /** The position of `holder`. */
+  readonly outer: Walk | undefined
+  readonly depth: number
   readonly isReturned: boolean
 }
 
@@ -94,13 +98,11 @@ function findLossInJsonForm(value: unknown, walk: Walk): Loss | undefined {
   if (typeof value === 'number') return Number.isFinite(value) ? undefined : lossOf(String(value))
   if (typeof value === 'bigint') return lossOf('a BigInt (convert it to a string)')
   if (typeof value !== 'object') return lossOf(`a ${typeof value}`)
-  const { holders } = walk
-  if (holders.includes(value)) return lossOf('a circular reference')
-  if (holders.length > JSON_DEPTH_MAX) return lossOf(`nested more than ${JSON_DEPTH_MAX} levels deep`)
-  holders.push(value)
-  const loss = Array.isArray(value) ? findLossInArray(value, walk) : findLossInObject(value, walk)
-  holders.pop()
-  return loss
+  for (let at: Walk | undefined = walk; at !== undefined; at = at.outer)
+    if (at.holder === value) return lossOf('a circular reference')
+  if (walk.depth > JSON_DEPTH_MAX) return lossOf(`nested more than ${JSON_DEPTH_MAX} levels deep`)
+  const inner = { holder: value, outer: walk, depth: walk.depth + 1, isReturned: walk.isReturned }
+  return Array.isArray(value) ? findLossInArray(value, inner) : findLossInObject(value, inner)
 }
 
 function findLossInArray(array: readonly unknown[], walk: Walk): Loss | undefined {

@@ -31,6 +31,8 @@ interface CreateOptions {
   readonly prepare?: (record: LiveRecord) => void
 }
 
+const NO_OPTIONS: CreateOptions = {}
+
 export class TaskCreator {
   readonly #parts: TaskCreatorParts
   /** The records that `commitFirst` has yet to pass to the lifecycle. */
@@ -59,7 +61,7 @@ export class TaskCreator {
   create(
     given: Definition,
     position?: LogPosition,
-    { fired = 0, isCommitted = false, prepare }: CreateOptions = {},
+    { fired = 0, isCommitted = false, prepare }: CreateOptions = NO_OPTIONS,
   ): typeof EXISTS | undefined {
     const { store, lifecycle, now } = this.#parts
     const definition = given.policy.inOrder === true ? clampToOwnerClock(given, now()) : given
