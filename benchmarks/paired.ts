@@ -35,17 +35,17 @@ export const paired: Benchmark = {
     const count = quick ? 4000 : 40_000
     const bulk = { do: 'bulk', count } as const
     const oneNode: Workload[] = [
-      ['one node, bulk', { ...bulk, count: 3 * count }],
-      ['one node, 64 callers', { do: 'callers', count, parallel: 64 }],
-      ['one node, small results', { ...bulk, name: 'result' }],
+      ['one node: bulk', { ...bulk, count: 3 * count }],
+      ['one node: 64 callers', { do: 'callers', count, parallel: 64 }],
+      ['one node: small results', { ...bulk, name: 'result' }],
     ]
     const threeNodes: Workload[] = [
-      ['three nodes, bulk', bulk],
-      ['three nodes, own IDs', { ...bulk, hasIds: true, count: count / 2 }],
-      ['three nodes, handler on one', { ...bulk, name: 'forwarded', count: count / 2 }],
-      ['three nodes, workflows', { ...bulk, name: 'three', count: quick ? 1000 : 3000 }],
-      ['three nodes, exactly-once / at-least-once', { ...bulk, guarantee: 'exactly-once' }, bulk],
-      ['three nodes, small results', { ...bulk, name: 'result' }],
+      ['three nodes: bulk', bulk],
+      ['three nodes: own IDs', { ...bulk, hasIds: true, count: count / 2 }],
+      ['three nodes: handler on one', { ...bulk, name: 'forwarded', count: count / 2 }],
+      ['three nodes: workflows', { ...bulk, name: 'three', count: quick ? 1000 : 3000 }],
+      ['three nodes: exactly-once / at-least-once', { ...bulk, guarantee: 'exactly-once' }, bulk],
+      ['three nodes: small results', { ...bulk, name: 'result' }],
     ]
     const isWanted = ([name]: Workload): boolean => only.split(',').some(part => name.includes(part))
     if (![...oneNode, ...threeNodes].some(isWanted))

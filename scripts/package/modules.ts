@@ -1,7 +1,7 @@
 /** Bundles the ES modules and the CommonJS entry points. Dependencies and peer dependencies stay external. */
 
 import { globSync } from 'node:fs'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import {
   type CodeSplittingGroup,
   type OutputChunk,
@@ -10,6 +10,7 @@ import {
   rolldown,
 } from 'rolldown'
 import { minifySync } from 'rolldown/utils'
+import { withConstantBindings } from './constant-bindings.ts'
 import {
   COMMANDS,
   dependencies,
@@ -36,6 +37,8 @@ const STARTS = {
 }
 /** Pairs of startup paths that get their own chunk, because they share much code that no other path needs. */
 const PAIRS = ['user-worker', 'engine-client']
+/** The chunks whose code runs for every task. */
+const HOT_CHUNKS = ['engine', 'user', ...PAIRS, 'shared', 'base', 'mesh']
 
 /** A chunk with a smaller share of Carillon's own code gets shorter local names, which keeps the installation small. */
 const OWN_SHARE_MAX = 0.1
@@ -101,11 +104,25 @@ async function writeModules(
   await bundle.close()
   const chunks = output.filter(file => file.type === 'chunk')
   for (const chunk of chunks) {
-    const isShortened = options.format === 'esm' && isThirdParty(chunk)
-    const code = withoutIndentation(chunk.fileName, isShortened ? withShortLocalNames(chunk) : chunk.code)
+    const code = withoutIndentation(
+      chunk.fileName,
+      options.format === 'esm' ? esModuleOf(chunk, chunks) : chunk.code,
+    )
     writeToDist(chunk.fileName, inLatin1(withRuntimeImports(chunk.isEntry ? code : withShortExports(code))))
   }
   return chunks
+}
+
+function esModuleOf(chunk: OutputChunk, all: readonly OutputChunk[]): string {
+  if (isThirdParty(chunk)) return withShortLocalNames(chunk)
+  if (!isHot(chunk)) return chunk.code
+  const hotFiles = all.filter(isHot).map(({ fileName }) => basename(fileName))
+  return withConstantBindings(chunk.fileName, chunk.code, source => hotFiles.includes(basename(source)))
+}
+
+/** A chunk without modules only repeats the exports of another chunk. */
+function isHot({ name, isEntry, moduleIds }: OutputChunk): boolean {
+  return !isEntry && moduleIds.length > 0 && HOT_CHUNKS.includes(name)
 }
 
 /**
