@@ -48,16 +48,22 @@ test('a replica forwards changes that a busy owner cannot deliver', () => {
   expect(bed.holders('t0')).toContain(c)
 })
 
-test('a change triggers digests until the replicas know that they are in sync', () => {
+test.each([
+  ['every message arrives', () => false, undefined],
+  ["the owner's announcement is lost", ({ type }) => type === 'stable', expect.any(Number)],
+])('replicas know that they are in sync after a change, if %s', (_, isLost, digests) => {
   const bed = new ReplicationFixture()
   const [a, b, c] = [...bed.list()] as [string, string, string]
   bed.pass(3000)
+  const send = bed.world.network.send.bind(bed.world.network)
+  bed.world.network.send = (from, to, message) => void (isLost(message) || send(from, to, message))
   const counts = count(bed)
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) }))
-  bed.pass(1500)
-  expect(counts.get('digest')).toBeGreaterThan(0)
+  bed.pass(2500)
+  expect(counts.get('digest')).toEqual(digests)
   counts.clear()
-  bed.pass(3000)
+  // Two summaries would reveal a wrong belief.
+  bed.pass(25_000)
   expect(counts.get('digest')).toBeUndefined()
   const replicas = [a, b, c].map(store => bed.site(store).process?.replication.replica(0))
   for (const replica of replicas) {
@@ -68,13 +74,32 @@ test('a change triggers digests until the replicas know that they are in sync', 
   }
 })
 
+test("the owner's announcements do not replace a lost digest about readiness", () => {
+  const bed = new ReplicationFixture()
+  const [a, b, c] = [...bed.list()] as [string, string, string]
+  bed.pass(3000)
+  const send = bed.world.network.send.bind(bed.world.network)
+  const change = (id: string): void => {
+    bed.answered(bed.world.clients.call('create', id, a, { at: bed.inMs(60_000) }))
+    bed.pass(600)
+  }
+  bed.world.network.send = (from, to, message) => void (message.type === 'digest' || send(from, to, message))
+  bed.site(b).process?.replication.stepDown(true)
+  change('first')
+  const isReady = (): unknown => bed.site(c).process?.replication.replica(0)?.isReadyAt(b)
+  expect(isReady()).toBe(true)
+  bed.world.network.send = send
+  for (const id of ['second', 'third', 'fourth', 'fifth']) change(id)
+  expect(isReady()).toBe(false)
+})
+
 test('lost digests are resent in both directions', () => {
   const bed = new ReplicationFixture()
   const [a, b] = [...bed.list()] as [string, string]
   bed.pass(3000)
   const send = bed.world.network.send.bind(bed.world.network)
   bed.world.network.send = (from, to, message) => {
-    if (message.type !== 'digest' && message.type !== 'tail') send(from, to, message)
+    if (!['digest', 'tail', 'stable'].includes(message.type)) send(from, to, message)
   }
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) }))
   bed.pass(2000)

@@ -267,7 +267,7 @@ test('trace 25: a chunk that arrives after range deletion is ignored', () => {
     else send(from, to, message)
   }
   bed.crash(c)
-  bed.pass(4500)
+  for (let ms = 0; ms < 10_000 && late.length === 0; ms += 500) bed.pass(500)
   expect(late.length).toBeGreaterThan(0)
   bed.restart(c)
   bed.pass(3000)

@@ -3,6 +3,9 @@
  * contains the sender's state and echoes the receiver's last state. Two replicas are in sync when their version vectors
  * match and each knows that the other has its state. They then send no digests, only summaries (sync-summary.ts).
  * Otherwise, a digest that requests a reply is sent every `digestMs`, which recovers from loss in either direction.
+ *
+ * An ordinary change needs no digests. The owner announces that all replicas have it (stability.ts), and they are then
+ * in sync again.
  */
 
 import { hash32 } from '../../../lib/hash.ts'
@@ -28,8 +31,10 @@ export class DigestExchange {
 
   /** Returns a hash of this replica's synced version vector, readiness and ownership. */
   stateNumber(): number {
-    const { synced, isReady, isOpen } = this.#replica
-    if (this.#hashedVector !== synced || this.#wasReady !== isReady || this.#wasOwner !== isOpen) {
+    const { synced, isReady, isOpen, peers } = this.#replica
+    const hasNewRole = this.#wasReady !== isReady || this.#wasOwner !== isOpen
+    if (hasNewRole) for (const peer of peers.values()) peer.knowsRole = false
+    if (hasNewRole || this.#hashedVector !== synced) {
       this.#hashedVector = synced
       this.#wasReady = isReady
       this.#wasOwner = isOpen
@@ -101,9 +106,31 @@ export class DigestExchange {
     peer.receivedState = receivedState
     peer.vectorHash = hash
     const isSame = hash === this.#hash()
+    peer.knowsRole = receivedState === this.stateNumber()
+    peer.lastInSync = isSame && peer.knowsRole ? this.#replica.synced : undefined
     if (isSame) peer.onReport(this.#replica.synced, this.#parts.host.clock.monotonic())
     if (isSame && wantsAnswer) this.sendDigest(from)
     return isSame
+  }
+
+  /**
+   * Call this when every replica has reported exactly this replica's version vector to the owner. It records what an
+   * exchange of digests would then show. Only a digest can confirm a new readiness or ownership.
+   */
+  allHaveSameVector(now: number): void {
+    const { others, synced } = this.#replica
+    const stateNumber = this.stateNumber()
+    const hash = this.#hash()
+    for (const store of others) {
+      const peer = this.#replica.peer(store)
+      if (!peer.knowsRole || peer.reported === undefined || !synced.contains(peer.reported)) continue
+      peer.stateNumber = hashReplicaState(hash, peer.ready, peer.active === true)
+      peer.receivedState = stateNumber
+      peer.vectorHash = hash
+      peer.differs = false
+      peer.lastInSync = synced
+      peer.replaceVector(synced, now)
+    }
   }
 
   /** The time at which the next digest is due. */
@@ -137,8 +164,19 @@ export class DigestExchange {
   }
 
   tick(now: number): void {
-    for (const store of this.#replica.others)
+    for (const store of this.#replica.others) {
+      this.#awaitAnnouncement(store, now)
       if (this.#isDue(store, now)) this.#parts.pollPacer.request(store, this.#replica)
+    }
+  }
+
+  /** Postpones the digest after the first new change, if the owner can announce that all replicas have that change. */
+  #awaitAnnouncement(store: string, now: number): void {
+    const { peers, synced, others, list, lists } = this.#replica
+    const peer = peers.get(store)
+    if (peer?.lastInSync?.contains(synced) !== false) return
+    peer.lastInSync = undefined
+    if (others.length === list.length - 1 && lists.open.length === 0) peer.digestAt = now
   }
 
   /** Sends the digest that has waited for the pacer, if it is still needed. Returns true if a digest was sent. */

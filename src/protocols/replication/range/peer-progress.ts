@@ -41,6 +41,10 @@ export class PeerProgress {
   vectorHash = ''
   stateNumber = 0
   receivedState = 0
+  /** True if the peer has confirmed this replica's current readiness and ownership in a digest. */
+  knowsRole = false
+  /** The version vector at which the two replicas were in sync, until a tick has noticed a later change. */
+  lastInSync: VersionVector | undefined
   /** True if the peer's last digest did not match the local version vector. */
   differs = false
   resendAt = Number.NEGATIVE_INFINITY
@@ -74,6 +78,8 @@ export class PeerProgress {
     this.#inFlight = undefined
     this.stateNumber = 0
     this.receivedState = 0
+    this.knowsRole = false
+    this.lastInSync = undefined
   }
 
   /** Records that the peer has released ownership of the range. */
@@ -85,16 +91,21 @@ export class PeerProgress {
     return this.confirmed?.contains(vector) === true
   }
 
+  /** Handles a version vector that the peer itself has just sent. */
+  onReport(vector: VersionVector, now: number): void {
+    this.reportedAt = now
+    this.replaceVector(vector, now)
+  }
+
   /**
    * Replaces the peer's version vector, even with a lower one. Recently sent changes still count as in flight.
    * Otherwise, a slow peer would receive them again after every report.
    */
-  onReport(vector: VersionVector, now: number): void {
+  replaceVector(vector: VersionVector, now: number): void {
     if (this.confirmed?.contains(vector) !== true) this.needsCopy = false
     this.isNew &&= vector.isEmpty
     this.confirmed = vector
     this.reported = vector
-    this.reportedAt = now
     this.#settleInFlight(now)
     if (now < this.resendAt) this.sent = this.sent.join(vector)
     else {

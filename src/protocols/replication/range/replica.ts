@@ -140,6 +140,7 @@ export interface Replica extends Poller {
     receive(from: string, digest: Digest): boolean
     isRedundant(from: string, digest: Digest): boolean
     isInSync(store: string): boolean
+    allHaveSameVector(now: number): void
     sendDigest(to: string): void
     sendDigests(): void
   }

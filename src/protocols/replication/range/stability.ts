@@ -3,32 +3,24 @@
  * they finished may be dropped. The stable vector is recomputed only after a confirmation or a change of the replica
  * set.
  *
- * Replicas of a busy range rarely have equal version vectors. The owner receives all confirmations, so it sends them
- * the stable vector. The message includes a vector that a replica must reach before it uses the result (trace 60).
+ * Only the owner receives all confirmations, so it sends the replicas the stable vector. The message includes a vector
+ * that a replica must reach before it uses the result (trace 60).
  */
 
 import type { StableVectorMessage } from '../messages.ts'
 import { VersionVector } from '../version-vector.ts'
 import type { Replica } from './replica.ts'
 
-/**
- * Once this many more changes have reached all replicas, the owner announces that, even though replicas in sync would
- * eventually work it out themselves.
- */
-const ANNOUNCED_CHANGES_MIN = 16
-
 export class Stability {
   readonly replica: Replica
   #hasChanged = true
   /** The version vector last reported to the host. */
   #reportedVector = VersionVector.EMPTY
-  /**
-   * The changes that all replicas have, according to their reports under the current view. The next two fields hold the
-   * last announced vector and its send time.
-   */
+  /** The changes that all replicas have, according to their reports under the current view. */
   #stableVector = VersionVector.EMPTY
   #announcedVector = VersionVector.EMPTY
-  #sentAt = Number.NEGATIVE_INFINITY
+  /** Time of the next `stable` message, or Infinity if there is nothing new. */
+  nextAt = Number.POSITIVE_INFINITY
   /**
    * The owner's announcement of fully replicated changes, held until this replica has caught up enough to use it. A
    * newer announcement waits in `#nextAnnouncement`. If it replaced this one, a busy replica might never catch up.
@@ -65,26 +57,23 @@ export class Stability {
     this.replica.parts.host.records.stable(this.replica.range, stable)
   }
 
-  /** Time of the next `stable` message, or Infinity if there is nothing new. */
-  get nextAt(): number {
-    const { parts, role, lists } = this.replica
-    if (role !== 'owner' || lists.open.length > 0 || this.#announcedVector.contains(this.#stableVector))
-      return Number.POSITIVE_INFINITY
-    return this.#sentAt + parts.options.stableMs
-  }
-
   tick(now: number): void {
-    if (now < this.nextAt) return
-    const { parts, range, others, synced: upTo } = this.replica
+    const { parts, range, role, lists, others, synced: upTo, digestExchange } = this.replica
+    const { stableMs } = parts.options
     const vector = this.#stableVector
-    // Replicas with equal vectors eventually compute the result themselves, so small updates can be skipped.
-    const isNeeded =
-      vector.total - this.#announcedVector.total >= ANNOUNCED_CHANGES_MIN || !vector.contains(upTo)
+    const announces = role === 'owner' && lists.open.length === 0 && others.length > 0
+    if (!announces || this.#announcedVector.contains(vector)) {
+      this.nextAt = Number.POSITIVE_INFINITY
+      return
+    }
+    // All ranges announce at the same times, so their messages to a member share one frame.
+    this.nextAt = Math.min(this.nextAt, (Math.floor(now / stableMs) + 1) * stableMs)
+    if (now < this.nextAt) return
+    this.nextAt = Number.POSITIVE_INFINITY
     this.#announcedVector = vector
-    this.#sentAt = now
-    if (!isNeeded) return
     for (const store of others)
       parts.host.transport.send(store, { type: 'stable', range, viewId: parts.view().id, vector, upTo })
+    if (vector.contains(upTo)) digestExchange.allHaveSameVector(now)
   }
 
   /**
@@ -99,7 +88,7 @@ export class Stability {
   }
 
   #applyAnnouncements(): void {
-    const { parts, lists, synced, log } = this.replica
+    const { parts, lists, synced, log, digestExchange } = this.replica
     while (this.#pendingAnnouncement !== undefined && synced.contains(this.#pendingAnnouncement.upTo)) {
       const { vector, viewId } = this.#pendingAnnouncement
       this.#pendingAnnouncement = this.#nextAnnouncement
@@ -107,6 +96,7 @@ export class Stability {
       if (viewId !== parts.view().id || lists.open.length > 0) continue
       log.trim(vector)
       this.#report(vector)
+      if (vector.contains(synced)) digestExchange.allHaveSameVector(parts.host.clock.monotonic())
     }
   }
 

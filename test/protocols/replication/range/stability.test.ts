@@ -27,6 +27,7 @@ class Site {
   readonly sent: Array<readonly [to: string, ReplicationMessage]> = []
   readonly peers = new Map<string, PeerProgress>()
   readonly stability: Stability
+  agreements = 0
   viewId = 'v1'
   role: RangeRole
   synced = VersionVector.EMPTY
@@ -42,6 +43,7 @@ class Site {
       log: new ChangeLog(REPLICATION_DEFAULTS.log),
       peers: this.peers,
       confirmed: () => VersionVector.EMPTY,
+      digestExchange: { allHaveSameVector: () => void site.agreements++ },
       get role() {
         return site.role
       },
@@ -56,6 +58,7 @@ class Site {
         options: REPLICATION_DEFAULTS,
         view: () => ({ id: site.viewId, isLive: () => true }),
         host: {
+          clock: { monotonic: () => 0 },
           records: { stable: (_: number, stable: VersionVector) => void site.told.push(stable) },
           transport: {
             send: (to: string, message: ReplicationMessage) => void site.sent.push([to, message]),
@@ -97,7 +100,10 @@ test("trace 60: a stable message applies only once the replica has all of the se
   site.check()
   expect(site.told).toEqual([])
   site.has(vector(5, 1))
-  expect(site.told).toEqual([vector(5)])
+  expect([site.told, site.agreements]).toEqual([[vector(5)], 0])
+  site.stability.receive(A, word(vector(5, 1), vector(5, 1)))
+  site.check()
+  expect(site.agreements).toBe(1)
 })
 
 test('a pending stable message is not lost when newer ones arrive', () => {
@@ -133,6 +139,8 @@ test('the owner sends rate-limited stable messages when replicas make progress',
   site.says(B, vector(5, 2))
   site.says(C, vector(6, 1))
   site.check()
+  site.stability.tick(990)
+  expect([site.sent, site.stability.nextAt]).toEqual([[], 1000])
   site.stability.tick(1000)
   const first = word(vector(5, 1), vector(7, 2))
   expect(site.sent).toEqual([B, C].map(to => [to, first]))
@@ -146,6 +154,6 @@ test('the owner sends rate-limited stable messages when replicas make progress',
   site.role = 'replica'
   site.says(C, vector(7, 1))
   site.check()
-  site.stability.tick(9000)
-  expect(site.sent).toHaveLength(4)
+  for (const now of [9000, 10_000]) site.stability.tick(now)
+  expect([site.sent.length, site.agreements]).toEqual([4, 0])
 })
