@@ -1,6 +1,6 @@
 /**
  * Sends and receives the frames of one channel over one stream. Frames queue here instead of in the shared connection,
- * where they would delay other channels. Frames from the same turn are batched into one write.
+ * where they would delay other channels. The queued frames share one write.
  *
  * Flow control is credit-based. Each side grants one window of bytes and replenishes it when half is consumed. A peer
  * that stops reading therefore ties up at most one window of memory.
@@ -40,7 +40,6 @@ export class ChannelStream {
   readonly #limits: ChannelLimits
   readonly #host: ChannelHost
   readonly #queuedFrames = new Deque<Uint8Array>()
-  #isFlushing = false
   #isStopped = false
   #isReady = false
   /** Bytes that the peer still lets this side send. */
@@ -87,7 +86,7 @@ export class ChannelStream {
     this.#grantCredit(this.#limits.creditBytes)
   }
 
-  /** Queues a frame. Returns false if credit is insufficient, in which case `drained` is called later. */
+  /** Queues a frame for the next `flush`. Returns false if credit is insufficient, in which case `drained` is called later. */
   send(frame: Uint8Array): boolean {
     if (this.#isStopped) return false
     if (frame.length > this.#sendCreditBytes) {
@@ -97,16 +96,11 @@ export class ChannelStream {
     this.#sendCreditBytes -= frame.length
     this.sentBytes += frame.length
     this.#queuedFrames.push(frame)
-    if (!this.#isFlushing) {
-      this.#isFlushing = true
-      queueMicrotask(() => this.flush())
-    }
     return true
   }
 
   /** Writes waiting frames until the stream is full. */
   flush(): void {
-    this.#isFlushing = false
     while (!this.#isStopped && this.#queuedFrames.length > 0 && !this.#stream.isFull)
       this.#stream.send(this.#nextWrite())
   }

@@ -55,6 +55,7 @@ import { hostToBind, OwnAddresses } from './own-addresses.ts'
 import { CHANNELS_BY_PRIORITY, PeerConnection, type PeerConnectionHost } from './peer-connection.ts'
 import { RejectionReporter } from './rejection-reporter.ts'
 import { Rendezvous } from './rendezvous.ts'
+import { WriteBatcher } from './write-batcher.ts'
 
 interface NetworkPorts {
   readonly clock: Clock
@@ -97,6 +98,7 @@ export class Libp2pNetwork implements Network {
   /** The dials to notify when a connection is lost, by peer ID. */
   readonly #dialsByConnectedPeer = new Map<string, Set<EndpointDial>>()
   readonly #dialPermits: Semaphore
+  readonly #writes: WriteBatcher
   readonly #rendezvous: Rendezvous | undefined
 
   /**
@@ -164,6 +166,7 @@ export class Libp2pNetwork implements Network {
         )
     }
     this.#dialPermits = new Semaphore(parts.limits.dialsMax)
+    this.#writes = new WriteBatcher(ports.clock)
     this.#usedTokens = new UsedTokens(options.usedTokens)
     this.#rejections = new RejectionReporter(ports.clock, rejection => options.refused?.(rejection))
     this.#rendezvous = this.#makeRendezvous()
@@ -355,6 +358,7 @@ export class Libp2pNetwork implements Network {
     this.#state = 'over'
     this.#events = undefined
     this.#silenceTimer?.cancel()
+    this.#writes.stop()
     for (const dialler of this.#diallers.values()) dialler.cancel()
     this.#diallers.clear()
     this.#dialsByConnectedPeer.clear()
@@ -428,6 +432,7 @@ export class Libp2pNetwork implements Network {
         bulk: limits('bulk'),
         calls: limits('calls'),
       },
+      writes: this.#writes,
       onUp: connection => {
         const { link } = connection
         link.carryTopics()

@@ -9,6 +9,7 @@ import type { DisconnectReason, NetworkChannel } from '../../ports/network.ts'
 import type { ConnectionHello } from './admission-messages.ts'
 import { type ChannelLimits, ChannelStream } from './channel-stream.ts'
 import type { ByteStream, EncryptedLink, LinkCloseReason } from './libp2p.ts'
+import type { WriteBatcher } from './write-batcher.ts'
 
 /** The channels in order of write priority. */
 export const CHANNELS_BY_PRIORITY = [
@@ -20,6 +21,7 @@ export const CHANNELS_BY_PRIORITY = [
 
 export interface PeerConnectionHost {
   readonly limits: Readonly<Record<NetworkChannel, ChannelLimits>>
+  readonly writes: Pick<WriteBatcher, 'add'>
   onUp(connection: PeerConnection): void
   frame(connection: PeerConnection, channel: NetworkChannel, frame: Uint8Array): void
   drained(connection: PeerConnection, channel: NetworkChannel): void
@@ -105,7 +107,13 @@ export class PeerConnection {
   }
 
   send(channel: NetworkChannel, frame: Uint8Array): boolean {
-    return this.state === 'up' && (this.#channels.get(channel)?.send(frame) ?? false)
+    if (this.state !== 'up' || this.#channels.get(channel)?.send(frame) !== true) return false
+    this.#host.writes.add(this)
+    return true
+  }
+
+  flush(): void {
+    for (const channel of CHANNELS_BY_PRIORITY) this.#channels.get(channel)?.flush()
   }
 
   linkEnded(why: LinkCloseReason): void {
@@ -158,7 +166,7 @@ export class PeerConnection {
   /** Flushes pending data and closes the connection without notifying the host. */
   async finish(): Promise<void> {
     if (this.state === 'over') return
-    for (const channel of CHANNELS_BY_PRIORITY) this.#channels.get(channel)?.flush()
+    this.flush()
     this.#end()
     await this.link.close()
   }
