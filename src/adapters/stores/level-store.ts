@@ -40,6 +40,7 @@ import { storeError } from '../system/atomic-files.ts'
 import { syncFileData } from '../system/sync-file.ts'
 import { Ballast } from './ballast.ts'
 import { type FileLock, replaceProcessLock } from './file-lock.ts'
+import { SharedReads } from './shared-reads.ts'
 import { SpaceReclaimer } from './space-reclaimer.ts'
 import { PAGE_BYTES, ValueLog, type ValueLogOptions } from './value-log.ts'
 import { WriteQueue } from './write-queue.ts'
@@ -152,6 +153,7 @@ export class LevelStore implements Store {
   /** When the next compaction may start, monotonic ms. */
   #nextCompactionAt = 0
   readonly #queue = new WriteQueue()
+  readonly #reads = new SharedReads(keys => this.#read(keys))
   /** True if the last write was not synced. */
   #unsynced = false
   /** The error of a failed write. Later writes fail with it until `reopen` succeeds. */
@@ -274,11 +276,14 @@ export class LevelStore implements Store {
     }
   }
 
-  async getMany(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
+  getMany(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
+    return this.#reads.getMany(keys.map(offHeap))
+  }
+
+  async #read(keys: Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
     try {
       const level = this.#requireOpen()
-      const copies = keys.map(offHeap)
-      const values = this.#valueLog?.getMany(level, copies) ?? level.getMany(copies)
+      const values = this.#valueLog?.getMany(level, keys) ?? level.getMany(keys)
       return (await values).map(toPlainBytes)
     } catch (error) {
       throw this.#translateError(error, 'read')
@@ -446,6 +451,7 @@ export class LevelStore implements Store {
   }
 
   async close(): Promise<void> {
+    this.#reads.start()
     const [level, lock] = [this.#level, this.#lock]
     this.#level = undefined
     this.#lock = undefined
