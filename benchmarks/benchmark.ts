@@ -20,7 +20,7 @@ export interface BenchmarkOptions {
   /** Does about a tenth of the work, as a smoke test. Do not quote the results. */
   readonly quick: boolean
   readonly say: (line: string) => void
-  /** The number of tasks, for the benchmarks that accept it. */
+  /** The number of tasks, for the benchmarks that accept it. For `scale` and `scaling`, a list of mesh sizes. */
   readonly size?: string | undefined
   /** The baseline commit for the benchmarks that compare two versions. */
   readonly against?: string | undefined

@@ -31,7 +31,7 @@ export const restarts: Benchmark = {
   about: 'startup time, memory and record sizes of a mesh after 20 and after 2,000 restarts',
   async run({ quick, size, say }) {
     const total = Number(size ?? (quick ? 200 : 2000))
-    const mesh = await ScaleMesh.founded(3, 1, i => `127.0.77.${i + 1}`)
+    const mesh = await ScaleMesh.founded(3, i => `127.0.77.${i + 1}`)
     const addresses = mesh.nodes.map(({ host }) => host.address)
     const dataByAge = new Map<number, StoredEntries[]>()
     for (let age = 1; age <= total; age++) {

@@ -33,6 +33,7 @@ const SYNC_MS = 0.5
 const CALL_MS = 0.05
 /** Long enough for all members to synchronize. */
 const QUIET_MS = 5000
+const FOUNDERS_MAX = 48
 
 export class ScaleMesh {
   readonly clock = new VirtualClock({ loopEvery: 1000 })
@@ -44,19 +45,19 @@ export class ScaleMesh {
     this.nodes = Array.from({ length: size }, (_, i) => new ScaleNode(this, network.host(nameOf(i))))
   }
 
-  /** Bootstraps `copies` independent meshes of `size` nodes each. */
-  static async founded(
-    size: number,
-    copies: number,
-    nameOf = (i: number): string => `node-${i}`,
-  ): Promise<ScaleMesh> {
-    const mesh = new ScaleMesh(size * copies, nameOf)
-    const addresses = mesh.nodes.map(({ host }) => host.address)
-    const joinOf = (i: number): string[] => addresses.slice(i - (i % size)).slice(0, size)
-    await mesh.finish(Promise.all(mesh.nodes.map((node, i) => node.start(joinOf(i)))))
+  /** Bootstraps a mesh. Nodes beyond the limit for a new mesh join it afterwards. */
+  static async founded(size: number, nameOf = (i: number): string => `node-${i}`): Promise<ScaleMesh> {
+    const mesh = new ScaleMesh(size, nameOf)
+    const founders = mesh.nodes.slice(0, FOUNDERS_MAX).map(({ host }) => host.address)
+    for (const nodes of [mesh.nodes.slice(0, FOUNDERS_MAX), mesh.nodes.slice(FOUNDERS_MAX)])
+      await mesh.finish(Promise.all(nodes.map(node => node.start(founders))))
     const owned = (): number => mesh.nodes.reduce((sum, node) => sum + node.owned, 0)
-    for (let i = 0; owned() !== DEFAULT_OPTIONS.store.ranges * copies; i++) {
-      if (i === 60) throw new Error(`a mesh of ${size} was not founded in a minute`)
+    for (
+      let i = 0;
+      owned() !== DEFAULT_OPTIONS.store.ranges || !mesh.nodes.every(node => node.hasJoined);
+      i++
+    ) {
+      if (i === 600) throw new Error(`a mesh of ${size} was not founded in ten minutes`)
       await mesh.clock.advanceBy(1000)
     }
     await mesh.clock.advanceBy(QUIET_MS)
@@ -94,6 +95,11 @@ export class ScaleNode {
 
   get owned(): number {
     return this.#engine?.mesh?.ranges.status().acting ?? 0
+  }
+
+  get hasJoined(): boolean {
+    const ranges = this.#engine?.mesh?.ranges
+    return ranges !== undefined && this.owned > 0 && ranges.copying === 0
   }
 
   get work(): Work {

@@ -1,10 +1,9 @@
 /**
- * Measures whether a task costs more in a larger mesh, with 3, 10 and 30 simulated nodes and the same load per node.
- * The counts of frames, bytes and writes are deterministic.
+ * Measures whether a task costs more in a larger mesh, with 3, 30 and 100 simulated nodes and the same load per node.
+ * `--size 3,12` selects other sizes. The counts of frames, bytes and writes are deterministic.
  *
  * CPU time covers the one thread that runs all engines, applications and the simulator, without sockets, encryption or
- * disks. It grows with the number of engines that share a heap and cache, so compare the largest mesh with the same
- * number of nodes in meshes of 3.
+ * disks. It grows with the number of engines that share a heap and cache.
  */
 
 import type { Node } from '../src/api/types.ts'
@@ -24,46 +23,68 @@ const TASK = { name: 'work', payload: PAYLOAD }
 
 export const LOADS: readonly Load[] = [
   {
-    name: 'in bulks of 1,000',
-    tasks: 1000,
+    name: 'lists of 100',
+    tasks: 100,
     everyMs: 500,
-    call: node => node.schedule(Array.from({ length: 1000 }, () => TASK)),
+    call: node => node.schedule(Array.from({ length: 100 }, () => TASK)),
   },
-  { name: 'one by one', tasks: 1, everyMs: 10, call: node => node.schedule(TASK) },
-  { name: 'one by one, with ids', tasks: 1, everyMs: 10, call: (node, id) => node.schedule({ ...TASK, id }) },
+  { name: 'single', tasks: 1, everyMs: 50, call: node => node.schedule(TASK) },
+  { name: 'keyed', tasks: 1, everyMs: 50, call: (node, key) => node.schedule({ ...TASK, key }) },
 ]
+
+/** Long enough for the nodes to notice that they all have the same load. */
+const WARM_UP_MS = 4000
+const IDLE_MS = 20_000
 
 export const scale: Benchmark = {
   name: 'scale',
   about: 'work for a task in simulated meshes, each node with the same load; R = 3, 256 ranges',
-  async run({ quick, say }) {
+  async run({ quick, say, size = quick ? '3,10' : '3,30,100' }) {
     const results: BenchmarkResult[] = []
-    for (const load of LOADS) {
-      // Warm up, so that JIT compilation does not count towards the first size.
-      await costOf(3, load, quick ? 500 : 8000)
-      for (const size of quick ? [3, 10] : [3, 10, 30]) {
-        say(`${size} nodes, ${load.name}`)
-        results.push(await costOf(size, load, quick ? 500 : 4000))
-      }
-      if (!quick) results.push(await costOf(3, load, 4000, 10))
+    for (const nodes of size.split(',').map(Number)) {
+      say(`${nodes} nodes`)
+      const mesh = await ScaleMesh.founded(nodes)
+      results.push(await idleCostOf(mesh))
+      for (const load of LOADS) results.push(await costOf(mesh, load, quick ? 500 : 2000))
     }
     return results
   },
 }
 
+/** Returns the traffic per node and second. `mostRanges` is the highest number of ranges of a node, divided by the mean. */
+async function idleCostOf({ nodes, clock }: ScaleMesh): Promise<BenchmarkResult> {
+  await clock.advanceBy(IDLE_MS / 2)
+  const before = nodes.map(({ work }) => work)
+  await clock.advanceBy(IDLE_MS)
+  const rate = (what: keyof Work): number =>
+    sumOf(nodes.map(({ work }, i) => work[what] - (before[i] as Work)[what])) /
+    nodes.length /
+    (IDLE_MS / 1000)
+  const owned = nodes.map(node => node.owned)
+  return {
+    name: `idle, ${nodes.length} nodes`,
+    frames: rate('frames'),
+    sentBytes: rate('sentBytes'),
+    mostRanges: (Math.max(...owned) * nodes.length) / sumOf(owned),
+  }
+}
+
+function sumOf(counts: readonly number[]): number {
+  return counts.reduce((sum, count) => sum + count, 0)
+}
+
 /** Returns the costs per task. `busiest` is the highest number of bytes written by a node, divided by the mean. */
-export async function costOf(size: number, load: Load, forMs: number, copies = 1): Promise<BenchmarkResult> {
-  const mesh = await ScaleMesh.founded(size, copies)
-  await carry(mesh, load, forMs / 2, 'first')
+export async function costOf(mesh: ScaleMesh, load: Load, forMs: number): Promise<BenchmarkResult> {
+  await carry(mesh, load, load.tasks > 1 ? WARM_UP_MS : forMs / 2, 'first')
   const before = mesh.nodes.map(({ work }) => work)
   const from = process.threadCpuUsage()
   const n = await carry(mesh, load, forMs, 'measured')
   const { user, system } = process.threadCpuUsage(from)
   const each = (what: keyof Work): number[] =>
     mesh.nodes.map(({ work }, i) => work[what] - (before[i] as Work)[what])
-  const all = (what: keyof Work): number => each(what).reduce((sum, count) => sum + count, 0)
+  const all = (what: keyof Work): number => sumOf(each(what))
   return {
-    name: `${load.name}, ${copies > 1 ? `${copies} times ` : ''}${size} nodes`,
+    name: `${load.name}, ${mesh.nodes.length} nodes`,
     n,
     frames: all('frames') / n,
     sentBytes: all('sentBytes') / n,

@@ -22,8 +22,6 @@ export interface LoadReport {
   readonly failedCalls: number
   /** When the latest handler finished, in epoch ms. */
   readonly lastRanAt: number
-  /** The CPU time of the process since its start. */
-  readonly cpuUs: number
 }
 
 const PAYLOAD_BYTES = 1000
@@ -67,7 +65,6 @@ export class ScalingLoad {
   }
 
   report(): LoadReport {
-    const { user, system } = process.cpuUsage()
     const failedCalls = this.#failedCalls
     this.#failedCalls = 0
     return {
@@ -75,7 +72,6 @@ export class ScalingLoad {
       scheduled: this.#scheduled.splice(0),
       ran: this.#ran.splice(0),
       lastRanAt: this.#lastRanAt,
-      cpuUs: user + system,
     }
   }
 

@@ -21,8 +21,10 @@ export function withConstantBindings(
   const imported = new Set(imports.flatMap(({ specifiers }) => specifiers.map(({ local }) => local.name)))
   // A chunk can export one of its imports, which is already declared outside the function.
   const exported = new Set(
-    exports.flatMap(each => each.specifiers.map(({ local }) => textOf(local))),
-  ).difference(imported)
+    exports
+      .flatMap(each => each.specifiers.map(({ local }) => textOf(local)))
+      .filter(name => !imported.has(name)),
+  )
   const copied = imports
     .filter(({ source }) => isWrapped(source.value))
     .flatMap(({ specifiers }) => specifiers.map(({ local }) => local.name))
