@@ -196,6 +196,7 @@ export class Engine {
       },
       followUps: requests.followUps,
       requestRouter: requests.router,
+      subscribers: requests.subscribers,
       services: requests.services,
       forwardedRuns: execution.forwardedRuns,
       freeze: execution.freeze,

@@ -14,8 +14,8 @@
  * - A long list saturates a node, so its runs spread to other nodes anyway. It is split into 16 groups, because more
  *   groups would add per-range overhead and messages. In a burst of lists, groups grow further, since the number of
  *   lists spreads the load.
- * - If nodes communicate through a database, a long list gets ranges that the receiving node owns. Forwarding would
- *   write each payload to the database twice and read it once.
+ * - A local list gets ranges that the receiving node owns (api/calls/list-placement.ts). Its groups are as large as
+ *   possible, because they all have the same owner anyway.
  *
  * Stores may contain legacy IDs of 18 letters and digits without a mark. Legacy and user-supplied IDs are hashed whole.
  * A user-supplied ID that matches the generated format is treated as generated. That is harmless, and the leading zero
@@ -50,11 +50,6 @@ const BURST_GROUP_IDS_MAX = 1024
  * tasks would accumulate in one range.
  */
 const LOCAL_GROUP_MS = 1000
-/**
- * The shortest list that may stay on the receiving node. It is twice the default concurrency, so the node forwards some
- * of the list's runs and the other nodes do not stay idle.
- */
-const LOCAL_LIST_LENGTH_MIN = 200
 /** How many ID suffixes are tried to find one that hashes to a range that the local engine owns. */
 const LOCAL_SUFFIX_TRIES_MAX = 4096
 
@@ -155,10 +150,10 @@ export class IdGenerator {
 
   /**
    * Prepares to generate IDs for a list of `length` tasks, by choosing how many consecutive IDs share a range. With
-   * `prefersLocal`, a long list uses only ranges that the engine owns.
+   * `isLocal`, the list uses only ranges that the engine owns.
    */
-  beginList(length: number, prefersLocal = false): void {
-    this.#isListLocal = prefersLocal && length >= LOCAL_LIST_LENGTH_MIN
+  beginList(length: number, isLocal = false): void {
+    this.#isListLocal = isLocal
     const isLong = this.#isListLocal || length > GROUPS_PER_LONG_LIST * GROUP_IDS_MAX
     if (!isLong && this.#listGroupCapacity === 0) return
     this.#listGroupCapacity = isLong ? this.#groupCapacityForList(length) : 0
@@ -171,7 +166,7 @@ export class IdGenerator {
       length + (this.#recentIdCount * Math.exp(-Math.abs(now - this.#burstUpdatedAt) / BURST_WINDOW_MS) || 0)
     this.#burstUpdatedAt = now
     const capacity = Math.max(
-      Math.min(length / GROUPS_PER_LONG_LIST, LIST_GROUP_IDS_MAX),
+      Math.min(this.#isListLocal ? length : length / GROUPS_PER_LONG_LIST, LIST_GROUP_IDS_MAX),
       Math.min(this.#recentIdCount / GROUPS_PER_BURST, BURST_GROUP_IDS_MAX),
     )
     // Use equal group sizes, because a small remainder would cost as much as a full group.

@@ -212,23 +212,19 @@ describe('an ID generated for a locally owned range', () => {
   })
 
   test.for([
-    [199, true, false],
-    [200, true, true],
-    [5000, true, true],
-    [5000, false, false],
-  ])(
-    'is used for a list of %i tasks if local ranges are preferred (%s): %s',
-    ([length, prefers, isLocal]) => {
-      const ids = idsOf(9)
-      ids.setLocalPredicate(isNear)
-      ids.beginList(length, prefers)
-      const made = madeOf(ids, length)
-      expect(made.every(isNear)).toBe(isLocal)
-      expect(new Set(made.map(id => rangeOf(id, RANGES))).size).toBeGreaterThan(4)
-      ids.beginList(100, prefers)
-      expect(madeOf(ids, 100).every(isNear)).toBe(false)
-    },
-  )
+    [100, 1],
+    [300, 2],
+    [5000, 39],
+  ])('is used for a local list of %i tasks, which has %i groups', ([length, groups]) => {
+    const ids = idsOf(9)
+    ids.setLocalPredicate(isNear)
+    ids.beginList(length, true)
+    const made = madeOf(ids, length)
+    expect(made.every(isNear)).toBe(true)
+    expect(new Set(made.map(id => id.slice(hashedSuffixStart(id)))).size).toBe(groups)
+    ids.beginList(length)
+    expect(madeOf(ids, length).every(isNear)).toBe(false)
+  })
 
   test('is unique and time-ordered among ordinary IDs', () => {
     const ids = idsOf(7)

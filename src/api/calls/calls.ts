@@ -47,6 +47,7 @@ import {
 import { CallWindow, type WindowClock } from './call-window.ts'
 import type { EngineLink, LinkUser } from './engine-link.ts'
 import { FifoGate, fifoQueueOfInput, isInOrder } from './fifo-gate.ts'
+import { ListPlacement } from './list-placement.ts'
 import { RetryDeduplicator, userIdsOf } from './request-ids.ts'
 import { FollowingCall, WaitingList, type WaitingListHost } from './waiting-calls.ts'
 
@@ -146,6 +147,7 @@ export class EngineCalls implements LinkUser {
   readonly #callerId: Uint8Array
   readonly #callerHex: string
   readonly #ids: IdGenerator
+  readonly #lists: ListPlacement
   #nextRequestNumber = 0
   #lastCallId = 0
   /** The encoded task definitions of the current batch. */
@@ -187,6 +189,7 @@ export class EngineCalls implements LinkUser {
     this.#callerId = ports.random.bytes(CALLER_BYTES)
     this.#callerHex = Buffer.from(this.#callerId).toString('hex')
     this.#ids = new IdGenerator(this.#callerId, ports.now)
+    this.#lists = new ListPlacement(options.keepsListsLocal === true, ports.now)
   }
 
   /** Makes new tasks wait in a window from now on. A caller without a database has no inbox, so one window is enough. */
@@ -205,9 +208,9 @@ export class EngineCalls implements LinkUser {
     return isSingle ? this.#ids.nextLocal() : this.#ids.next()
   }
 
-  /** Notifies the ID generator that the next `length` IDs belong to one list of tasks. */
-  beginList(length: number): void {
-    this.#ids.beginList(length, this.#options.keepsListsLocal)
+  /** Notifies the ID generator that the next `length` IDs belong to one list, whose first task is for `handler`. */
+  beginList(handler: string, length: number): void {
+    this.#ids.beginList(length, this.#lists.place(handler, length))
   }
 
   /**
@@ -568,6 +571,7 @@ export class EngineCalls implements LinkUser {
     else if (type === MESSAGE.deferred) this.#onDeferred(reader.varuint())
     else if (type === MESSAGE.answer) this.#onResponse(reader)
     else if (type === MESSAGE.near) this.#setOwnedRanges(readOwnedRanges(reader))
+    else if (type === MESSAGE.peerLoad) this.#lists.peerRate = reader.varuint()
     else if (type === MESSAGE.event) {
       const event = JSON.parse(reader.utf8(JSON_BYTES_MAX)) as EngineEvent
       if (event.type === 'stopped' && event.error !== null)

@@ -360,7 +360,7 @@ export class Scheduling {
     meta?: MetaOptions,
   ): readonly DefinitionInput[] {
     const trace = tracing()?.current()
-    this.#parts.engineCalls.beginList(list.length)
+    this.#parts.engineCalls.beginList(list[0]?.name ?? '', list.length)
     const tasks = list.map((options, i) =>
       withRecurringIdentity(options, defineTask(options, this.#parts.defaults, at(i), meta)),
     )

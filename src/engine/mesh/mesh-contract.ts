@@ -11,7 +11,7 @@ import type { CallServices } from '../requests/call-services.ts'
 import type { CalendarCache } from '../requests/controls/calendars.ts'
 import type { Freeze } from '../requests/controls/freeze.ts'
 import type { QueueControls } from '../requests/controls/queue-controls.ts'
-import type { RequestRouter } from '../requests/request-router.ts'
+import type { RequestRouter, Subscribers } from '../requests/request-router.ts'
 import type { FollowUps } from '../requests/schedule/follow-ups.ts'
 import type { StrictRunsParts } from '../runs/strict/strict-runs.ts'
 import type { Takeover } from '../runs/takeover.ts'
@@ -54,6 +54,7 @@ export interface MeshHost extends DepartureHost {
   readonly strictParts: StrictRunsParts
   readonly followUps: FollowUps
   readonly requestRouter: RequestRouter
+  readonly subscribers: Pick<Subscribers, 'peerLoad'>
   readonly services: CallServices
   readonly forwardedRuns: ForwardedRuns
   /** The node's display name. */

@@ -336,6 +336,7 @@ export class Mesh implements MeshCalls {
         takeover,
         strictRuns: this.strictRuns,
         followUps,
+        subscribers: this.#host.subscribers,
         durable,
         probeMs: TIMINGS[options.profile].probeMs,
         prefersAvailability: options.partitions === 'available',

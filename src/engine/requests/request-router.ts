@@ -328,6 +328,7 @@ export class Subscribers implements EventReader {
   /** The workers of the sessions that are not other engines. Every finished run checks this list. */
   #localWorkers: ReadonlyArray<Session['connection']> = []
   #ownedRanges: OwnedRanges | undefined
+  #peerLoad = 0
   /** Events recorded before the first local client attached. */
   #earlyEvents: EngineEvent[] | undefined = []
 
@@ -344,6 +345,13 @@ export class Subscribers implements EventReader {
   owned(ranges: OwnedRanges): void {
     this.#ownedRanges = ranges
     for (const session of this.#sessions) session.sendOwnedRanges(ranges)
+  }
+
+  /** Announces the load of the other members. An idle mesh announces nothing. */
+  peerLoad(tasks: number): void {
+    if (tasks === 0 && this.#peerLoad === 0) return
+    this.#peerLoad = tasks
+    for (const session of this.#sessions) session.sendPeerLoad(tasks)
   }
 
   remove(session: Session): void {

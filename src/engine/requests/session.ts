@@ -177,6 +177,15 @@ export class Session {
     if (direct !== true && onlyWorks !== true) writeOwnedRanges(this.#out, ranges)
   }
 
+  /** Only the engine's own application gets this message, so every receiver can decode it. */
+  sendPeerLoad(tasks: number): void {
+    const { direct, remote, isInstance, onlyWorks } = this.options
+    if (direct || remote || isInstance || onlyWorks) return
+    this.#out.u8(MESSAGE.peerLoad)
+    this.#out.varuint(tasks)
+    this.#host.requestTurnEnd()
+  }
+
   close(): void {
     if (!this.#open) return
     this.flush()

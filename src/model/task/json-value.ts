@@ -26,12 +26,22 @@ const PATH_LENGTH_MAX = 200
  * `bytesMax`. `field` names the value in the error.
  */
 export function serializeJson(value: unknown, field: string, bytesMax = Number.POSITIVE_INFINITY): string {
-  return serialize(value, field, bytesMax, { holder: undefined, outer: undefined, depth: 0, isReturned: false })
+  return serialize(value, field, bytesMax, {
+    holder: undefined,
+    outer: undefined,
+    depth: 0,
+    isReturned: false,
+  })
 }
 
 /** Like `serializeJson`, for the return value of a handler or a step. */
 export function serializeReturned(value: unknown, bytesMax: number): string {
-  return serialize(value, 'result', bytesMax, { holder: undefined, outer: undefined, depth: 0, isReturned: true })
+  return serialize(value, 'result', bytesMax, {
+    holder: undefined,
+    outer: undefined,
+    depth: 0,
+    isReturned: true,
+  })
 }
 
 /** A position in a value. A linked list allocates far less than an array for the usual, shallow value. */

@@ -103,7 +103,14 @@ export const MESSAGE = {
    * epoch ms.
    */
   startBy: 55,
+  /** The tasks per second of another member, for the engine's own application (engine/mesh/ranges/peer-load.ts): varuint. */
+  peerLoad: 56,
 } as const
+
+/** The rate in a `peerLoad` message is a moving average, in which each second weighs this much of the next. */
+export const LOAD_DECAY = 0.8
+/** Lists of tasks stay on a node only while it receives at most this multiple of another member's tasks. */
+export const LOCAL_LOAD_FACTOR_MAX = 1.5
 
 /** The maximum size of the JSON in a request, a response or an event. */
 export const JSON_BYTES_MAX = 64 * 1024 * 1024

@@ -22,6 +22,7 @@ import type { RangeReplica } from '../../../protocols/replication/range/range-re
 import type { ReplicaHost } from '../../../protocols/replication/replica-host.ts'
 import { Replication } from '../../../protocols/replication/replication.ts'
 import type { Events } from '../../events/events.ts'
+import type { Subscribers } from '../../requests/request-router.ts'
 import type { FollowUps } from '../../requests/schedule/follow-ups.ts'
 import type { LiveRun } from '../../runs/live-run.ts'
 import type { OwnedTask } from '../../runs/ownership.ts'
@@ -35,6 +36,7 @@ import { type CommitOptions, Commits } from './commits.ts'
 import { followUpHost } from './follow-ups.ts'
 import { InheritedRanges } from './inherited-ranges.ts'
 import { IncarnationTracker, Owners } from './owners.ts'
+import { PeerLoad } from './peer-load.ts'
 import type { Placement } from './placement/placement.ts'
 import { Primacy } from './primacy.ts'
 import { Proposals } from './proposals.ts'
@@ -61,6 +63,7 @@ interface RangesParts {
   readonly takeover: Takeover
   readonly strictRuns: StrictRuns
   readonly followUps: FollowUps
+  readonly subscribers: Pick<Subscribers, 'peerLoad'>
   readonly events: Events
   /** Whether synced changes survive a process crash. */
   readonly durable: boolean
@@ -108,6 +111,7 @@ export class Ranges {
   readonly #incarnations: IncarnationTracker
   #replication: Replication | undefined
   readonly #catchUp = new CatchUp()
+  readonly #peerLoad = new PeerLoad()
   #commits: Commits | undefined
   #epochs: EpochService | undefined
   #strict: EpochHolder | undefined
@@ -442,6 +446,7 @@ export class Ranges {
       if (this.rebalancing.isActive && this.copying > 0) this.rebalancing.progressed()
       if (this.#view !== undefined)
         this.#inheritedRanges.update(this.#view, this.#replication?.replicas() ?? [])
+      this.#parts.subscribers.peerLoad(this.#peerLoad.sample(this.#replication?.replicas() ?? []))
       store.mesh.sweepEnded(clock.now())
     }
     store.mesh.applyOverdue()
