@@ -12,8 +12,8 @@ const SAMPLE_INTERVAL_MS = 50
 /** The weight of one sample in the moving average of the event loop's delay. */
 const SMOOTHING_FACTOR = 1 / 8
 const DELAY_FRACTION = 1 / 4
-/** Timers cannot wait more briefly. */
-const GATHER_MS_MIN = 1
+/** A shorter time comes from other processes on the machine, and would only delay a lone caller. */
+const GATHER_MS_MIN = 4
 const GATHER_MS_MAX = 10
 
 interface Flushable {
@@ -40,7 +40,7 @@ export class WriteBatcher {
     if (isScheduled) return
     const now = this.#clock.monotonic()
     const waitMs = this.#flushedAt + this.#gatherMs - now
-    if (waitMs < GATHER_MS_MIN) this.#clock.defer(this.#flush)
+    if (this.#gatherMs < GATHER_MS_MIN || waitMs < 1) this.#clock.defer(this.#flush)
     else this.#gatherTimer = this.#clock.setTimer(waitMs, this.#flush)
     if (now - this.#flushedAt < SAMPLE_INTERVAL_MS) this.#sampleDelay(now)
   }

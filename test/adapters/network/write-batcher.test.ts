@@ -44,8 +44,10 @@ test('the frames of one event-loop iteration share one write per connection', as
   expect(flushed).toEqual(['a', 'b'])
 })
 
-test('a node with a prompt event loop delays no frame', async () => {
-  const { writes, longestMs } = await node().send(2000)
+test.each([0, 12])('a node whose event loop is %i ms late delays no frame', async lateMs => {
+  const { loop, send } = node()
+  loop.lateMs = lateMs
+  const { writes, longestMs } = await send(2000)
   expect(writes).toBe(2000)
   expect(longestMs).toBeLessThan(1)
 })
