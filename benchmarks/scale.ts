@@ -33,7 +33,7 @@ export const LOADS: readonly Load[] = [
 ]
 
 /** Long enough for the nodes to notice that they all have the same load. */
-const WARM_UP_MS = 4000
+const WARM_UP_MS = 10_000
 const IDLE_MS = 20_000
 
 export const scale: Benchmark = {

@@ -111,7 +111,7 @@ export function readFrame(bytes: Uint8Array, events: FrameEvents): void {
     // These workers have no steps to report for an abandoned attempt.
     else if (type === MESSAGE.left) reader.varuint()
     else if (type === MESSAGE.event) events.event(JSON.parse(reader.utf8(2 ** 24)) as EngineEvent)
-    else if (type === MESSAGE.peerLoad) reader.varuint()
+    else if (type === MESSAGE.peerLoad) reader.utf8(2 ** 24)
     else if (type === MESSAGE.near) {
       // This message hints at the ranges that a client should prefer for generated task IDs. Simulated clients only
       // validate it.

@@ -12,7 +12,7 @@ const SAMPLE_INTERVAL_MS = 50
 /** The weight of one sample in the moving average of the event loop's delay. */
 const SMOOTHING_FACTOR = 1 / 8
 const DELAY_FRACTION = 1 / 4
-/** A shorter time comes from other processes on the machine, and would only delay a lone caller. */
+/** Other processes on the machine also delay the event loop a little. Gathering would then only slow a lone caller. */
 const GATHER_MS_MIN = 4
 const GATHER_MS_MAX = 10
 

@@ -27,7 +27,13 @@ export class SharedReads {
     const { keys: all, promise } = this.#pending
     const end = all.push(...keys)
     if (end >= SHARED_KEYS_MAX) this.start()
-    return (await promise).slice(end - keys.length, end)
+    try {
+      return (await promise).slice(end - keys.length, end)
+    } catch (error) {
+      if (all.length === keys.length) throw error
+      // The damaged key may be another caller's.
+      return this.#read(keys)
+    }
   }
 
   /** Starts the waiting reads immediately. */

@@ -32,6 +32,7 @@ import {
   JSON_BYTES_MAX,
   MESSAGE,
   type OwnedRanges,
+  type PeerRates,
   readOwnedRanges,
   readScheduled,
 } from '../../model/wire/frame.ts'
@@ -571,7 +572,8 @@ export class EngineCalls implements LinkUser {
     else if (type === MESSAGE.deferred) this.#onDeferred(reader.varuint())
     else if (type === MESSAGE.answer) this.#onResponse(reader)
     else if (type === MESSAGE.near) this.#setOwnedRanges(readOwnedRanges(reader))
-    else if (type === MESSAGE.peerLoad) this.#lists.peerRate = reader.varuint()
+    else if (type === MESSAGE.peerLoad)
+      this.#lists.setPeerRates(JSON.parse(reader.utf8(JSON_BYTES_MAX)) as PeerRates)
     else if (type === MESSAGE.event) {
       const event = JSON.parse(reader.utf8(JSON_BYTES_MAX)) as EngineEvent
       if (event.type === 'stopped' && event.error !== null)

@@ -14,7 +14,7 @@ import {
   type TaskRequest,
 } from '../../model/wire/calls.ts'
 import type { EngineEvent } from '../../model/wire/engine-event.ts'
-import type { OwnedRanges } from '../../model/wire/frame.ts'
+import type { OwnedRanges, PeerRates } from '../../model/wire/frame.ts'
 import type { CopiedRuns, RunFilter } from '../../model/wire/history.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import { concernsRuns, handlerNameOf, isInternal, type RecordedEvent } from '../events/event-types.ts'
@@ -328,7 +328,7 @@ export class Subscribers implements EventReader {
   /** The workers of the sessions that are not other engines. Every finished run checks this list. */
   #localWorkers: ReadonlyArray<Session['connection']> = []
   #ownedRanges: OwnedRanges | undefined
-  #peerLoad = 0
+  #hasPeerLoad = false
   /** Events recorded before the first local client attached. */
   #earlyEvents: EngineEvent[] | undefined = []
 
@@ -348,10 +348,10 @@ export class Subscribers implements EventReader {
   }
 
   /** Announces the load of the other members. An idle mesh announces nothing. */
-  peerLoad(tasks: number): void {
-    if (tasks === 0 && this.#peerLoad === 0) return
-    this.#peerLoad = tasks
-    for (const session of this.#sessions) session.sendPeerLoad(tasks)
+  peerLoad(rates: PeerRates): void {
+    if (rates.length === 0 && !this.#hasPeerLoad) return
+    this.#hasPeerLoad = rates.length > 0
+    for (const session of this.#sessions) session.sendPeerLoad(rates)
   }
 
   remove(session: Session): void {

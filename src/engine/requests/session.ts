@@ -15,6 +15,7 @@ import {
   JSON_BYTES_MAX,
   MESSAGE,
   type OwnedRanges,
+  type PeerRates,
   parseJson,
   REPEATED_ERROR_STATUS,
   SCHEDULE_STATUS,
@@ -178,11 +179,11 @@ export class Session {
   }
 
   /** Only the engine's own application gets this message, so every receiver can decode it. */
-  sendPeerLoad(tasks: number): void {
+  sendPeerLoad(rates: PeerRates): void {
     const { direct, remote, isInstance, onlyWorks } = this.options
     if (direct || remote || isInstance || onlyWorks) return
     this.#out.u8(MESSAGE.peerLoad)
-    this.#out.varuint(tasks)
+    this.#out.utf8(JSON.stringify(rates))
     this.#host.requestTurnEnd()
   }
 

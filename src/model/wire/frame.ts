@@ -103,13 +103,15 @@ export const MESSAGE = {
    * epoch ms.
    */
   startBy: 55,
-  /** The tasks per second of another member, for the engine's own application (engine/mesh/ranges/peer-load.ts): varuint. */
+  /** Sent only to the engine's own application: utf8 JSON of PeerRates. */
   peerLoad: 56,
 } as const
 
-/** The rate in a `peerLoad` message is a moving average, in which each second weighs this much of the next. */
+/** For each busy handler, the runs per second that another member finishes (engine/mesh/ranges/peer-load.ts). */
+export type PeerRates = ReadonlyArray<readonly [handler: string, perSecond: number]>
+/** The moving averages behind PeerRates are multiplied by this factor every second. */
 export const LOAD_DECAY = 0.8
-/** Lists of tasks stay on a node only while it receives at most this multiple of another member's tasks. */
+/** Lists of tasks stay on a node only while its load is at most this multiple of another member's load. */
 export const LOCAL_LOAD_FACTOR_MAX = 1.5
 
 /** The maximum size of the JSON in a request, a response or an event. */

@@ -21,10 +21,11 @@ test('small reads share jobs of limited size, and each gets its own values', asy
   expect(sizes).toEqual([100, 258, 42])
 })
 
-test('a failed job fails all its reads, but no later read', async () => {
-  let jobs = 0
-  const reads = new SharedReads(async keys => (jobs++ === 0 ? Promise.reject(new Error('disk')) : keys))
-  const outcomes = await Promise.allSettled([reads.getMany(keysFrom(0, 1)), reads.getMany(keysFrom(1, 1))])
-  expect(outcomes.map(({ status }) => status)).toEqual(['rejected', 'rejected'])
-  expect(await reads.getMany(keysFrom(2, 1))).toEqual(keysFrom(2, 1))
+test('an unreadable key fails only the read that asked for it', async () => {
+  const reads = new SharedReads(async keys => {
+    if (keys.some(key => key[1] === 7)) throw new Error('damaged')
+    return keys
+  })
+  const [bad, good] = await Promise.allSettled([reads.getMany(keysFrom(6, 2)), reads.getMany(keysFrom(1, 1))])
+  expect([bad.status, good]).toEqual(['rejected', { status: 'fulfilled', value: keysFrom(1, 1) }])
 })

@@ -6,11 +6,11 @@ test('on a database, only long lists stay local', () => {
   expect([199, 200].map(length => lists.place('work', length))).toEqual([false, true])
 })
 
-/** Schedules ten lists of 100 tasks per second, while the other members each receive `peerRate` tasks per second. */
+/** Schedules ten lists of 100 tasks per second, while the other members each finish `peerRate` runs per second. */
 function stream(peerRate: number) {
   let now = 0
   const lists = new ListPlacement(false, () => now)
-  lists.peerRate = peerRate
+  lists.setPeerRates([['work', peerRate]])
   const placed = Array.from({ length: 200 }, () => {
     now += 100
     return lists.place('work', 100)
@@ -22,7 +22,7 @@ test.each([
   [1000, 10],
   [500, 0],
   [0, 0],
-])('of 1,000 tasks per second, while others receive %i, %i lists stay local', (peerRate, localCount) => {
+])('of 1,000 tasks per second, while others finish %i, %i lists stay local', (peerRate, localCount) => {
   expect(stream(peerRate).localCount).toBe(localCount)
 })
 

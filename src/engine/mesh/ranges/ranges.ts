@@ -366,6 +366,9 @@ export class Ranges {
     this.#strict = strict
     epochs.group.wake()
     store.sink = replication
+    const counts = store.history.runHistory?.counts
+    if (counts !== undefined)
+      counts.onAdded = (range, name) => this.#peerLoad.runEnded(name, owners.owns(range))
     store.requests.isLost = dot => replication.replica(dot.range)?.orphans.isLost(dot) === true
     replication.stepDown(this.#isSteppedDown)
     this.#scheduleTick()

@@ -52,6 +52,8 @@ export class RunCounts {
   readonly minutes = new MinuteCounts()
   /** For each copied range whose history has not followed yet, the latest runs that this replica has counted. */
   readonly sinceCopy = new Map<number, Deque<CountedRun>>()
+  /** Called for each counted run. */
+  onAdded: ((range: number, name: string) => void) | undefined
   readonly #store: Pick<SharedStore, 'getMany' | 'cursor'>
   /** The counts since the last flush, by hour and range. */
   #unflushed = new LastLookupCachingMap<number, HourCounts>()
@@ -63,6 +65,7 @@ export class RunCounts {
   }
 
   add(range: number, name: string, state: RunEnd, endedAt: number, count = 1): void {
+    this.onAdded?.(range, name)
     this.minutes.add(range, state, endedAt, count)
     const bucketId = bucketIdOf(hourOf(endedAt), range)
     let counts = this.#unflushed.get(bucketId)

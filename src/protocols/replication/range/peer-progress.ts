@@ -41,7 +41,7 @@ export class PeerProgress {
   vectorHash = ''
   stateNumber = 0
   receivedState = 0
-  /** True if the peer has confirmed this replica's current readiness and ownership in a digest. */
+  /** True if the peer's last digest echoed this replica's state, and readiness and ownership have not changed since. */
   knowsRole = false
   /** The version vector at which the two replicas were in sync, until a tick has noticed a later change. */
   lastInSync: VersionVector | undefined

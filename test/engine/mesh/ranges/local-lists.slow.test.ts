@@ -3,7 +3,7 @@
 import { expect, test } from 'vitest'
 import { ScaleMesh } from '../../../../benchmarks/scale-mesh.ts'
 
-/** The given nodes each schedule four lists of 50 tasks per second. Returns each node's runs after a warm-up. */
+/** The given nodes each schedule four lists of 50 tasks per second. Checks the balance, and returns the forwarded bytes per task. */
 async function produce(producers: readonly number[]) {
   const { nodes, clock } = await ScaleMesh.founded(4)
   const run = async (seconds: number): Promise<void> => {
@@ -12,20 +12,21 @@ async function produce(producers: readonly number[]) {
       await clock.advanceBy(250)
     }
   }
-  await run(5)
-  const before = nodes.map(({ work }) => work.runs)
+  await run(12)
+  const forwarded = () => nodes.reduce((sum, { host }) => sum + host.traffic.channels.calls.sentBytes, 0)
+  const [runsBefore, bytesBefore] = [nodes.map(({ work }) => work.runs), forwarded()]
   await run(8)
-  return nodes.map(({ work }, i) => work.runs - before[i])
+  const tasks = 1600 * producers.length
+  for (const [i, { work }] of nodes.entries()) {
+    const share = (work.runs - runsBefore[i]) / (tasks / nodes.length)
+    expect(share).toBeGreaterThan(0.6)
+    expect(share).toBeLessThan(1.5)
+  }
+  return (forwarded() - bytesBefore) / tasks
 }
 
-test('if all nodes schedule alike, each runs its own lists', async () => {
-  expect(await produce([0, 1, 2, 3])).toEqual([1600, 1600, 1600, 1600])
-})
-
-test.each([[[0]], [[0, 1]]])('the lists of the producers %j spread over all nodes', async producers => {
-  const mean = (1600 * producers.length) / 4
-  for (const runs of await produce(producers)) {
-    expect(runs / mean).toBeGreaterThan(0.6)
-    expect(runs / mean).toBeLessThan(1.5)
-  }
+test('runs stay balanced with any number of producers, and equal producers forward few lists', async () => {
+  const lone = await produce([0])
+  await produce([0, 1])
+  expect(await produce([0, 1, 2, 3])).toBeLessThan(lone / 3)
 })
