@@ -147,7 +147,7 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
   {
     name: 'writes taken before activation',
     breaks: 'a node executes calls as soon as its own view makes it the owner',
-    mix: 'crashes',
+    mix: 'returns',
     apply: () =>
       patchGetter(RangeReplica.prototype, 'isOpen', function (this: RangeReplica) {
         return this.role === 'owner' || this.role === 'activating'
