@@ -32,6 +32,7 @@ describe('wire enum values', () => {
       deferred: 53,
       earlierAttempts: 54,
       startBy: 55,
+      peerLoad: 56,
       kept: 11,
       costAnswer: 12,
       ...{
