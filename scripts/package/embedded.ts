@@ -5,7 +5,7 @@
 
 import { readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { brotliCompressSync, constants } from 'node:zlib'
+import { brotliCompressSync } from 'node:zlib'
 import { type OutputChunk, type Plugin, rolldown } from 'rolldown'
 import { createLoader } from './embedded-loader.ts'
 import { failOnWarning, packageOf, root, SHORT_LOCAL_NAMES, THREADS, writeToDist } from './layout.ts'
@@ -43,9 +43,8 @@ export async function writeEmbedded(dashboardFile: Promise<string>): Promise<Out
   })
   await bundle.close()
   const chunks = output.filter(file => file.type === 'chunk')
-  // Level 9 would exceed the installation's size limit, and level 11 is much slower.
-  const params = { [constants.BROTLI_PARAM_QUALITY]: 10 }
-  const compress = (text: string): string => brotliCompressSync(text, { params }).toString('base64')
+  // Only the highest level, which is the default, keeps an installation within its size limit.
+  const compress = (text: string): string => brotliCompressSync(text).toString('base64')
   const files = {
     ...Object.fromEntries(chunks.map(({ fileName, code }) => [`./${fileName}`, compress(code)])),
     dashboard: compress(readFileSync(await dashboardFile, 'utf8')),
