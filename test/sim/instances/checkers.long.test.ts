@@ -163,7 +163,7 @@ const MUTANTS: ReadonlyArray<
     returning(Backlog.prototype, 'addStored'),
     'replace-scheduler',
     { hasBacklog: true },
-    7,
+    4,
   ],
   ['recurrence', 'dropped occurrences', ignoredMisfire, 'power-cut', { hasSchedules: true, nodes: 1 }],
 ]
