@@ -18,6 +18,7 @@ import { DEFAULT_OPTIONS } from '../src/engine/config.ts'
 import { Engine } from '../src/engine/engine.ts'
 import { Mesh } from '../src/engine/mesh/mesh.ts'
 import type { StoreOp } from '../src/ports/store.ts'
+import { EXPECTED_MEMBERS_MAX } from '../src/protocols/membership/member-codec.ts'
 import { Unhashed } from './membership-mesh.ts'
 
 /** A node's counters since its start. */
@@ -33,7 +34,6 @@ const SYNC_MS = 0.5
 const CALL_MS = 0.05
 /** Long enough for all members to synchronize. */
 const QUIET_MS = 5000
-const FOUNDERS_MAX = 48
 
 export class ScaleMesh {
   readonly clock = new VirtualClock({ loopEvery: 1000 })
@@ -48,8 +48,8 @@ export class ScaleMesh {
   /** Bootstraps a mesh. Nodes beyond the limit for a new mesh join it afterwards. */
   static async founded(size: number, nameOf = (i: number): string => `node-${i}`): Promise<ScaleMesh> {
     const mesh = new ScaleMesh(size, nameOf)
-    const founders = mesh.nodes.slice(0, FOUNDERS_MAX).map(({ host }) => host.address)
-    for (const nodes of [mesh.nodes.slice(0, FOUNDERS_MAX), mesh.nodes.slice(FOUNDERS_MAX)])
+    const founders = mesh.nodes.slice(0, EXPECTED_MEMBERS_MAX).map(({ host }) => host.address)
+    for (const nodes of [mesh.nodes.slice(0, EXPECTED_MEMBERS_MAX), mesh.nodes.slice(EXPECTED_MEMBERS_MAX)])
       await mesh.finish(Promise.all(nodes.map(node => node.start(founders))))
     const owned = (): number => mesh.nodes.reduce((sum, node) => sum + node.owned, 0)
     for (

@@ -165,6 +165,6 @@ function summarize(rounds: readonly Pass[][], mesh: number, cores: number): Reco
   }
 }
 
-function median(values: readonly number[]): number {
-  return values.toSorted((a, b) => a - b)[values.length >> 1] as number
+function median(values: number[]): number {
+  return percentiles(values).p50Ms
 }
