@@ -16,6 +16,8 @@ export interface Load {
   /** Tasks per call. Each node makes one call per `everyMs`. */
   readonly tasks: number
   readonly everyMs: number
+  /** Default: half of the measured time. */
+  readonly warmUpMs?: number
   readonly call: (node: Node, id: string) => Promise<unknown>
 }
 
@@ -26,14 +28,14 @@ export const LOADS: readonly Load[] = [
     name: 'lists of 100',
     tasks: 100,
     everyMs: 500,
+    // The nodes need this long to notice that they all have the same load.
+    warmUpMs: 10_000,
     call: node => node.schedule(Array.from({ length: 100 }, () => TASK)),
   },
   { name: 'single', tasks: 1, everyMs: 50, call: node => node.schedule(TASK) },
   { name: 'keyed', tasks: 1, everyMs: 50, call: (node, key) => node.schedule({ ...TASK, key }) },
 ]
 
-/** Long enough for the nodes to notice that they all have the same load. */
-const WARM_UP_MS = 10_000
 const IDLE_MS = 20_000
 
 export const scale: Benchmark = {
@@ -75,7 +77,7 @@ function sumOf(counts: readonly number[]): number {
 
 /** Returns the costs per task. `busiest` is the highest number of bytes written by a node, divided by the mean. */
 export async function costOf(mesh: ScaleMesh, load: Load, forMs: number): Promise<BenchmarkResult> {
-  await carry(mesh, load, load.tasks > 1 ? WARM_UP_MS : forMs / 2, 'first')
+  await carry(mesh, load, load.warmUpMs ?? forMs / 2, 'first')
   const before = mesh.nodes.map(({ work }) => work)
   const from = process.threadCpuUsage()
   const n = await carry(mesh, load, forMs, 'measured')
